@@ -104,7 +104,7 @@ extension ClientError {
     /// The lease has ended, or never existed.
     public var isLeaseNotFound: Bool { message == EtcdError.leaseNotFound.message }
     /// No connection was possible because a certificate has expired, either the server's or the client's own.
-    public var isCertificateExpired: Bool { code == .unavailable && TLSFailure.tellsExpiry("\(message) \(detail)") }
+    public var isCertificateExpired: Bool { code == .unavailable && TLSFailure.indicatesExpiry("\(message) \(detail)") }
     /// The caller's task was cancelled.
     public var isCancelled: Bool { code == .cancelled }
 

@@ -7,21 +7,21 @@ import TLS
 struct BenchCertificates {
     let certificate: String
     let key: String
-    private let authority: String
+    private let ca: String
     private let clientCertificate: String
     private let clientKey: String
 
     /// Writes the files into a directory.
-    init(in folder: String) {
-        certificate = folder + "/server.pem"
-        key = folder + "/server.key"
-        authority = folder + "/authority.pem"
-        clientCertificate = folder + "/client.pem"
-        clientKey = folder + "/client.key"
+    init(in directory: String) {
+        certificate = directory + "/server.pem"
+        key = directory + "/server.key"
+        ca = directory + "/authority.pem"
+        clientCertificate = directory + "/client.pem"
+        clientKey = directory + "/client.key"
         do {
             let now = Int64(Clock.wall() / 1_000_000_000)
             let issuer = try CertificateAuthority.create(name: "covey-bench", now: now, validitySeconds: 86_400)
-            try FileSystem.write(issuer.certificate.pem, to: authority, mode: 0o600)
+            try FileSystem.write(issuer.certificate.pem, to: ca, mode: 0o600)
             for (name, file, keyFile) in [("server", certificate, key), ("client", clientCertificate, clientKey)] {
                 let secret = try PrivateKey.generate()
                 let profile = CertificateProfile(commonName: name, hosts: ["127.0.0.1"], now: now, validitySeconds: 86_400)
@@ -33,13 +33,13 @@ struct BenchCertificates {
 
     /// The TLS flags for both servers. `asksClients`: require client certificates.
     func flags(asksClients: Bool) -> [String] {
-        ["--cert-file", certificate, "--key-file", key] + (asksClients ? ["--client-cert-auth", "--trusted-ca-file", authority] : [])
+        ["--cert-file", certificate, "--key-file", key] + (asksClients ? ["--client-cert-auth", "--trusted-ca-file", ca] : [])
     }
 
     /// The TLS context for clients. It presents the client certificate on request.
     func clients() -> TLSContext {
         do {
-            return try TLSContext(.client(trustedCA: authority, certificate: clientCertificate, key: clientKey))
+            return try TLSContext(.client(trustedCA: ca, certificate: clientCertificate, key: clientKey))
         } catch { fail("\(error)") }
     }
 }

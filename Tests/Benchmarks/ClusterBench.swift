@@ -8,20 +8,20 @@ import TestSupport
 
 final class ClusterBench {
     private let options: BenchOptions
-    private let report: Report
+    private let report: BenchReport
     private let covey: MeasuredCluster
     private let etcd: MeasuredCluster
     private let value = [UInt8](repeating: 0x78, count: 256)
     private let hot = Array("bench/hot".utf8)
     private let certificates: BenchCertificates
 
-    init(options: BenchOptions, etcd program: String, folder: String, report: Report) {
+    init(options: BenchOptions, etcd program: String, directory: String, report: BenchReport) {
         self.options = options
         self.report = report
-        certificates = BenchCertificates(in: folder)
+        certificates = BenchCertificates(in: directory)
         let tls = certificates.flags(asksClients: false)
-        covey = MeasuredCluster("covey", options.covey, ["server"], port: options.port + 14, folder + "/covey3", tls: tls)
-        etcd = MeasuredCluster("etcd", program, ["--log-level", "error"], port: options.port + 24, folder + "/etcd3", tls: tls)
+        covey = MeasuredCluster("covey", options.covey, ["server"], port: options.port + 14, directory + "/covey3", tls: tls)
+        etcd = MeasuredCluster("etcd", program, ["--log-level", "error"], port: options.port + 24, directory + "/etcd3", tls: tls)
     }
 
     func run() {
@@ -32,7 +32,7 @@ final class ClusterBench {
             case .clusterPut: puts()
             case .clusterRead: reads()
             case .clusterOffered: offered()
-            case .clusterNewcomers: newcomers()
+            case .clusterConnect: newConnections()
             case .clusterRecover: recover()
             default: break
             }
@@ -43,14 +43,14 @@ final class ClusterBench {
 
     private func load(
         _ method: String, _ message: [UInt8], _ shape: UnaryLoad.Shape, ports: (MeasuredCluster) -> [Int]
-    ) -> (ours: Outcome, theirs: Outcome) {
-        var outcomes = (ours: Outcome(), theirs: Outcome())
-        func one(_ cluster: MeasuredCluster) -> Outcome {
+    ) -> (ours: LoadResult, theirs: LoadResult) {
+        var outcomes = (ours: LoadResult(), theirs: LoadResult())
+        func one(_ cluster: MeasuredCluster) -> LoadResult {
             let cpu = cluster.cpuSeconds
             let load = UnaryLoad(shape, LoadMethod("/etcdserverpb.KV/" + method), message)
             load.run(ports: ports(cluster))
             if load.failed > 0 { fail("\(cluster.name): \(load.failed) calls of \(load.completed + load.failed) failed") }
-            return Outcome(
+            return LoadResult(
                 rates: [Double(load.completed) / load.seconds], count: load.completed, cpu: cluster.cpuSeconds - cpu,
                 latencies: load.latencies)
         }
@@ -62,16 +62,16 @@ final class ClusterBench {
     }
 
     private func figures(
-        _ both: (ours: Outcome, theirs: Outcome), rate: Double? = nil, p99: Double? = nil, cpu: Double? = nil
-    ) -> [Figure] {
+        _ both: (ours: LoadResult, theirs: LoadResult), rate: Double? = nil, p99: Double? = nil, cpu: Double? = nil
+    ) -> [ComparisonRow] {
         var (ours, theirs) = both
         return [
-            Figure(name: "throughput", unit: "1/s", ours: ours.rate, theirs: theirs.rate, isBetterHigh: true, target: rate),
-            Figure(name: "p50", unit: "us", ours: ours.latencies.percentile(0.5), theirs: theirs.latencies.percentile(0.5)),
-            Figure(
+            ComparisonRow(name: "throughput", unit: "1/s", ours: ours.rate, theirs: theirs.rate, isBetterHigh: true, target: rate),
+            ComparisonRow(name: "p50", unit: "us", ours: ours.latencies.percentile(0.5), theirs: theirs.latencies.percentile(0.5)),
+            ComparisonRow(
                 name: "p99", unit: "us", ours: ours.latencies.percentile(0.99), theirs: theirs.latencies.percentile(0.99),
                 target: p99),
-            Figure(name: "CPU of all members per 100,000", unit: "s", ours: ours.cpuPer100k, theirs: theirs.cpuPer100k, target: cpu),
+            ComparisonRow(name: "CPU of all members per 100,000", unit: "s", ours: ours.cpuPer100k, theirs: theirs.cpuPer100k, target: cpu),
         ]
     }
 
@@ -105,21 +105,21 @@ final class ClusterBench {
     }
 
     /// All new connections go to the leader, which must remain the leader.
-    private func newcomers() {
-        var results = [NewcomerLoad.Result(), NewcomerLoad.Result()]
+    private func newConnections() {
+        var results = [ConnectLoad.Result(), ConnectLoad.Result()]
         var changes = [0.0, 0.0]
         for _ in 0..<options.rounds {
             for (i, cluster) in [covey, etcd].enumerated() {
                 let (before, leader) = (cluster.leaderChanges, cluster.leader)
-                NewcomerLoad(puts: cluster.ports, tls: leader.port + 2, certificates, quietSeconds: options.seconds)
+                ConnectLoad(puts: cluster.ports, tls: leader.port + 2, certificates, quietSeconds: options.seconds)
                     .run(into: &results[i], cpu: { cluster.cpuSeconds }, memory: { leader.mebibytes("VmRSS") })
                 changes[i] += cluster.leaderChanges - before
             }
         }
         report.add(
             "three members: 10,000 new TLS connections to the leader offered in ten seconds",
-            [Figure(name: "leader changes", unit: "", ours: changes[0], theirs: changes[1], limit: 0)]
-                + NewcomerLoad.figures(&results, report))
+            [ComparisonRow(name: "leader changes", unit: "", ours: changes[0], theirs: changes[1], limit: 0)]
+                + ConnectLoad.figures(&results, report))
     }
 
     /// Measures how long a follower needs to serve a linearizable read after it missed a gibibyte of writes.
@@ -148,7 +148,7 @@ final class ClusterBench {
             var most = 0.0
             let begin = monotonic()
             away.launch()
-            while !UnaryLoad.isAnswered(port: away.port) {
+            while !UnaryLoad.needsResponse(port: away.port) {
                 for (i, member) in others.enumerated() { most = max(most, member.mebibytes("RssAnon") - before[i]) }
                 if monotonic() - begin > 300_000_000_000 { fail("\(cluster.name): the restarted member did not catch up") }
                 usleep(10_000)
@@ -158,8 +158,10 @@ final class ClusterBench {
         report.add(
             "three members: a follower restarts 1 GiB behind",
             [
-                Figure(name: "time to the first response", unit: "s", ours: results[0].seconds, theirs: results[1].seconds, target: 1),
-                Figure(name: "anonymous memory added to the others", unit: "MiB", ours: results[0].memory, theirs: results[1].memory),
+                ComparisonRow(
+                    name: "time to the first response", unit: "s", ours: results[0].seconds, theirs: results[1].seconds, target: 1),
+                ComparisonRow(
+                    name: "anonymous memory added to the others", unit: "MiB", ours: results[0].memory, theirs: results[1].memory),
             ])
         report.note("a member that catches up may cost the others at most 64 MiB of memory")
     }
@@ -170,12 +172,12 @@ final class MeasuredCluster {
     let name: String
     let members: [MeasuredServer]
 
-    init(_ name: String, _ program: String, _ extra: [String], port: Int, _ folder: String, tls: [String]) {
+    init(_ name: String, _ program: String, _ extra: [String], port: Int, _ directory: String, tls: [String]) {
         self.name = name
         let cluster = (1...3).map { "n\($0)=http://127.0.0.1:\(port + 3 * $0 - 2)" }.joined(separator: ",")
         members = (1...3).map {
             MeasuredServer(
-                name: "\(name) n\($0)", program: program, extra: extra, port: port + 3 * $0 - 3, folder: "\(folder)-\($0)", tls: tls,
+                name: "\(name) n\($0)", program: program, extra: extra, port: port + 3 * $0 - 3, directory: "\(directory)-\($0)", tls: tls,
                 member: "n\($0)", cluster: cluster)
         }
     }
@@ -183,7 +185,7 @@ final class MeasuredCluster {
     func start() {
         let begin = monotonic()
         for member in members { member.launch() }
-        for member in members { member.awaitAnswer(since: begin) }
+        for member in members { member.awaitResponse(since: begin) }
     }
 
     func stop() { for member in members { member.stop() } }

@@ -9,20 +9,20 @@ import TestSupport
 final class EchoBench {
     private let options: BenchOptions
     private let etcd: String
-    private let folder: String
-    private let report: Report
+    private let directory: String
+    private let report: BenchReport
 
-    init(options: BenchOptions, etcd: String, folder: String, report: Report) {
+    init(options: BenchOptions, etcd: String, directory: String, report: BenchReport) {
         self.options = options
         self.etcd = etcd
-        self.folder = folder
+        self.directory = directory
         self.report = report
     }
 
     func run() {
-        let files = BenchCertificates(in: folder)
+        let files = BenchCertificates(in: directory)
         let server = MeasuredServer(
-            name: "etcd", program: etcd, extra: ["--log-level", "error"], port: options.port + 10, folder: folder + "/echo",
+            name: "etcd", program: etcd, extra: ["--log-level", "error"], port: options.port + 10, directory: directory + "/echo",
             tls: files.flags(asksClients: false))
         server.start()
         defer { server.stop() }
@@ -37,7 +37,7 @@ final class EchoBench {
             let echo = MeasuredProcess(program, ["serve-echo"] + (isTLS ? [files.certificate, files.key] : []))
             guard let port = Int(echo.readLine().dropFirst("port ".count)) else { fail("the echo server does not start") }
             defer { echo.stop() }
-            var (ours, theirs) = (Outcome(), Outcome())
+            var (ours, theirs) = (LoadResult(), LoadResult())
             let scheme = isTLS ? "https" : "http"
             for _ in 0..<options.rounds {
                 ours.merge(load({ echo.cpuSeconds }, "\(scheme)://127.0.0.1:\(port)/echo.Echo/Unary", message))
@@ -47,16 +47,17 @@ final class EchoBench {
             report.add(
                 "echo, h2load 16 connections x 64\(isTLS ? ", TLS" : "") (etcd: serializable range)",
                 [
-                    Figure(name: "throughput", unit: "1/s", ours: ours.rate, theirs: theirs.rate, isBetterHigh: true, target: target),
-                    Figure(
+                    ComparisonRow(
+                        name: "throughput", unit: "1/s", ours: ours.rate, theirs: theirs.rate, isBetterHigh: true, target: target),
+                    ComparisonRow(
                         name: "server CPU per 100,000", unit: "s", ours: ours.cpuPer100k, theirs: theirs.cpuPer100k, target: target),
                 ])
         }
     }
 
-    private func load(_ cpu: () -> Double, _ url: String, _ message: [UInt8]) -> Outcome {
+    private func load(_ cpu: () -> Double, _ url: String, _ message: [UInt8]) -> LoadResult {
         let before = cpu()
-        var outcome = H2Load(seconds: options.seconds, folder: folder).run(url, message)
+        var outcome = H2Load(seconds: options.seconds, directory: directory).run(url, message)
         outcome.cpu = cpu() - before
         return outcome
     }

@@ -23,11 +23,11 @@ enum EchoServer {
         raiseDescriptorLimit()
         let loop = try EventLoop()
         let router = GRPCRouter()
-        let server = GRPCServer(loop: loop, router: router)
+        let server = HTTPServer(loop: loop, router: router)
         router.unary("/echo.Echo/Unary") { context, message in
             server.reply(context.call) { $0.append(message) }
         }
-        router.stream("/echo.Echo/Open") { _ in Held() }
+        router.stream("/echo.Echo/Open") { _ in IdleStream() }
         router.http = { request, call, _ in
             server.respond(call, status: 200, headers: [("Content-Type", "text/plain")], body: request.body)
         }
@@ -44,7 +44,7 @@ enum EchoServer {
     }
 
     /// A stream that stays until the client ends it.
-    private final class Held: StreamHandler {
+    private final class IdleStream: StreamHandler {
         func message(_ message: RawSpan) {}
         func halfClosed() {}
         func cancelled() {}

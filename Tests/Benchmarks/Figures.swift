@@ -4,7 +4,7 @@ import Glibc
 import Primitives
 
 /// The result of one load on one server, or the sum of several.
-struct Outcome {
+struct LoadResult {
     /// The rate of each round.
     var rates: [Double] = []
     var count = 0
@@ -15,7 +15,7 @@ struct Outcome {
     var rate: Double { rates.max() ?? 0 }
     var cpuPer100k: Double { count == 0 ? 0 : cpu * 100_000 / Double(count) }
 
-    mutating func merge(_ other: Outcome) {
+    mutating func merge(_ other: LoadResult) {
         rates += other.rates
         count += other.count
         cpu += other.cpu
@@ -24,7 +24,7 @@ struct Outcome {
 }
 
 /// One line of the table: the same quantity for both servers.
-struct Figure {
+struct ComparisonRow {
     var name: String
     var unit: String
     var ours: Double
@@ -39,20 +39,20 @@ struct Figure {
     var ratio: Double { isBetterHigh ? ours / theirs : theirs / ours }
 }
 
-final class Report {
-    private var rows: [(title: String, figures: [Figure])] = []
+final class BenchReport {
+    private var rows: [(title: String, figures: [ComparisonRow])] = []
     private var notes: [String] = []
     private let etcd: String
 
     init(etcd: String) { self.etcd = etcd }
 
-    func add(_ title: String, _ figures: [Figure]) {
+    func add(_ title: String, _ figures: [ComparisonRow]) {
         if rows.isEmpty {
-            print(Report.line(["", "", "covey", etcd, "x", "target"]))
+            print(BenchReport.line(["", "", "covey", etcd, "x", "target"]))
         }
         rows.append((title, figures))
         print(title)
-        for figure in figures { print(Report.line(["  " + figure.name] + Report.cells(figure))) }
+        for figure in figures { print(BenchReport.line(["  " + figure.name] + BenchReport.cells(figure))) }
         // Needed when the output goes to a file or a pipe.
         fflush(nil)
     }
@@ -64,19 +64,19 @@ final class Report {
 
     /// The table, machine and notes in Markdown.
     func markdown(_ command: String) -> String {
-        var text = "\(Report.machine)  \nCommand: `\(command)`. Ratios say how many times better Covey is.\n\n"
+        var text = "\(BenchReport.machine)  \nCommand: `\(command)`. Ratios say how many times better Covey is.\n\n"
         text += "| | unit | Covey | \(etcd) | ratio | target |\n|---|---|---:|---:|---:|---:|\n"
         for (title, figures) in rows {
             text += "| **\(title)** | | | | | |\n"
             for figure in figures {
-                text += "| \(figure.name) | " + Report.cells(figure).joined(separator: " | ") + " |\n"
+                text += "| \(figure.name) | " + BenchReport.cells(figure).joined(separator: " | ") + " |\n"
             }
         }
         if !notes.isEmpty { text += "\n" + notes.map { "- \($0)\n" }.joined() }
         return text
     }
 
-    private static func cells(_ figure: Figure) -> [String] {
+    private static func cells(_ figure: ComparisonRow) -> [String] {
         let digits = min(figure.ours, figure.theirs) < 10 ? 2 : min(figure.ours, figure.theirs) < 1000 ? 1 : 0
         return [
             figure.unit, fixed(figure.ours, digits), fixed(figure.theirs, digits), fixed(figure.ratio, 1),

@@ -16,12 +16,12 @@ struct H2Load {
     var streams = 64
     var seconds = 2.0
     /// A directory for the request body and the latency log.
-    var folder: String
+    var directory: String
 
     /// Repeats a unary call with the same message.
-    func run(_ url: String, _ message: [UInt8], timesCalls: Bool = false) -> Outcome {
-        guard let h2load = RealTools.h2load else { fail("no h2load; `make deps` installs it") }
-        let (body, log) = (folder + "/body", folder + "/calls")
+    func run(_ url: String, _ message: [UInt8], timesCalls: Bool = false) -> LoadResult {
+        guard let h2load = ExternalTools.h2load else { fail("no h2load; `make deps` installs it") }
+        let (body, log) = (directory + "/body", directory + "/calls")
         do {
             try FileSystem.replace(body, with: framed(message))
             // h2load appends to an existing file.
@@ -42,7 +42,7 @@ struct H2Load {
             if line.hasPrefix("traffic:") { data = Int(words.dropLast(1).last?.filter(\.isNumber) ?? "") ?? 0 }
         }
         guard done > 0, failed == 0, data >= done * 5 else { fail("h2load \(url): \(result.output)") }
-        return Outcome(rates: [rate], count: done, latencies: timesCalls ? latencies(log) : Latencies())
+        return LoadResult(rates: [rate], count: done, latencies: timesCalls ? latencies(log) : Latencies())
     }
 
     /// Parses h2load's log, which has one line per call: start time, status, and latency in microseconds.

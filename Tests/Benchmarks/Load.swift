@@ -73,16 +73,16 @@ final class UnaryLoad: LoadOwner {
     private(set) var latencies = Latencies()
     private(set) var seconds = 0.0
     /// Called after each poll.
-    var lookingOn: (() -> Void)?
+    var afterPoll: (() -> Void)?
     /// Called once the time is up; returns true to keep the load running.
-    var lasts: (() -> Bool)?
+    var keepsRunning: (() -> Bool)?
     private let shape: Shape
     private let method: LoadMethod
     private let request: (_ number: Int, _ message: inout [UInt8]) -> Void
     private var message: [UInt8] = []
     private var connections: [LoadConnection] = []
     private var started = 0
-    private var goesOn = true
+    private var shouldContinue = true
     private var now: UInt64 = 0
     private var begin: UInt64 = 0
 
@@ -109,12 +109,12 @@ final class UnaryLoad: LoadOwner {
         var poller = Poller(connections)
         now = begin
         for connection in connections { fill(connection) }
-        while (goesOn && shape.offered != nil) || connections.contains(where: { $0.inFlight > 0 }) {
+        while (shouldContinue && shape.offered != nil) || connections.contains(where: { $0.inFlight > 0 }) {
             now = poller.wait(connections, milliseconds: shape.polls ? 0 : shape.offered == nil ? nil : 1)
             poller.read(connections, now) { if shape.offered == nil { fill($0) } }
             if shape.offered != nil { offer() }
-            lookingOn?()
-            if shape.calls == nil && now >= deadline && lasts?() != true { goesOn = false }
+            afterPoll?()
+            if shape.calls == nil && now >= deadline && keepsRunning?() != true { shouldContinue = false }
         }
         seconds = Double(now - begin) / 1e9
         connections = []
@@ -122,7 +122,7 @@ final class UnaryLoad: LoadOwner {
     }
 
     /// Makes one linearizable read of a key that need not exist. Returns false if the connection or the call fails.
-    static func isAnswered(port: Int) -> Bool {
+    static func needsResponse(port: Int) -> Bool {
         let load = UnaryLoad(Shape(), LoadMethod("/etcdserverpb.KV/Range"), RangeRequest(key: [0x78]).encoded())
         guard let connection = LoadConnection(trying: port, index: 0, owner: load) else { return false }
         load.now = monotonic()
@@ -139,7 +139,7 @@ final class UnaryLoad: LoadOwner {
 
     /// Begins the calls that are due, spread over the connections.
     private func offer() {
-        guard let rate = shape.offered, goesOn else { return }
+        guard let rate = shape.offered, shouldContinue else { return }
         while true {
             let due = begin + UInt64(Double(started) * 1e9 / rate)
             if due > now { break }
@@ -154,7 +154,7 @@ final class UnaryLoad: LoadOwner {
 
     private func fill(_ connection: LoadConnection) {
         guard shape.offered == nil else { return }
-        while connection.inFlight < shape.streams && goesOn {
+        while connection.inFlight < shape.streams && shouldContinue {
             if let calls = shape.calls, started >= calls { break }
             request(started, &message)
             guard connection.open(method, message, now: now) != nil else { break }

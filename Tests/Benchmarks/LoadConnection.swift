@@ -47,7 +47,7 @@ struct LoadMethod {
     private var output: [UInt8] = []
     private let input: UnsafeMutablePointer<UInt8>
     private var filled = 0
-    private var room = 65_535
+    private var sendWindow = 65_535
     private var unacknowledged = 0
     /// Fields in the peer's dynamic table, oldest first.
     private var table: [String] = []
@@ -93,7 +93,7 @@ struct LoadMethod {
     /// Opens a call with its first message. Nil while the peer's window is closed.
     @discardableResult
     func open(_ method: LoadMethod, _ message: [UInt8], now: UInt64, ends: Bool = true, keepsMessages: Bool = false) -> Int32? {
-        guard room >= message.count + 5 else { return nil }
+        guard sendWindow >= message.count + 5 else { return nil }
         let id = next
         next += 2
         let place = place(id)
@@ -180,7 +180,7 @@ struct LoadMethod {
         case 7:
             let text = unsafe String(decoding: UnsafeBufferPointer(start: input + start + 8, count: max(0, length - 8)), as: UTF8.self)
             broken = "GOAWAY, error \(number(start + 4)) \(text)"
-        case 8: if id == 0 { room += Int(number(start)) }
+        case 8: if id == 0 { sendWindow += Int(number(start)) }
         default: break
         }
     }
@@ -233,7 +233,7 @@ struct LoadMethod {
         output.append(0)
         append32(UInt32(message.count))
         output.append(contentsOf: message)
-        room -= message.count + 5
+        sendWindow -= message.count + 5
     }
 
     private func writeHead(_ method: LoadMethod, _ id: Int32) {

@@ -24,11 +24,11 @@ enum MVCCBench {
         measure("find by key", count) {
             for key in shuffled where store.current(key.rawSpan) == nil { fatalError("a key is missing") }
         }
-        var answer: [UInt8] = []
+        var response: [UInt8] = []
         measure("get", count) {
             for key in shuffled {
-                answer.removeAll(keepingCapacity: true)
-                guard let result = try? store.range(key.rawSpan, [UInt8]().rawSpan, RangeOptions(), into: &answer),
+                response.removeAll(keepingCapacity: true)
+                guard let result = try? store.range(key.rawSpan, [UInt8]().rawSpan, RangeOptions(), into: &response),
                     result.count == 1
                 else { fatalError("a key is missing") }
             }
@@ -44,7 +44,7 @@ enum MVCCBench {
         print("    index: \(store.indexUsedBytes / count) bytes a key, compacted")
         measure("hash, a record", disk.liveCount) {
             guard var job = try? store.beginHash(0) else { fatalError("a hash begins") }
-            while (try? store.hashStep(&job, budget: 1000)).flatMap({ $0 }) == nil { store.endTurn() }
+            while (try? store.hashStep(&job, budget: 1000)).flatMap({ $0 }) == nil { store.releaseView() }
         }
         measure("restore, a record", disk.liveCount) {
             guard let again = try? KeyValueStore(disk), again.keyCount == count else {
@@ -71,7 +71,7 @@ enum MVCCBench {
     }
 
     private static func ranges(_ keys: [[UInt8]], _ store: KeyValueStore, _ random: inout SeededRandom) {
-        var answer: [UInt8] = []
+        var response: [UInt8] = []
         var options = RangeOptions()
         options.limit = 1000
         let starts = (0..<200).map { _ in keys.randomElement(using: &random)! }
@@ -81,14 +81,14 @@ enum MVCCBench {
             pairs = 0
             measure(name, 200 * 1000) {
                 for start in starts {
-                    answer.removeAll(keepingCapacity: true)
-                    pairs += (try? store.range(start.rawSpan, [0].rawSpan, options, into: &answer))?.pairs ?? 0
+                    response.removeAll(keepingCapacity: true)
+                    pairs += (try? store.range(start.rawSpan, [0].rawSpan, options, into: &response))?.pairs ?? 0
                 }
             }
         }
         options.countOnly = true
         measure("count of a range", 200) {
-            for start in starts { _ = try? store.range(start.rawSpan, [0].rawSpan, options, into: &answer) }
+            for start in starts { _ = try? store.range(start.rawSpan, [0].rawSpan, options, into: &response) }
         }
     }
 
@@ -149,7 +149,7 @@ enum MVCCBench {
                 _ = try? hub.create(request, on: stream, store)
             }
             measure("catch up, \(watchers) watchers, a revision", Int(store.currentRevision - start)) {
-                while !hub.catchUp(store, sink) { store.endTurn() }
+                while !hub.catchUp(store, sink) { store.releaseView() }
             }
         }
     }
@@ -163,7 +163,7 @@ enum MVCCBench {
             store.put(key.rawSpan, value.rawSpan, lease: 0)
             store.endWrite()
             hub.notify(store, sink)
-            while hub.isTelling { hub.tellMore(store, sink) }
+            while hub.isNotifying { hub.continueNotifying(store, sink) }
             if i % 1000 == 999 { commit(store, disk) }
         }
         commit(store, disk)
@@ -185,7 +185,7 @@ enum MVCCBench {
         return time.tv_sec * 1_000_000_000 + time.tv_nsec
     }
 
-    private static func residentBytes() -> Int { OwnProcess.bytes(.resident) ?? 0 }
+    private static func residentBytes() -> Int { CurrentProcess.bytes(.resident) ?? 0 }
 }
 
 private final class CountingSink: WatchSink {
@@ -252,9 +252,9 @@ final class FlatStore: OrderedStore {
             guard table == .key else { return }
             var main = from.isEmpty ? 0 : FlatStore.main(from, 0..<from.count)
             let end = to.map { FlatStore.main($0, 0..<$0.count) } ?? store.places.count
-            var goesOn = true
-            while goesOn && main < min(end, store.places.count) {
-                visit(main) { goesOn = body($0, $1) }
+            var shouldContinue = true
+            while shouldContinue && main < min(end, store.places.count) {
+                visit(main) { shouldContinue = body($0, $1) }
                 main += 1
             }
         }

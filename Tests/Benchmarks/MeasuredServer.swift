@@ -103,7 +103,7 @@ func contents(_ path: String) -> String {
 final class MeasuredServer {
     let name: String
     let port: Int
-    let folder: String
+    let directory: String
     private let program: String
     private let extra: [String]
     private let tlsPort: Int?
@@ -114,7 +114,7 @@ final class MeasuredServer {
 
     /// Uses two consecutive ports, and a third for TLS if `tls` has the certificate flags.
     init(
-        name: String, program: String, extra: [String], port: Int, folder: String, tls: [String]? = nil, member: String = "n1",
+        name: String, program: String, extra: [String], port: Int, directory: String, tls: [String]? = nil, member: String = "n1",
         cluster: String? = nil
     ) {
         self.member = member
@@ -123,7 +123,7 @@ final class MeasuredServer {
         self.program = program
         self.extra = extra + (tls ?? [])
         self.port = port
-        self.folder = folder
+        self.directory = directory
         tlsPort = tls == nil ? nil : port + 2
     }
 
@@ -132,27 +132,27 @@ final class MeasuredServer {
     func start() -> Double {
         let begin = monotonic()
         launch()
-        awaitAnswer(since: begin)
+        awaitResponse(since: begin)
         return Double(monotonic() - begin) / 1e9
     }
 
     func launch() {
         let (client, peer) = ("http://127.0.0.1:\(port)", "http://127.0.0.1:\(port + 1)")
         let listen = tlsPort.map { "\(client),https://127.0.0.1:\($0)" } ?? client
-        if UnaryLoad.isAnswered(port: port) { fail("port \(port) is in use; --port chooses others") }
+        if UnaryLoad.needsResponse(port: port) { fail("port \(port) is in use; --port chooses others") }
         let process = MeasuredProcess(
             program,
             extra + [
-                "--name", member, "--data-dir", folder, "--listen-client-urls", listen, "--advertise-client-urls", client,
+                "--name", member, "--data-dir", directory, "--listen-client-urls", listen, "--advertise-client-urls", client,
                 "--listen-peer-urls", peer, "--initial-advertise-peer-urls", peer, "--initial-cluster", cluster ?? "\(member)=\(peer)",
                 "--quota-backend-bytes", "34359738368",
             ])
         self.process = process
     }
 
-    func awaitAnswer(since begin: UInt64) {
+    func awaitResponse(since begin: UInt64) {
         guard let process else { return }
-        while !UnaryLoad.isAnswered(port: port) {
+        while !UnaryLoad.needsResponse(port: port) {
             if process.hasEnded { fail("\(name) ended instead of serving port \(port)") }
             if monotonic() - begin > 600_000_000_000 { fail("\(name) does not respond") }
             usleep(1_000)
@@ -165,7 +165,7 @@ final class MeasuredServer {
         process = nil
     }
 
-    func removeData() { _ = Subprocess.run("/bin/rm", ["-rf", folder]) }
+    func removeData() { _ = Subprocess.run("/bin/rm", ["-rf", directory]) }
 
     /// Restarts with an empty data directory. Earlier cases wrote as much as they could, which would penalize the faster server.
     func startEmpty() {
@@ -175,7 +175,7 @@ final class MeasuredServer {
     }
 
     /// The cumulative histogram of the member's loop iteration times, in seconds. Empty for etcd.
-    var turns: [(bound: Double, count: Int)] {
+    var iterationHistogram: [(bound: Double, count: Int)] {
         let page = Subprocess.run("/usr/bin/curl", ["-sS", "--noproxy", "*", "http://127.0.0.1:\(port)/metrics"])
         if page.status != 0 { fail("\(name) has no metrics: \(page.output)") }
         return page.output.split(separator: "\n").filter { $0.hasPrefix("covey_loop_iteration_duration_seconds_bucket") }.map { line in

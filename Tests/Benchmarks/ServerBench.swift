@@ -14,8 +14,8 @@ struct BenchOptions {
     var keysInLargeStore = 10_000_000
     /// Below the kernel's ephemeral port range.
     var port = 23_100
-    var covey = RealTools.root + "/.build/release/covey"
-    var etcd = RealTools.etcd35.map { $0 + "/etcd" }
+    var covey = ExternalTools.root + "/.build/release/covey"
+    var etcd = ExternalTools.etcd35.map { $0 + "/etcd" }
     var write: String?
     /// Only generate load, against a server that is already running.
     var attached = false
@@ -62,7 +62,7 @@ struct BenchOptions {
                 guard let file = rest.popFirst() else { return nil }
                 write = file
             default:
-                guard BenchCase.allCases.contains(where: { $0.isMeant(by: argument) }) else { return nil }
+                guard BenchCase.allCases.contains(where: { $0.matches(by: argument) }) else { return nil }
                 cases.append(argument)
             }
         }
@@ -72,29 +72,29 @@ struct BenchOptions {
         // With --attach, case names must match exactly, so that a profile covers one case.
         attached
             ? cases.contains(one.rawValue)
-            : cases.isEmpty ? !BenchCase.onlyByName.contains(one) : cases.contains { one.isMeant(by: $0) }
+            : cases.isEmpty ? !BenchCase.onlyByName.contains(one) : cases.contains { one.matches(by: $0) }
     }
 }
 
 /// The cases, in the order in which they run.
 enum BenchCase: String, CaseIterable {
     case echo, echoTLS = "echo-tls", idle
-    case put, putSent = "put-backup", putOne = "put-one", range, rangeSerializable = "range-serializable", rangeOne = "range-one"
+    case put, putBackup = "put-backup", putOne = "put-one", range, rangeSerializable = "range-serializable", rangeOne = "range-one"
     case range1000 = "range-1000", lists, deleted = "mass-delete", txn, watch, watchPrint = "watch-print"
-    case watchCrowd = "watch-scale", keepAlive = "keepalive", putRandom = "put-random", million
-    case newcomers = "connect", newcomersCertified = "connect-mtls"
+    case watchScale = "watch-scale", keepAlive = "keepalive", putRandom = "put-random", million
+    case connect = "connect", connectMTLS = "connect-mtls"
     case largeStore = "large-store"
     case clusterPut = "cluster-put", clusterRead = "cluster-read", clusterOffered = "cluster-fixed-rate"
-    case clusterNewcomers = "cluster-connect", clusterRecover = "cluster-recover"
+    case clusterConnect = "cluster-connect", clusterRecover = "cluster-recover"
 
     static let onlyByName: [BenchCase] = [.largeStore]
     static let ofTheNetwork: [BenchCase] = [.echo, .echoTLS]
-    static let ofNewcomers: [BenchCase] = [.newcomers, .newcomersCertified]
-    static let ofClusters: [BenchCase] = [.clusterPut, .clusterRead, .clusterOffered, .clusterNewcomers, .clusterRecover]
-    static let ofOneMember = allCases.filter { !(ofTheNetwork + ofNewcomers + ofClusters).contains($0) }
+    static let ofConnecting: [BenchCase] = [.connect, .connectMTLS]
+    static let ofClusters: [BenchCase] = [.clusterPut, .clusterRead, .clusterOffered, .clusterConnect, .clusterRecover]
+    static let ofOneMember = allCases.filter { !(ofTheNetwork + ofConnecting + ofClusters).contains($0) }
 
     /// Whether `name` is the name of this case, or a prefix of it.
-    func isMeant(by name: String) -> Bool { rawValue == name || rawValue.hasPrefix(name + "-") }
+    func matches(by name: String) -> Bool { rawValue == name || rawValue.hasPrefix(name + "-") }
 }
 
 enum ServerBench {
@@ -104,10 +104,10 @@ enum ServerBench {
             exit(2)
         }
         if options.attached {
-            let server = MeasuredServer(name: "", program: "", extra: [], port: options.port, folder: "/var/tmp/covey-bench")
-            let folder = temporaryFolder()
-            defer { _ = Subprocess.run("/bin/rm", ["-rf", folder]) }
-            return ServerCases(options: options, covey: server, etcd: nil, report: Report(etcd: "-"), folder: folder).run()
+            let server = MeasuredServer(name: "", program: "", extra: [], port: options.port, directory: "/var/tmp/covey-bench")
+            let directory = temporaryDirectory()
+            defer { _ = Subprocess.run("/bin/rm", ["-rf", directory]) }
+            return ServerCases(options: options, covey: server, etcd: nil, report: BenchReport(etcd: "-"), directory: directory).run()
         }
         guard let etcd = options.etcd, let version = version(of: etcd), unsafe access(options.covey, X_OK) == 0 else {
             print("covey-bench: needs \(options.covey) and \(options.etcd ?? "an etcd") to compare with; `make bench` makes its own")
@@ -118,28 +118,28 @@ enum ServerBench {
         // Most etcd clients are written in Go and offer X25519 first, as OpenSSL does by default. The machine's OpenSSL configuration may
         // prefer a key exchange that is ten times slower, which would dominate the measurement.
         unsafe setenv("OPENSSL_CONF", "/dev/null", 0)
-        let report = Report(etcd: "etcd " + version)
-        let folder = temporaryFolder()
-        defer { _ = Subprocess.run("/bin/rm", ["-rf", folder]) }
+        let report = BenchReport(etcd: "etcd " + version)
+        let directory = temporaryDirectory()
+        defer { _ = Subprocess.run("/bin/rm", ["-rf", directory]) }
         if BenchCase.ofTheNetwork.contains(where: options.wants) {
-            EchoBench(options: options, etcd: etcd, folder: folder, report: report).run()
+            EchoBench(options: options, etcd: etcd, directory: directory, report: report).run()
         }
         if BenchCase.ofOneMember.contains(where: options.wants) {
             let covey = MeasuredServer(
-                name: "covey", program: options.covey, extra: ["server"], port: options.port, folder: folder + "/covey")
+                name: "covey", program: options.covey, extra: ["server"], port: options.port, directory: directory + "/covey")
             let other = MeasuredServer(
-                name: "etcd", program: etcd, extra: ["--log-level", "error"], port: options.port + 5, folder: folder + "/etcd")
+                name: "etcd", program: etcd, extra: ["--log-level", "error"], port: options.port + 5, directory: directory + "/etcd")
             covey.start()
             other.start()
-            ServerCases(options: options, covey: covey, etcd: other, report: report, folder: folder).run()
+            ServerCases(options: options, covey: covey, etcd: other, report: report, directory: directory).run()
             covey.stop()
             other.stop()
         }
-        if BenchCase.ofNewcomers.contains(where: options.wants) {
-            NewcomerBench(options: options, etcd: etcd, folder: folder, report: report).run()
+        if BenchCase.ofConnecting.contains(where: options.wants) {
+            ConnectBench(options: options, etcd: etcd, directory: directory, report: report).run()
         }
         if BenchCase.ofClusters.contains(where: options.wants) {
-            ClusterBench(options: options, etcd: etcd, folder: folder, report: report).run()
+            ClusterBench(options: options, etcd: etcd, directory: directory, report: report).run()
         }
         if let file = options.write { write(report.markdown((["covey-bench"] + arguments).joined(separator: " ")), into: file) }
     }
@@ -151,7 +151,7 @@ enum ServerBench {
         return lines.first { $0.hasPrefix("etcd Version:") }?.split(separator: " ").last.map(String.init)
     }
 
-    private static func temporaryFolder() -> String {
+    private static func temporaryDirectory() -> String {
         var template = Array("/var/tmp/covey-bench.XXXXXX".utf8CString)
         guard unsafe mkdtemp(&template) != nil else { fail("mkdtemp: errno \(errno)") }
         return String(decoding: template.dropLast().map { UInt8(bitPattern: $0) }, as: UTF8.self)

@@ -10,9 +10,9 @@ final class ServerCases {
     private let covey: MeasuredServer
     /// Nil when only the load on Covey is measured.
     private let etcd: MeasuredServer?
-    private let report: Report
+    private let report: BenchReport
     /// A directory for the load generator's files.
-    private let folder: String
+    private let directory: String
     private let value = [UInt8](repeating: 0x78, count: 256)
     private var random = SeededRandom(seed: 1)
     private let hot = Array("bench/hot".utf8)
@@ -21,9 +21,9 @@ final class ServerCases {
 
     private static func method(_ name: String) -> LoadMethod { LoadMethod("/etcdserverpb.KV/" + name) }
 
-    init(options: BenchOptions, covey: MeasuredServer, etcd: MeasuredServer?, report: Report, folder: String) {
+    init(options: BenchOptions, covey: MeasuredServer, etcd: MeasuredServer?, report: BenchReport, directory: String) {
         self.options = options
-        self.folder = folder
+        self.directory = directory
         self.covey = covey
         self.etcd = etcd
         self.report = report
@@ -36,11 +36,11 @@ final class ServerCases {
     private func run(_ one: BenchCase) {
         switch one {
         case .echo, .echoTLS: break  // run by EchoBench
-        case .newcomers, .newcomersCertified: break  // run by NewcomerBench
-        case .clusterPut, .clusterRead, .clusterOffered, .clusterNewcomers, .clusterRecover: break  // run by ClusterBench
+        case .connect, .connectMTLS: break  // run by ConnectBench
+        case .clusterPut, .clusterRead, .clusterOffered, .clusterConnect, .clusterRecover: break  // run by ClusterBench
         case .idle: idle()
         case .put: unary("put, one key, 256 bytes", "Put", hotPut, targets: (5, 3, 7))
-        case .putSent: putSent()
+        case .putBackup: putSent()
         case .putOne: putOne()
         case .range: unary("range of one key, linearizable", "Range", stored(hotRange), targets: (7, nil, 8))
         case .rangeSerializable:
@@ -50,8 +50,8 @@ final class ServerCases {
         case .range1000: rangeOfThousand()
         case .lists:
             guard etcd != nil else { break }
-            LargeLists(servers, rounds: options.rounds, seconds: options.seconds, folder: folder, report: report).run()
-        case .deleted: if etcd != nil { ManyDeleted(servers, report: report).run() }
+            LargeListBench(servers, rounds: options.rounds, seconds: options.seconds, directory: directory, report: report).run()
+        case .deleted: if etcd != nil { MassDeleteBench(servers, report: report).run() }
         case .txn:
             let kinds = (0..<128).map(txn)
             unary("txn, mixed", "Txn", kinds[0], targets: (5, nil, nil)) { i, message in message = kinds[i & 127] }
@@ -60,7 +60,7 @@ final class ServerCases {
                 WatchLoad(connections: 20, watchers: 50, seconds: self.options.seconds).run($0.port)
             }
         case .watchPrint: watchPrint()
-        case .watchCrowd: WatcherCrowd.measure(covey, etcd, rounds: options.rounds, report)
+        case .watchScale: WatchScaleBench.measure(covey, etcd, rounds: options.rounds, report)
         case .keepAlive:
             compare("lease keep-alive, 16 streams x 16", targets: (5, nil, nil)) {
                 KeepAliveLoad(connections: 16, leases: 16, seconds: self.options.seconds).run($0.port)
@@ -72,7 +72,7 @@ final class ServerCases {
             }
         case .million: million()
         case .largeStore:
-            if etcd != nil { LargeStore(servers, keys: options.keysInLargeStore, seconds: options.seconds, report: report).run() }
+            if etcd != nil { LargeStoreBench(servers, keys: options.keysInLargeStore, seconds: options.seconds, report: report).run() }
         }
     }
 
@@ -125,9 +125,9 @@ final class ServerCases {
         report.add(
             "idle",
             [
-                Figure(
+                ComparisonRow(
                     name: "resident memory", unit: "MiB", ours: covey.mebibytes("VmRSS"), theirs: etcd.mebibytes("VmRSS"), limit: 20),
-                Figure(
+                ComparisonRow(
                     name: "peak resident memory", unit: "MiB", ours: covey.mebibytes("VmHWM"), theirs: etcd.mebibytes("VmHWM"),
                     limit: 30),
             ])
@@ -138,7 +138,7 @@ final class ServerCases {
         let many = RangeRequest(key: Array("bench/many/".utf8), rangeEnd: Array("bench/many0".utf8)).encoded()
         // This uses h2load, because our own generator would spend most of its time reading 300 KB responses and dominate the result.
         compare("range of 1,000 keys, h2load (4 connections x 4)", targets: (5, nil, nil)) { server in
-            H2Load(connections: 4, streams: 4, seconds: options.seconds, folder: folder)
+            H2Load(connections: 4, streams: 4, seconds: options.seconds, directory: directory)
                 .run("http://127.0.0.1:\(server.port)/etcdserverpb.KV/Range", many, timesCalls: true)
         }
     }
@@ -156,12 +156,12 @@ final class ServerCases {
                 Self.method(method), message, request)
             load.run(port: server.port)
             if load.failed > 0 { fail("\(server.name): \(load.failed) calls of \(load.completed + load.failed) failed") }
-            return Outcome(rates: [Double(load.completed) / load.seconds], count: load.completed, latencies: load.latencies)
+            return LoadResult(rates: [Double(load.completed) / load.seconds], count: load.completed, latencies: load.latencies)
         }
     }
 
-    private func compare(_ title: String, targets: Targets, _ measure: (MeasuredServer) -> Outcome) {
-        var (ours, theirs) = (Outcome(), Outcome())
+    private func compare(_ title: String, targets: Targets, _ measure: (MeasuredServer) -> LoadResult) {
+        var (ours, theirs) = (LoadResult(), LoadResult())
         for _ in 0..<options.rounds {
             ours.merge(measured(covey, measure))
             if let etcd { theirs.merge(measured(etcd, measure)) }
@@ -169,21 +169,21 @@ final class ServerCases {
         report.add(title, figures(&ours, &theirs, targets))
     }
 
-    private func measured(_ server: MeasuredServer, _ measure: (MeasuredServer) -> Outcome) -> Outcome {
+    private func measured(_ server: MeasuredServer, _ measure: (MeasuredServer) -> LoadResult) -> LoadResult {
         let cpu = server.cpuSeconds
         var outcome = measure(server)
         outcome.cpu = server.cpuSeconds - cpu
         return outcome
     }
 
-    private func figures(_ ours: inout Outcome, _ theirs: inout Outcome, _ targets: Targets) -> [Figure] {
+    private func figures(_ ours: inout LoadResult, _ theirs: inout LoadResult, _ targets: Targets) -> [ComparisonRow] {
         [
-            Figure(name: "throughput", unit: "1/s", ours: ours.rate, theirs: theirs.rate, isBetterHigh: true, target: targets.rate),
-            Figure(name: "p50", unit: "us", ours: ours.latencies.percentile(0.5), theirs: theirs.latencies.percentile(0.5)),
-            Figure(
+            ComparisonRow(name: "throughput", unit: "1/s", ours: ours.rate, theirs: theirs.rate, isBetterHigh: true, target: targets.rate),
+            ComparisonRow(name: "p50", unit: "us", ours: ours.latencies.percentile(0.5), theirs: theirs.latencies.percentile(0.5)),
+            ComparisonRow(
                 name: "p99", unit: "us", ours: ours.latencies.percentile(0.99), theirs: theirs.latencies.percentile(0.99),
                 target: targets.p99),
-            Figure(
+            ComparisonRow(
                 name: "server CPU per 100,000", unit: "s", ours: ours.cpuPer100k, theirs: theirs.cpuPer100k, target: targets.cpu),
         ]
     }
@@ -196,20 +196,20 @@ final class ServerCases {
         let messages = (0..<4096).map { _ in
             PutRequest(key: hot, value: (0..<value.count).map { _ in digits[Int(random.next() & 15)] }).encoded()
         }
-        let load = { (server: MeasuredServer) -> Outcome in
+        let load = { (server: MeasuredServer) -> LoadResult in
             let load = UnaryLoad(.init(seconds: self.options.seconds), Self.method("Put"), messages[0]) { $1 = messages[$0 & 4095] }
             load.run(port: server.port)
             if load.failed > 0 { fail("\(server.name) failed a put") }
-            return Outcome(rates: [Double(load.completed) / load.seconds], count: load.completed, latencies: load.latencies)
+            return LoadResult(rates: [Double(load.completed) / load.seconds], count: load.completed, latencies: load.latencies)
         }
-        var results = [SentChanges.Result(), SentChanges.Result()]
+        var results = [BackupOverheadBench.Result(), BackupOverheadBench.Result()]
         for _ in 0..<(options.rounds * 2) {
             for (i, server) in [covey, etcd].enumerated() {
                 results[i].plain.merge(measured(server, load))
                 var sender = 0.0
                 results[i].sent.merge(
                     measured(server) {
-                        let (outcome, used) = SentChanges.measure($0, into: folder + "/sent-\($0.name)") { load(server) }
+                        let (outcome, used) = BackupOverheadBench.measure($0, into: directory + "/sent-\($0.name)") { load(server) }
                         sender = used
                         return outcome
                     })
@@ -220,31 +220,32 @@ final class ServerCases {
         report.add(
             "put, 256 bytes, every change sent to a backup (16 connections x 64)",
             [
-                Figure(name: "throughput", unit: "1/s", ours: ours.sent.rate, theirs: theirs.sent.rate, isBetterHigh: true),
-                Figure(name: "throughput lost to the backup", unit: "%", ours: ours.loss, theirs: theirs.loss, limit: 5),
-                Figure(name: "server CPU per 100,000", unit: "s", ours: ours.sent.cpuPer100k, theirs: theirs.sent.cpuPer100k),
-                Figure(name: "server CPU per 100,000, no backup", unit: "s", ours: ours.plain.cpuPer100k, theirs: theirs.plain.cpuPer100k),
-                Figure(name: "sender's CPU per 100,000", unit: "s", ours: ours.senderPer100k, theirs: theirs.senderPer100k),
+                ComparisonRow(name: "throughput", unit: "1/s", ours: ours.sent.rate, theirs: theirs.sent.rate, isBetterHigh: true),
+                ComparisonRow(name: "throughput lost to the backup", unit: "%", ours: ours.loss, theirs: theirs.loss, limit: 5),
+                ComparisonRow(name: "server CPU per 100,000", unit: "s", ours: ours.sent.cpuPer100k, theirs: theirs.sent.cpuPer100k),
+                ComparisonRow(
+                    name: "server CPU per 100,000, no backup", unit: "s", ours: ours.plain.cpuPer100k, theirs: theirs.plain.cpuPer100k),
+                ComparisonRow(name: "sender's CPU per 100,000", unit: "s", ours: ours.senderPer100k, theirs: theirs.senderPer100k),
             ])
     }
 
     /// One put at a time, compared with a bare write and fdatasync. A client that sleeps until its response arrives pays for waking up, as
     /// the server does for the request. A polling client excludes its own wake-up time.
     private func putOne() {
-        let disks = BareDisk.Kind.allCases.map { BareDisk("\(folder)/bare-\($0)", $0) }
+        let disks = RawDiskBaseline.Kind.allCases.map { RawDiskBaseline("\(directory)/bare-\($0)", $0) }
         for polls in [false, true] { putOne(disks, polls: polls) }
     }
 
-    private func putOne(_ disks: [BareDisk], polls: Bool) {
-        var (ours, theirs) = (Outcome(), Outcome())
+    private func putOne(_ disks: [RawDiskBaseline], polls: Bool) {
+        var (ours, theirs) = (LoadResult(), LoadResult())
         var bare = disks.map { _ in Latencies() }
-        let load = { (server: MeasuredServer) -> Outcome in
+        let load = { (server: MeasuredServer) -> LoadResult in
             let load = UnaryLoad(
                 .init(
                     connections: 1, streams: 1, seconds: self.options.seconds / 10, calls: self.options.calls, polls: polls),
                 Self.method("Put"), self.hotPut)
             load.run(port: server.port)
-            return Outcome(rates: [Double(load.completed) / load.seconds], count: load.completed, latencies: load.latencies)
+            return LoadResult(rates: [Double(load.completed) / load.seconds], count: load.completed, latencies: load.latencies)
         }
         // Disk speed varies from second to second, so the measurements alternate quickly.
         for _ in 0..<(options.rounds * 10) {
@@ -257,7 +258,7 @@ final class ServerCases {
         for (i, name) in ["growing file", "preallocated file"].enumerated() {
             let alone = bare[i].percentile(0.5)
             lines.append(
-                Figure(
+                ComparisonRow(
                     name: "p50 over a bare write + fdatasync, \(name) (\(fixed(alone, 0)) us)", unit: "x",
                     ours: ours.latencies.percentile(0.5) / alone, theirs: theirs.latencies.percentile(0.5) / alone, limit: 1.3))
         }
@@ -266,25 +267,25 @@ final class ServerCases {
 
     /// Runs each server's own `ctl watch`, with its output in a file, during transactions of many puts.
     private func watchPrint() {
-        guard etcd != nil, let tools = RealTools.etcd35 else { return }
-        var (ours, theirs) = (PrintedWatch.Result(), PrintedWatch.Result())
+        guard etcd != nil, let tools = ExternalTools.etcd35 else { return }
+        var (ours, theirs) = (WatchCommandBench.Result(), WatchCommandBench.Result())
         let calls = Int(options.seconds * 3_000)
         for _ in 0..<options.rounds {
             for server in servers {
                 let isOurs = server === covey
-                let watch = PrintedWatch(
-                    isOurs ? options.covey : tools + "/etcdctl", isOurs ? ["ctl"] : [], server: server, file: server.folder + "-printed")
+                let watch = WatchCommandBench(
+                    isOurs ? options.covey : tools + "/etcdctl", isOurs ? ["ctl"] : [], server: server, file: server.directory + "-printed")
                 let result = watch.run(transactions: calls)
                 if isOurs { ours.merge(result) } else { theirs.merge(result) }
             }
         }
         report.add(
-            "`ctl watch` under transactions of \(PrintedWatch.putsInOne) puts (16 connections)",
+            "`ctl watch` under transactions of \(WatchCommandBench.putsInOne) puts (16 connections)",
             [
-                Figure(name: "events put", unit: "1/s", ours: ours.putRate, theirs: theirs.putRate, isBetterHigh: true),
-                Figure(name: "events printed", unit: "1/s", ours: ours.printRate, theirs: theirs.printRate, isBetterHigh: true),
-                Figure(name: "last one printed after the last put", unit: "ms", ours: ours.behind, theirs: theirs.behind),
-                Figure(name: "tool CPU per 100,000 events", unit: "s", ours: ours.cpu, theirs: theirs.cpu),
+                ComparisonRow(name: "events put", unit: "1/s", ours: ours.putRate, theirs: theirs.putRate, isBetterHigh: true),
+                ComparisonRow(name: "events printed", unit: "1/s", ours: ours.printRate, theirs: theirs.printRate, isBetterHigh: true),
+                ComparisonRow(name: "last one printed after the last put", unit: "ms", ours: ours.behind, theirs: theirs.behind),
+                ComparisonRow(name: "tool CPU per 100,000 events", unit: "s", ours: ours.cpu, theirs: theirs.cpu),
             ])
     }
 
@@ -314,11 +315,11 @@ final class ServerCases {
         report.add(
             "\(options.keys) keys of 32 bytes, values of 256",
             [
-                Figure(name: "fill, puts", unit: "1/s", ours: a.rate, theirs: b.rate, isBetterHigh: true),
-                Figure(name: "fill, server CPU per 100,000", unit: "s", ours: a.cpu, theirs: b.cpu),
-                Figure(name: "resident memory, filled", unit: "MiB", ours: a.filled, theirs: b.filled, target: 2),
-                Figure(name: "restart to the first response", unit: "s", ours: a.restart, theirs: b.restart, target: 2),
-                Figure(name: "resident memory, restarted", unit: "MiB", ours: a.after, theirs: b.after, target: 2),
+                ComparisonRow(name: "fill, puts", unit: "1/s", ours: a.rate, theirs: b.rate, isBetterHigh: true),
+                ComparisonRow(name: "fill, server CPU per 100,000", unit: "s", ours: a.cpu, theirs: b.cpu),
+                ComparisonRow(name: "resident memory, filled", unit: "MiB", ours: a.filled, theirs: b.filled, target: 2),
+                ComparisonRow(name: "restart to the first response", unit: "s", ours: a.restart, theirs: b.restart, target: 2),
+                ComparisonRow(name: "resident memory, restarted", unit: "MiB", ours: a.after, theirs: b.after, target: 2),
             ])
     }
 }

@@ -22,11 +22,11 @@ enum StateBench {
                 index += 1
                 output.removeAll(keepingCapacity: true)
                 let applied = state.apply(index: index, term: 1, data: entry.rawSpan, isAwaited: awaited, output: &output)
-                guard applied.outcome == (awaited ? .answered : .silent) else { fatalError("\(applied)") }
+                guard applied.outcome == (awaited ? .responded : .noResponse) else { fatalError("\(applied)") }
                 if index % 1000 == 0 {
                     store.submit(state.takeBatch())
                     state.batchCommitted(store.committedBatch)
-                    state.kv.endTurn()
+                    state.kv.releaseView()
                 }
             }
         }
@@ -47,7 +47,7 @@ enum StateBench {
         MVCCBench.measure("range of a key", count) {
             for request in ranges {
                 output.removeAll(keepingCapacity: true)
-                guard (try? answer(request, state, &output)) != nil else { fatalError("a range") }
+                guard (try? respond(request, state, &output)) != nil else { fatalError("a range") }
             }
         }
         leases(count, state) { apply($0) }
@@ -57,7 +57,7 @@ enum StateBench {
     private static func key(_ i: Int) -> [UInt8] { Array("/registry/pods/\(i &* 2_654_435_761 % 1_000_003)".utf8) }
 
     private static func entries(
-        _ count: Int, user: AnyText = "", revision: UInt64 = 0, _ kind: (Int) -> InternalRaftRequest.Kind
+        _ count: Int, user: ByteString = "", revision: UInt64 = 0, _ kind: (Int) -> InternalRaftRequest.Kind
     ) -> [[UInt8]] {
         (0..<count).map { i in
             InternalRaftRequest(
@@ -66,7 +66,7 @@ enum StateBench {
         }
     }
 
-    private static func answer(_ request: [UInt8], _ state: StateMachine, _ output: inout [UInt8]) throws {
+    private static func respond(_ request: [UInt8], _ state: StateMachine, _ output: inout [UInt8]) throws {
         let view = try RangeRequestView(decoding: request.rawSpan)
         try state.range(view, .anonymous, into: &output)
     }

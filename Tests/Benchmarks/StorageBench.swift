@@ -12,9 +12,9 @@ enum StorageBench {
     private static let entryBytes = 300
     private static let rounds = 3
 
-    static func run(folder: String) {
-        var template = Array((folder + "/covey-bench-XXXXXX").utf8CString)
-        guard unsafe mkdtemp(&template) != nil else { fatalError("mkdtemp in \(folder): error \(errno)") }
+    static func run(directory: String) {
+        var template = Array((directory + "/covey-bench-XXXXXX").utf8CString)
+        guard unsafe mkdtemp(&template) != nil else { fatalError("mkdtemp in \(directory): error \(errno)") }
         let path = String(decoding: template.dropLast().map(UInt8.init(bitPattern:)), as: UTF8.self)
         defer { remove(path) }
         do { try measure(path) } catch { print("storage bench: \(error)") }
@@ -117,7 +117,7 @@ enum StorageBench {
         let start = now()
         let image = try store.snapshot()
         var total = 0
-        while let piece = image.next(32 << 10) { total += piece.count }
+        while let chunk = image.next(32 << 10) { total += chunk.count }
         return (view, get * 1000, Double(total) / 1e6 / (now() - start))
     }
 
@@ -157,14 +157,14 @@ enum StorageBench {
     }
 
     private static func remove(_ path: String) {
-        if let folder = unsafe opendir(path) {
-            while let entry = unsafe readdir(folder) {
+        if let directory = unsafe opendir(path) {
+            while let entry = unsafe readdir(directory) {
                 let name = unsafe withUnsafePointer(to: &entry.pointee.d_name) {
                     unsafe $0.withMemoryRebound(to: CChar.self, capacity: 256) { unsafe String(cString: $0) }
                 }
                 if name != ".", name != ".." { remove(path + "/" + name) }
             }
-            unsafe closedir(folder)
+            unsafe closedir(directory)
             unsafe rmdir(path)
         } else {
             unsafe unlink(path)

@@ -43,7 +43,7 @@ final class WatchLoad: StreamLoad {
         self.seconds = seconds
     }
 
-    func run(_ port: Int) -> Outcome {
+    func run(_ port: Int) -> LoadResult {
         connections = (0...lanes).map { LoadConnection(port: port, index: $0, owner: self) }
         var request = WatchCreateRequest()
         request.key = Array("bench/watched".utf8)
@@ -70,7 +70,7 @@ final class WatchLoad: StreamLoad {
         let took = Double(now - begin) / 1e9
         loop { putFinished == puts }
         connections = []
-        return Outcome(rates: [Double(events) / took], count: events, latencies: latencies)
+        return LoadResult(rates: [Double(events) / took], count: events, latencies: latencies)
     }
 
     override func message(_ connection: LoadConnection, _ stream: Int32, _ message: UnsafeRawBufferPointer) {
@@ -122,7 +122,7 @@ final class KeepAliveLoad: StreamLoad {
         self.seconds = seconds
     }
 
-    func run(_ port: Int) -> Outcome {
+    func run(_ port: Int) -> LoadResult {
         connections = (0..<lanes).map { LoadConnection(port: port, index: $0, owner: self) }
         let base = Int64(monotonic() & 0xffff_ffff_ffff)
         for i in 0..<leases {
@@ -153,7 +153,7 @@ final class KeepAliveLoad: StreamLoad {
         loop { now >= deadline && inFlight == 0 }
         let took = Double(now - begin) / 1e9
         connections = []
-        return Outcome(rates: [Double(done) / took], count: done, latencies: latencies)
+        return LoadResult(rates: [Double(done) / took], count: done, latencies: latencies)
     }
 
     override func message(_ connection: LoadConnection, _ stream: Int32, _ message: UnsafeRawBufferPointer) {

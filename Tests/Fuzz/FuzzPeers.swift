@@ -80,7 +80,7 @@ private func checkRoundTrip(_ message: Message) {
 
 private func fuzzRequests(_ bytes: [UInt8]) {
     checkChunkingInvariance(bytes) { chunks in
-        var parser = RequestParser()
+        var parser = BufferingRequestParser()
         var requests: [HTTPRequest] = []
         do throws(HTTPError) {
             for part in chunks {

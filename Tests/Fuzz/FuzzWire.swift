@@ -151,7 +151,7 @@ private final class FuzzOwner: ServerSessionOwner {
     }
 
     func streamClosed(_ slot: Int, errorCode: UInt32) { events += [3, Int(errorCode)] }
-    func roomAvailable(_ slot: Int) {}
+    func canSendMore(_ slot: Int) {}
     func pingReceived() { events.append(4) }
     func pingAcknowledged() { events.append(5) }
 }

@@ -3,13 +3,13 @@
 import Primitives
 import Raft
 
-extension World {
+extension SimulatedCluster {
     private func someHost() -> SimulatedHost { hosts[Int.random(in: 0..<hosts.count, using: &random)] }
 
     func injectFault() {
         if plan.stalls, random.chance(1, in: 6) { return stallLink() }
         if plan.triggers, random.chance(1, in: 3) { return armTrigger() }
-        switch Int.random(in: 0..<(plan.oldCopies ? 16 : 13), using: &random) {
+        switch Int.random(in: 0..<(plan.diskRollbacks ? 16 : 13), using: &random) {
         case 0..<4 where plan.crashes: crash(someHost())
         case 4 where plan.crashes:
             for host in hosts where random.chance(2, in: 3) { crash(host) }
@@ -24,11 +24,11 @@ extension World {
             host.isDiskSlow.toggle()
         case 10 where plan.transfers: transfer()
         case 11: someHost().drift(using: &random)
-        case 12 where plan.refusals: tellGone(someHost())
+        case 12 where plan.refusals: reportExit(someHost())
         case 13:
             let host = someHost()
             if host.isUp { host.makeCopy() }
-        case 14, 15: prepareToForget()
+        case 14, 15: prepareRollback()
         default: break
         }
     }
@@ -36,7 +36,7 @@ extension World {
     func crash(_ host: SimulatedHost, atLeast: Microseconds = 1_000, atMost: Microseconds = 800_000) {
         guard host.isUp else { return }
         host.crash()
-        if plan.refusals { tellGone(host) }
+        if plan.refusals { reportExit(host) }
         schedule(after: Int.random(in: atLeast...atMost, using: &random), .start(host.id))
     }
 
@@ -71,20 +71,20 @@ extension World {
 
     // MARK: - Disk rollback
 
-    /// Sets up the situation that `Promise` protects against, because it hardly ever arises by chance. One member's disk is copied, a
+    /// Sets up the situation that `AckWatermark` protects against, because it hardly ever arises by chance. One member's disk is copied, a
     /// minority is partitioned away, and the entries written next are on the disks of a bare majority only.
-    private func prepareToForget() {
+    private func prepareRollback() {
         guard let leader, leader.pausedUntil <= now, let voters = leader.node?.raft.confState.voters, voters.count > 2 else { return }
         let others = voters.filter { $0 != leader.id }.shuffled(using: &random)
         let behind = Array(others.suffix((voters.count - 1) / 2))
         host(others[0]).makeCopy()
         cut(behind, bothWays: true)
-        schedule(after: Int.random(in: 30_000...300_000, using: &random), .forget(others[0]))
+        schedule(after: Int.random(in: 30_000...300_000, using: &random), .rollBack(others[0]))
     }
 
     /// Rolls the member back to its old disk copy, crashes the leader, and heals the partition. With the rolled-back member's vote, a
     /// member that lacks committed entries could become the leader.
-    func forget(_ id: MemberID) {
+    func rollBack(_ id: MemberID) {
         guard isFaulty else { return }
         let leader = leader
         crash(host(id), atMost: 100_000)
@@ -94,17 +94,17 @@ extension World {
 
     /// Only one member at a time may be rolled back, and only if the others can elect a leader without it. No protocol survives the
     /// rollback of a majority.
-    func mayForget(_ host: SimulatedHost) -> Bool {
+    func mayRollBack(_ host: SimulatedHost) -> Bool {
         let voters = leader?.node?.raft.confState.voters ?? []
-        return isFaulty && voters.count > 2 && !hosts.contains { $0.isForgetful && $0.id != host.id } && random.chance(2, in: 3)
+        return isFaulty && voters.count > 2 && !hosts.contains { $0.isRolledBack && $0.id != host.id } && random.chance(2, in: 3)
     }
 
     // MARK: - Other faults
 
     /// Reports to most other members, each at a different time, that this member's process has exited.
-    private func tellGone(_ gone: SimulatedHost) {
+    private func reportExit(_ gone: SimulatedHost) {
         for host in hosts where host.id != gone.id && host.isUp && random.chance(3, in: 4) {
-            schedule(after: Int.random(in: 100...plan.tick, using: &random), .goneReport(host.id, host.life, gone.id))
+            schedule(after: Int.random(in: 100...plan.tick, using: &random), .goneReport(host.id, host.incarnation, gone.id))
         }
     }
 
@@ -129,7 +129,7 @@ extension World {
     /// Adds, promotes and removes members. There are at most a handful, and always at least one voter.
     func operate() {
         retireRemoved()
-        guard isFaulty, let leader, leader.pausedUntil <= now, !hosts.contains(where: \.isForgetful) else { return }
+        guard isFaulty, let leader, leader.pausedUntil <= now, !hosts.contains(where: \.isRolledBack) else { return }
         let conf = leader.node!.raft.confState
         if let learner = conf.learners.first, random.chance(2, in: 3) {
             let status = leader.node!.raft.peerStatus.first { $0.id == learner }
@@ -170,18 +170,18 @@ extension World {
     func expel(_ id: MemberID) {
         guard host(id).isUp else { return }
         log(id, "learns that it is removed, and stops")
-        host(id).isStoppedForGood = true
+        host(id).isRetired = true
         host(id).crash()
     }
 
     /// A removed member stops only when the remaining ones know about the removal. Before that, they may still need it.
     private func retireRemoved() {
-        for host in hosts where !host.isStoppedForGood && host.isUp {
+        for host in hosts where !host.isRetired && host.isUp {
             guard let removedAt = host.removedAt else { continue }
             let staying = host.node!.raft.confState.voters
             guard staying.allSatisfy({ self.host($0).applied >= removedAt }) else { continue }
             log(host.id, "is removed and stops")
-            host.isStoppedForGood = true
+            host.isRetired = true
             host.crash()
         }
     }

@@ -3,11 +3,11 @@
 // returned may have happened at any time after their call.
 
 struct HistoryOperation {
-    var command: Command
+    var command: RegisterCommand
     var call: Int
     /// Nil when the client gave up, so that the result is unknown.
     var end: Int?
-    var outcome: Outcome?
+    var outcome: RegisterOutcome?
     /// The revision in the response header.
     var revision: Int64 = 0
 }
@@ -16,11 +16,11 @@ enum Linearizability {
     /// Revisions order all operations, whatever the key: a later request never sees an earlier revision, and every write has its
     /// own. Returns nil, or two operations that contradict each other.
     static func checkRevisions(_ history: [HistoryOperation]) -> [HistoryOperation]? {
-        let answered = history.filter { $0.end != nil }
-        let byEnd = answered.sorted { $0.end! < $1.end! }
+        let responded = history.filter { $0.end != nil }
+        let byEnd = responded.sorted { $0.end! < $1.end! }
         var done = 0
         var newest: HistoryOperation?
-        for operation in answered.sorted(by: { $0.call < $1.call }) {
+        for operation in responded.sorted(by: { $0.call < $1.call }) {
             while done < byEnd.count, byEnd[done].end! < operation.call {
                 if byEnd[done].revision > newest?.revision ?? 0 { newest = byEnd[done] }
                 done += 1
@@ -102,7 +102,7 @@ enum Linearizability {
             while unfinished > 0 {
                 if at != end && nodes[at].isCall {
                     let i = nodes[at].operation
-                    let (after, result) = Command.perform(operations[i].command.operation, on: value)
+                    let (after, result) = RegisterCommand.perform(operations[i].command.operation, on: value)
                     if operations[i].outcome == nil || operations[i].outcome == result {
                         done[i / 64] |= 1 << UInt64(i % 64)
                         if tried.insert(Position(done: done, value: after)).inserted {

@@ -6,7 +6,7 @@ import Protobuf
 import StateMachine
 
 /// A request as it appears in a log entry.
-struct Request {
+struct LogRequest {
     var kind: UInt32
     var body: Bytes
 
@@ -17,14 +17,14 @@ struct Request {
 
     init(_ message: some LoggedMessage) { self.init(type(of: message).requestKind, message) }
 
-    static func put(_ request: PutRequest) -> Request { Request(RequestKind.put, request) }
-    static func delete(_ request: DeleteRangeRequest) -> Request { Request(RequestKind.deleteRange, request) }
-    static func txn(_ request: TxnRequest) -> Request { Request(RequestKind.txn, request) }
+    static func put(_ request: PutRequest) -> LogRequest { LogRequest(RequestKind.put, request) }
+    static func delete(_ request: DeleteRangeRequest) -> LogRequest { LogRequest(RequestKind.deleteRange, request) }
+    static func txn(_ request: TxnRequest) -> LogRequest { LogRequest(RequestKind.txn, request) }
 
     func entry(id: UInt64, _ identity: Identity) -> Bytes {
         var header = RequestHeader()
         header.id = id
-        header.username = AnyText(identity.user)
+        header.username = ByteString(identity.user)
         header.authRevision = identity.authRevision
         var data: Bytes = []
         InternalRaftRequest.append(to: &data, header: header, kindField: kind, body: body.rawSpan)
@@ -33,7 +33,7 @@ struct Request {
 }
 
 /// The outcome of a request.
-enum Answer {
+enum ProposalResult {
     case done(Bytes)
     /// The request has certainly changed nothing.
     case refused
@@ -43,7 +43,7 @@ enum Answer {
 
 /// An operation on one of a few keys that nothing else touches, so that its history can be checked. Every value is written only
 /// once, and each write returns the previous value.
-struct Command: Equatable {
+struct RegisterCommand: Equatable {
     enum Operation: Equatable {
         case read
         case write(UInt64)
@@ -60,7 +60,7 @@ struct Command: Equatable {
     var keyBytes: Bytes { [0x72, 0x30 + UInt8(key)] }
 
     /// Nil for a read, which is not written into the log.
-    var request: Request? {
+    var request: LogRequest? {
         switch operation {
         case .read: return nil
         case .write(let value): return .put(PutRequest(key: keyBytes, value: bigEndian(value), prevKv: true))
@@ -79,40 +79,41 @@ struct Command: Equatable {
     }
 
     /// The effect of an operation on a value, without concurrency. 0 means that there is no value.
-    static func perform(_ operation: Operation, on value: UInt64) -> (after: UInt64, result: Outcome) {
+    static func perform(_ operation: Operation, on value: UInt64) -> (after: UInt64, result: RegisterOutcome) {
         switch operation {
-        case .read: (value, Outcome(value: value, succeeded: true))
-        case .write(let new): (new, Outcome(value: value, succeeded: true))
-        case .delete: (0, Outcome(value: value, succeeded: value != 0))
+        case .read: (value, RegisterOutcome(value: value, succeeded: true))
+        case .write(let new): (new, RegisterOutcome(value: value, succeeded: true))
+        case .delete: (0, RegisterOutcome(value: value, succeeded: value != 0))
         case .compareAndSwap(let expected, let new):
-            value == expected ? (new, Outcome(value: value, succeeded: true)) : (value, Outcome(value: value, succeeded: false))
+            value == expected
+                ? (new, RegisterOutcome(value: value, succeeded: true)) : (value, RegisterOutcome(value: value, succeeded: false))
         }
     }
 
     /// Decodes the outcome and revision from a server's response.
-    func outcome(_ answer: Bytes) throws -> (Outcome, revision: Int64) {
+    func outcome(_ reply: Bytes) throws -> (RegisterOutcome, revision: Int64) {
         func value(_ pair: KeyValue?) -> UInt64 { pair.flatMap { bigEndianNumber($0.value.rawSpan) } ?? 0 }
         switch operation {
         case .read:
-            let response = try RangeResponse(decoding: answer)
-            return (Outcome(value: value(response.kvs.first), succeeded: true), response.header?.revision ?? 0)
+            let response = try RangeResponse(decoding: reply)
+            return (RegisterOutcome(value: value(response.kvs.first), succeeded: true), response.header?.revision ?? 0)
         case .write:
-            let response = try PutResponse(decoding: answer)
-            return (Outcome(value: value(response.prevKv), succeeded: true), response.header?.revision ?? 0)
+            let response = try PutResponse(decoding: reply)
+            return (RegisterOutcome(value: value(response.prevKv), succeeded: true), response.header?.revision ?? 0)
         case .delete:
-            let response = try DeleteRangeResponse(decoding: answer)
-            return (Outcome(value: value(response.prevKvs.first), succeeded: response.deleted == 1), response.header?.revision ?? 0)
+            let response = try DeleteRangeResponse(decoding: reply)
+            return (RegisterOutcome(value: value(response.prevKvs.first), succeeded: response.deleted == 1), response.header?.revision ?? 0)
         case .compareAndSwap(let expected, _):
-            let response = try TxnResponse(decoding: answer)
+            let response = try TxnResponse(decoding: reply)
             var found = expected
             if !response.succeeded, case .responseRange(let range)? = response.responses.first?.response { found = value(range.kvs.first) }
-            return (Outcome(value: found, succeeded: response.succeeded), response.header?.revision ?? 0)
+            return (RegisterOutcome(value: found, succeeded: response.succeeded), response.header?.revision ?? 0)
         }
     }
 }
 
 /// The result of an operation: the value it found, and whether it took effect.
-struct Outcome: Equatable {
+struct RegisterOutcome: Equatable {
     var value: UInt64
     var succeeded: Bool
 }

@@ -10,28 +10,28 @@ import ReplicaCore
 import StateMachine
 
 extension SimulatedHost {
-    func turn() {
-        turnBegins()
+    func runIteration() {
+        beginIteration()
         guard let node else { return }
         setClock()
         node.proposals.offer(to: &node.raft)
-        for read in node.askForReads(id: world.newID(), now: now) { read.body(nil) }
+        for read in node.requestReadIndex(id: world.newID(), now: now) { read.body(nil) }
         while self.node === node, let action = node.next() {
-            if world.dies(self) { return }
+            if world.maybeCrash(self) { return }
             perform(action, node)
         }
         guard self.node === node else { return }
-        notePromise(node)
+        saveAckWatermark(node)
         submitBatch(force: false)
         compactSlice(node)
-        if hub.hasLagging, !hub.catchUp(node.state.kv, self, budget: 20) { scheduleTurn() }
-        node.state.kv.endTurn()
+        if hub.hasLagging, !hub.catchUp(node.state.kv, self, budget: 20) { scheduleIteration() }
+        node.state.kv.releaseView()
         startSync()
     }
 
     private func perform(_ action: MemberCore.Action, _ node: MemberCore) {
         switch action {
-        case .noteSilence(let after): noteSilence(after)
+        case .persistFencing(let after): persistFence(after)
         case .followLeader(let leader): follow(leader, node)
         case .accept(let snapshot): accept(snapshot, node)
         case .write(let entries, let hardState): write(entries, hardState, node)
@@ -41,10 +41,10 @@ extension SimulatedHost {
             // Check first, because applying a membership change alters the quorum.
             checkCommit(node)
             apply(entries, node)
-        case .confirm(let answers):
-            for answer in answers { node.reads.confirm(answer, now: now) }
+        case .confirm(let responses):
+            for response in responses { node.reads.confirm(response, now: now) }
             run(node.reads.takeReady(applied: world.breakage == .readsTooEarly ? .max : node.state.appliedIndex))
-            for read in node.askForReads(id: world.newID(), now: now) { read.body(nil) }
+            for read in node.requestReadIndex(id: world.newID(), now: now) { read.body(nil) }
         }
     }
 
@@ -56,7 +56,7 @@ extension SimulatedHost {
         world.log(id, "is \(leader.role), leader \(leader.leader), term \(node.raft.term)")
         if leader.role == .leader { world.oracle.leads(node.raft) }
         _ = node.leadershipChanged(leader)
-        for read in node.reads.takeAsked() { read.body(EtcdError.leaderChanged) }
+        for read in node.reads.takeInFlight() { read.body(EtcdError.leaderChanged) }
     }
 
     // MARK: - The log
@@ -86,12 +86,12 @@ extension SimulatedHost {
         if world.isFaulty && (isDiskSlow || world.random.chance(1, in: world.plan.slowSyncOneIn)) {
             time += Int.random(in: 0...300_000, using: &world.random)
         }
-        world.schedule(after: time, .syncDone(id, life))
+        world.schedule(after: time, .syncDone(id, incarnation))
     }
 
     func syncDone() {
         if let ticket = disk.endSync() { persisted(through: ticket) }
-        scheduleTurn()
+        scheduleIteration()
     }
 
     func persisted(through ticket: WriteTicket) {
@@ -109,11 +109,11 @@ extension SimulatedHost {
 
     private func apply(_ entries: [Entry], _ node: MemberCore) {
         for entry in entries where !node.hasApplied(entry) {
-            if world.dies(self) { return }
+            if world.maybeCrash(self) { return }
             if entry.index != applied + 1 { world.fail("\(id) applies entry \(entry.index) after \(applied)") }
             applied = entry.index
             if entry.kind == .normal { apply(entry, node) } else { applyMembership(entry, node) }
-            if world.history.isKnown(applied) { world.history.stands(node.state, member: id) }
+            if world.history.isKnown(applied) { world.history.verifyState(node.state, member: id) }
         }
         run(node.applied(through: entries[entries.count - 1].index))
     }
@@ -125,14 +125,14 @@ extension SimulatedHost {
         // Sometimes a member builds a response although no client is waiting. This must not affect the state, and all responses must be
         // equal.
         let isAwaited = done != nil || (entry.index &+ id.rawValue) % 4 == 0
-        var answer: Bytes = []
-        let result = node.apply(entry, data, isAwaited: isAwaited, output: &answer)
+        var response: Bytes = []
+        let result = node.apply(entry, data, isAwaited: isAwaited, output: &response)
         if case .halt(let reason) = result.effect { world.fail("\(id) halts: \(reason)") }
-        world.applied(entry.index, requestID, result, answer, node.state, by: id)
+        world.applied(entry.index, requestID, result, response, node.state, by: id)
         if done != nil { world.acknowledgedIndex = max(world.acknowledgedIndex, entry.index) }
-        if let done { done(result.hasFailed ? .refused : .done(answer)) }
+        if let done { done(result.hasFailed ? .refused : .done(response)) }
         if result.hasChanges { hub.notify(node.state.kv, self) }
-        while hub.isTelling { hub.tellMore(node.state.kv, self) }
+        while hub.isNotifying { hub.continueNotifying(node.state.kv, self) }
         guard case .termBegan = result.effect else { return }
         node.reads.retry(&node.raft, askedBefore: .max, now: now, nextID: world.newID)
         if world.breakage == .forgetsLeases { node.state.lessor.demote() }

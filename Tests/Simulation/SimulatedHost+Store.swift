@@ -37,9 +37,9 @@ extension SimulatedHost {
         settings.lease.electionTimeout = Nanoseconds(10 * world.plan.tick) * 1_000
         settings.learnersMax = 2
         // Report disk waits now and then, because reads then yield at additional points.
-        let breather = Breather()
+        let breather = YieldPoint()
         var looks = 0
-        breather.lookAtDisk = {
+        breather.diskStallCheck = {
             looks += 1
             return looks % 3 == 0
         }
@@ -60,11 +60,11 @@ extension SimulatedHost {
         if marks.isDue(at: index), !isInstalling {
             let document = node.state.membership.snapshotDocument
             let file = SnapFile(data: document, index: index, term: node.state.appliedTerm, confState: [])
-            marks.describe(file)
-            if world.breakage == .marksBeforeStored { _ = marks.take(storedThrough: index).map(write) }
+            marks.capture(file)
+            if world.breakage == .snapshotsBeforeStored { _ = marks.takeFileToWrite(storedThrough: index).map(write) }
         }
         let batch = node.batches.take(from: node.state, now: now)
-        if batch.number % 4 == 0 { world.history.stands(node.state, member: id) }
+        if batch.number % 4 == 0 { world.history.verifyState(node.state, member: id) }
         let store = disk.store
         store.submit(batch)
         if store.waitingBatches == 1 { scheduleCommit(store) }
@@ -73,7 +73,7 @@ extension SimulatedHost {
     private func scheduleCommit(_ store: InMemoryStore) {
         var time = Int.random(in: 100...world.plan.storeSyncMax, using: &world.random)
         if world.isFaulty && isDiskSlow { time += Int.random(in: 0...300_000, using: &world.random) }
-        world.schedule(after: time, .call(id, life, { $0.commit(store) }))
+        world.schedule(after: time, .call(id, incarnation, { $0.commit(store) }))
     }
 
     private func commit(_ store: InMemoryStore) {
@@ -82,11 +82,11 @@ extension SimulatedHost {
         store.commit(Int.random(in: 1...store.waitingBatches, using: &world.random))
         node.state.batchCommitted(store.committedBatch)
         for waiter in node.batches.committed(store.committedBatch) { waiter() }
-        if let file = marks.take(storedThrough: node.batches.storedIndex) { write(file) }
+        if let file = marks.takeFileToWrite(storedThrough: node.batches.storedIndex) { write(file) }
         let kept = LogIndex(world.plan.catchUpEntries)
-        if let index = node.batches.forgettable(node.raft, kept: kept, atLeast: min(kept, 20)) { node.raft.compact(to: index) }
+        if let index = node.batches.compactableIndex(node.raft, kept: kept, atLeast: min(kept, 20)) { node.raft.compact(to: index) }
         if store.waitingBatches > 0 { scheduleCommit(store) }
-        scheduleTurn()
+        scheduleIteration()
     }
 
     private func whenStored(_ body: @escaping () -> Void) {
@@ -100,23 +100,23 @@ extension SimulatedHost {
         world.schedule(
             after: time,
             .call(
-                id, life,
+                id, incarnation,
                 { host in
                     guard host.marks.mark(file, after: host.disk.newestTicket) != nil else { return }
                     host.disk.write([.mark(file)])
-                    host.scheduleTurn()
+                    host.scheduleIteration()
                 }))
     }
 
     func compactSlice(_ node: MemberCore) {
         guard node.state.kv.isCompacting, node.batches.count <= 4 else { return }
-        if !node.state.kv.compactionStep(budget: 20) { scheduleTurn() }
+        if !node.state.kv.compactionStep(budget: 20) { scheduleIteration() }
     }
 
     // MARK: - Snapshots
 
     func sendStore(_ message: Message) {
-        if world.breakage == .sendsOldStores { return sendImage(message) }
+        if world.breakage == .sendsStaleSnapshots { return sendImage(message) }
         whenStored { [unowned self] in sendImage(message) }
     }
 
@@ -126,12 +126,12 @@ extension SimulatedHost {
         let view = image.view()
         var membership = Membership()
         do { try membership.restore(view) } catch { unreachable("\(error)") }
-        let isOld = world.breakage == .sendsOldStores
+        let isOld = world.breakage == .sendsStaleSnapshots
         let index = isOld ? node.state.appliedIndex : StateMachine.appliedIndex(in: view)
         let term = isOld ? node.state.appliedTerm : StateMachine.appliedTerm(in: view)
         guard index >= message.snapshot!.metadata.index, node.raft.term == message.term else {
             node.raft.reportSnapshot(to: message.to, succeeded: false)
-            return scheduleTurn()
+            return scheduleIteration()
         }
         let conf = ConfState(
             voters: membership.voters.map(\.id), learners: membership.members.filter(\.isLearner).map(\.id))
@@ -166,7 +166,7 @@ extension SimulatedHost {
         if let index = marks.keep(mark) { disk.release(upTo: index) }
         checkedCommit = max(checkedCommit, metadata.index)
         let time = Int.random(in: 0...20_000, using: &world.random)
-        world.schedule(after: time, .call(id, life, { $0.install(snapshot) }))
+        world.schedule(after: time, .call(id, incarnation, { $0.install(snapshot) }))
     }
 
     private func install(_ snapshot: Snapshot) {
@@ -178,13 +178,13 @@ extension SimulatedHost {
         isInstalling = false
         applied = node.state.appliedIndex
         world.log(id, "continues from a snapshot at \(applied)")
-        world.history.stands(node.state, member: id)
+        world.history.verifyState(node.state, member: id)
         if node.state.membership.removed.contains(id) && removedAt == nil { removedAt = applied }
         submitBatch(force: true)
         if world.breakage != .forgetsWatchers { hub.storeReplaced(known: known, by: node.state.kv) }
         for waiter in node.batches.takeWaiters() { waiter() }
         run(node.reads.takeReady(applied: applied))
-        scheduleTurn()
+        scheduleIteration()
     }
 }
 

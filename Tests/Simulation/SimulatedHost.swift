@@ -15,41 +15,41 @@ import StateMachine
 
 final class SimulatedHost {
     let id: MemberID
-    unowned let world: World
+    unowned let world: SimulatedCluster
     private(set) var node: MemberCore?
     /// The number of starts. Events scheduled before the last restart are ignored.
-    private(set) var life = 0
-    var disk = Disk()
+    private(set) var incarnation = 0
+    var disk = SimulatedDisk()
     var hub = WatchHub(seed: 1)
-    var marks = LogMarks(every: 1, filesKept: 2, lastIndex: 0, indexes: [])
+    var marks = WALRetention(every: 1, filesKept: 2, lastIndex: 0, indexes: [])
     var removedAt: LogIndex?
     var applied: LogIndex = 0
     var checkedCommit: LogIndex = 0
     var isInstalling = false
-    private var isTurnScheduled = false
+    private var isIterationScheduled = false
 
     var tick: Microseconds
     var pausedUntil: Microseconds = 0
     /// After a pause, messages from members arrive slightly later than those from clients, because a process may read its sockets
     /// in any order.
-    var deafUntil: Microseconds = 0
+    var peerInputPausedUntil: Microseconds = 0
     var isDiskSlow = false
-    var isStoppedForGood = false
+    var isRetired = false
     /// A random offset, because the monotonic clocks of different machines are unrelated.
     private let clockStart: UInt64
 
     /// The ack watermark, stored outside the disk. On a real member it may be one tick old.
-    private var mark: Promise?
+    private var mark: AckWatermark?
     /// A copy of the disk from some time ago.
-    private var copy: Disk?
-    private var silentAfter: Term?
+    private var copy: SimulatedDisk?
+    private var fencedAfter: Term?
     /// The disk was rolled back to an old copy, and the member is fenced or has not restarted yet.
-    private(set) var isForgetful = false
+    private(set) var isRolledBack = false
 
     /// The waiting clients, by the ids of their requests.
-    var waiting: [UInt64: (Answer) -> Void] = [:]
+    var waiting: [UInt64: (ProposalResult) -> Void] = [:]
 
-    init(id: MemberID, world: World) {
+    init(id: MemberID, world: SimulatedCluster) {
         self.id = id
         self.world = world
         tick = world.plan.tick * Int.random(in: 90...110, using: &world.random) / 100
@@ -64,43 +64,43 @@ final class SimulatedHost {
     // MARK: - Lifecycle
 
     /// Bootstraps the log with the entries that add the initial members.
-    func found(_ entries: [Entry]) {
+    func bootstrap(_ entries: [Entry]) {
         disk.write(entries.map { .entry($0) } + [.hardState(HardState(term: 1, commit: LogIndex(entries.count)))])
         _ = disk.sync()
     }
 
     func start() {
         invariant(!isUp, "started twice")
-        life += 1
+        incarnation += 1
         let state = openState()
         var restart = RaftNode.Restart(
             mark: (disk.newestMark.index, disk.newestMark.term), hardState: disk.hardState, entries: disk.entriesBehindMark, state)
         if restart.lacksCommitted { world.fail("\(id) restarts with a log that ends before its commit index") }
-        restart.promise = mark
-        restart.silentAfter = silentAfter
-        let node = MemberCore(RaftNode(settings: settings(), seed: world.random.next(), restart: restart), state, silentAfter: silentAfter)
+        restart.ackWatermark = mark
+        restart.fencedAfter = fencedAfter
+        let node = MemberCore(RaftNode(settings: settings(), seed: world.random.next(), restart: restart), state, fencedAfter: fencedAfter)
         self.node = node
         // Persist the fence first, so that it survives a crash that happens right now.
-        noteSilence(node.raft.silentAfter)
+        persistFence(node.raft.fencedAfter)
         applied = state.appliedIndex
         checkedCommit = node.raft.commitIndex
-        marks = LogMarks(
+        marks = WALRetention(
             every: LogIndex(world.plan.snapshotEvery), filesKept: 2, lastIndex: disk.newestMark.index, indexes: [disk.newestMark.index])
         hub = WatchHub(seed: world.random.next())
         // On every second member, two changes already count as a large revision.
         if id.rawValue % 2 == 0 { hub.sliceWeight = 250 }
         isInstalling = false
-        isTurnScheduled = false
+        isIterationScheduled = false
         pausedUntil = 0
-        deafUntil = 0
+        peerInputPausedUntil = 0
         world.log(
             id,
             "starts at term \(node.raft.term), log \(node.raft.firstIndex)...\(node.raft.lastIndex), commit \(node.raft.commitIndex), "
                 + "applied \(applied)")
-        world.history.stands(state, member: id)
-        world.schedule(after: Int.random(in: 1...tick, using: &world.random), .tick(id, life))
+        world.history.verifyState(state, member: id)
+        world.schedule(after: Int.random(in: 1...tick, using: &world.random), .tick(id, incarnation))
         // Apply the committed entries now, because they determine the voters.
-        turn()
+        runIteration()
     }
 
     private func settings() -> Raft.Settings {
@@ -111,9 +111,9 @@ final class SimulatedHost {
         settings.applyBytesMax = plan.applyBytesMax
         settings.inflightMessagesMax = plan.inflightMessagesMax
         settings.appliesBeforeStable = plan.appliesBeforeStable
-        settings.sabotage = world.breakage?.sabotage ?? []
+        settings.injectedBugs = world.breakage?.sabotage ?? []
         // This emulates an etcd leader in a mixed cluster, which relies on TCP not to duplicate requests.
-        if plan.duplicatePercent == 0, id.rawValue % 2 == 0 { settings.sabotage.insert(.confirmsReadsByToken) }
+        if plan.duplicatePercent == 0, id.rawValue % 2 == 0 { settings.injectedBugs.insert(.confirmsReadsByToken) }
         return settings
     }
 
@@ -122,32 +122,32 @@ final class SimulatedHost {
         world.log(id, "crashes")
         self.node = nil
         disk.crash(using: &world.random)
-        if let old = copy, world.mayForget(self) {
+        if let old = copy, world.mayRollBack(self) {
             world.log(id, "is rolled back to an old disk copy")
             disk = old
-            silentAfter = nil
-            isForgetful = true
+            fencedAfter = nil
+            isRolledBack = true
         }
         copy = nil
         if world.breakage == .forgetsVote { disk.forgetVote() }
         if world.breakage == .losesSyncedEntry { disk.loseLastEntry() }
         if world.breakage == .losesIndex { disk.loseIndex() }
-        let unanswered = waiting.sorted { $0.key < $1.key }
+        let withoutResponse = waiting.sorted { $0.key < $1.key }
         waiting = [:]
-        for (_, done) in unanswered { done(.lost) }
+        for (_, done) in withoutResponse { done(.lost) }
         for read in node.reads.takeAll() { read.body(EtcdError.stopped) }
     }
 
-    func noteSilence(_ after: Term?) {
-        guard silentAfter != after else { return }
-        silentAfter = after
-        isForgetful = after != nil
+    func persistFence(_ after: Term?) {
+        guard fencedAfter != after else { return }
+        fencedAfter = after
+        isRolledBack = after != nil
         world.log(id, after.map { "is fenced: it lost data that it acknowledged in term \($0)" } ?? "is no longer fenced")
     }
 
     func pause(using random: inout SeededRandom) {
         pause(until: world.now + Int.random(in: 10_000...600_000, using: &random))
-        if random.chance(1, in: 2) { deafUntil = pausedUntil + Int.random(in: 0...5_000, using: &random) }
+        if random.chance(1, in: 2) { peerInputPausedUntil = pausedUntil + Int.random(in: 0...5_000, using: &random) }
     }
 
     func pause(until end: Microseconds) {
@@ -164,7 +164,7 @@ final class SimulatedHost {
     /// Copies everything that is synced.
     func makeCopy() { copy = disk.copy() }
 
-    func notePromise(_ node: MemberCore) { if let promise = node.raft.promise { mark = promise } }
+    func saveAckWatermark(_ node: MemberCore) { if let promise = node.raft.ackWatermark { mark = promise } }
 
     // MARK: - Input
 
@@ -172,18 +172,18 @@ final class SimulatedHost {
         guard let node else { return }
         setClock()
         node.raft.tick()
-        let patience = UInt64(12 * tick) * 1_000
+        let timeout = UInt64(12 * tick) * 1_000
         node.reads.retry(&node.raft, askedBefore: now - UInt64(5 * tick) * 1_000, now: now, nextID: world.newID)
-        for read in node.reads.takeExpired(before: now - 60 * patience) { read.body(EtcdError.timeout) }
-        node.proposals.expire(before: now - 60 * patience)
+        for read in node.reads.takeExpired(before: now - 60 * timeout) { read.body(EtcdError.timeout) }
+        node.proposals.expire(before: now - 60 * timeout)
         if world.breakage == .expiresEarly { node.state.clock.now += 300 * .millisecond }
         for lease in node.takeExpiredLeases(max: 64) {
             world.log(id, "finds that lease \(lease) has expired")
-            let request = Request(LeaseRevokeRequest(id: lease.rawValue)).entry(id: world.newID(), identity())
+            let request = LogRequest(LeaseRevokeRequest(id: lease.rawValue)).entry(id: world.newID(), identity())
             node.proposals.add(WaitingProposals.Proposal(data: request, started: now, onlyIn: node.raft.term))
         }
-        world.schedule(after: tick, .tick(id, life))
-        scheduleTurn()
+        world.schedule(after: tick, .tick(id, incarnation))
+        scheduleIteration()
     }
 
     func setClock() {
@@ -196,7 +196,7 @@ final class SimulatedHost {
         guard !node.state.membership.removed.contains(message.from) else { return world.expel(message.from) }
         node.raft.step(message)
         if node.raft.rejections > 0 { world.fail("\(id) rejects a message of \(message.from): \(node.raft.lastRejection)") }
-        scheduleTurn()
+        scheduleIteration()
     }
 
     /// The identity of a caller, as a server writes it into the log.
@@ -205,10 +205,10 @@ final class SimulatedHost {
         return Identity(user: Bytes(user.utf8), authRevision: auth.revision)
     }
 
-    func ask(_ request: Request, id: UInt64, as user: String = "root", _ done: @escaping (Answer) -> Void) {
+    func submit(_ request: LogRequest, id: UInt64, as user: String = "root", _ done: @escaping (ProposalResult) -> Void) {
         waiting[id] = done
         node?.proposals.add(WaitingProposals.Proposal(data: request.entry(id: id, identity(user)), started: now))
-        scheduleTurn()
+        scheduleIteration()
     }
 
     /// Calls `body` when the applied state is recent enough, or with an error.
@@ -223,7 +223,7 @@ final class SimulatedHost {
         }
         if node.readsAtOnce { return checked(nil) }
         node.reads.add((now, checked))
-        scheduleTurn()
+        scheduleIteration()
     }
 
     /// Proposes a membership change, encoded as the server does it.
@@ -242,35 +242,35 @@ final class SimulatedHost {
             id: world.newID(), type: RaftPB.ConfChangeType(rawValue: type), nodeId: member.rawValue, context: context)
         world.log(id, "proposes: \(change)")
         node.proposals.add(WaitingProposals.Proposal(kind: .confChange, data: entry.encoded(), started: now))
-        scheduleTurn()
+        scheduleIteration()
     }
 
     func transfer(to member: MemberID) {
         node?.raft.transferLeader(to: member)
-        scheduleTurn()
+        scheduleIteration()
     }
 
     func report(snapshotTo member: MemberID, succeeded: Bool) {
         node?.raft.reportSnapshot(to: member, succeeded: succeeded)
-        scheduleTurn()
+        scheduleIteration()
     }
 
     func report(unreachable member: MemberID) {
         node?.raft.reportUnreachable(member)
-        scheduleTurn()
+        scheduleIteration()
     }
 
     func report(gone member: MemberID) {
         node?.raft.reportGone(member)
-        scheduleTurn()
+        scheduleIteration()
     }
 
-    func scheduleTurn() {
-        guard !isTurnScheduled else { return }
-        isTurnScheduled = true
-        let delay = world.plan.turnDelayMax == 0 ? 0 : Int.random(in: 0...world.plan.turnDelayMax, using: &world.random)
-        world.schedule(after: delay, .turn(id, life))
+    func scheduleIteration() {
+        guard !isIterationScheduled else { return }
+        isIterationScheduled = true
+        let delay = world.plan.iterationDelayMax == 0 ? 0 : Int.random(in: 0...world.plan.iterationDelayMax, using: &world.random)
+        world.schedule(after: delay, .iteration(id, incarnation))
     }
 
-    func turnBegins() { isTurnScheduled = false }
+    func beginIteration() { isIterationScheduled = false }
 }

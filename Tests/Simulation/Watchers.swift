@@ -7,7 +7,7 @@ import Primitives
 import Protobuf
 import Raft
 
-struct Watcher {
+struct SimulatedWatcher {
     /// First byte of the keys; nil: all.
     var part: UInt8?
     var withPrevious: Bool
@@ -22,11 +22,12 @@ struct Watcher {
     var tag: UInt64 = 0
 
     static let all = [
-        Watcher(part: nil, withPrevious: true), Watcher(part: 0x62, withPrevious: false), Watcher(part: 0x6c, withPrevious: true),
-        Watcher(part: 0x72, withPrevious: false),
+        SimulatedWatcher(part: nil, withPrevious: true), SimulatedWatcher(part: 0x62, withPrevious: false),
+        SimulatedWatcher(part: 0x6c, withPrevious: true),
+        SimulatedWatcher(part: 0x72, withPrevious: false),
     ]
 
-    func wants(_ change: History.Change) -> Bool { part.map { change.pair.key.first == $0 } ?? true }
+    func wants(_ change: ApplyHistory.Change) -> Bool { part.map { change.pair.key.first == $0 } ?? true }
 
     var request: WatcherRequest {
         var request = WatcherRequest()
@@ -40,8 +41,8 @@ struct Watcher {
 
     // MARK: - Checking deliveries
 
-    mutating func hears(_ events: [Protobuf.Event], _ history: History) {
-        var place = history.place(of: next)
+    mutating func verify(_ events: [Protobuf.Event], _ history: ApplyHistory) {
+        var place = history.firstChange(of: next)
         let changes = history.changes
         func skip() { while place < changes.count, !wants(changes[place]) { place += 1 } }
         for event in events {
@@ -63,14 +64,14 @@ struct Watcher {
     }
 
     /// Called when the server reports that everything up to `revision` was delivered.
-    mutating func hears(progress revision: Int64, _ history: History) {
-        checkHeard(through: revision, history)
+    mutating func verify(progress revision: Int64, _ history: ApplyHistory) {
+        checkReceived(through: revision, history)
         // Clients resume from the last progress notification, so a lower one would make them receive old events again.
         if revision < max(start, next - 1) { fail("progress at \(revision), below its start \(start) or its last event") }
         next = revision + 1
     }
 
-    mutating func hears(compacted revision: Int64, _ history: History) {
+    mutating func verify(compacted revision: Int64, _ history: ApplyHistory) {
         if revision <= next || revision > history.compactedRevision {
             fail("an invalid compaction notice for \(revision); it needs \(next)")
         }
@@ -78,18 +79,20 @@ struct Watcher {
         host = .none
     }
 
-    func checkHeard(through revision: Int64, _ history: History) {
-        for change in history.changes[history.place(of: next)...] where change.pair.modRevision <= revision && wants(change) {
+    func checkReceived(through revision: Int64, _ history: ApplyHistory) {
+        for change in history.changes[history.firstChange(of: next)...] where change.pair.modRevision <= revision && wants(change) {
             fail("no event for \(change.pair.modRevision), although everything up to \(revision) should have been delivered")
         }
     }
 
-    private func fail(_ what: String) { Report.fail("a watcher of \(part.map { "keys with \($0)" } ?? "all keys") received \(what)") }
+    private func fail(_ what: String) {
+        FailureReporter.fail("a watcher of \(part.map { "keys with \($0)" } ?? "all keys") received \(what)")
+    }
 }
 
-extension History {
+extension ApplyHistory {
     /// The index of the first change at `revision` or later.
-    func place(of revision: Int64) -> Int {
+    func firstChange(of revision: Int64) -> Int {
         var (low, high) = (0, changes.count)
         while low < high {
             let middle = (low + high) / 2
@@ -99,13 +102,13 @@ extension History {
     }
 }
 
-extension World {
+extension SimulatedCluster {
     /// Called periodically. The watcher connects to a member, requests progress, gets a periodic progress notification, or moves to another
     /// member.
-    func lookAfterWatcher(_ number: Int) {
+    func stepWatcher(_ number: Int) {
         schedule(after: Int.random(in: 20_000...200_000, using: &random), .watcher(number))
         let watcher = watchers[number]
-        if watcher.host != .none, host(watcher.host).isUp, host(watcher.host).life == watcher.life {
+        if watcher.host != .none, host(watcher.host).isUp, host(watcher.host).incarnation == watcher.life {
             let leaves = isFaulty && random.chance(1, in: 10)
             if leaves { (watchers[number].host, watchers[number].tag) = (.none, 0) }
             return call(watcher.host) { host in host.serve(watcher.stream, ends: leaves) }
@@ -113,14 +116,14 @@ extension World {
         guard let target = servingHosts.randomElement(using: &random) else { return }
         call(target) { [unowned self] host in
             watchers[number].host = host.id
-            watchers[number].life = host.life
+            watchers[number].life = host.incarnation
             watchers[number].start = watchers[number].next
             watchers[number].tag = newID() << 8 | UInt64(number)
             watchers[number].stream = host.open(watchers[number].request, tag: watchers[number].tag)
         }
     }
 
-    func tells(_ delivery: WatchDelivery, from teller: SimulatedHost) -> Bool {
+    func deliverToWatcher(_ delivery: WatchDelivery, from teller: SimulatedHost) -> Bool {
         let number = Int(delivery.stream & 0xff)
         guard watchers[number].tag == delivery.stream else { return true }
         if random.chance(1, in: 30) {
@@ -130,27 +133,27 @@ extension World {
         }
         func hear(_ block: WatchEventBlock) {
             guard let response = try? WatchResponse(decoding: block.bytes) else { fail("\(teller.id) sends events that cannot be read") }
-            watchers[number].hears(response.events, history)
+            watchers[number].verify(response.events, history)
         }
         switch delivery.content {
         case .events(let block, _): hear(block)
         case .stored(let events):
             guard let block = try? events.whole(teller.node!.state.kv) else { fail("\(teller.id) has lost events that it announced") }
             hear(block)
-        case .progress: watchers[number].hears(progress: delivery.revision, history)
-        case .compacted(let revision): watchers[number].hears(compacted: revision, history)
+        case .progress: watchers[number].verify(progress: delivery.revision, history)
+        case .compacted(let revision): watchers[number].verify(compacted: revision, history)
         }
         return true
     }
 }
 
 extension SimulatedHost: WatchSink {
-    func deliver(_ delivery: WatchDelivery) -> Bool { world.tells(delivery, from: self) }
+    func deliver(_ delivery: WatchDelivery) -> Bool { world.deliverToWatcher(delivery, from: self) }
 
     func open(_ request: WatcherRequest, tag: UInt64) -> WatchHub.StreamNumber {
         let stream = hub.open(tag: tag)
         do throws(WatchError) { _ = try hub.create(request, on: stream, node!.state.kv) } catch { world.fail("cannot watch: \(error)") }
-        scheduleTurn()
+        scheduleIteration()
         return stream
     }
 
@@ -163,11 +166,11 @@ extension SimulatedHost: WatchSink {
     func resume(_ stream: WatchHub.StreamNumber) {
         guard isWatched(stream) else { return }
         hub.resume(stream)
-        scheduleTurn()
+        scheduleIteration()
     }
 
     /// Calls may overtake each other, so the watcher may have moved in the meantime.
     private func isWatched(_ stream: WatchHub.StreamNumber) -> Bool {
-        world.watchers.contains { $0.host == id && $0.life == life && $0.stream == stream }
+        world.watchers.contains { $0.host == id && $0.life == incarnation && $0.stream == stream }
     }
 }

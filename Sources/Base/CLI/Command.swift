@@ -19,7 +19,7 @@ package struct Command: Sendable {
     /// The heading under which help lists this command; empty for the default heading.
     package var section = ""
     /// The exact number of positional arguments that the parser enforces; nil to leave the check to the handler.
-    package var wordCount: Int?
+    package var argumentCount: Int?
 
     package init(
         _ name: String, _ arguments: String = "", _ summary: String = "", aliases: [String] = [],
@@ -37,7 +37,7 @@ package struct Command: Sendable {
     }
 
     /// The visible sub-commands, sorted by name.
-    package var listed: [Command] { commands.filter { !$0.hidden }.sorted { $0.name < $1.name } }
+    package var visibleCommands: [Command] { commands.filter { !$0.hidden }.sorted { $0.name < $1.name } }
 
     /// The command at a path of exact names.
     package func find(_ path: [String]) -> Command? {

@@ -7,9 +7,9 @@ package struct ParsedCommand: Sendable {
     package var path: [String]
     package var command: Command
     package var values: OptionValues
-    package var words: [String]
+    package var arguments: [String]
     /// The number of positional arguments before `--`; nil if there was no `--`.
-    package var wordsBeforeDashes: Int?
+    package var argumentsBeforeDashes: Int?
 
     package var name: String { path.joined(separator: " ") }
 }
@@ -82,7 +82,7 @@ package struct CommandLineParser: Sendable {
         // The argument came after `--`.
         if isStrict, !command.runnable, let word = flags.words.first { try refuse(word, asSubcommandOf: command, at: path) }
         if flags.values.bool("help") || !command.runnable { return .help(path: path, command: command) }
-        if let count = command.wordCount, flags.words.count != count {
+        if let count = command.argumentCount, flags.words.count != count {
             throw .badFlag(message: "accepts \(count) arg(s), received \(flags.words.count)", path: path, command: command)
         }
         let missing = command.options.filter { $0.required && !flags.values.isSet($0.name) }
@@ -92,8 +92,8 @@ package struct CommandLineParser: Sendable {
         }
         return .run(
             ParsedCommand(
-                path: path, command: command, values: flags.values, words: flags.words,
-                wordsBeforeDashes: flags.wordsBeforeDashes))
+                path: path, command: command, values: flags.values, arguments: flags.words,
+                argumentsBeforeDashes: flags.wordsBeforeDashes))
     }
 
     /// Throws unless `word` can be a positional argument. If the command takes both sub-commands and arguments, a word that resembles a

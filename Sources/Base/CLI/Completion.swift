@@ -22,7 +22,7 @@ package struct Completion: Sendable {
 
     /// All commands with their paths, including groups. The root comes first.
     private func all(_ command: Command, _ path: [String]) -> [(path: [String], command: Command)] {
-        [(path, command)] + command.listed.flatMap { all($0, path + [$0.name]) }
+        [(path, command)] + command.visibleCommands.flatMap { all($0, path + [$0.name]) }
     }
 
     private func flagWords(_ command: Command, at path: [String]) -> [String] {
@@ -41,7 +41,7 @@ package struct Completion: Sendable {
             }
         }
         let tree = all(root, []).map { path, command in
-            let words = command.listed.map(\.name) + flagWords(command, at: path)
+            let words = command.visibleCommands.map(\.name) + flagWords(command, at: path)
             return "        '\((lead + path).joined(separator: " "))') words='\(words.joined(separator: " "))' ;;\n"
         }.joined()
         var chosen: [(name: String, line: String)] = []
@@ -84,7 +84,7 @@ package struct Completion: Sendable {
         var out = ""
         for (path, command) in all(root, []) {
             let condition = fishCondition(lead + path, command)
-            for child in command.listed {
+            for child in command.visibleCommands {
                 out += "complete -c \(program) -f -n '\(condition)' -a \(child.name) -d \(fishQuoted(child.summary))\n"
             }
             for option in command.options + command.sharedOptions where !option.hidden {
@@ -101,7 +101,7 @@ package struct Completion: Sendable {
 
     private func fishCondition(_ path: [String], _ command: Command) -> String {
         var parts = path.map { "__fish_seen_subcommand_from \($0)" }
-        let children = command.listed.map(\.name)
+        let children = command.visibleCommands.map(\.name)
         if !children.isEmpty { parts.append("not __fish_seen_subcommand_from \(children.joined(separator: " "))") }
         return parts.isEmpty ? "true" : parts.joined(separator: "; and ")
     }

@@ -74,7 +74,7 @@ package enum OptionValue: Equatable, Sendable {
 }
 
 /// Why a string is not a valid value for an option, in the wording of each of Go's two flag packages.
-package struct ValueError: Error, Equatable, Sendable {
+package struct OptionValueError: Error, Equatable, Sendable {
     /// The wording of Go's flag package: `parse error`.
     package var short: String
     /// The wording of pflag: `strconv.ParseInt: parsing "x": invalid syntax`.
@@ -82,8 +82,8 @@ package struct ValueError: Error, Equatable, Sendable {
 }
 
 extension Option {
-    package func parse(_ text: String) throws(ValueError) -> OptionValue {
-        if let reason = check?(text) { throw ValueError(short: reason, long: reason) }
+    package func parse(_ text: String) throws(OptionValueError) -> OptionValue {
+        if let reason = check?(text) { throw OptionValueError(short: reason, long: reason) }
         switch kind {
         case .text: return .text(text)
         case .list: return .list(try CommaList.parse(text))
@@ -103,7 +103,7 @@ extension Option {
         case .duration:
             do {
                 return .duration(try GoDuration.parse(text))
-            } catch { throw ValueError(short: "parse error", long: error.description) }
+            } catch { throw OptionValueError(short: "parse error", long: error.description) }
         }
     }
 
@@ -125,14 +125,14 @@ extension Option {
         }
     }
 
-    private func numberError(_ function: String, _ text: String, _ error: GoText.NumberError) -> ValueError {
-        ValueError(short: error.short, long: "strconv.\(function): parsing \(GoText.quote(text)): \(error.long)")
+    private func numberError(_ function: String, _ text: String, _ error: GoText.NumberError) -> OptionValueError {
+        OptionValueError(short: error.short, long: "strconv.\(function): parsing \(GoText.quote(text)): \(error.long)")
     }
 }
 
 /// One record of comma-separated values. A field may be quoted; a quote inside it is doubled.
 package enum CommaList {
-    package static func parse(_ text: String) throws(ValueError) -> [String] {
+    package static func parse(_ text: String) throws(OptionValueError) -> [String] {
         if text.isEmpty { return [] }
         var fields: [String] = []
         let bytes = Array(text.utf8)
@@ -154,7 +154,7 @@ package enum CommaList {
         }
     }
 
-    private static func quoted(_ bytes: [UInt8], from start: Int, into field: inout [UInt8]) throws(ValueError) -> Int {
+    private static func quoted(_ bytes: [UInt8], from start: Int, into field: inout [UInt8]) throws(OptionValueError) -> Int {
         var i = start
         while i < bytes.count {
             if bytes[i] != UInt8(ascii: "\"") {
@@ -170,11 +170,11 @@ package enum CommaList {
             }
         }
         let reason = "parse error on line 1, column \(i + 1): extraneous or missing \" in quoted-field"
-        throw ValueError(short: reason, long: reason)
+        throw OptionValueError(short: reason, long: reason)
     }
 
-    private static func bare(column: Int) -> ValueError {
+    private static func bare(column: Int) -> OptionValueError {
         let reason = "parse error on line 1, column \(column): bare \" in non-quoted-field"
-        return ValueError(short: reason, long: reason)
+        return OptionValueError(short: reason, long: reason)
     }
 }

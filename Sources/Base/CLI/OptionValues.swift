@@ -14,10 +14,10 @@ package struct OptionValues: Sendable {
     package func option(_ name: String) -> Option? { options.first { $0.name == name } }
 
     /// Adds options that the user cannot set, so that reading them returns their defaults.
-    package mutating func know(_ more: [Option]) { options += more.filter { option($0.name) == nil } }
+    package mutating func addDefaults(_ more: [Option]) { options += more.filter { option($0.name) == nil } }
 
     /// Parses and stores a value. If the same source gives a list twice, both are joined.
-    package mutating func set(_ option: Option, _ text: String, from source: Source) throws(ValueError) {
+    package mutating func set(_ option: Option, _ text: String, from source: Source) throws(OptionValueError) {
         let value = try option.parse(text)
         if case .list(let more) = value, case .list(let earlier)? = values[option.name], sources[option.name] == source {
             values[option.name] = .list(earlier + more)
@@ -69,7 +69,7 @@ package struct OptionValues: Sendable {
     }
 
     /// The value as Go prints it.
-    package func shown(_ name: String) -> String {
+    package func formatted(_ name: String) -> String {
         switch self[name] {
         case .bool(let value): value ? "true" : "false"
         case .text(let value): value

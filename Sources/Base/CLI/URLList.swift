@@ -85,7 +85,7 @@ package enum URLList {
         guard rest.hasPrefix("//") else { return MemberURL(scheme: name, address: "", path: String(rest)) }
         let authority = rest.dropFirst(2).prefix { $0 != "/" && $0 != "?" && $0 != "#" }
         let path = String(rest.dropFirst(2 + authority.count))
-        if let reason = badAuthority(String(authority)) { throw refuse(reason) }
+        if let reason = hostPortError(String(authority)) { throw refuse(reason) }
         return MemberURL(scheme: name, address: String(authority), path: path)
     }
 
@@ -106,7 +106,7 @@ package enum URLList {
         return nil
     }
 
-    private static func badAuthority(_ text: String) -> String? {
+    private static func hostPortError(_ text: String) -> String? {
         let host = text.split(separator: "@", omittingEmptySubsequences: false).last.map(String.init) ?? ""
         var port = ""
         if host.hasPrefix("[") {
@@ -156,7 +156,7 @@ package enum HostPort {
 
     private static func isIPv6(_ text: String) -> Bool {
         let withoutZone = text.split(separator: "%", maxSplits: 1).first.map(String.init) ?? ""
-        let halves = parted(withoutZone)
+        let halves = splitAtDoubleColon(withoutZone)
         guard withoutZone.contains(":"), halves.count <= 2 else { return false }
         var groups = 0
         for half in halves where !half.isEmpty {
@@ -175,7 +175,7 @@ package enum HostPort {
     }
 
     /// Splits the text at each `::`.
-    private static func parted(_ text: String) -> [String] {
+    private static func splitAtDoubleColon(_ text: String) -> [String] {
         var parts = [""]
         var previousWasColon = false
         for character in text {

@@ -68,7 +68,7 @@ package struct JSONReader: ~Escapable {
             }
             let name = try string()
             skipBlanks()
-            try take(0x3a, "':' after object key")
+            try expect(0x3a, "':' after object key")
             skipBlanks()
             members.append(JSONValue.Member(name, try value(depth: depth)))
             skipBlanks()
@@ -76,7 +76,7 @@ package struct JSONReader: ~Escapable {
                 position += 1
                 return .object(members)
             }
-            try take(0x2c, "',' or '}' after object member")
+            try expect(0x2c, "',' or '}' after object member")
         }
     }
 
@@ -97,7 +97,7 @@ package struct JSONReader: ~Escapable {
                 position += 1
                 return .array(values)
             }
-            try take(0x2c, "',' or ']' after array element")
+            try expect(0x2c, "',' or ']' after array element")
         }
     }
 
@@ -195,10 +195,10 @@ package struct JSONReader: ~Escapable {
     }
 
     private mutating func literal(_ word: StaticString) throws(JSONError) {
-        for wanted in word.description.utf8 { try take(wanted, "literal \(word)") }
+        for wanted in word.description.utf8 { try expect(wanted, "literal \(word)") }
     }
 
-    private mutating func take(_ wanted: UInt8, _ expected: String) throws(JSONError) {
+    private mutating func expect(_ wanted: UInt8, _ expected: String) throws(JSONError) {
         let byte = try peek()
         guard byte == wanted else { throw JSONError(.unexpected(byte, expected: expected), at: position) }
         position += 1

@@ -5,17 +5,17 @@
 import Primitives
 import Protobuf
 
-package enum JSONRules: Sendable {
+package enum JSONGatewayRules: Sendable {
     /// The rules of etcd 3.5: the last of duplicate names wins, and of two oneof members the higher field number wins. Enum names must be
     /// known, and base64 must be standard and padded.
-    case first
+    case v3_5
     /// The rules since 3.6: a field must not appear twice, unknown enum names are ignored, and base64 may use either alphabet, with
     /// or without padding.
-    case later
+    case v3_6
 }
 
 /// Remembers which fields of a message have occurred, with one bit for each.
-private struct Once {
+private struct SeenFields {
     private var fields: UInt64 = 0
     private var oneofs: UInt64 = 0
 
@@ -33,7 +33,7 @@ private struct Once {
 
 extension JSONValue {
     /// The encoded message that this value describes. Null means the empty message.
-    package func encoded(as descriptor: MessageDescriptor, _ rules: JSONRules = .first) throws(JSONError) -> Bytes {
+    package func encoded(as descriptor: MessageDescriptor, _ rules: JSONGatewayRules = .v3_5) throws(JSONError) -> Bytes {
         try encoded(as: descriptor, path: descriptor.name, rules)
     }
 
@@ -46,11 +46,11 @@ extension JSONValue {
         }
     }
 
-    private func encoded(as descriptor: MessageDescriptor, path: String, _ rules: JSONRules) throws(JSONError) -> Bytes {
+    private func encoded(as descriptor: MessageDescriptor, path: String, _ rules: JSONGatewayRules) throws(JSONError) -> Bytes {
         if case .null = self { return [] }
         guard case .object(let members) = self else { throw mismatch(path, "object") }
         var encodedFields: [Bytes] = Array(repeating: [], count: descriptor.fields.count)
-        var once = rules == .later ? Once() : nil
+        var once = rules == .v3_6 ? SeenFields() : nil
         for member in members {
             let index = descriptor.fields.firstIndex { $0.name == member.name || $0.jsonName == member.name }
             guard let index else { continue }
@@ -65,7 +65,7 @@ extension JSONValue {
     }
 
     /// The field with its tags; empty when it is missing or has its default value.
-    private func encoded(field: FieldDescriptor, path: String, _ rules: JSONRules) throws(JSONError) -> Bytes {
+    private func encoded(field: FieldDescriptor, path: String, _ rules: JSONGatewayRules) throws(JSONError) -> Bytes {
         var bytes: Bytes = []
         if case .null = self { return bytes }
         guard field.isRepeated else {
@@ -86,7 +86,7 @@ extension JSONValue {
     }
 
     private func append(
-        _ field: FieldDescriptor, _ path: String, _ rules: JSONRules, _ bytes: inout Bytes
+        _ field: FieldDescriptor, _ path: String, _ rules: JSONGatewayRules, _ bytes: inout Bytes
     ) throws(JSONError) {
         let isDefaultLeftOut = field.label == .implicit
         switch field.kind {
@@ -111,19 +111,19 @@ extension JSONValue {
         bytes.appendWire(field.number, message: payload.rawSpan)
     }
 
-    private func base64(_ path: String, _ rules: JSONRules) throws(JSONError) -> Bytes {
+    private func base64(_ path: String, _ rules: JSONGatewayRules) throws(JSONError) -> Bytes {
         guard case .string(let text) = self else { throw mismatch(path, "base64 string") }
         var digits = Array(text.utf8)
         // As in MIME, line breaks are allowed within the text.
         if digits.contains(0x0a) || digits.contains(0x0d) { digits.removeAll { $0 == 0x0a || $0 == 0x0d } }
-        guard let bytes = Base64.decode(digits.rawSpan, lenient: rules == .later) else {
-            throw mismatch(path, rules == .later ? "base64" : "standard base64 with padding")
+        guard let bytes = Base64.decode(digits.rawSpan, lenient: rules == .v3_6) else {
+            throw mismatch(path, rules == .v3_6 ? "base64" : "standard base64 with padding")
         }
         return bytes
     }
 
     /// The varint of a number field; nil when the value is ignored.
-    private func number(_ field: FieldDescriptor, _ path: String, _ rules: JSONRules) throws(JSONError) -> UInt64? {
+    private func number(_ field: FieldDescriptor, _ path: String, _ rules: JSONGatewayRules) throws(JSONError) -> UInt64? {
         switch field.kind {
         case .bool:
             guard case .bool(let value) = self else { throw mismatch(path, "bool") }
@@ -135,7 +135,7 @@ extension JSONValue {
         case .enumeration(let values):
             if case .string(let name) = self {
                 guard let number = values.number(of: name) else {
-                    if rules == .later { return nil }
+                    if rules == .v3_6 { return nil }
                     throw mismatch(path, "value of \(values.name)")
                 }
                 return UInt64(bitPattern: Int64(number))

@@ -40,7 +40,7 @@ package struct JSONWriter: Sendable {
     package mutating func string(_ text: RawSpan) {
         separate()
         bytes.append(0x22)
-        TextScan.forEach(text) { scalar in if let scalar { append(scalar) } else { escape(0xfffd) } }
+        UTF8Scanner.forEach(text) { scalar in if let scalar { append(scalar) } else { escape(0xfffd) } }
         bytes.append(0x22)
     }
 

@@ -32,7 +32,7 @@ extension JSONWriter {
         _ bytes: RawSpan, as descriptor: MessageDescriptor, style: MessageJSONStyle, depth: Int
     ) throws(WireError) {
         guard depth < WireReader.depthMax else { throw .tooDeep }
-        let found = try Occurrences(bytes, descriptor)
+        let found = try FieldOccurrences(bytes, descriptor)
         beginObject()
         var writtenOneofs: Set<Int> = []
         for (index, field) in descriptor.fields.enumerated() {
@@ -55,7 +55,7 @@ extension JSONWriter {
 
     /// Writes a field with its name, or nothing.
     private mutating func member(
-        _ field: FieldDescriptor, _ found: [Occurrence], _ bytes: RawSpan, _ style: MessageJSONStyle, _ depth: Int
+        _ field: FieldDescriptor, _ found: [FieldOccurrence], _ bytes: RawSpan, _ style: MessageJSONStyle, _ depth: Int
     ) throws(WireError) {
         guard let last = found.last else { return }
         if field.isRepeated {
@@ -77,7 +77,7 @@ extension JSONWriter {
         try value(last, field, bytes, style, depth)
     }
 
-    func isLeftOut(_ occurrence: Occurrence, _ field: FieldDescriptor, _ style: MessageJSONStyle) -> Bool {
+    func isLeftOut(_ occurrence: FieldOccurrence, _ field: FieldDescriptor, _ style: MessageJSONStyle) -> Bool {
         if case .message = field.kind { return false }
         // A member of a oneof is shown even when it is zero, except in Go's structs.
         if style == .gateway, field.label == .explicit { return false }
@@ -88,7 +88,7 @@ extension JSONWriter {
     }
 
     mutating func value(
-        _ occurrence: Occurrence, _ field: FieldDescriptor, _ bytes: RawSpan, _ style: MessageJSONStyle, _ depth: Int
+        _ occurrence: FieldOccurrence, _ field: FieldDescriptor, _ bytes: RawSpan, _ style: MessageJSONStyle, _ depth: Int
     ) throws(WireError) {
         switch (field.kind, occurrence) {
         case (.bool, .number(let value)): bool(value != 0)
@@ -117,14 +117,14 @@ extension JSONWriter {
     }
 }
 
-enum Occurrence {
+enum FieldOccurrence {
     case number(UInt64)
     case payload(Range<Int>)
 }
 
 /// The values found in a message for each field, in order.
-private struct Occurrences {
-    var byField: [[Occurrence]]
+private struct FieldOccurrences {
+    var byField: [[FieldOccurrence]]
     /// For each oneof, the number of its last field, which is the one that counts.
     private var lastOfOneof: [UInt32]
 

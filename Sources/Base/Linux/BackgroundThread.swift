@@ -8,7 +8,7 @@ package final class BackgroundThread: Sendable {
 
     /// Starts the thread at once. The name appears in `top -H`, cut to fifteen characters.
     package init(name: String, _ body: @escaping @Sendable () -> Void) {
-        let box = unsafe Unmanaged.passRetained(Start(name, body)).toOpaque()
+        let box = unsafe Unmanaged.passRetained(StartContext(name, body)).toOpaque()
         var handle = pthread_t()
         let status = unsafe pthread_create(&handle, nil, { unsafe runThread($0) }, box)
         guard status == 0 else { fatalError("cannot start thread \(name): error \(status)") }
@@ -22,15 +22,15 @@ package final class BackgroundThread: Sendable {
     package func detach() { pthread_detach(handle) }
 
     /// Lowers the scheduling priority of the calling thread (nice 10), for work that is not urgent.
-    package static func yieldToOthers() {
+    package static func lowerPriority() {
         // On Linux this applies to the thread, not to the process. If it fails, the thread keeps its priority.
         _ = setpriority(__priority_which_t(PRIO_PROCESS.rawValue), 0, 10)
     }
 
     /// Yields the CPU once. The server's systemd unit permits this system call, but does not permit changing the priority.
-    package static func giveWay() { sched_yield() }
+    package static func yieldCPU() { sched_yield() }
 
-    fileprivate final class Start {
+    fileprivate final class StartContext {
         let name: String
         let body: @Sendable () -> Void
 
@@ -44,7 +44,7 @@ package final class BackgroundThread: Sendable {
 /// The thread's entry point. It takes back ownership of the boxed name and body.
 private func runThread(_ argument: UnsafeMutableRawPointer?) -> UnsafeMutableRawPointer? {
     guard let argument = unsafe argument else { return nil }
-    let start = unsafe Unmanaged<BackgroundThread.Start>.fromOpaque(argument).takeRetainedValue()
+    let start = unsafe Unmanaged<BackgroundThread.StartContext>.fromOpaque(argument).takeRetainedValue()
     unsafe covey_thread_name(String(start.name.prefix(15)))
     start.body()
     return nil

@@ -8,11 +8,11 @@ import Glibc
 
 package enum DescriptorLimit {
     /// The kinds of connections that a listener accepts.
-    package enum Share: Sendable {
+    package enum ConnectionKind: Sendable {
         /// Client connections, which anyone who can reach the port may open.
-        case strangers
+        case clients
         /// Peer connections. Anyone may reach this port too, so some descriptors stay reserved for the WAL and the store.
-        case members
+        case peers
     }
 
     /// The number of descriptors that client connections cannot use, as in etcd. At most a third of the limit is reserved.
@@ -34,9 +34,9 @@ package enum DescriptorLimit {
     package static var current: Int { Int(clamping: get().rlim_cur) }
 
     /// The descriptor number from which connections of this kind are refused.
-    package static func line(_ share: Share, of limit: Int = current) -> Int32 {
+    package static func threshold(_ share: ConnectionKind, of limit: Int = current) -> Int32 {
         let reserved = min(reservedMax, limit / 3)
-        return Int32(clamping: limit - (share == .strangers ? reserved : reserved / 3))
+        return Int32(clamping: limit - (share == .clients ? reserved : reserved / 3))
     }
 
     private static func get() -> rlimit {

@@ -43,13 +43,13 @@ package final class EventLoop {
     /// The slots that `serveUrgent` checks.
     private var urgent: [UInt32] = []
     /// Called at the end of each iteration with its duration in nanoseconds.
-    package var observeTurn: ((UInt64) -> Void)?
+    package var observeIteration: ((UInt64) -> Void)?
     private var running = false
     private var again = false
     /// The events from the last `epoll_wait` that have not been handled yet.
     private var reported = 0..<0
     /// The number of iterations started so far.
-    package private(set) var turns: UInt64 = 0
+    package private(set) var iterations: UInt64 = 0
     /// The monotonic time at the start of this iteration. It is cheap to read and exact enough for timeouts.
     package private(set) var now: UInt64 = Clock.monotonic()
 
@@ -111,9 +111,9 @@ package final class EventLoop {
         let slots = urgent
         var polled = slots.map { pollfd(fd: self.slots[Int($0)].descriptor, events: Int16(POLLIN), revents: 0) }
         guard unsafe poll(&polled, nfds_t(polled.count), 0) > 0 else { return }
-        for (slot, answer) in zip(slots, polled) where answer.revents != 0 {
+        for (slot, response) in zip(slots, polled) where response.revents != 0 {
             // An earlier handler may have closed this descriptor.
-            guard self.slots[Int(slot)].isUrgent, self.slots[Int(slot)].descriptor == answer.fd else { continue }
+            guard self.slots[Int(slot)].isUrgent, self.slots[Int(slot)].descriptor == response.fd else { continue }
             self.slots[Int(slot)].handler?.ready(readable: true, writable: false)
         }
     }
@@ -154,14 +154,14 @@ package final class EventLoop {
     // MARK: Iterations
 
     /// Adds a hook that runs at the end of every iteration. Hooks run in the order in which they were added.
-    package func atEndOfTurn(_ hook: @escaping () -> Void) { hooks.append(hook) }
+    package func atEndOfIteration(_ hook: @escaping () -> Void) { hooks.append(hook) }
 
     /// Runs `body` once, last in this iteration. This allows long work in slices: if `body` calls this again, the next slice runs in the
     /// next iteration, which starts immediately.
-    package func afterTurn(_ body: @escaping () -> Void) { afterwards.append(body) }
+    package func afterIteration(_ body: @escaping () -> Void) { afterwards.append(body) }
 
     /// Starts the next iteration immediately instead of waiting for an event.
-    package func turnAgain() { again = true }
+    package func iterateAgain() { again = true }
 
     /// Runs `body` on the loop. May be called from any thread; the order is kept.
     package func post(_ body: @escaping @Sendable () -> Void) { mailbox.post(body) }
@@ -174,13 +174,13 @@ package final class EventLoop {
         reported = 0..<0
         let events = UnsafeMutablePointer<epoll_event>.allocate(capacity: Self.eventsMax)
         defer { unsafe events.deallocate() }
-        while running { unsafe turn(events) }
+        while running { unsafe runIteration(events) }
     }
 
-    private func turn(_ events: UnsafeMutablePointer<epoll_event>) {
+    private func runIteration(_ events: UnsafeMutablePointer<epoll_event>) {
         if reported.isEmpty { reported = unsafe 0..<Int(max(epoll_wait(epoll, events, Int32(Self.eventsMax), waitMilliseconds()), 0)) }
         again = false
-        turns &+= 1
+        iterations &+= 1
         now = Clock.monotonic()
         var posted = false
         while let i = reported.first {
@@ -209,7 +209,7 @@ package final class EventLoop {
         while let body = timers.popDue(now: now) { body() }
         for hook in hooks { hook() }
         if !afterwards.isEmpty { runAfterwards() }
-        if let observeTurn { observeTurn(Clock.monotonic() &- now) }
+        if let observeIteration { observeIteration(Clock.monotonic() &- now) }
     }
 
     private static let eventsMax = 512

@@ -64,12 +64,12 @@ package enum Failpoint: Int, CaseIterable, Sendable {
 
     @inline(__always)
     package func hit() -> Outcome {
-        Failpoints.shared.armed.load(ordering: .relaxed) & (1 << UInt64(rawValue)) == 0 ? .proceed : strike()
+        Failpoints.shared.armed.load(ordering: .relaxed) & (1 << UInt64(rawValue)) == 0 ? .proceed : trigger()
     }
 
     @inline(never)
-    private func strike() -> Outcome {
-        guard let action = Failpoints.shared.take(self) else { return .proceed }
+    private func trigger() -> Outcome {
+        guard let action = Failpoints.shared.nextAction(self) else { return .proceed }
         switch action {
         case .exit: _exit(Failpoint.exitStatus)
         case .fail(let errno): return .fail(errno: errno)
@@ -81,12 +81,12 @@ package enum Failpoint: Int, CaseIterable, Sendable {
     }
 
     /// Activates the failpoints in `text`, in addition to those already active. The error names the invalid part.
-    package static func arm(_ text: String) throws(FailpointSyntax) { try Failpoints.shared.arm(text) }
+    package static func arm(_ text: String) throws(FailpointSyntaxError) { try Failpoints.shared.arm(text) }
 
     package static func disarmAll() { Failpoints.shared.disarmAll() }
 }
 
-package struct FailpointSyntax: Error, Equatable, CustomStringConvertible {
+package struct FailpointSyntaxError: Error, Equatable, CustomStringConvertible {
     package var part: String
 
     package init(part: String) { self.part = part }
@@ -97,7 +97,7 @@ package struct FailpointSyntax: Error, Equatable, CustomStringConvertible {
 private final class Failpoints: Sendable {
     enum Action { case exit, fail(Int32), short(Int), delay(Int) }
 
-    struct Arming {
+    struct Rule {
         var place: Failpoint
         var action: Action
         var first: Int
@@ -107,7 +107,7 @@ private final class Failpoints: Sendable {
 
     /// One bit for each failpoint.
     let armed = Atomic<UInt64>(0)
-    private let armings = Mutex<[Arming]>([])
+    private let armings = Mutex<[Rule]>([])
 
     static let shared = Failpoints()
 
@@ -117,8 +117,8 @@ private final class Failpoints: Sendable {
         do { try arm(text) } catch { fatalError("COVEY_FAILPOINTS: \(error)") }
     }
 
-    func arm(_ text: String) throws(FailpointSyntax) {
-        var new: [Arming] = []
+    func arm(_ text: String) throws(FailpointSyntaxError) {
+        var new: [Rule] = []
         for part in text.split(separator: ";") { new.append(try parse(String(part))) }
         let added = new
         armings.withLock { all in
@@ -134,7 +134,7 @@ private final class Failpoints: Sendable {
         }
     }
 
-    func take(_ place: Failpoint) -> Action? {
+    func nextAction(_ place: Failpoint) -> Action? {
         armings.withLock { all in
             for i in all.indices where all[i].place == place {
                 all[i].hits += 1
@@ -144,10 +144,10 @@ private final class Failpoints: Sendable {
         }
     }
 
-    private func parse(_ part: String) throws(FailpointSyntax) -> Arming {
+    private func parse(_ part: String) throws(FailpointSyntaxError) -> Rule {
         let sides = part.split(separator: "=", maxSplits: 1)
         guard sides.count == 2, let place = Failpoint.allCases.first(where: { $0.name == sides[0] }) else {
-            throw FailpointSyntax(part: part)
+            throw FailpointSyntaxError(part: part)
         }
         var words = sides[1].split(separator: "@", maxSplits: 1)
         var first = 1
@@ -155,7 +155,7 @@ private final class Failpoints: Sendable {
         if words.count == 2 {
             let onwards = words[1].hasSuffix("+")
             guard let number = Int(onwards ? words[1].dropLast() : words[1]), number > 0 else {
-                throw FailpointSyntax(part: part)
+                throw FailpointSyntaxError(part: part)
             }
             first = number
             last = onwards ? Int.max : number
@@ -168,8 +168,8 @@ private final class Failpoints: Sendable {
         case ("error", "ENOSPC"): action = .fail(ENOSPC)
         case ("short", let bytes) where Int(bytes) != nil: action = .short(Int(bytes)!)
         case ("delay", let time) where Int(time) != nil: action = .delay(Int(time)!)
-        default: throw FailpointSyntax(part: part)
+        default: throw FailpointSyntaxError(part: part)
         }
-        return Arming(place: place, action: action, first: first, last: last)
+        return Rule(place: place, action: action, first: first, last: last)
     }
 }

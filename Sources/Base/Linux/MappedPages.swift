@@ -15,11 +15,11 @@ package enum MappedPages {
     }
 
     /// Releases all pages of a file.
-    package static func letGo(of path: String, _ kind: Kind) {
+    package static func release(of path: String, _ kind: Kind) {
         var status = stat()
         guard unsafe stat(path, &status) == 0 else { return }
         // Nothing is released when the list cannot be read.
-        for line in OwnProcess.text("/proc/self/maps").split(separator: "\n") {
+        for line in CurrentProcess.text("/proc/self/maps").split(separator: "\n") {
             // A line looks like this: 7f00-7f80 r--s 00000000 fe:00 1234   /path
             let words = line.split(separator: " ", maxSplits: 5, omittingEmptySubsequences: true)
             guard words.count > 4, words[1] == kind.rawValue, UInt64(words[4]) == UInt64(status.st_ino) else { continue }

@@ -9,7 +9,7 @@ package enum PageCache {
     /// Syncs the file and evicts its cached pages. Throws if the sync fails; the data that is lost then was never acknowledged as synced.
     /// Returns the number of pages that remain cached.
     @discardableResult
-    package static func forget(_ path: String) throws(SystemError) -> Int {
+    package static func evict(_ path: String) throws(SystemError) -> Int {
         let descriptor = unsafe open(path, O_RDONLY | O_CLOEXEC)
         guard descriptor >= 0 else { throw SystemError("open", path) }
         defer { close(descriptor) }
@@ -17,14 +17,14 @@ package enum PageCache {
         let code = posix_fadvise(descriptor, 0, 0, POSIX_FADV_DONTNEED)
         guard code == 0 else { throw SystemError("fadvise", path, code: code) }
         // On an in-memory file system the cached pages are the only copy, so they are not counted.
-        return unsafe memoryFileSystems.contains(covey_file_system(path)) ? 0 : keptPages(descriptor)
+        return unsafe memoryFileSystems.contains(covey_file_system(path)) ? 0 : cachedPages(descriptor)
     }
 
     /// The magic numbers of tmpfs and ramfs.
     private static let memoryFileSystems: Set<UInt32> = [0x0102_1994, 0x8584_58f6]
 
     /// The number of a file's pages that are in memory.
-    package static func keptPages(_ descriptor: Int32) -> Int {
+    package static func cachedPages(_ descriptor: Int32) -> Int {
         var status = stat()
         guard unsafe fstat(descriptor, &status) == 0, status.st_size > 0 else { return 0 }
         let size = Int(status.st_size)

@@ -8,7 +8,7 @@ package enum PipedProcess {
         package var outcome: ChildProcess.Outcome
         package var output: [UInt8]
         /// The process was killed because it exceeded its timeout.
-        package var isLate = false
+        package var timedOut = false
     }
 
     /// The input must fit into the pipe buffer, because it is written before any output is read.
@@ -49,7 +49,7 @@ package enum PipedProcess {
         while unsafe waitpid(process, &status, 0) < 0, errno == EINTR {}
         let signal = status & 0x7f
         return Result(
-            outcome: signal == 0 ? .exited(status >> 8 & 0xff) : .killed(signal: signal), output: output, isLate: isLate)
+            outcome: signal == 0 ? .exited(status >> 8 & 0xff) : .killed(signal: signal), output: output, timedOut: isLate)
     }
 
     /// `isGroup` gives the process its own process group, so that it can be killed together with its children.

@@ -1,7 +1,7 @@
 import CResolver
 
 /// Parses the SRV records (RFC 2782) of a DNS response with the resolver library. The input is untrusted.
-package enum ServiceAnswer {
+package enum ServiceResponse {
     package struct Record: Equatable, Sendable {
         package var priority: Int
         package var weight: Int

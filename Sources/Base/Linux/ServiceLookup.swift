@@ -13,9 +13,9 @@ package enum ServiceLookup {
 
     /// Returns the complete answer.
     package static func query(_ name: String, type: Int32) throws(Refusal) -> [UInt8] {
-        var answer = [UInt8](repeating: 0, count: 65536)
-        let count = unsafe answer.withUnsafeMutableBytes { unsafe covey_resolve(name, type, $0.baseAddress!, Int32($0.count)) }
+        var response = [UInt8](repeating: 0, count: 65536)
+        let count = unsafe response.withUnsafeMutableBytes { unsafe covey_resolve(name, type, $0.baseAddress!, Int32($0.count)) }
         guard count >= 0 else { throw Refusal(reason: "no such host") }
-        return Array(answer.prefix(Int(count)))
+        return Array(response.prefix(Int(count)))
     }
 }

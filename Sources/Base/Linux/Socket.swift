@@ -21,7 +21,7 @@ package enum Socket {
         if options.reusePort { set(descriptor, SOL_SOCKET, SO_REUSEPORT, 1) }
         if address.family == AF_INET6 { set(descriptor, Int32(IPPROTO_IPV6), IPV6_V6ONLY, 0) }
         if address.isUnix { removeStale(address) }
-        let bound = unsafe address.withKernelForm { unsafe covey_bind(descriptor, $0, $1) }
+        let bound = unsafe address.withSockaddr { unsafe covey_bind(descriptor, $0, $1) }
         guard bound == 0, Glibc.listen(descriptor, options.backlog) == 0 else {
             let error = SystemError("listen", address.description)
             close(descriptor)
@@ -38,13 +38,13 @@ package enum Socket {
         if let own, own.family == address.family {
             // Leaves the choice of the port to `connect`, so that the same port can serve connections to different members.
             set(descriptor, Int32(IPPROTO_IP), IP_BIND_ADDRESS_NO_PORT, 1)
-            guard unsafe own.withKernelForm({ unsafe covey_bind(descriptor, $0, $1) }) == 0 else {
+            guard unsafe own.withSockaddr({ unsafe covey_bind(descriptor, $0, $1) }) == 0 else {
                 let error = SystemError("connect from \(own.host)", address.description)
                 close(descriptor)
                 throw error
             }
         }
-        let result = unsafe address.withKernelForm { unsafe covey_connect(descriptor, $0, $1) }
+        let result = unsafe address.withSockaddr { unsafe covey_connect(descriptor, $0, $1) }
         if result != 0 && errno != EINPROGRESS && errno != EAGAIN {
             let error = SystemError("connect", address.description)
             close(descriptor)
@@ -85,7 +85,7 @@ package enum Socket {
     package static func isOfThisHost(_ host: String) -> Bool {
         guard let address = SocketAddress.literal(host: host, port: "0"), let descriptor = try? make(address) else { return false }
         defer { close(descriptor) }
-        return unsafe address.withKernelForm { unsafe covey_bind(descriptor, $0, $1) } == 0
+        return unsafe address.withSockaddr { unsafe covey_bind(descriptor, $0, $1) } == 0
     }
 
     private static func make(_ address: SocketAddress) throws(SystemError) -> Int32 {
@@ -100,7 +100,7 @@ package enum Socket {
         let probe = socket(AF_UNIX, Int32(SOCK_STREAM.rawValue) | Int32(SOCK_CLOEXEC.rawValue), 0)
         guard probe >= 0 else { return }
         defer { close(probe) }
-        let result = unsafe address.withKernelForm { unsafe covey_connect(probe, $0, $1) }
+        let result = unsafe address.withSockaddr { unsafe covey_connect(probe, $0, $1) }
         if result != 0 && errno == ECONNREFUSED { unsafe unlink(address.description) }
     }
 }

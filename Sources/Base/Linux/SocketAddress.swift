@@ -67,7 +67,7 @@ package struct SocketAddress: Sendable, Equatable, CustomStringConvertible {
         self.description = description
     }
 
-    package func withKernelForm<R>(_ body: (UnsafeRawPointer, UInt32) -> R) -> R {
+    package func withSockaddr<R>(_ body: (UnsafeRawPointer, UInt32) -> R) -> R {
         unsafe storage.withUnsafeBytes { bytes in
             unsafe body(bytes.baseAddress!, UInt32(bytes.count))
         }
@@ -85,7 +85,7 @@ package struct SocketAddress: Sendable, Equatable, CustomStringConvertible {
     /// Does a reverse DNS lookup; nil if the address has no name. Blocks.
     package func reverseName() -> String? {
         var host = [CChar](repeating: 0, count: 1025)
-        let result = unsafe withKernelForm { address, length in unsafe covey_host_name(address, length, &host, 1025) }
+        let result = unsafe withSockaddr { address, length in unsafe covey_host_name(address, length, &host, 1025) }
         guard result == 0 else { return nil }
         return String(decoding: host.prefix { $0 != 0 }.map { UInt8(bitPattern: $0) }, as: UTF8.self)
     }
@@ -104,7 +104,7 @@ package struct SocketAddress: Sendable, Equatable, CustomStringConvertible {
             return String(decoding: storage.dropFirst(2).prefix { $0 != 0 }, as: UTF8.self)
         }
         var host = [CChar](repeating: 0, count: 128)
-        _ = unsafe withKernelForm { address, length in
+        _ = unsafe withSockaddr { address, length in
             unsafe covey_numeric_host(address, length, &host, 128)
         }
         let name = String(decoding: host.prefix { $0 != 0 }.map { UInt8(bitPattern: $0) }, as: UTF8.self)

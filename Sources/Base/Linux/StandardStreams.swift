@@ -85,11 +85,11 @@ package final class StandardInput {
             buffer.removeFirst(start)
             start = 0
         }
-        var piece = [UInt8](repeating: 0, count: 65536)
+        var chunk = [UInt8](repeating: 0, count: 65536)
         while true {
-            let count = unsafe piece.withUnsafeMutableBytes { unsafe Glibc.read(0, $0.baseAddress, $0.count) }
+            let count = unsafe chunk.withUnsafeMutableBytes { unsafe Glibc.read(0, $0.baseAddress, $0.count) }
             if count > 0 {
-                buffer += piece[..<count]
+                buffer += chunk[..<count]
                 return true
             }
             if count < 0, errno == EINTR { continue }

@@ -67,7 +67,7 @@ package struct SupervisedProcess: Sendable, Equatable {
     }
 
     /// Replaces this process's image with `execv`. Returns only on failure.
-    package static func become(_ program: String, _ words: [String]) -> SystemError {
+    package static func exec(_ program: String, _ words: [String]) -> SystemError {
         var arguments = unsafe words.map { unsafe strdup($0) } + [nil]
         unsafe execv(program, &arguments)
         return SystemError("execute", program)

@@ -6,16 +6,16 @@ package final class Worker {
     private let queue = BlockingQueue<@Sendable () -> Void>()
     private let thread: BackgroundThread
 
-    /// `isModest`: run at low priority.
-    /// `givesWay`: yield the CPU between tasks. Otherwise the kernel could run many short tasks for milliseconds while the WAL thread
-    /// waits.
-    package init(name: String, isModest: Bool = false, givesWay: Bool = false) {
+    /// `isLowPriority`: run at low priority.
+    /// `yieldsBetweenTasks`: yield the CPU between tasks. Otherwise the kernel could run many short tasks for milliseconds while the WAL
+    /// thread waits.
+    package init(name: String, isLowPriority: Bool = false, yieldsBetweenTasks: Bool = false) {
         let queue = queue
         thread = BackgroundThread(name: name) {
-            if isModest { BackgroundThread.yieldToOthers() }
+            if isLowPriority { BackgroundThread.lowerPriority() }
             while let tasks = queue.takeAll() {
                 for task in tasks {
-                    if givesWay { BackgroundThread.giveWay() }
+                    if yieldsBetweenTasks { BackgroundThread.yieldCPU() }
                     task()
                 }
             }

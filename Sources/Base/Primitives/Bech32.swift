@@ -62,7 +62,7 @@ package enum Bech32 {
 }
 
 /// The text form of an age public key (a recipient), to which files are encrypted.
-package enum RecipientText {
+package enum AgeRecipientText {
     /// The 32 bytes of an `age1...` key; nil for anything else.
     package static func key(_ text: String) -> [UInt8]? {
         guard let (name, bytes) = Bech32.decode(text), name == "age", bytes.count == 32, text == text.lowercased() else { return nil }
@@ -73,7 +73,7 @@ package enum RecipientText {
 }
 
 /// The text form of an age secret key (an identity): `AGE-SECRET-KEY-1...`.
-package enum IdentityText {
+package enum AgeIdentityText {
     package static func key(_ text: String) -> [UInt8]? {
         guard let (name, bytes) = Bech32.decode(text), name == "age-secret-key-", bytes.count == 32 else { return nil }
         return bytes

@@ -9,7 +9,7 @@ package struct CRC32C: Sendable {
     package init(_ value: UInt32 = 0) { self.value = value }
 
     package typealias Instruction = @convention(c) (_ crc: UInt32, _ bytes: UnsafeRawPointer?, _ count: Int) -> UInt32
-    /// The hardware implementation, if `ChecksumInstruction` found one. It is set before any other thread exists, and then only read.
+    /// The hardware implementation, if `HardwareCRC32C` found one. It is set before any other thread exists, and then only read.
     package nonisolated(unsafe) static var instruction: Instruction?
 
     package mutating func update(_ bytes: RawSpan) {

@@ -25,7 +25,7 @@ extension Array where Element == UInt8 {
 
     /// Drops the first `gone` bytes of a send buffer, which were already sent, once they outnumber the remaining bytes. Each byte is then
     /// moved at most once on average. Compacting after every chunk would cost ten seconds for a 300 MB response.
-    package mutating func forgetFront(_ gone: inout Int) {
+    package mutating func dropSentPrefix(_ gone: inout Int) {
         guard gone > 1 << 20, gone > count - gone else { return }
         removeSubrange(..<gone)
         gone = 0

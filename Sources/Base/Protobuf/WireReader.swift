@@ -94,9 +94,9 @@ package struct WireReader: ~Escapable {
     }
 
     @inline(never)
-    package mutating func read(_ value: inout AnyText) throws(WireError) {
+    package mutating func read(_ value: inout ByteString) throws(WireError) {
         let range = try payload()
-        value = AnyText(Bytes(bytes.extracting(range)))
+        value = ByteString(Bytes(bytes.extracting(range)))
     }
 
     /// The borrowed payload of a length-delimited field.
@@ -156,9 +156,9 @@ package struct WireReader: ~Escapable {
     }
 
     @inline(never)
-    package mutating func read(_ list: inout [AnyText]) throws(WireError) {
+    package mutating func read(_ list: inout [ByteString]) throws(WireError) {
         let range = try payload()
-        list.append(AnyText(Bytes(bytes.extracting(range))))
+        list.append(ByteString(Bytes(bytes.extracting(range))))
     }
 
     /// Accepts packed and unpacked numbers, whatever the schema says.

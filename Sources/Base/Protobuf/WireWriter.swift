@@ -64,7 +64,7 @@ package struct WireWriter: ~Copyable {
         if !value.isEmpty { required(number, value) }
     }
 
-    package mutating func field(_ number: UInt32, _ value: AnyText) { field(number, value.bytes) }
+    package mutating func field(_ number: UInt32, _ value: ByteString) { field(number, value.bytes) }
 
     @inline(never)
     package mutating func field<M: WireMessage>(_ number: UInt32, _ value: M?) {
@@ -133,7 +133,7 @@ package struct WireWriter: ~Copyable {
     }
 
     @inline(never)
-    package mutating func field(_ number: UInt32, _ list: [AnyText]) {
+    package mutating func field(_ number: UInt32, _ list: [ByteString]) {
         for text in list.reversed() { required(number, text.bytes) }
     }
 
@@ -171,7 +171,7 @@ package struct WireWriter: ~Copyable {
     private mutating func varint(_ value: UInt64) {
         if value < 0x80 {
             position &-= 1
-            guard hasRoom() else { return }
+            guard hasCapacity() else { return }
             unsafe base.unsafelyUnwrapped[position] = UInt8(truncatingIfNeeded: value)
         } else {
             longVarint(value)
@@ -181,7 +181,7 @@ package struct WireWriter: ~Copyable {
     @inline(never)
     private mutating func longVarint(_ value: UInt64) {
         position &-= Varint.size(value)
-        guard hasRoom() else { return }
+        guard hasCapacity() else { return }
         let base = unsafe base.unsafelyUnwrapped
         var rest = value
         var i = position
@@ -199,7 +199,7 @@ package struct WireWriter: ~Copyable {
 
     private mutating func payload(_ bytes: UnsafeRawBufferPointer) {
         position &-= bytes.count
-        guard hasRoom(), let source = bytes.baseAddress else { return }
+        guard hasCapacity(), let source = bytes.baseAddress else { return }
         unsafe UnsafeMutableRawPointer(base.unsafelyUnwrapped + position).copyMemory(
             from: source, byteCount: bytes.count)
     }
@@ -207,7 +207,7 @@ package struct WireWriter: ~Copyable {
     /// The position was checked before, so it is inside the buffer. When nothing is stored any more, every position is below
     /// `limit`, so a single comparison is enough for each write.
     @inline(__always)
-    private mutating func hasRoom() -> Bool {
+    private mutating func hasCapacity() -> Bool {
         if position >= limit { return true }
         full()
         return false

@@ -11,7 +11,7 @@ package enum JournalReader {
 
     /// The unit's last error, or its last message if there was no error. Empty without a journal, and for a unit that has logged
     /// nothing.
-    package static func lastWords(of unit: String) -> String {
+    package static func lastMessage(of unit: String) -> String {
         var opened: OpaquePointer?
         guard unsafe sd_journal_open(&opened, Int32(SD_JOURNAL_LOCAL_ONLY)) >= 0, let journal = unsafe opened else { return "" }
         defer { unsafe sd_journal_close(journal) }
@@ -28,7 +28,7 @@ package enum JournalReader {
 
     /// Visits the messages of entries that match all `NAME=value` pairs, newest first, until the closure returns false or `messagesMax` is
     /// reached.
-    package static func back(_ matches: [String], _ goOn: (String) -> Bool) {
+    package static func forEachNewestFirst(_ matches: [String], _ goOn: (String) -> Bool) {
         var opened: OpaquePointer?
         guard unsafe sd_journal_open(&opened, Int32(SD_JOURNAL_LOCAL_ONLY)) >= 0, let journal = unsafe opened else { return }
         defer { unsafe sd_journal_close(journal) }

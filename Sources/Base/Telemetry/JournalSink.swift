@@ -13,7 +13,7 @@ package final class JournalSink: LogSink {
     /// What MESSAGE holds: etcd's JSON line, the text for people, or the record's message without its fields.
     package enum Message: Sendable { case json, plain, bare }
 
-    private let outlet: LogOutlet
+    private let outlet: NonblockingLogWriter
     private let identifier: String
     private let message: Message
 
@@ -24,7 +24,7 @@ package final class JournalSink: LogSink {
         guard let target = SocketAddress.unix(path) else { throw SystemError("connect", path, code: ENAMETOOLONG) }
         let descriptor = Glibc.socket(AF_UNIX, Int32(SOCK_DGRAM.rawValue) | Int32(SOCK_CLOEXEC.rawValue), 0)
         guard descriptor >= 0 else { throw SystemError("socket", path) }
-        let result = unsafe target.withKernelForm { pointer, length in
+        let result = unsafe target.withSockaddr { pointer, length in
             unsafe Glibc.connect(descriptor, pointer.assumingMemoryBound(to: sockaddr.self), length)
         }
         if result != 0 {
@@ -34,7 +34,7 @@ package final class JournalSink: LogSink {
         }
         self.identifier = identifier
         self.message = message
-        outlet = LogOutlet(socket: descriptor) { JournalSink.datagram($0, identifier, message, limit: 8 * 1024) }
+        outlet = NonblockingLogWriter(socket: descriptor) { JournalSink.datagram($0, identifier, message, limit: 8 * 1024) }
     }
 
     package func write(_ record: LogRecord) {

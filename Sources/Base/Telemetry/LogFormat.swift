@@ -117,7 +117,7 @@ private struct ZonedTime {
 }
 
 /// Formats nanoseconds as "1.5s". The result is the same as from Flags, on which this module does not depend.
-enum DurationText {
+enum LogDurationText {
     static func format(_ nanoseconds: Int64) -> String {
         let magnitude = nanoseconds.magnitude
         let sign = nanoseconds < 0 ? "-" : ""

@@ -17,16 +17,16 @@ package struct LogSettings: Sendable, Equatable {
     package init() {}
 
     /// The message is the same as in etcd.
-    package struct Refused: Error, Equatable, Sendable, CustomStringConvertible { package var description: String }
+    package struct ValidationError: Error, Equatable, Sendable, CustomStringConvertible { package var description: String }
 
     /// Checks the combination of outputs without opening any.
-    package func verify() throws(Refused) {
+    package func verify() throws(ValidationError) {
         if outputs.count > 1 {
             if outputs.contains("default") {
-                throw Refused(description: "multi logoutput for \"default\" is not supported yet")
+                throw ValidationError(description: "multi logoutput for \"default\" is not supported yet")
             }
             if outputs.contains(LogSettings.journal) {
-                throw Refused(
+                throw ValidationError(
                     description: "running with systemd/journal but other '--log-outputs' values "
                         + "(\(GoList.quoted(outputs))) are configured with 'default'; override 'default' value with something else"
                 )
@@ -34,7 +34,7 @@ package struct LogSettings: Sendable, Equatable {
         }
         let files = outputs.filter { !LogSettings.special.contains($0) }
         if rotation != nil && (files.count != 1 || outputs.count != 1) {
-            throw Refused(
+            throw ValidationError(
                 description: "--log-outputs requires a single file path when --log-rotate-config-json is defined")
         }
     }

@@ -34,7 +34,7 @@ package enum LogValue: Sendable, Equatable {
         case .number(let value): "\(value)"
         case .bool(let value): value ? "true" : "false"
         case .texts(let values): values.joined(separator: ",")
-        case .duration(let value): DurationText.format(value)
+        case .duration(let value): LogDurationText.format(value)
         case .json(let value): value.text()
         case .null: "null"
         }
@@ -47,7 +47,7 @@ package enum LogValue: Sendable, Equatable {
         case .unsigned(let value): writer.number(value)
         case .number(let value): writer.literal(MetricNumber.text(value))
         case .bool(let value): writer.bool(value)
-        case .duration(let value): writer.string(DurationText.format(value))
+        case .duration(let value): writer.string(LogDurationText.format(value))
         case .json(let value): writer.value(value)
         case .null: writer.null()
         case .texts(let values):

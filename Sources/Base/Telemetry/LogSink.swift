@@ -22,12 +22,12 @@ extension LogSink {
 package final class DescriptorSink: LogSink {
     private let descriptor: Int32
     private let format: LogFormat
-    private let outlet: LogOutlet?
+    private let outlet: NonblockingLogWriter?
 
     package init(_ descriptor: Int32, _ format: LogFormat) {
         self.descriptor = descriptor
         self.format = format
-        outlet = LogOutlet(besides: descriptor) { format.line($0) }
+        outlet = NonblockingLogWriter(besides: descriptor) { format.line($0) }
     }
 
     package func write(_ record: LogRecord) {

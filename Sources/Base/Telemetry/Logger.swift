@@ -193,7 +193,7 @@ struct LogSampler {
 }
 
 /// Rate-limits one kind of log line to one per interval, and counts the suppressed lines. Not thread-safe.
-package struct LogLimiter: Sendable {
+package struct LogRateLimiter: Sendable {
     private let interval: UInt64
     private var nextAllowed: UInt64 = 0
     private var heldBack = 0

@@ -109,7 +109,7 @@ extension Atomic where Value == UInt64 {
 }
 
 /// A metric family with labels. It has one child for each combination of label values, created on first use.
-package final class Labelled<Child: Sendable>: Sendable {
+package final class LabelledMetric<Child: Sendable>: Sendable {
     /// The names of the labels, in the order in which `callAsFunction` takes their values.
     package let labels: [String]
     /// Limits the memory that clients can fill with label values. All further values share one child.

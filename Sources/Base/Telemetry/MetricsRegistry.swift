@@ -8,9 +8,9 @@ package final class MetricsRegistry: Sendable {
     package static let contentType = "text/plain; version=0.0.4; charset=utf-8"
 
     private enum Source: Sendable {
-        case counter(Labelled<Counter>)
-        case gauge(Labelled<Gauge>)
-        case histogram(Labelled<Histogram>)
+        case counter(LabelledMetric<Counter>)
+        case gauge(LabelledMetric<Gauge>)
+        case histogram(LabelledMetric<Histogram>)
         case read(@Sendable () -> [Sample])
     }
 
@@ -44,22 +44,22 @@ package final class MetricsRegistry: Sendable {
         histograms(name, help, [], bounds).child([])
     }
 
-    package func counters(_ name: String, _ help: String, _ labels: [String]) -> Labelled<Counter> {
-        let family = Labelled(labels) { Counter() }
+    package func counters(_ name: String, _ help: String, _ labels: [String]) -> LabelledMetric<Counter> {
+        let family = LabelledMetric(labels) { Counter() }
         add(Family(name: name, help: help, type: "counter", source: .counter(family)))
         return family
     }
 
-    package func gauges(_ name: String, _ help: String, _ labels: [String]) -> Labelled<Gauge> {
-        let family = Labelled(labels) { Gauge() }
+    package func gauges(_ name: String, _ help: String, _ labels: [String]) -> LabelledMetric<Gauge> {
+        let family = LabelledMetric(labels) { Gauge() }
         add(Family(name: name, help: help, type: "gauge", source: .gauge(family)))
         return family
     }
 
     package func histograms(
         _ name: String, _ help: String, _ labels: [String], _ bounds: [Double]
-    ) -> Labelled<Histogram> {
-        let family = Labelled(labels) { Histogram(bounds) }
+    ) -> LabelledMetric<Histogram> {
+        let family = LabelledMetric(labels) { Histogram(bounds) }
         add(Family(name: name, help: help, type: "histogram", source: .histogram(family)))
         return family
     }

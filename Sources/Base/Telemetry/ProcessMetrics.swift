@@ -28,7 +28,7 @@ package enum ProcessMetrics {
         registry.read("os_fd_limit", "The file descriptor limit") { one(limit(RLIMIT_NOFILE)) }
         registry.read("go_threads", "Number of OS threads of the process") { one(threads()) }
         registry.read(replacedLibraries, "Loaded libraries that were replaced on disk after this process started") {
-            one(Double(countReplaced(OwnProcess.text("/proc/self/maps"))))
+            one(Double(countReplaced(CurrentProcess.text("/proc/self/maps"))))
         }
     }
 
@@ -50,7 +50,7 @@ package enum ProcessMetrics {
 
     private static func one(_ value: Double?) -> [MetricsRegistry.Sample] { value.map { [.init($0)] } ?? [] }
 
-    private static func bytes(_ memory: OwnProcess.Memory) -> Double? { OwnProcess.bytes(memory).map(Double.init) }
+    private static func bytes(_ memory: CurrentProcess.Memory) -> Double? { CurrentProcess.bytes(memory).map(Double.init) }
 
     private static func cpuSeconds() -> Double? {
         // The constant RUSAGE_SELF, which is 0, is imported with the wrong type.
@@ -74,7 +74,7 @@ package enum ProcessMetrics {
 
     /// In this file, each line of names is followed by a line of numbers.
     private static func networkCount(_ name: String) -> Double? {
-        let all = OwnProcess.text("/proc/self/net/netstat").utf8.split(separator: 0x0a)
+        let all = CurrentProcess.text("/proc/self/net/netstat").utf8.split(separator: 0x0a)
         let lines = all.filter { $0.starts(with: "IpExt:".utf8) }.map { Substring($0) }
         guard lines.count == 2, let place = lines[0].split(separator: " ").firstIndex(of: name[...]) else { return nil }
         let numbers = lines[1].split(separator: " ")
@@ -83,7 +83,7 @@ package enum ProcessMetrics {
 
     /// Reads a field of /proc/self/stat after the name, which may contain blanks and brackets.
     private static func stat(_ field: Int) -> Double? {
-        let text = OwnProcess.text("/proc/self/stat")
+        let text = CurrentProcess.text("/proc/self/stat")
         guard let end = text.lastIndex(of: ")") else { return nil }
         let words = text[text.index(after: end)...].split(separator: " ")
         return words.count > field ? Double(words[field]) : nil
@@ -92,7 +92,7 @@ package enum ProcessMetrics {
     private static func threads() -> Double? { stat(17) }
 
     private static let startTime: Double? = {
-        let boot = OwnProcess.text("/proc/stat").split(separator: "\n").first { $0.hasPrefix("btime ") }
+        let boot = CurrentProcess.text("/proc/stat").split(separator: "\n").first { $0.hasPrefix("btime ") }
         guard let boot, let since = Double(boot.dropFirst(6)), let ticks = stat(19) else { return nil }
         return since + ticks / Double(sysconf(Int32(_SC_CLK_TCK)))
     }()

@@ -17,17 +17,17 @@ package struct LogRotation: Sendable, Equatable {
     package init() {}
 
     /// The message is that of the flag.
-    package struct Refused: Error, Equatable, Sendable, CustomStringConvertible { package var description: String }
+    package struct ParseError: Error, Equatable, Sendable, CustomStringConvertible { package var description: String }
 
-    package init(json text: String) throws(Refused) {
+    package init(json text: String) throws(ParseError) {
         let value: JSONValue
         do throws(JSONError) {
             value = try JSONValue(parsing: text)
         } catch {
-            throw Refused(description: "improperly formatted log rotation config: \(error)")
+            throw ParseError(description: "improperly formatted log rotation config: \(error)")
         }
         guard let members = value.members else {
-            throw Refused(description: "invalid log rotation config: cannot unmarshal \(value.typeName)")
+            throw ParseError(description: "invalid log rotation config: cannot unmarshal \(value.typeName)")
         }
         for member in members {
             let number = member.value.int64.map { Int($0) }
@@ -43,9 +43,9 @@ package struct LogRotation: Sendable, Equatable {
         if maxSizeMegabytes == 0 { maxSizeMegabytes = 100 }
     }
 
-    private static func need<T>(_ value: T?, _ member: JSONValue.Member) throws(Refused) -> T {
+    private static func need<T>(_ value: T?, _ member: JSONValue.Member) throws(ParseError) -> T {
         guard let value else {
-            throw Refused(
+            throw ParseError(
                 description: "invalid log rotation config: cannot unmarshal \(member.value.typeName) into field "
                     + member.name)
         }
@@ -116,13 +116,13 @@ package final class RotatingFileSink: LogSink {
 
     /// The file and those it was before, the newest first.
     package static func files(of path: String) -> [String] {
-        let (folder, prefix, suffix) = names(path)
-        let before = FileSystem.namesIfReadable(in: folder).filter { $0.hasPrefix(prefix) && $0.hasSuffix(suffix) }
-        return [path] + before.sorted(by: >).map { folder + "/" + $0 }
+        let (directory, prefix, suffix) = names(path)
+        let before = FileSystem.namesIfReadable(in: directory).filter { $0.hasPrefix(prefix) && $0.hasSuffix(suffix) }
+        return [path] + before.sorted(by: >).map { directory + "/" + $0 }
     }
 
     /// Backups are `FOLDER/PREFIX TIME SUFFIX`.
-    private static func names(_ path: String) -> (folder: String, prefix: String, suffix: String) {
+    private static func names(_ path: String) -> (directory: String, prefix: String, suffix: String) {
         let (stem, suffix) = split(path)
         let slash = stem.lastIndex(of: "/")
         let name = slash.map { String(stem[stem.index(after: $0)...]) } ?? stem
@@ -145,8 +145,8 @@ package final class RotatingFileSink: LogSink {
     /// The names of old files contain their time, so they sort by age.
     private func removeOld(_ now: UInt64) {
         guard rotation.maxBackups > 0 || rotation.maxAgeDays > 0 else { return }
-        let (folder, prefix, suffix) = Self.names(path)
-        let names = FileSystem.namesIfReadable(in: folder).filter {
+        let (directory, prefix, suffix) = Self.names(path)
+        let names = FileSystem.namesIfReadable(in: directory).filter {
             $0.hasPrefix(prefix) && ($0.hasSuffix(suffix) || $0.hasSuffix(suffix + ".gz"))
         }.sorted()
         var keep = names[...]
@@ -156,7 +156,7 @@ package final class RotatingFileSink: LogSink {
             let limit = prefix + LogTime.fileName(oldest, local: rotation.localTime)
             keep = keep.drop { $0 < limit }
         }
-        for name in names.dropLast(keep.count) { unsafe unlink(folder + "/" + name) }
+        for name in names.dropLast(keep.count) { unsafe unlink(directory + "/" + name) }
     }
 
     /// gzip runs in the background and replaces the file with `file.gz`.

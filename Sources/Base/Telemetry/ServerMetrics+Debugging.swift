@@ -1,5 +1,5 @@
 /// The families under etcd_debugging_. etcd does not guarantee these names, but dashboards use some of them.
-package struct DebuggingFamilies: Sendable {
+package struct DebuggingMetrics: Sendable {
     package let authRevision: Gauge
     package let diskBackendCommitRebalanceDurationSeconds: Histogram
     package let diskBackendCommitSpillDurationSeconds: Histogram
@@ -23,7 +23,7 @@ package struct DebuggingFamilies: Sendable {
     package let mvccTotalPutSizeInBytes: Gauge
     package let mvccWatchStreamTotal: Gauge
     package let mvccWatcherTotal: Gauge
-    package let serverAlarms: Labelled<Gauge>
+    package let serverAlarms: LabelledMetric<Gauge>
     package let serverLeaseExpiredTotal: Counter
     package let serverWatchControlSeconds: Histogram
     package let serverWatchEventsSeconds: Histogram

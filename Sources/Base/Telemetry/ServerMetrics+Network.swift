@@ -1,26 +1,26 @@
 // Metrics of network traffic: between members, with clients, and through a proxy.
 
 /// Bytes and failures between members and with clients. `To` and `From` are member ids in hexadecimal.
-package struct NetworkFamilies: Sendable {
-    package let activePeers: Labelled<Gauge>
+package struct NetworkMetrics: Sendable {
+    package let activePeers: LabelledMetric<Gauge>
     package let clientGrpcReceivedBytesTotal: Counter
     package let clientGrpcSentBytesTotal: Counter
-    package let disconnectedPeersTotal: Labelled<Counter>
-    package let knownPeers: Labelled<Gauge>
-    package let peerReceivedBytesTotal: Labelled<Counter>
-    package let peerReceivedFailuresTotal: Labelled<Counter>
-    package let peerRoundTripTimeSeconds: Labelled<Histogram>
-    package let peerSentBytesTotal: Labelled<Counter>
-    package let peerSentFailuresTotal: Labelled<Counter>
-    package let serverStreamFailuresTotal: Labelled<Counter>
-    package let snapshotReceiveFailures: Labelled<Counter>
-    package let snapshotReceiveInflightsTotal: Labelled<Gauge>
-    package let snapshotReceiveSuccess: Labelled<Counter>
-    package let snapshotReceiveTotalDurationSeconds: Labelled<Histogram>
-    package let snapshotSendFailures: Labelled<Counter>
-    package let snapshotSendInflightsTotal: Labelled<Gauge>
-    package let snapshotSendSuccess: Labelled<Counter>
-    package let snapshotSendTotalDurationSeconds: Labelled<Histogram>
+    package let disconnectedPeersTotal: LabelledMetric<Counter>
+    package let knownPeers: LabelledMetric<Gauge>
+    package let peerReceivedBytesTotal: LabelledMetric<Counter>
+    package let peerReceivedFailuresTotal: LabelledMetric<Counter>
+    package let peerRoundTripTimeSeconds: LabelledMetric<Histogram>
+    package let peerSentBytesTotal: LabelledMetric<Counter>
+    package let peerSentFailuresTotal: LabelledMetric<Counter>
+    package let serverStreamFailuresTotal: LabelledMetric<Counter>
+    package let snapshotReceiveFailures: LabelledMetric<Counter>
+    package let snapshotReceiveInflightsTotal: LabelledMetric<Gauge>
+    package let snapshotReceiveSuccess: LabelledMetric<Counter>
+    package let snapshotReceiveTotalDurationSeconds: LabelledMetric<Histogram>
+    package let snapshotSendFailures: LabelledMetric<Counter>
+    package let snapshotSendInflightsTotal: LabelledMetric<Gauge>
+    package let snapshotSendSuccess: LabelledMetric<Counter>
+    package let snapshotSendTotalDurationSeconds: LabelledMetric<Histogram>
 
     init(_ registry: MetricsRegistry) {
         activePeers = registry.gauges(
@@ -68,7 +68,7 @@ package struct NetworkFamilies: Sendable {
 }
 
 /// The gRPC proxy's metric families. A server declares them too, so that scrapers find them, and leaves them at zero.
-package struct ProxyFamilies: Sendable {
+package struct GRPCProxyMetrics: Sendable {
     package let cacheHitsTotal: Gauge
     package let cacheKeysTotal: Gauge
     package let cacheMissesTotal: Gauge

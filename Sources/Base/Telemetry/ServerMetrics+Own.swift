@@ -1,7 +1,7 @@
 /// The families under covey_, which have no counterpart in etcd. Most show whether the member keeps up with its load.
-package struct OwnFamilies: Sendable {
-    package let turnDurationSeconds: Histogram
-    package let refusedWritesTotal: Labelled<Counter>
+package struct CoveyMetrics: Sendable {
+    package let loopIterationDurationSeconds: Histogram
+    package let refusedWritesTotal: LabelledMetric<Counter>
     package let refusedAppendsTotal: Counter
     package let storeWaitingBytes: Gauge
     package let storePinnedBytes: Gauge
@@ -13,23 +13,23 @@ package struct OwnFamilies: Sendable {
     package let accessLogLostTotal: Counter
     package let accessLogOmittedRefusalsTotal: Counter
     package let authEnabled: Gauge
-    package let quotaBytes: Labelled<Gauge>
-    package let quotaUsedBytes: Labelled<Gauge>
-    package let prefixWrittenBytes: Labelled<Gauge>
-    package let prefixGrowthBytes: Labelled<Gauge>
-    package let clientCertificates: Labelled<Gauge>
-    package let clientCertificatesConnected: Labelled<Gauge>
+    package let quotaBytes: LabelledMetric<Gauge>
+    package let quotaUsedBytes: LabelledMetric<Gauge>
+    package let prefixWrittenBytes: LabelledMetric<Gauge>
+    package let prefixGrowthBytes: LabelledMetric<Gauge>
+    package let clientCertificates: LabelledMetric<Gauge>
+    package let clientCertificatesConnected: LabelledMetric<Gauge>
 
     /// The label of all families that name keys. With authentication on, only users who may read all keys get these families.
     package static let keyLabel = "prefix"
 
     /// The bounds include 10 ms, the threshold above which a loop iteration is logged as slow.
-    package static let turnBounds = [0.001, 0.002, 0.005, 0.01, 0.02, 0.05, 0.1, 0.2, 0.5, 1, 2, 5, 10]
+    package static let loopIterationBounds = [0.001, 0.002, 0.005, 0.01, 0.02, 0.05, 0.1, 0.2, 0.5, 1, 2, 5, 10]
 
     init(_ registry: MetricsRegistry) {
-        turnDurationSeconds = registry.histogram(
+        loopIterationDurationSeconds = registry.histogram(
             "covey_loop_iteration_duration_seconds", "Duration of one iteration of the main event loop",
-            Self.turnBounds)
+            Self.loopIterationBounds)
         loopConnections = registry.gauge("covey_loop_connections", "Client connections served by I/O threads")
         loopReadsTotal = registry.counter("covey_loop_reads_total", "Range requests served by I/O threads without the main event loop")
         refusedWritesTotal = registry.counters(

@@ -4,33 +4,33 @@
 
 package final class ServerMetrics: Sendable {
     package let registry: MetricsRegistry
-    package let server: ServerFamilies
-    package let debugging: DebuggingFamilies
-    package let mvcc: MVCCFamilies
-    package let disk: DiskFamilies
-    package let snap: SnapshotFamilies
-    package let network: NetworkFamilies
-    package let grpc: GRPCFamilies
-    package let proxy: ProxyFamilies
-    package let own: OwnFamilies
+    package let server: EtcdServerMetrics
+    package let debugging: DebuggingMetrics
+    package let mvcc: MVCCMetrics
+    package let disk: DiskMetrics
+    package let snap: SnapshotMetrics
+    package let network: NetworkMetrics
+    package let grpc: GRPCServerMetrics
+    package let proxy: GRPCProxyMetrics
+    package let own: CoveyMetrics
     /// Always 1, with the cluster's version in its label. It is replaced when the version changes.
-    package let clusterVersion: Labelled<Gauge>
+    package let clusterVersion: LabelledMetric<Gauge>
     package let scrapesInFlight: Gauge
-    package let scrapes: Labelled<Counter>
+    package let scrapes: LabelledMetric<Counter>
 
     /// `extensive`: also record the latency of calls (--metrics=extensive).
     package init(extensive: Bool = false) {
         let registry = MetricsRegistry()
         self.registry = registry
-        server = ServerFamilies(registry)
-        debugging = DebuggingFamilies(registry)
-        mvcc = MVCCFamilies(registry)
-        disk = DiskFamilies(registry)
-        snap = SnapshotFamilies(registry)
-        network = NetworkFamilies(registry)
-        grpc = GRPCFamilies(registry, extensive: extensive)
-        proxy = ProxyFamilies(registry)
-        own = OwnFamilies(registry)
+        server = EtcdServerMetrics(registry)
+        debugging = DebuggingMetrics(registry)
+        mvcc = MVCCMetrics(registry)
+        disk = DiskMetrics(registry)
+        snap = SnapshotMetrics(registry)
+        network = NetworkMetrics(registry)
+        grpc = GRPCServerMetrics(registry, extensive: extensive)
+        proxy = GRPCProxyMetrics(registry)
+        own = CoveyMetrics(registry)
         clusterVersion = registry.gauges(
             "etcd_cluster_version", "1 for the label with the version the cluster runs at", ["cluster_version"])
         scrapesInFlight = registry.gauge(
@@ -41,29 +41,29 @@ package final class ServerMetrics: Sendable {
     }
 
     /// Leaves exactly one child, with this label and the value 1.
-    package static func announce(_ family: Labelled<Gauge>, _ value: String) {
+    package static func setInfoLabel(_ family: LabelledMetric<Gauge>, _ value: String) {
         family.remove { $0 != [value] }
         family(value).set(1.0)
     }
 }
 
 /// Consensus and the server as a whole.
-package struct ServerFamilies: Sendable {
-    package let applyDurationSeconds: Labelled<Histogram>
-    package let clientRequestsTotal: Labelled<Counter>
-    package let featureEnabled: Labelled<Gauge>
-    package let goVersion: Labelled<Gauge>
+package struct EtcdServerMetrics: Sendable {
+    package let applyDurationSeconds: LabelledMetric<Histogram>
+    package let clientRequestsTotal: LabelledMetric<Counter>
+    package let featureEnabled: LabelledMetric<Gauge>
+    package let goVersion: LabelledMetric<Gauge>
     package let hasLeader: Gauge
     package let healthFailures: Counter
     package let healthSuccess: Counter
-    package let healthcheck: Labelled<Gauge>
-    package let healthchecksTotal: Labelled<Counter>
+    package let healthcheck: LabelledMetric<Gauge>
+    package let healthchecksTotal: LabelledMetric<Counter>
     package let heartbeatSendFailuresTotal: Counter
-    package let id: Labelled<Gauge>
+    package let id: LabelledMetric<Gauge>
     package let isLeader: Gauge
     package let isLearner: Gauge
     package let leaderChangesSeenTotal: Counter
-    package let learnerPromoteFailures: Labelled<Counter>
+    package let learnerPromoteFailures: LabelledMetric<Counter>
     package let learnerPromoteSuccesses: Counter
     package let proposalsAppliedTotal: Gauge
     package let proposalsCommittedTotal: Gauge
@@ -71,14 +71,14 @@ package struct ServerFamilies: Sendable {
     package let proposalsPending: Gauge
     package let quotaBackendBytes: Gauge
     /// The time spent reading, excluding time spent waiting.
-    package let rangeDurationSeconds: Labelled<Histogram>
+    package let rangeDurationSeconds: LabelledMetric<Histogram>
     package let readIndexesFailedTotal: Counter
     /// The latency of write requests that this member received.
-    package let requestDurationSeconds: Labelled<Histogram>
+    package let requestDurationSeconds: LabelledMetric<Histogram>
     package let slowApplyTotal: Counter
     package let slowReadIndexesTotal: Counter
     package let snapshotApplyInProgressTotal: Gauge
-    package let version: Labelled<Gauge>
+    package let version: LabelledMetric<Gauge>
 
     init(_ registry: MetricsRegistry) {
         applyDurationSeconds = registry.histograms(
@@ -148,7 +148,7 @@ package struct ServerFamilies: Sendable {
 }
 
 /// The key-value store.
-package struct MVCCFamilies: Sendable {
+package struct MVCCMetrics: Sendable {
     package let dbOpenReadTransactions: Gauge
     package let dbTotalSizeInBytes: Gauge
     package let dbTotalSizeInUseInBytes: Gauge
@@ -180,7 +180,7 @@ package struct MVCCFamilies: Sendable {
 }
 
 /// The log and the store on disk.
-package struct DiskFamilies: Sendable {
+package struct DiskMetrics: Sendable {
     package let backendCommitDurationSeconds: Histogram
     package let backendDefragDurationSeconds: Histogram
     package let backendSnapshotDurationSeconds: Histogram
@@ -212,7 +212,7 @@ package struct DiskFamilies: Sendable {
 }
 
 /// Snapshot files.
-package struct SnapshotFamilies: Sendable {
+package struct SnapshotMetrics: Sendable {
     package let dbFsyncDurationSeconds: Histogram
     package let dbSaveTotalDurationSeconds: Histogram
     package let fsyncDurationSeconds: Histogram
@@ -230,12 +230,12 @@ package struct SnapshotFamilies: Sendable {
 }
 
 /// Calls, by method.
-package struct GRPCFamilies: Sendable {
-    package let handledTotal: Labelled<Counter>
-    package let handlingSeconds: Labelled<Histogram>?
-    package let msgReceivedTotal: Labelled<Counter>
-    package let msgSentTotal: Labelled<Counter>
-    package let startedTotal: Labelled<Counter>
+package struct GRPCServerMetrics: Sendable {
+    package let handledTotal: LabelledMetric<Counter>
+    package let handlingSeconds: LabelledMetric<Histogram>?
+    package let msgReceivedTotal: LabelledMetric<Counter>
+    package let msgSentTotal: LabelledMetric<Counter>
+    package let startedTotal: LabelledMetric<Counter>
 
     init(_ registry: MetricsRegistry, extensive: Bool) {
         handledTotal = registry.counters(

@@ -7,25 +7,25 @@ import Primitives
 package enum ZstandardError: Error, Equatable, Sendable, CustomStringConvertible {
     case damaged(reason: String)
     /// The last frame is incomplete.
-    case cutOff
+    case truncated
 
     package var description: String {
         switch self {
         case .damaged(let reason): "the compressed data is damaged: \(reason)"
-        case .cutOff: "the compressed data ends early"
+        case .truncated: "the compressed data ends early"
         }
     }
 }
 
 @safe package final class ZstandardCompressor {
     private let context: OpaquePointer
-    private var room: [UInt8]
+    private var buffer: [UInt8]
 
     /// `level`: 1 is fastest, 3 is the default, and 19 is smallest. Higher levels cost more than they gain.
     package init(level: Int = 3) {
         guard let context = unsafe ZSTD_createCCtx() else { unreachable("there is no memory for compression") }
         unsafe self.context = context
-        room = [UInt8](repeating: 0, count: ZSTD_CStreamOutSize())
+        buffer = [UInt8](repeating: 0, count: ZSTD_CStreamOutSize())
         for (name, value) in [(ZSTD_c_compressionLevel, Int32(min(max(level, 1), 19))), (ZSTD_c_checksumFlag, 1)] {
             let result = unsafe ZSTD_CCtx_setParameter(context, name, value)
             invariant(ZSTD_isError(result) == 0, "zstd has the setting \(name.rawValue)")
@@ -47,13 +47,13 @@ package enum ZstandardError: Error, Equatable, Sendable, CustomStringConvertible
         unsafe bytes.withUnsafeBytes { source in
             var input = unsafe ZSTD_inBuffer(src: source.baseAddress, size: source.count, pos: 0)
             while true {
-                let (left, written) = unsafe room.withUnsafeMutableBytes { target in
+                let (left, written) = unsafe buffer.withUnsafeMutableBytes { target in
                     var place = unsafe ZSTD_outBuffer(dst: target.baseAddress, size: target.count, pos: 0)
                     let left = unsafe ZSTD_compressStream2(context, &place, &input, directive)
                     return unsafe (left, place.pos)
                 }
                 invariant(ZSTD_isError(left) == 0, "compressing bytes in memory cannot fail")
-                output += room[..<written]
+                output += buffer[..<written]
                 let isTaken = unsafe input.pos == input.size
                 if directive == ZSTD_e_end ? left == 0 : isTaken { return }
             }
@@ -63,7 +63,7 @@ package enum ZstandardError: Error, Equatable, Sendable, CustomStringConvertible
 
 @safe package final class ZstandardDecompressor {
     private let context: OpaquePointer
-    private var room: [UInt8]
+    private var buffer: [UInt8]
     /// True before the first byte and after the end of a frame.
     private var isAtEnd = true
 
@@ -71,7 +71,7 @@ package enum ZstandardError: Error, Equatable, Sendable, CustomStringConvertible
     package init() {
         guard let context = unsafe ZSTD_createDCtx() else { unreachable("there is no memory for decompression") }
         unsafe self.context = context
-        room = [UInt8](repeating: 0, count: ZSTD_DStreamOutSize())
+        buffer = [UInt8](repeating: 0, count: ZSTD_DStreamOutSize())
     }
 
     deinit { unsafe ZSTD_freeDCtx(context) }
@@ -81,7 +81,7 @@ package enum ZstandardError: Error, Equatable, Sendable, CustomStringConvertible
     package func decompress(_ bytes: RawSpan, at offset: inout Int, into output: inout [UInt8]) throws(ZstandardError) -> Bool {
         let (left, written, position) = unsafe bytes.withUnsafeBytes { source in
             var input = unsafe ZSTD_inBuffer(src: source.baseAddress, size: source.count, pos: offset)
-            return unsafe room.withUnsafeMutableBytes { target in
+            return unsafe buffer.withUnsafeMutableBytes { target in
                 var place = unsafe ZSTD_outBuffer(dst: target.baseAddress, size: target.count, pos: 0)
                 let left = unsafe ZSTD_decompressStream(context, &place, &input)
                 return unsafe (left, place.pos, input.pos)
@@ -90,11 +90,11 @@ package enum ZstandardError: Error, Equatable, Sendable, CustomStringConvertible
         guard ZSTD_isError(left) == 0 else { throw .damaged(reason: unsafe String(cString: ZSTD_getErrorName(left))) }
         if position > offset || written > 0 { isAtEnd = left == 0 }
         offset = position
-        output += room[..<written]
+        output += buffer[..<written]
         // After a full chunk there may be more output, even if all input was consumed.
-        return offset < bytes.byteCount || written == room.count
+        return offset < bytes.byteCount || written == buffer.count
     }
 
     /// Throws if the last frame is incomplete.
-    package func finish() throws(ZstandardError) { if !isAtEnd { throw .cutOff } }
+    package func finish() throws(ZstandardError) { if !isAtEnd { throw .truncated } }
 }

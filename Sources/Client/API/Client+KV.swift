@@ -15,7 +15,7 @@ extension Client {
     ///   - timeout: Replaces the timeout of the configuration.
     @discardableResult
     public func put(
-        _ key: Blob, _ value: Blob, lease: LeaseID? = nil, returningPrevious: Bool = false, timeout: Duration? = nil
+        _ key: Blob, _ value: Blob, lease: LeaseIdentifier? = nil, returningPrevious: Bool = false, timeout: Duration? = nil
     ) async throws(ClientError) -> PutResult {
         let request = PutRequest(key: key.bytes, value: value.bytes, lease: lease?.number ?? 0, prevKv: returningPrevious)
         return PutResult(try await kv.put(request, options(timeout)))
@@ -37,18 +37,18 @@ extension Client {
     public func list(
         _ range: KeyRange, limit: Int = 0, keysOnly: Bool = false, at revision: Int64? = nil, serializable: Bool = false,
         timeout: Duration? = nil
-    ) async throws(ClientError) -> Listing {
+    ) async throws(ClientError) -> ListResult {
         var request = RangeRequest(key: range.start.bytes, rangeEnd: range.endBytes, limit: Int64(limit))
         request.revision = revision ?? 0
         request.keysOnly = keysOnly
         request.serializable = serializable
-        return Listing(try await kv.range(request, options(timeout)))
+        return ListResult(try await kv.range(request, options(timeout)))
     }
 
     /// The number of keys in a range.
     public func count(_ range: KeyRange, timeout: Duration? = nil) async throws(ClientError) -> Int {
         let request = RangeRequest(key: range.start.bytes, rangeEnd: range.endBytes, countOnly: true)
-        return Listing(try await kv.range(request, options(timeout))).count
+        return ListResult(try await kv.range(request, options(timeout))).count
     }
 
     /// Deletes a key. Returns true if it existed.
@@ -80,8 +80,8 @@ extension Client {
     ///     }
     ///
     /// Throws if that revision is compacted before the last page has been read.
-    public func pages(of range: KeyRange, size: Int = 1000, at revision: Int64? = nil) -> Pages {
-        Pages(client: self, range: range, size: size, revision: revision)
+    public func pages(of range: KeyRange, size: Int = 1000, at revision: Int64? = nil) -> PageSequence {
+        PageSequence(client: self, range: range, size: size, revision: revision)
     }
 
     func options(_ timeout: Duration?) -> CallOptions {
@@ -90,7 +90,7 @@ extension Client {
 }
 
 /// The pages of a large range; see ``Client/pages(of:size:at:)``.
-public struct Pages: AsyncSequence, Sendable {
+public struct PageSequence: AsyncSequence, Sendable {
     let client: Client
     let range: KeyRange
     let size: Int
@@ -100,19 +100,19 @@ public struct Pages: AsyncSequence, Sendable {
     public struct Iterator: AsyncIteratorProtocol {
         let client: Client
         let size: Int
-        var rest: KeyRange?
+        var remainingRange: KeyRange?
         var revision: Int64?
 
         /// Reads the next page; nil after the last one.
-        public mutating func next(isolation actor: isolated (any Actor)?) async throws(ClientError) -> Listing? {
-            guard let range = rest else { return nil }
+        public mutating func next(isolation actor: isolated (any Actor)?) async throws(ClientError) -> ListResult? {
+            guard let range = remainingRange else { return nil }
             let page = try await client.list(range, limit: size, at: revision)
             revision = revision ?? page.revision
-            rest = page.isCut ? page.pairs.last.map { range.after($0.key) } : nil
+            remainingRange = page.hasMore ? page.pairs.last.map { range.after($0.key) } : nil
             return page
         }
     }
 
     /// Returns an iterator that starts at the first page.
-    public func makeAsyncIterator() -> Iterator { Iterator(client: client, size: size, rest: range, revision: revision) }
+    public func makeAsyncIterator() -> Iterator { Iterator(client: client, size: size, remainingRange: range, revision: revision) }
 }

@@ -132,12 +132,12 @@ extension Client {
 
     /// Returns the status of one server. This does not need a quorum.
     public func status(of endpoint: String, timeout: Duration? = nil) async throws(ClientError) -> ServerStatus {
-        let answer = try await maintenance.status(StatusRequest(), at(endpoint, timeout))
+        let response = try await maintenance.status(StatusRequest(), at(endpoint, timeout))
         return ServerStatus(
-            memberID: answer.header?.memberId ?? 0, version: answer.version, leaderID: answer.leader,
-            revision: answer.header?.revision ?? 0, storeBytes: answer.dbSize, storeBytesInUse: answer.dbSizeInUse,
-            raftTerm: answer.raftTerm, raftIndex: answer.raftIndex, appliedIndex: answer.raftAppliedIndex,
-            isLearner: answer.isLearner, errors: answer.errors)
+            memberID: response.header?.memberId ?? 0, version: response.version, leaderID: response.leader,
+            revision: response.header?.revision ?? 0, storeBytes: response.dbSize, storeBytesInUse: response.dbSizeInUse,
+            raftTerm: response.raftTerm, raftIndex: response.raftIndex, appliedIndex: response.raftAppliedIndex,
+            isLearner: response.isLearner, errors: response.errors)
     }
 
     /// Releases a server's unused database space to the file system. An etcd server does not serve requests while it defragments, so
@@ -185,13 +185,13 @@ extension Client {
     ///
     /// The file ends with its own checksum, which `etcdutl snapshot status` and `restore` verify. If the transfer is interrupted
     /// the sequence throws; it never just ends early.
-    public func snapshot(of endpoint: String) -> Snapshot { Snapshot(client: self, endpoint: endpoint) }
+    public func snapshot(of endpoint: String) -> SnapshotChunks { SnapshotChunks(client: self, endpoint: endpoint) }
 }
 
 /// The chunks of a snapshot; see ``Client/snapshot(of:)``.
-public struct Snapshot: AsyncSequence, Sendable {
+public struct SnapshotChunks: AsyncSequence, Sendable {
     /// One chunk of the snapshot file.
-    public struct Piece: Sendable {
+    public struct Chunk: Sendable {
         /// The bytes of this chunk.
         public var bytes: [UInt8]
         /// The number of database bytes that follow this chunk.
@@ -207,13 +207,13 @@ public struct Snapshot: AsyncSequence, Sendable {
         var remaining: UInt64 = 1
 
         /// Returns the next chunk; nil after the last one. Throws if the stream ends before the snapshot is complete.
-        public mutating func next(isolation actor: isolated (any Actor)?) async throws(ClientError) -> Piece? {
-            guard let answer = try await stream.next() else {
+        public mutating func next(isolation actor: isolated (any Actor)?) async throws(ClientError) -> Chunk? {
+            guard let response = try await stream.next() else {
                 if remaining == 0 { return nil }
                 throw ClientError(code: .dataLoss, message: "the snapshot ended early: \(remaining) bytes are missing")
             }
-            remaining = answer.remainingBytes
-            return Piece(bytes: answer.blob, remaining: remaining)
+            remaining = response.remainingBytes
+            return Chunk(bytes: response.blob, remaining: remaining)
         }
     }
 

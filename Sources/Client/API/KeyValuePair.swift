@@ -16,7 +16,7 @@ public struct KeyValuePair: Hashable, Sendable {
     /// The number of writes since the key was created, beginning with 1.
     public var version: Int64
     /// The lease to which the key is attached.
-    public var lease: LeaseID?
+    public var lease: LeaseIdentifier?
 
     init(_ kv: KeyValue) {
         key = Blob(kv.key)
@@ -24,12 +24,12 @@ public struct KeyValuePair: Hashable, Sendable {
         createRevision = kv.createRevision
         modRevision = kv.modRevision
         version = kv.version
-        lease = kv.lease == 0 ? nil : LeaseID(number: kv.lease)
+        lease = kv.lease == 0 ? nil : LeaseIdentifier(number: kv.lease)
     }
 }
 
 /// The id of a lease.
-public struct LeaseID: Hashable, Sendable, CustomStringConvertible {
+public struct LeaseIdentifier: Hashable, Sendable, CustomStringConvertible {
     /// The ID as a number, as in etcd's API.
     public let number: Int64
     /// Creates a lease ID from its number.
@@ -41,21 +41,21 @@ public struct LeaseID: Hashable, Sendable, CustomStringConvertible {
 }
 
 /// The pairs in a range, all read at one revision.
-public struct Listing: Sendable {
+public struct ListResult: Sendable {
     /// The key-value pairs, in key order.
     public var pairs: [KeyValuePair]
     /// The number of keys in the range, including those beyond a limit.
     public var count: Int
     /// Whether the limit omitted some keys of the range.
-    public var isCut: Bool
+    public var hasMore: Bool
     /// The cluster's revision at the time of the read.
     public var revision: Int64
 
-    init(_ answer: RangeResponse) {
-        pairs = answer.kvs.map { KeyValuePair($0) }
-        count = Int(answer.count)
-        isCut = answer.more
-        revision = answer.header?.revision ?? 0
+    init(_ response: RangeResponse) {
+        pairs = response.kvs.map { KeyValuePair($0) }
+        count = Int(response.count)
+        hasMore = response.more
+        revision = response.header?.revision ?? 0
     }
 }
 
@@ -66,9 +66,9 @@ public struct PutResult: Sendable {
     /// The previous pair, if it was requested and existed.
     public var previous: KeyValuePair?
 
-    init(_ answer: PutResponse) {
-        revision = answer.header?.revision ?? 0
-        previous = answer.prevKv.map { KeyValuePair($0) }
+    init(_ response: PutResponse) {
+        revision = response.header?.revision ?? 0
+        previous = response.prevKv.map { KeyValuePair($0) }
     }
 }
 
@@ -81,9 +81,9 @@ public struct DeleteResult: Sendable {
     /// The deleted pairs, if they were requested.
     public var previous: [KeyValuePair]
 
-    init(_ answer: DeleteRangeResponse) {
-        count = Int(answer.deleted)
-        revision = answer.header?.revision ?? 0
-        previous = answer.prevKvs.map { KeyValuePair($0) }
+    init(_ response: DeleteRangeResponse) {
+        count = Int(response.deleted)
+        revision = response.header?.revision ?? 0
+        previous = response.prevKvs.map { KeyValuePair($0) }
     }
 }

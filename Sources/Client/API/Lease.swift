@@ -28,23 +28,23 @@ public final class Lease: Sendable {
     }
 
     /// The lease's ID. Pass it to `put` to attach a key to the lease.
-    public let id: LeaseID
+    public let id: LeaseIdentifier
     let client: Client
     private let state: Mutex<State>
-    private let keeper = Mutex<Task<Void, Never>?>(nil)
+    private let keepAliveTask = Mutex<Task<Void, Never>?>(nil)
 
-    init(_ client: Client, id: LeaseID, ttl: Duration, sent: Deadline, isKept: Bool) {
+    init(_ client: Client, id: LeaseIdentifier, ttl: Duration, sent: Deadline, isKept: Bool) {
         self.client = client
         self.id = id
         state = Mutex(State(ttl: ttl, aliveUntil: sent + ttl))
         if isKept {
             // The task holds the lease only weakly, so that the lease ends when the caller releases it.
-            let task = Task { [me = WeakReference(self), client] in await Lease.keep(id, client, me) }
-            keeper.withLock { $0 = task }
+            let task = Task { [me = WeakReference(self), client] in await Lease.runKeepAlive(id, client, me) }
+            keepAliveTask.withLock { $0 = task }
         }
     }
 
-    deinit { keeper.withLock { $0?.cancel() } }
+    deinit { keepAliveTask.withLock { $0?.cancel() } }
 
     /// The time to live that the cluster granted.
     public var ttl: Duration { state.withLock { $0.ttl } }
@@ -68,7 +68,7 @@ public final class Lease: Sendable {
                 // The sleep is cancelled when the caller stops waiting.
                 guard (try? await Task.sleep(nanoseconds: self.remaining)) != nil else { return }
             }
-            self?.lose()
+            self?.markLost()
         }
         defer { timer.cancel() }
         await withTaskCancellationHandler {
@@ -99,8 +99,8 @@ public final class Lease: Sendable {
 
     /// Ends the lease and deletes its keys.
     public func revoke(timeout: Duration? = nil) async throws(ClientError) {
-        lose()
-        keeper.withLock { $0?.cancel() }
+        markLost()
+        keepAliveTask.withLock { $0?.cancel() }
         try await client.revokeLease(id, timeout: timeout)
     }
 
@@ -109,14 +109,14 @@ public final class Lease: Sendable {
     private var remaining: UInt64 { state.withLock { $0.aliveUntil.remaining } }
 
     private func renewed(_ left: Duration, sent: Deadline) {
-        guard left > .zero else { return lose() }
+        guard left > .zero else { return markLost() }
         state.withLock { state in
             state.ttl = left
             state.aliveUntil = max(state.aliveUntil, sent + left)
         }
     }
 
-    private func lose() {
+    private func markLost() {
         let waiters = state.withLock { state in
             state.isLost = true
             defer { state.waiters = [:] }
@@ -126,12 +126,12 @@ public final class Lease: Sendable {
     }
 
     /// Renews the lease every third of its TTL, and sooner after a failure, until the lease is lost.
-    private static func keep(_ id: LeaseID, _ client: Client, _ lease: WeakReference<Lease>) async {
+    private static func runKeepAlive(_ id: LeaseIdentifier, _ client: Client, _ lease: WeakReference<Lease>) async {
         var pause = lease.value?.ttl ?? .zero
         pause /= 3
         while (try? await Task.sleep(for: pause)) != nil {
             guard let alive = lease.value, alive.isAlive else {
-                lease.value?.lose()
+                lease.value?.markLost()
                 return
             }
             let ttl = alive.ttl
@@ -143,7 +143,7 @@ public final class Lease: Sendable {
                 alive.renewed(left, sent: sent)
                 pause = left / 3
             } catch {
-                if error == .closed { return alive.lose() }
+                if error == .closed { return alive.markLost() }
                 pause = min(ttl / 10, .milliseconds(500))
             }
         }
@@ -153,7 +153,7 @@ public final class Lease: Sendable {
 /// The state of a lease as the cluster reports it.
 public struct LeaseInfo: Sendable {
     /// The lease's ID.
-    public var id: LeaseID
+    public var id: LeaseIdentifier
     /// The time to live that was granted.
     public var granted: Duration
     /// The remaining time.
@@ -170,56 +170,57 @@ extension Client {
     ///   - id: Nil lets the cluster choose one.
     ///   - keptAlive: Renew the lease automatically for as long as the ``Lease`` object exists.
     public func grantLease(
-        ttl: Duration, id: LeaseID? = nil, keptAlive: Bool = true, timeout: Duration? = nil
+        ttl: Duration, id: LeaseIdentifier? = nil, keptAlive: Bool = true, timeout: Duration? = nil
     ) async throws(ClientError) -> Lease {
         let sent = Deadline.after(.zero)
         let seconds = Int64(ttl.components.seconds) + (ttl.components.attoseconds > 0 ? 1 : 0)
-        let answer = try await leases.grant(LeaseGrantRequest(ttl: seconds, id: id?.number ?? 0), options(timeout))
-        return Lease(self, id: LeaseID(number: answer.id), ttl: .seconds(answer.ttl), sent: sent, isKept: keptAlive)
+        let response = try await leases.grant(LeaseGrantRequest(ttl: seconds, id: id?.number ?? 0), options(timeout))
+        return Lease(self, id: LeaseIdentifier(number: response.id), ttl: .seconds(response.ttl), sent: sent, isKept: keptAlive)
     }
 
     /// Ends a lease by its id and deletes its keys.
-    public func revokeLease(_ id: LeaseID, timeout: Duration? = nil) async throws(ClientError) {
+    public func revokeLease(_ id: LeaseIdentifier, timeout: Duration? = nil) async throws(ClientError) {
         _ = try await leases.revoke(LeaseRevokeRequest(id: id.number), options(timeout))
     }
 
     /// Returns the state of a lease; nil if no lease has this ID.
-    public func lease(_ id: LeaseID, keys: Bool = false, timeout: Duration? = nil) async throws(ClientError) -> LeaseInfo? {
-        let answer = try await leases.timeToLive(LeaseTimeToLiveRequest(id: id.number, keys: keys), options(timeout))
-        guard answer.ttl >= 0 else { return nil }
+    public func lease(_ id: LeaseIdentifier, keys: Bool = false, timeout: Duration? = nil) async throws(ClientError) -> LeaseInfo? {
+        let response = try await leases.timeToLive(LeaseTimeToLiveRequest(id: id.number, keys: keys), options(timeout))
+        guard response.ttl >= 0 else { return nil }
         return LeaseInfo(
-            id: id, granted: .seconds(answer.grantedTTL), remaining: .seconds(answer.ttl), keys: answer.keys.map { Blob($0) })
+            id: id, granted: .seconds(response.grantedTTL), remaining: .seconds(response.ttl), keys: response.keys.map { Blob($0) })
     }
 
     /// The ids of all leases.
-    public func leaseIDs(timeout: Duration? = nil) async throws(ClientError) -> [LeaseID] {
-        try await leases.list(LeaseLeasesRequest(), options(timeout)).leases.map { LeaseID(number: $0.id) }
+    public func leaseIDs(timeout: Duration? = nil) async throws(ClientError) -> [LeaseIdentifier] {
+        try await leases.list(LeaseLeasesRequest(), options(timeout)).leases.map { LeaseIdentifier(number: $0.id) }
     }
 
     /// Renews a lease once, on a stream with one request and one response. Renewal is idempotent, so every endpoint is tried until one
     /// responds or the deadline passes. Returns zero if the lease does not exist.
-    func renew(_ id: LeaseID, _ deadline: Deadline) async throws(ClientError) -> Duration {
+    func renew(_ id: LeaseIdentifier, _ deadline: Deadline) async throws(ClientError) -> Duration {
         var attempt = 1
         var authentications = 0
         while true {
             let stream = leases.keepAlive(CallOptions(deadline: deadline))
             do throws(ClientError) {
                 try await stream.send(LeaseKeepAliveRequest(id: id.number))
-                guard let answer = try await stream.next() else {
+                guard let response = try await stream.next() else {
                     throw ClientError(code: .unavailable, message: "the keep-alive stream ended")
                 }
-                return .seconds(answer.ttl)
+                return .seconds(response.ttl)
             } catch {
-                if hasCredentials && RetryRules.meansNewToken(error.status) && authentications < RetryRules.authenticationsMax {
+                if hasCredentials && RetryRules.needsNewToken(error.status) && authentications < RetryRules.authenticationsMax {
                     authentications += 1
                     await forgetToken()
                     continue
                 }
                 attempt += 1
                 let endpoints = configuration.endpoints.count
-                let mayGoElsewhere = RetryRules.meansElsewhere(error.status) || RetryRules.isLearners(error.status, endpoints: endpoints)
-                guard mayGoElsewhere, attempt <= RetryRules.attemptsMax else { throw error }
-                let pause = RetryRules.pause(beforeAttempt: attempt, endpoints: endpoints)
+                let isRetryable =
+                    RetryRules.isUnavailable(error.status) || RetryRules.isLearnerRejection(error.status, endpoints: endpoints)
+                guard isRetryable, attempt <= RetryRules.attemptsMax else { throw error }
+                let pause = RetryRules.backoff(beforeAttempt: attempt, endpoints: endpoints)
                 guard pause.nanoseconds < deadline.remaining else { throw error }
                 guard (try? await Task.sleep(for: pause)) != nil else { throw .cancelled }
             }

@@ -42,10 +42,10 @@ extension Client {
         // Retrying is safe: a lease has at most one position in the queue.
         let request = LockRequest(name: name.bytes, lease: lease.id.number)
         do throws(ClientError) {
-            let answer = try await locks.lock(request, CallOptions(deadline: deadline, isSafe: true))
-            return Lock(self, key: Blob(answer.key), lease: lease)
+            let response = try await locks.lock(request, CallOptions(deadline: deadline, isSafe: true))
+            return Lock(self, key: Blob(response.key), lease: lease)
         } catch {
-            await letGo(lease)
+            await revokeIgnoringErrors(lease)
             throw error
         }
     }
@@ -62,7 +62,7 @@ extension Client {
     ) async throws -> Result {
         let lock = try await lock(name, ttl: ttl, timeout: timeout)
         let result = await holding(lock.lease) { try await body(lock) }
-        await letGo(lock.lease)
+        await revokeIgnoringErrors(lock.lease)
         return try result.get()
     }
 
@@ -86,7 +86,7 @@ extension Client {
     }
 
     /// Revokes the lease, even if the caller's task is cancelled. Errors are ignored, because the lease then expires by itself.
-    private func letGo(_ lease: Lease) async {
+    private func revokeIgnoringErrors(_ lease: Lease) async {
         await Task { try? await lease.revoke() }.value
     }
 
@@ -106,11 +106,11 @@ extension Client {
         let lease = try await grantLease(ttl: ttl)
         let request = CampaignRequest(name: election.bytes, lease: lease.id.number, value: value.bytes)
         do throws(ClientError) {
-            let answer = try await elections.campaign(request, CallOptions(deadline: deadline, isSafe: true))
-            guard let key = answer.leader else { throw ClientError(code: .internal, message: "the campaign response has no leader key") }
+            let response = try await elections.campaign(request, CallOptions(deadline: deadline, isSafe: true))
+            guard let key = response.leader else { throw ClientError(code: .internal, message: "the campaign response has no leader key") }
             return Leadership(self, key, lease)
         } catch {
-            await letGo(lease)
+            await revokeIgnoringErrors(lease)
             throw error
         }
     }
@@ -126,7 +126,7 @@ extension Client {
     }
 
     /// Observes an election: the current leader and all later ones, with the values they proclaim. The sequence reconnects by itself.
-    public func leaders(of election: Blob) -> Leaders { Leaders(client: self, election: election) }
+    public func leaders(of election: Blob) -> LeaderSequence { LeaderSequence(client: self, election: election) }
 }
 
 /// An election that this client has won, until it resigns or loses it. ``Client/campaign(in:value:ttl:timeout:)`` returns it.
@@ -165,7 +165,7 @@ public final class Leadership: Sendable {
 }
 
 /// The leaders of an election, one after the other; see ``Client/leaders(of:)``.
-public struct Leaders: AsyncSequence, Sendable {
+public struct LeaderSequence: AsyncSequence, Sendable {
     let client: Client
     let election: Blob
 
@@ -183,11 +183,11 @@ public struct Leaders: AsyncSequence, Sendable {
                 do throws(ClientError) {
                     let open = stream ?? client.elections.observe(LeaderRequest(name: election.bytes))
                     stream = open
-                    guard let answer = try await open.next() else {
+                    guard let response = try await open.next() else {
                         throw ClientError(code: .unavailable, message: "the stream of leaders ended")
                     }
                     failures = 0
-                    let leader = answer.kv.map { KeyValuePair($0) }
+                    let leader = response.kv.map { KeyValuePair($0) }
                     // A new stream may begin with a leader that was already reported.
                     guard let leader, leader != last else { continue }
                     last = leader
@@ -196,7 +196,7 @@ public struct Leaders: AsyncSequence, Sendable {
                     stream = nil
                     failures += 1
                     if Task.isCancelled { throw .cancelled }
-                    if client.hasCredentials && RetryRules.meansNewToken(error.status)
+                    if client.hasCredentials && RetryRules.needsNewToken(error.status)
                         && failures <= RetryRules.authenticationsMax
                     {
                         await client.forgetToken()
@@ -204,10 +204,10 @@ public struct Leaders: AsyncSequence, Sendable {
                     }
                     let endpoints = client.configuration.endpoints.count
                     guard error != .closed,
-                        RetryRules.meansElsewhere(error.status) || error.code == .internal
-                            || RetryRules.isLearners(error.status, endpoints: endpoints)
+                        RetryRules.isUnavailable(error.status) || error.code == .internal
+                            || RetryRules.isLearnerRejection(error.status, endpoints: endpoints)
                     else { throw error }
-                    let pause = RetryRules.pause(beforeAttempt: failures + 1, endpoints: endpoints)
+                    let pause = RetryRules.backoff(beforeAttempt: failures + 1, endpoints: endpoints)
                     guard (try? await Task.sleep(for: pause)) != nil else { throw .cancelled }
                 }
             }

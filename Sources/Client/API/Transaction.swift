@@ -72,7 +72,7 @@ public struct Transaction: Sendable {
             Condition(range, relation, .mod, .modRevision(revision))
         }
         /// Compares the ID of the key's lease. Nil stands for no lease.
-        public static func lease(of range: KeyRange, _ relation: Relation, _ lease: LeaseID?) -> Condition {
+        public static func lease(of range: KeyRange, _ relation: Relation, _ lease: LeaseIdentifier?) -> Condition {
             Condition(range, relation, .lease, .lease(lease?.number ?? 0))
         }
         /// Holds if the key has not been modified since `pair` was read.
@@ -94,7 +94,7 @@ public struct Transaction: Sendable {
             Operation(.requestRange(RangeRequest(key: range.start.bytes, rangeEnd: range.endBytes, limit: Int64(limit))))
         }
         /// Writes a value, optionally attached to a lease.
-        public static func put(_ key: Blob, _ value: Blob, lease: LeaseID? = nil, returningPrevious: Bool = false) -> Operation {
+        public static func put(_ key: Blob, _ value: Blob, lease: LeaseIdentifier? = nil, returningPrevious: Bool = false) -> Operation {
             Operation(
                 .requestPut(
                     PutRequest(key: key.bytes, value: value.bytes, lease: lease?.number ?? 0, prevKv: returningPrevious)))
@@ -116,7 +116,7 @@ public struct Transaction: Sendable {
     /// The result of an operation.
     public enum Response: Sendable {
         /// The result of a `get` or `list`.
-        case list(Listing)
+        case list(ListResult)
         /// The result of a `put`.
         case put(PutResult)
         /// The result of a `delete`.
@@ -131,11 +131,11 @@ public struct Transaction: Sendable {
 
         init(_ wire: ResponseOp) {
             switch wire.response {
-            case .responseRange(let answer): self = .list(Listing(answer))
-            case .responsePut(let answer): self = .put(PutResult(answer))
-            case .responseDeleteRange(let answer): self = .delete(DeleteResult(answer))
-            case .responseTxn(let answer): self = .transaction(TransactionResult(answer))
-            case nil: self = .list(Listing(RangeResponse()))
+            case .responseRange(let response): self = .list(ListResult(response))
+            case .responsePut(let response): self = .put(PutResult(response))
+            case .responseDeleteRange(let response): self = .delete(DeleteResult(response))
+            case .responseTxn(let response): self = .transaction(TransactionResult(response))
+            case nil: self = .list(ListResult(RangeResponse()))
             }
         }
     }
@@ -187,10 +187,10 @@ public struct TransactionResult: Sendable {
     /// One response for each operation that ran, in order.
     public var responses: [Transaction.Response]
 
-    init(_ answer: TxnResponse) {
-        succeeded = answer.succeeded
-        revision = answer.header?.revision ?? 0
-        responses = answer.responses.map { Transaction.Response($0) }
+    init(_ response: TxnResponse) {
+        succeeded = response.succeeded
+        revision = response.header?.revision ?? 0
+        responses = response.responses.map { Transaction.Response($0) }
     }
 }
 

@@ -162,7 +162,7 @@ final class WatchSession: Sendable {
         var fragments: [Event] = []
         var failures = 0
         /// An event that arrived while the watch was being opened. It is reported first.
-        var early: WatchEvent?
+        var pendingEvent: WatchEvent?
     }
 
     let range: KeyRange
@@ -232,14 +232,14 @@ final class WatchSession: Sendable {
         if options.ignorePuts { create.filters.append(.noput) }
         if options.ignoreDeletes { create.filters.append(.nodelete) }
         try await stream.send(WatchRequest(requestUnion: .createRequest(create)))
-        guard let answer = try await stream.next() else {
+        guard let response = try await stream.next() else {
             throw ClientError(code: .unavailable, message: "the watch stream ended")
         }
-        if answer.canceled { try cancelled(answer) }
+        if response.canceled { try handleCancellation(response) }
         state.withLock { state in
             state.failures = 0
             // A watch without a start revision begins after the revision at which it was created.
-            if state.next == 0, let header = answer.header { state.next = header.revision + 1 }
+            if state.next == 0, let header = response.header { state.next = header.revision + 1 }
         }
         return stream
     }
@@ -249,19 +249,19 @@ final class WatchSession: Sendable {
     func next() async throws(ClientError) -> WatchEvent? {
         while true {
             if let early = state.withLock({ state in
-                defer { state.early = nil }
-                return state.early
+                defer { state.pendingEvent = nil }
+                return state.pendingEvent
             }) {
                 return early
             }
             if isOver { return nil }
             do throws(ClientError) {
                 let stream = try await stream()
-                guard let answer = try await stream.next() else {
+                guard let response = try await stream.next() else {
                     throw ClientError(code: .unavailable, message: "the watch stream ended")
                 }
-                if answer.canceled { try cancelled(answer) }
-                if let event = take(answer) { return event }
+                if response.canceled { try handleCancellation(response) }
+                if let event = makeEvent(response) { return event }
             } catch {
                 if Task.isCancelled { throw .cancelled }
                 if isOver { return nil }
@@ -270,10 +270,10 @@ final class WatchSession: Sendable {
         }
     }
 
-    private func take(_ answer: WatchResponse) -> WatchEvent? {
+    private func makeEvent(_ response: WatchResponse) -> WatchEvent? {
         state.withLock { state in
-            state.fragments += answer.events
-            if answer.fragment { return nil }
+            state.fragments += response.events
+            if response.fragment { return nil }
             // A server may repeat events after its history was replaced. Each is reported only once.
             let events = state.fragments.filter { ($0.kv?.modRevision ?? 0) >= state.next }
             state.fragments = []
@@ -281,28 +281,28 @@ final class WatchSession: Sendable {
                 state.next = max(state.next, last + 1)
                 return .changes(events.map { Change($0) })
             }
-            guard answer.events.isEmpty, !answer.created, let revision = answer.header?.revision else { return nil }
+            guard response.events.isEmpty, !response.created, let revision = response.header?.revision else { return nil }
             state.next = max(state.next, revision + 1)
             return options.progress ? .progress(revision: revision) : nil
         }
     }
 
     /// Handles a response in which the server cancels the watch but keeps the stream open.
-    private func cancelled(_ answer: WatchResponse) throws(ClientError) {
-        if answer.compactRevision > 0 {
+    private func handleCancellation(_ response: WatchResponse) throws(ClientError) {
+        if response.compactRevision > 0 {
             state.withLock { state in
                 let first = max(state.next, 1)
-                state.next = max(state.next, answer.compactRevision)
-                if first < state.next { state.early = .gap(first...state.next - 1) }
+                state.next = max(state.next, response.compactRevision)
+                if first < state.next { state.pendingEvent = .gap(first...state.next - 1) }
                 state.stream?.cancel()
                 state.stream = nil
             }
-            throw Self.again
+            throw Self.restartAfterCompaction
         }
-        throw ClientError(GRPCStatus(watchRefusal: answer.cancelReason))
+        throw ClientError(GRPCStatus(watchRefusal: response.cancelReason))
     }
 
-    private static let again = ClientError(code: .unavailable, message: "the watch restarts after the compacted revision")
+    private static let restartAfterCompaction = ClientError(code: .unavailable, message: "the watch restarts after the compacted revision")
 
     // MARK: Reconnecting
 
@@ -311,22 +311,22 @@ final class WatchSession: Sendable {
         let failures = state.withLock { state in
             state.stream?.cancel()
             state.stream = nil
-            if error != Self.again { state.failures += 1 }
+            if error != Self.restartAfterCompaction { state.failures += 1 }
             return state.failures
         }
-        if error == Self.again { return }
+        if error == Self.restartAfterCompaction { return }
         if error == .closed { throw error }
-        if client.hasCredentials && RetryRules.meansNewToken(error.status) && failures <= RetryRules.authenticationsMax {
+        if client.hasCredentials && RetryRules.needsNewToken(error.status) && failures <= RetryRules.authenticationsMax {
             await client.forgetToken()
             return
         }
         let endpoints = client.configuration.endpoints.count
         guard
             error.code == .unavailable || error.code == .internal || error.code == .cancelled
-                || RetryRules.isLearners(error.status, endpoints: endpoints)
+                || RetryRules.isLearnerRejection(error.status, endpoints: endpoints)
         else { throw error }
         do {
-            try await Task.sleep(for: RetryRules.pause(beforeAttempt: failures + 1, endpoints: endpoints))
+            try await Task.sleep(for: RetryRules.backoff(beforeAttempt: failures + 1, endpoints: endpoints))
         } catch {
             throw .cancelled
         }

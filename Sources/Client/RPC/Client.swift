@@ -57,7 +57,7 @@ public final class Client: Sendable {
     /// The configuration that the client was created with. ``setEndpoints(_:)`` does not change it.
     public let configuration: ClientConfiguration
     let transport: ClientTransport
-    private let tokens: TokenKeeper
+    private let tokens: AuthTokenCache
 
     /// Creates a client without connecting. Throws only for local problems, such as unreadable certificates or an empty endpoint list.
     public init(_ configuration: ClientConfiguration) throws(ClientError) {
@@ -68,10 +68,10 @@ public final class Client: Sendable {
         let transport = try ClientTransport(configuration)
         self.transport = transport
         guard let credentials = configuration.credentials else {
-            tokens = TokenKeeper(fixed: configuration.token, ask: nil)
+            tokens = AuthTokenCache(fixed: configuration.token, ask: nil)
             return
         }
-        tokens = TokenKeeper(fixed: configuration.token) { [weak transport] in
+        tokens = AuthTokenCache(fixed: configuration.token) { [weak transport] in
             guard let transport else { return .failure(.closed) }
             return await Client.logIn(credentials, transport)
         }
@@ -92,7 +92,7 @@ public final class Client: Sendable {
     /// authentication switched off; calls then work as if there were no credentials.
     @discardableResult
     public func authenticate(timeout: Duration? = nil) async throws(ClientError) -> Bool {
-        try await tokens.token(.after(timeout ?? configuration.timeout)) != nil || !tokens.canAsk
+        try await tokens.token(.after(timeout ?? configuration.timeout)) != nil || !tokens.canAuthenticate
     }
 
     // MARK: Any method
@@ -102,7 +102,7 @@ public final class Client: Sendable {
         _ method: MethodDescriptor, _ request: Request, _ options: CallOptions = CallOptions()
     ) async throws(ClientError) -> Response {
         let message = try framed(request)
-        let deadline = options.deadline ?? (RetryRules.waits(method) ? .never : .after(configuration.timeout))
+        let deadline = options.deadline ?? (RetryRules.hasNoDefaultTimeout(method) ? .never : .after(configuration.timeout))
         let isSafe = options.isSafe ?? RetryRules.isSafe(method, request)
         let endpoints = options.endpoint == nil ? configuration.endpoints.count : 1
         var avoiding: Int?
@@ -115,19 +115,19 @@ public final class Client: Sendable {
             call.message = message
             call.deadline = deadline
             call.avoiding = avoiding
-            let (result, answer) = await transport.unary(call)
-            if result.status.isOK { return try decode(answer, result) }
+            let (result, response) = await transport.unary(call)
+            if result.status.isOK { return try decode(response, result) }
             var error = result.error
             // If the server notices the deadline first, it may report it as UNKNOWN.
             if error.message == EtcdError.contextDeadlineExceeded.message { error.code = .deadlineExceeded }
             if error.detail.isEmpty { error.detail = lastFailure }
-            switch RetryRules.decide(result, isSafe: isSafe, hasCredentials: tokens.canAsk, endpoints: endpoints) {
+            switch RetryRules.decide(result, isSafe: isSafe, hasCredentials: tokens.canAuthenticate, endpoints: endpoints) {
             case .fail: throw error
             case .authenticate:
                 authentications += 1
                 guard authentications <= RetryRules.authenticationsMax else { throw error }
-                tokens.forget(token)
-            case .again:
+                tokens.invalidate(token)
+            case .retry:
                 attempt += 1
                 guard attempt <= RetryRules.attemptsMax else { throw error }
                 lastFailure = error.description
@@ -166,9 +166,9 @@ public final class Client: Sendable {
         return bytes
     }
 
-    private func decode<Response: WireMessage>(_ answer: [UInt8], _ result: CallResult) throws(ClientError) -> Response {
+    private func decode<Response: WireMessage>(_ response: [UInt8], _ result: CallResult) throws(ClientError) -> Response {
         do {
-            return try Response(decoding: answer)
+            return try Response(decoding: response)
         } catch {
             let text = "grpc: failed to unmarshal the received message: \(error)"
             throw ClientError(code: .internal, message: text, endpoint: result.endpoint)
@@ -189,13 +189,13 @@ public final class Client: Sendable {
     /// Called when a stream ended because its token was refused.
     func forgetToken() async {
         // Does not wait for a new token: the cached one is the one that the stream used.
-        if let token = try? await tokens.token(.after(.zero)) { tokens.forget(token) }
+        if let token = try? await tokens.token(.after(.zero)) { tokens.invalidate(token) }
     }
 
-    var hasCredentials: Bool { tokens.canAsk }
+    var hasCredentials: Bool { tokens.canAuthenticate }
 
     private func pause(before attempt: Int, _ deadline: Deadline, _ failure: String) async throws(ClientError) {
-        let pause = RetryRules.pause(beforeAttempt: attempt, endpoints: configuration.endpoints.count)
+        let pause = RetryRules.backoff(beforeAttempt: attempt, endpoints: configuration.endpoints.count)
         guard pause > .zero else { return }
         guard pause.nanoseconds < deadline.remaining else {
             var error = ClientError.deadlineExceeded
@@ -211,28 +211,30 @@ public final class Client: Sendable {
 
     // MARK: Logging in
 
-    private static func logIn(_ credentials: ClientConfiguration.Credentials, _ transport: ClientTransport) async -> TokenKeeper.Answer {
+    private static func logIn(_ credentials: ClientConfiguration.Credentials, _ transport: ClientTransport) async
+        -> AuthTokenCache.TokenResult
+    {
         var message: [UInt8] = []
         let start = GRPCFraming.reserveHeader(in: &message)
-        AuthenticateRequest(name: AnyText(credentials.user), password: AnyText(credentials.password)).append(to: &message)
+        AuthenticateRequest(name: ByteString(credentials.user), password: ByteString(credentials.password)).append(to: &message)
         GRPCFraming.setLength(headerAt: start, in: &message)
         let deadline = Deadline.after(transport.configuration.timeout ?? transport.configuration.connectionWait)
         var call = CallRequest(path: RPC.Auth.authenticate.path, message: message)
         call.deadline = deadline
         for attempt in 2... {
-            let (result, answer) = await transport.unary(call)
+            let (result, response) = await transport.unary(call)
             if result.status.isOK {
                 // A response that cannot be decoded is treated as one without a token.
-                let token = (try? AuthenticateResponse(decoding: answer))?.token ?? ""
+                let token = (try? AuthenticateResponse(decoding: response))?.token ?? ""
                 return token.isEmpty ? .failure(ClientError(code: .internal, message: "no token in the response")) : .success(token)
             }
             if result.status == EtcdError.authNotEnabled { return .success(nil) }
             let endpoints = transport.configuration.endpoints.count
-            guard RetryRules.decide(result, isSafe: true, hasCredentials: false, endpoints: endpoints) == .again,
+            guard RetryRules.decide(result, isSafe: true, hasCredentials: false, endpoints: endpoints) == .retry,
                 attempt <= RetryRules.attemptsMax
             else { return .failure(result.error) }
             call.avoiding = result.link
-            let pause = RetryRules.pause(beforeAttempt: attempt, endpoints: endpoints)
+            let pause = RetryRules.backoff(beforeAttempt: attempt, endpoints: endpoints)
             guard pause.nanoseconds < deadline.remaining else { return .failure(result.error) }
             // The login task is never cancelled.
             try? await Task.sleep(for: pause)

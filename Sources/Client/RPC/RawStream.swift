@@ -7,7 +7,7 @@ import Protobuf
 package final class RawStream<Request: WireMessage, Response: WireMessage>: Sendable {
     private enum Phase: Sendable {
         /// Not opened yet. The first read or write obtains the token and opens the stream.
-        case planned
+        case notOpened
         case open(StreamPipe)
         case failed(ClientError)
     }
@@ -17,7 +17,7 @@ package final class RawStream<Request: WireMessage, Response: WireMessage>: Send
     private let method: MethodDescriptor
     private let options: CallOptions
     private let only: Request?
-    private let phase = Mutex(Phase.planned)
+    private let phase = Mutex(Phase.notOpened)
 
     init(_ client: Client, _ method: MethodDescriptor, _ options: CallOptions, only: Request?) {
         self.client = client
@@ -51,7 +51,7 @@ package final class RawStream<Request: WireMessage, Response: WireMessage>: Send
     package func cancel() {
         let open = phase.withLock { phase -> StreamPipe? in
             if case .open(let pipe) = phase { return pipe }
-            if case .planned = phase { phase = .failed(.cancelled) }
+            if case .notOpened = phase { phase = .failed(.cancelled) }
             return nil
         }
         open?.cancel()
@@ -68,7 +68,7 @@ package final class RawStream<Request: WireMessage, Response: WireMessage>: Send
             switch phase {
             case .open(let pipe): return .success(pipe)
             case .failed(let error): return .failure(error)
-            case .planned:
+            case .notOpened:
                 let pipe = transport.open(call)
                 phase = .open(pipe)
                 return .success(pipe)
@@ -79,7 +79,7 @@ package final class RawStream<Request: WireMessage, Response: WireMessage>: Send
 
     private func current() throws(ClientError) -> StreamPipe? {
         switch phase.withLock({ $0 }) {
-        case .planned: return nil
+        case .notOpened: return nil
         case .open(let pipe): return pipe
         case .failed(let error): throw error
         }

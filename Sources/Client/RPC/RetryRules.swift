@@ -2,7 +2,7 @@
 // be applied twice. The rules by failure:
 //
 // - UNAVAILABLE, not processed (stream refused, no more streams): retry reads and writes.
-// - UNAVAILABLE from a server or a lost connection (also recognised by its text, see `meansElsewhere`): retry reads only.
+// - UNAVAILABLE from a server or a lost connection (also recognised by its text, see `isUnavailable`): retry reads only.
 // - Token unknown, expired or from an old auth revision: authenticate again, then retry reads and writes.
 // - Auth revision changed while the client is identified by its certificate: retry reads and writes.
 // - Rejected by a learner, if there are other endpoints: retry reads and writes.
@@ -20,41 +20,41 @@ package enum RetryRules {
     package enum Decision: Equatable {
         case fail
         /// Retry the call, on another endpoint if possible.
-        case again
+        case retry
         case authenticate
     }
 
     /// `endpoints`: the number of endpoints that could serve the call.
     package static func decide(_ result: CallResult, isSafe: Bool, hasCredentials: Bool, endpoints: Int) -> Decision {
         if result.isLocal { return .fail }
-        if hasCredentials && meansNewToken(result.status) { return .authenticate }
+        if hasCredentials && needsNewToken(result.status) { return .authenticate }
         // The server applied nothing, and there is no token to renew.
-        if !hasCredentials && result.status.message == EtcdError.authOldRevision.message { return .again }
-        if isLearners(result.status, endpoints: endpoints) { return .again }
-        guard meansElsewhere(result.status) else { return .fail }
-        return isSafe || result.notProcessed ? .again : .fail
+        if !hasCredentials && result.status.message == EtcdError.authOldRevision.message { return .retry }
+        if isLearnerRejection(result.status, endpoints: endpoints) { return .retry }
+        guard isUnavailable(result.status) else { return .fail }
+        return isSafe || result.notProcessed ? .retry : .fail
     }
 
     /// Whether another server, or the same one later, may succeed. The lock and election services report every failure as UNKNOWN,
     /// so theirs are recognised by the text.
-    static func meansElsewhere(_ status: GRPCStatus) -> Bool {
+    static func isUnavailable(_ status: GRPCStatus) -> Bool {
         status.code == .unavailable || status.code == .unknown && unavailableTexts.contains(status.message)
     }
 
     /// Whether a learner refused the call. New members do not vote yet and refuse most calls without starting them.
-    static func isLearners(_ status: GRPCStatus, endpoints: Int) -> Bool {
+    static func isLearnerRejection(_ status: GRPCStatus, endpoints: Int) -> Bool {
         endpoints > 1 && status.message == EtcdError.notSupportedForLearner.message
     }
 
     private static let unavailableTexts = Set(EtcdError.all.filter { $0.code == .unavailable }.map(\.message))
 
-    static func meansNewToken(_ status: GRPCStatus) -> Bool {
+    static func needsNewToken(_ status: GRPCStatus) -> Bool {
         status.message == EtcdError.invalidAuthToken.message || status.message == EtcdError.authOldRevision.message
             || status.message == EtcdError.userEmpty.message
     }
 
     /// The backoff before an attempt: none until every endpoint was tried, then 25 ms doubling up to one second, with 10 % jitter.
-    package static func pause(beforeAttempt attempt: Int, endpoints: Int) -> Duration {
+    package static func backoff(beforeAttempt attempt: Int, endpoints: Int) -> Duration {
         let rounds = attempt - 1 - max(endpoints, 1)
         guard rounds >= 0 else { return .zero }
         let milliseconds = min(25.0 * Double(1 << min(rounds, 6)), 1000)
@@ -80,7 +80,7 @@ package enum RetryRules {
     }
 
     /// Calls that may have to wait for other clients have no timeout of their own.
-    static func waits(_ method: MethodDescriptor) -> Bool {
+    static func hasNoDefaultTimeout(_ method: MethodDescriptor) -> Bool {
         method.path == RPC.Lock.lock.path || method.path == RPC.Election.campaign.path
     }
 

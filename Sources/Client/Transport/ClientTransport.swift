@@ -8,8 +8,8 @@ import TLS
 
 final class ClientTransport: Sendable {
     let configuration: ClientConfiguration
-    private let door: EventLoopBridge
-    private let pool: LoopBound<ConnectionPool>
+    private let bridge: EventLoopBridge
+    private let pool: ClientLoopBound<ConnectionPool>
     private let nextID = Atomic<UInt64>(1)
 
     /// Fails when the certificates cannot be used, or when the process has no descriptors left.
@@ -30,8 +30,8 @@ final class ClientTransport: Sendable {
         } catch {
             throw ClientError(code: .resourceExhausted, message: "\(error)")
         }
-        door = EventLoopBridge(loop.mailbox)
-        pool = LoopBound(value: ConnectionPool(loop: loop, configuration, tls: tls))
+        bridge = EventLoopBridge(loop.mailbox)
+        pool = ClientLoopBound(value: ConnectionPool(loop: loop, configuration, tls: tls))
         // The thread owns the pool and the loop. This object only passes work to them.
         BackgroundThread(name: "covey-client") { [pool] in pool.value.loop.run() }.detach()
     }
@@ -40,7 +40,7 @@ final class ClientTransport: Sendable {
 
     /// Ends every call. No new calls are possible afterwards.
     func close() {
-        _ = door.close { [pool] in
+        _ = bridge.close { [pool] in
             pool.value.close()
             pool.value.loop.stop()
         }
@@ -48,7 +48,7 @@ final class ClientTransport: Sendable {
 
     func setEndpoints(_ endpoints: [String]) {
         // The result is ignored, because a closed client has no endpoints to change.
-        _ = door.post { [pool] in pool.value.setEndpoints(endpoints) }
+        _ = bridge.post { [pool] in pool.value.setEndpoints(endpoints) }
     }
 
     // MARK: Unary
@@ -59,7 +59,7 @@ final class ClientTransport: Sendable {
         let cancelled = CancelFlag()
         return await withTaskCancellationHandler {
             await withCheckedContinuation { continuation in
-                let posted = door.post { [pool] in
+                let posted = bridge.post { [pool] in
                     let sink = UnarySink(continuation)
                     if cancelled.isSet { return sink.ended(CallResult(status: EtcdError.contextCanceled, isLocal: true)) }
                     pool.value.submit(id, request, sink)
@@ -77,7 +77,7 @@ final class ClientTransport: Sendable {
     func open(_ request: CallRequest) -> StreamPipe {
         let id = nextID.wrappingAdd(1, ordering: .relaxed).oldValue
         let pipe = StreamPipe(id: id, transport: self)
-        let posted = door.post { [pool] in pool.value.submit(id, request, StreamSink(pipe)) }
+        let posted = bridge.post { [pool] in pool.value.submit(id, request, StreamSink(pipe)) }
         if !posted { pipe.ended(CallResult(status: ClientError.closed.status, isLocal: true)) }
         return pipe
     }
@@ -85,11 +85,11 @@ final class ClientTransport: Sendable {
     // When `post` returns false below, the client was closed, which has already ended the call.
 
     func cancel(_ id: UInt64) {
-        _ = door.post { [pool] in pool.value.cancel(id) }
+        _ = bridge.post { [pool] in pool.value.cancel(id) }
     }
 
     func withCall(_ id: UInt64, _ body: @escaping @Sendable (PendingCall?) -> Void) {
-        _ = door.post { [pool] in body(pool.value.call(id)) }
+        _ = bridge.post { [pool] in body(pool.value.call(id)) }
     }
 }
 
@@ -114,23 +114,23 @@ final class CancelFlag: Sendable {
 /// Collects the single response of a unary call.
 private final class UnarySink: CallSink {
     private let continuation: CheckedContinuation<(CallResult, [UInt8]), Never>
-    private var answer: [UInt8]?
+    private var response: [UInt8]?
     private var tooMany = false
 
     init(_ continuation: CheckedContinuation<(CallResult, [UInt8]), Never>) { self.continuation = continuation }
 
     func message(_ bytes: RawSpan, of call: PendingCall) {
-        if answer != nil { tooMany = true } else { answer = [UInt8](bytes) }
+        if response != nil { tooMany = true } else { response = [UInt8](bytes) }
     }
 
     func sendQueue(_ bytes: Int) {}
 
     func ended(_ result: CallResult) {
         var result = result
-        if result.status.isOK && (answer == nil || tooMany) {
+        if result.status.isOK && (response == nil || tooMany) {
             let what = tooMany ? "more than one message" : "no message"
             result.status = GRPCStatus(.internal, "cardinality violation: \(what) in the response to a unary call")
         }
-        continuation.resume(returning: (result, answer ?? []))
+        continuation.resume(returning: (result, response ?? []))
     }
 }

@@ -13,7 +13,7 @@ package final class ConnectionPool {
     /// When more calls than this wait for a connection, further ones are refused.
     static let waitingMax = 65536
     /// The granularity of deadline checks, in nanoseconds.
-    private static let sweepGrain: UInt64 = 5_000_000
+    private static let sweepInterval: UInt64 = 5_000_000
 
     package let loop: EventLoop
     let dialler: GRPCDialler
@@ -63,7 +63,7 @@ package final class ConnectionPool {
             link.close(GRPCStatus(.unavailable, "the endpoint \(link.endpoint.text) is no longer used"))
         }
         next = links.isEmpty ? 0 : Int.random(in: 0..<links.count, using: &random)
-        if !calls.isEmpty { for link in links { link.want() } }
+        if !calls.isEmpty { for link in links { link.connectIfIdle() } }
     }
 
     private func makeLink(_ text: String) -> EndpointLink {
@@ -82,7 +82,7 @@ package final class ConnectionPool {
     func linkIsReady() {
         let ids = waiting
         waiting = []
-        for id in ids { if let call = calls[id] { place(call) } }
+        for id in ids { if let call = calls[id] { dispatch(call) } }
     }
 
     // MARK: Calls
@@ -94,7 +94,7 @@ package final class ConnectionPool {
             return call.end(GRPCStatus(.resourceExhausted, "too many calls are waiting for a connection"), detail: lastError)
         }
         noteDeadline(request.deadline.nanoseconds)
-        place(call)
+        dispatch(call)
     }
 
     package func call(_ id: UInt64) -> PendingCall? { calls[id] }
@@ -103,13 +103,13 @@ package final class ConnectionPool {
 
     func forget(_ call: PendingCall) { calls[call.id] = nil }
 
-    private func place(_ call: PendingCall) {
+    private func dispatch(_ call: PendingCall) {
         if let endpoint = call.request.endpoint {
             let link = link(for: endpoint)
-            link.want()
+            link.connectIfIdle()
             if let connection = link.usable, call.start(on: connection, of: link) { return }
         } else {
-            for link in links { link.want() }
+            for link in links { link.connectIfIdle() }
             // The only way to know whether a connection accepts another call is to try. Each link is tried at most once.
             for _ in links.indices {
                 guard let link = pick(call.request.avoiding), let connection = link.usable else { break }
@@ -150,7 +150,7 @@ package final class ConnectionPool {
         guard deadline < sweepAt else { return }
         sweepAt = deadline
         let now = Clock.monotonic()
-        loop.schedule(after: max(deadline > now ? deadline - now : 0, Self.sweepGrain)) { [weak self] in
+        loop.schedule(after: max(deadline > now ? deadline - now : 0, Self.sweepInterval)) { [weak self] in
             self?.sweep(deadline)
         }
     }
@@ -168,12 +168,12 @@ package final class ConnectionPool {
             }
             earliest = min(earliest, call.request.deadline.nanoseconds)
             guard call.isWaiting && call.request.deadline.isNever else { continue }
-            let patience = call.submitted &+ configuration.connectionWait.nanoseconds
-            if patience <= now {
+            let timeout = call.submitted &+ configuration.connectionWait.nanoseconds
+            if timeout <= now {
                 let reason = lastError(for: call)
                 call.end(GRPCStatus(.unavailable, reason.isEmpty ? "no endpoint is connected" : reason), detail: "")
             } else {
-                earliest = min(earliest, patience)
+                earliest = min(earliest, timeout)
             }
         }
         waiting.removeAll { calls[$0] == nil }

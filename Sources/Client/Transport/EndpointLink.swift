@@ -27,7 +27,7 @@ final class EndpointLink: GRPCClientConnectionOwner {
     // The pool outlives its links.
     private unowned let pool: ConnectionPool
     /// Each link has its own resolver, so that a slow DNS lookup does not delay other links.
-    private let resolver: Resolver
+    private let resolver: DNSResolver
     private var state = State.idle
     private var connection: GRPCClientConnection?
     private var addresses: ArraySlice<SocketAddress> = []
@@ -43,7 +43,7 @@ final class EndpointLink: GRPCClientConnectionOwner {
         self.index = index
         self.endpoint = endpoint
         self.pool = pool
-        resolver = Resolver(pool.loop)
+        resolver = DNSResolver(pool.loop)
         keepaliveTime = max(pool.configuration.keepaliveInterval, pool.configuration.keepaliveFloor).nanoseconds
     }
 
@@ -51,7 +51,7 @@ final class EndpointLink: GRPCClientConnectionOwner {
     var usable: GRPCClientConnection? { state == .ready ? connection : nil }
 
     /// Starts connecting, unless that has already begun.
-    func want() {
+    func connectIfIdle() {
         if state == .idle { resolve() }
     }
 
@@ -76,9 +76,9 @@ final class EndpointLink: GRPCClientConnectionOwner {
             return failed(GRPCClientConnection.dialError("tcp", reason).message)
         }
         let host = endpoint.host
-        resolver.resolve(host: host, port: endpoint.port) { [weak self] answer in
+        resolver.resolve(host: host, port: endpoint.port) { [weak self] response in
             self?.resolved(
-                answer.mapError { GRPCClientConnection.dialError("tcp", "lookup \(host): \($0.call)") })
+                response.mapError { GRPCClientConnection.dialError("tcp", "lookup \(host): \($0.call)") })
         }
     }
 
@@ -198,7 +198,7 @@ final class EndpointLink: GRPCClientConnectionOwner {
         call.finishSending()
     }
 
-    fileprivate func healthSays(_ connection: GRPCClientConnection, isServing: Bool) {
+    fileprivate func setHealth(_ connection: GRPCClientConnection, isServing: Bool) {
         guard connection === self.connection else { return }
         self.isServing = isServing
     }
@@ -226,8 +226,8 @@ private final class HealthReceiver: GRPCCallReceiver {
 
     func message(_ bytes: RawSpan) {
         // A response that cannot be decoded leaves the health status unchanged.
-        guard let connection, let answer = try? HealthPB.HealthCheckResponse(decoding: bytes) else { return }
-        link?.healthSays(connection, isServing: answer.status == .serving)
+        guard let connection, let response = try? HealthPB.HealthCheckResponse(decoding: bytes) else { return }
+        link?.setHealth(connection, isServing: response.status == .serving)
     }
 
     func writable() {}

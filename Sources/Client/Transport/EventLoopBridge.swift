@@ -4,7 +4,7 @@ import Linux
 
 /// Carries an object that belongs to the loop's thread through a `@Sendable` closure that runs there.
 // Unchecked, because the type system does not know that the closures run on the one thread.
-struct LoopBound<Value>: @unchecked Sendable {
+struct ClientLoopBound<Value>: @unchecked Sendable {
     let value: Value
 }
 

@@ -61,7 +61,7 @@ final class StreamPipe: Sendable {
                     state.readers.append(reader)
                     return (nil, false)
                 }
-                if resume { transport.value?.withCall(id) { [self] call in goOn(call) } }
+                if resume { transport.value?.withCall(id) { [self] call in resumeReading(call) } }
                 if let ready { reader.resume(returning: ready) }
             }
         } onCancel: {
@@ -71,7 +71,7 @@ final class StreamPipe: Sendable {
     }
 
     /// Runs on the loop. Resumes the stream, unless it has been paused again.
-    private func goOn(_ call: PendingCall?) {
+    private func resumeReading(_ call: PendingCall?) {
         if !state.withLock({ $0.isPaused }) { call?.setPaused(false) }
     }
 
@@ -94,7 +94,7 @@ final class StreamPipe: Sendable {
 
     /// Queues a message, and waits while the send queue is above `sendHighWater`.
     func send(_ framed: [UInt8]) async throws(ClientError) {
-        if let error = state.withLock({ Self.refusal($0) }) { throw error }
+        if let error = state.withLock({ Self.writeError($0) }) { throw error }
         state.withLock { $0.handedOver += framed.count }
         transport.value?.withCall(id) { [self] call in
             let queued = call?.send(framed) ?? 0
@@ -104,7 +104,7 @@ final class StreamPipe: Sendable {
         let error = await withTaskCancellationHandler {
             await withCheckedContinuation { (writer: Writer) in
                 let (waits, error) = state.withLock { state -> (Bool, ClientError?) in
-                    if state.result != nil { return (false, Self.refusal(state)) }
+                    if state.result != nil { return (false, Self.writeError(state)) }
                     guard state.handedOver + state.queued > Self.sendHighWater else { return (false, nil) }
                     state.writers.append(writer)
                     return (true, nil)
@@ -117,7 +117,7 @@ final class StreamPipe: Sendable {
         if let error { throw error }
     }
 
-    private static func refusal(_ state: State) -> ClientError? {
+    private static func writeError(_ state: State) -> ClientError? {
         guard let result = state.result else { return nil }
         return result.status.isOK ? ClientError(code: .internal, message: "the stream has ended") : result.error
     }
@@ -146,7 +146,7 @@ final class StreamPipe: Sendable {
             var readers: [Reader] = []
             while !state.readers.isEmpty { readers.append(state.readers.removeFirst()) }
             defer { state.writers = [] }
-            return (readers, state.writers, Self.refusal(state))
+            return (readers, state.writers, Self.writeError(state))
         }
         let end: Result<[UInt8]?, ClientError> = result.status.isOK ? .success(nil) : .failure(result.error)
         for reader in readers { reader.resume(returning: end) }

@@ -4,15 +4,15 @@ import JSON
 import Planner
 import Recovery
 
-/// The steps of one `FoundingOrder`.
-package protocol FoundingStep: HostOrder {
-    var founding: FoundingOrder { get }
-    init(_ founding: FoundingOrder)
+/// The steps of one `RebuildSpec`.
+package protocol RecoveryCommand: AgentCommand {
+    var founding: RebuildSpec { get }
+    init(_ founding: RebuildSpec)
 }
 
-extension FoundingStep {
+extension RecoveryCommand {
     package init?(_ json: JSONValue) {
-        guard let founding = FoundingOrder(json) else { return nil }
+        guard let founding = RebuildSpec(json) else { return nil }
         self.init(founding)
     }
 
@@ -20,35 +20,35 @@ extension FoundingStep {
 }
 
 /// Expect a backup. The answer says how many bytes of it are already there.
-package struct ReceiveBackup: FoundingStep {
+package struct ReceiveBackupCommand: RecoveryCommand {
     package static let name = "receive-backup"
-    package let founding: FoundingOrder
-    package init(_ founding: FoundingOrder) { self.founding = founding }
+    package let founding: RebuildSpec
+    package init(_ founding: RebuildSpec) { self.founding = founding }
 }
 
 /// Make the data of the new incarnation, beside the old data.
-package struct MakeData: FoundingStep {
+package struct StageDataCommand: RecoveryCommand {
     package static let name = "make-data"
-    package let founding: FoundingOrder
-    package init(_ founding: FoundingOrder) { self.founding = founding }
+    package let founding: RebuildSpec
+    package init(_ founding: RebuildSpec) { self.founding = founding }
 }
 
 /// Set the old data aside, and put the new data in its place.
-package struct PutDataInPlace: FoundingStep {
+package struct ActivateStagedDataCommand: RecoveryCommand {
     package static let name = "put-data-in-place"
-    package let founding: FoundingOrder
-    package init(_ founding: FoundingOrder) { self.founding = founding }
+    package let founding: RebuildSpec
+    package init(_ founding: RebuildSpec) { self.founding = founding }
 }
 
 /// Give up the new data before it is in place.
-package struct LeaveData: FoundingStep {
+package struct DiscardStagedDataCommand: RecoveryCommand {
     package static let name = "leave-data"
-    package let founding: FoundingOrder
-    package init(_ founding: FoundingOrder) { self.founding = founding }
+    package let founding: RebuildSpec
+    package init(_ founding: RebuildSpec) { self.founding = founding }
 }
 
 /// A question: what is left of a host's member?
-package struct MemberRemains: PlainOrder {
+package struct OfflineStateRequest: ParameterlessCommand {
     package static let name = "remains"
     package init() {}
 }

@@ -15,7 +15,7 @@ import Planner
 import Primitives
 
 /// One operator's keys to be certified: for agents, and for members if their certificates are issued here.
-package struct OperatorRequest: Equatable {
+package struct OperatorCSR: Equatable {
     package var name: String
     package var cluster: String
     package var agent: String
@@ -46,24 +46,24 @@ package struct OperatorGrant: Equatable {
     /// Certificates in PEM form, and the authorities that the operator must trust. `client` is empty when somebody else issues the
     /// members' certificates.
     package var agent: String
-    package var agentAuthority: String
+    package var agentCA: String
     package var client: String
-    package var clientAuthority: String
+    package var clientCA: String
 
     package init?(_ json: JSONValue) {
         guard let name = json["operator"]?.string, let cluster = json["cluster"]?.string, let agent = json["agent"]?.string,
-            let agentAuthority = json["agentAuthority"]?.string, let client = json["client"]?.string,
-            let clientAuthority = json["clientAuthority"]?.string
+            let agentCA = json["agentAuthority"]?.string, let client = json["client"]?.string,
+            let clientCA = json["clientAuthority"]?.string
         else { return nil }
-        (self.name, self.cluster, self.agent, self.agentAuthority) = (name, cluster, agent, agentAuthority)
-        (self.client, self.clientAuthority) = (client, clientAuthority)
+        (self.name, self.cluster, self.agent, self.agentCA) = (name, cluster, agent, agentCA)
+        (self.client, self.clientCA) = (client, clientCA)
     }
 
     package var json: JSONValue {
         .object([
             .init("operator", .string(name)), .init("cluster", .string(cluster)), .init("agent", .string(agent)),
-            .init("agentAuthority", .string(agentAuthority)), .init("client", .string(client)),
-            .init("clientAuthority", .string(clientAuthority)),
+            .init("agentAuthority", .string(agentCA)), .init("client", .string(client)),
+            .init("clientAuthority", .string(clientCA)),
         ])
     }
 
@@ -79,58 +79,58 @@ package struct OperatorGrant: Equatable {
 
     // MARK: Texts
 
-    package static let wayBack = "run covey operator request here, then covey operator add on the machine with the CAs"
+    package static let renewalAdvice = "run covey operator request here, then covey operator add on the machine with the CAs"
 
     // MARK: Giving
 
     /// Only the keys are taken from the request.
-    package init(_ request: OperatorRequest, by authorities: FleetAuthorities, seconds: Int64) throws(PKIError) {
-        let cluster = authorities.inventory.name
-        func issue(_ role: HeldAuthority, _ commonName: String, _ pem: String) throws(PKIError) -> String {
-            guard let authority = authorities.own(role) else { return "" }
+    package init(_ request: OperatorCSR, by caSet: ClusterCAs, seconds: Int64) throws(PKIError) {
+        let cluster = caSet.inventory.name
+        func issue(_ role: IntermediateCAKind, _ commonName: String, _ pem: String) throws(PKIError) -> String {
+            guard let ca = caSet.localCA(role) else { return "" }
             let asked = try SigningRequest(pem: Array(pem.utf8))
             guard asked.commonName == Self.commonName(request.name) else {
                 throw .malformedRequest(reason: "the CSR is for \"\(asked.commonName)\", not for \(request.name)")
             }
             let profile = CertificateProfile(
-                commonName: commonName, organizations: [cluster], usages: [.client], now: authorities.now, validitySeconds: seconds)
-            let leaf = try authority.issue(profile, for: asked)
-            try authorities.note(leaf, role, Self.owner(request.name))
+                commonName: commonName, organizations: [cluster], usages: [.client], now: caSet.now, validitySeconds: seconds)
+            let leaf = try ca.issue(profile, for: asked)
+            try caSet.recordIssued(leaf, role, Self.owner(request.name))
             return String(decoding: leaf.pem, as: UTF8.self)
         }
         (name, self.cluster) = (request.name, cluster)
         agent = try issue(.agent, Self.commonName(request.name), request.agent)
         // When users are enabled, a certificate with this name is the user root.
         client = try issue(.client, Self.root, request.client)
-        agentAuthority = String(decoding: authorities.bundle(.agent), as: UTF8.self)
-        clientAuthority = String(decoding: authorities.bundle(.client), as: UTF8.self)
+        agentCA = String(decoding: caSet.bundle(.agent), as: UTF8.self)
+        clientCA = String(decoding: caSet.bundle(.client), as: UTF8.self)
     }
 
     // MARK: Taking
 
     /// The folder and file name of each certificate: for agents, then for members.
-    private static func places(_ folder: StateFolder) -> [(folder: String, name: String)] {
-        [(FleetAuthorities.operatorFolder(folder), "agent"), (folder.client, "client")]
+    private static func certificateLocations(_ directory: StateDirectory) -> [(directory: String, name: String)] {
+        [(ClusterCAs.operatorDirectory(directory), "agent"), (directory.client, "client")]
     }
 
     /// Creates new keys. The current ones stay in use until the new ones are certified.
-    package static func request(_ name: String, _ cluster: String, _ folder: StateFolder) throws(PKIError) -> OperatorRequest {
+    package static func request(_ name: String, _ cluster: String, _ directory: StateDirectory) throws(PKIError) -> OperatorCSR {
         var requests: [String] = []
-        for place in places(folder) {
+        for place in certificateLocations(directory) {
             let key = try PrivateKey.generate()
-            try PKIFile.makeDirectories(place.folder)
-            try PKIFile.write(key.pem, to: "\(place.folder)/\(place.name).key.pending", mode: 0o600)
+            try PKIFile.makeDirectories(place.directory)
+            try PKIFile.write(key.pem, to: "\(place.directory)/\(place.name).key.pending", mode: 0o600)
             requests.append(String(decoding: try SigningRequest.create(key: key, commonName: commonName(name)).pem, as: UTF8.self))
         }
-        return OperatorRequest(name: name, cluster: cluster, agent: requests[0], client: requests[1])
+        return OperatorCSR(name: name, cluster: cluster, agent: requests[0], client: requests[1])
     }
 
-    package func accept(_ folder: StateFolder) throws(PKIError) {
-        let files = [(agent, agentAuthority), (client, clientAuthority)]
+    package func accept(_ directory: StateDirectory) throws(PKIError) {
+        let files = [(agent, agentCA), (client, clientCA)]
         // Everything is checked before the first file is written.
-        var ready: [(place: (folder: String, name: String), key: PrivateKey, leaf: [UInt8], authority: [UInt8])] = []
-        for (place, file) in zip(Self.places(folder), files) where !file.0.isEmpty {
-            let key = try PrivateKey.load("\(place.folder)/\(place.name).key.pending", mustBePrivate: true)
+        var ready: [(place: (directory: String, name: String), key: PrivateKey, leaf: [UInt8], ca: [UInt8])] = []
+        for (place, file) in zip(Self.certificateLocations(directory), files) where !file.0.isEmpty {
+            let key = try PrivateKey.load("\(place.directory)/\(place.name).key.pending", mustBePrivate: true)
             let leaf = try Certificate.chain(pem: Array(file.0.utf8), source: "the grant")[0]
             _ = try Certificate.chain(pem: Array(file.1.utf8), source: "the grant's CA certificate")
             guard leaf.belongs(to: key) else {
@@ -139,8 +139,8 @@ package struct OperatorGrant: Equatable {
             ready.append((place, key, Array(file.0.utf8), Array(file.1.utf8)))
         }
         for file in ready {
-            let path = "\(file.place.folder)/\(file.place.name)"
-            try PKIFile.write(file.authority, to: file.place.folder + "/ca.crt", mode: 0o644)
+            let path = "\(file.place.directory)/\(file.place.name)"
+            try PKIFile.write(file.ca, to: file.place.directory + "/ca.crt", mode: 0o644)
             try PKIFile.write(file.key.pem, to: path + ".key", mode: 0o600)
             try PKIFile.write(file.leaf, to: path + ".crt", mode: 0o644)
         }
@@ -148,13 +148,13 @@ package struct OperatorGrant: Equatable {
 
     /// Checks the identity of an operator who was admitted by another one. If it has expired, or has no certificate for members,
     /// the operator learns that before any host is asked.
-    package static func check(_ folder: StateFolder, _ inventory: Inventory) throws(PKIError) {
+    package static func check(_ directory: StateDirectory, _ inventory: Inventory) throws(PKIError) {
         let now = Int64(Clock.wall() / 1_000_000_000)
-        _ = try GivenClient(inventory, to: folder.client, now: now)
-        for place in places(folder) where place.folder != folder.client || !inventory.clientCA.isNone {
-            let path = "\(place.folder)/\(place.name).crt"
+        _ = try ExternalOperatorCertificate(inventory, to: directory.client, now: now)
+        for place in certificateLocations(directory) where place.directory != directory.client || !inventory.clientCA.isNone {
+            let path = "\(place.directory)/\(place.name).crt"
             guard let leaf = try Certificate.load(path).first, leaf.notAfter > now else {
-                throw .library(what: path, reason: "has expired; \(wayBack)")
+                throw .library(what: path, reason: "has expired; \(renewalAdvice)")
             }
         }
     }

@@ -3,31 +3,31 @@
 import CLI
 
 extension Inventory {
-    func crossChecks() -> [Problem] {
+    func crossChecks() -> [InventoryProblem] {
         hostAddresses() + ports() + voterCount() + zones() + times() + sizes() + certificates() + listening()
-            + folders() + engines() + accesses() + artifacts() + backupChecks() + foreignUnits()
+            + directories() + engines() + accesses() + artifacts() + backupChecks() + foreignUnits()
     }
 
-    private func place(_ path: String) -> Place {
+    private func place(_ path: String) -> SourcePosition {
         // If the key is not in the file, use the position of its nearest parent.
         var parts = path.split(separator: ".")
         while !parts.isEmpty {
             if let place = resolved.find(parts.joined(separator: "."))?.place { return place }
             parts.removeLast()
         }
-        return Place(line: 1, column: 1)
+        return SourcePosition(line: 1, column: 1)
     }
 
-    private func problem(_ path: String, _ what: String, _ remedy: String) -> Problem {
-        Problem(.error, at: place(path), path, what, remedy: remedy)
+    private func problem(_ path: String, _ what: String, _ remedy: String) -> InventoryProblem {
+        InventoryProblem(.error, at: place(path), path, what, remedy: remedy)
     }
 
-    private func warning(_ path: String, _ what: String, _ remedy: String) -> Problem {
-        Problem(.warning, at: place(path), path, what, remedy: remedy)
+    private func warning(_ path: String, _ what: String, _ remedy: String) -> InventoryProblem {
+        InventoryProblem(.warning, at: place(path), path, what, remedy: remedy)
     }
 
-    private func hostAddresses() -> [Problem] {
-        var found: [Problem] = []
+    private func hostAddresses() -> [InventoryProblem] {
+        var found: [InventoryProblem] = []
         var first: [String: String] = [:]
         for host in hosts {
             let path = "spec.hosts.\(host.name).address"
@@ -51,8 +51,8 @@ extension Inventory {
         return found
     }
 
-    private func ports() -> [Problem] {
-        var found: [Problem] = []
+    private func ports() -> [InventoryProblem] {
+        var found: [InventoryProblem] = []
         var taken: [String: String] = [:]
         for host in hosts {
             // The metrics port is always bound on the loopback address of the machine.
@@ -78,7 +78,7 @@ extension Inventory {
         return found
     }
 
-    private func voterCount() -> [Problem] {
+    private func voterCount() -> [InventoryProblem] {
         let count = voters.count
         if count == 0 {
             return [problem("spec.hosts", "no host has the role voter", "give one, three or five hosts that role")]
@@ -99,7 +99,7 @@ extension Inventory {
         return []
     }
 
-    private func zones() -> [Problem] {
+    private func zones() -> [InventoryProblem] {
         let zoned = voters.filter { $0.zone != nil }
         if zoned.isEmpty { return [] }
         if let without = voters.first(where: { $0.zone == nil }) {
@@ -114,8 +114,8 @@ extension Inventory {
         }
     }
 
-    private func times() -> [Problem] {
-        var found: [Problem] = []
+    private func times() -> [InventoryProblem] {
+        var found: [InventoryProblem] = []
         if election < 5 * heartbeat {
             found.append(
                 problem(
@@ -141,31 +141,31 @@ extension Inventory {
         return found
     }
 
-    private func sizes() -> [Problem] {
+    private func sizes() -> [InventoryProblem] {
         guard quotaBytes > 8 << 30 else { return [] }
         let text =
-            "\(SizeText.format(quotaBytes)) is more than 8GiB: adding or restoring a member will be slow"
+            "\(SizeLiteral.format(quotaBytes)) is more than 8GiB: adding or restoring a member will be slow"
         return [warning("spec.storage.quota", text, "split the data across clusters, or ignore this warning")]
     }
 
-    private func certificates() -> [Problem] {
-        var found: [Problem] = []
-        for (name, authority) in [("peerCA", peerCA), ("clientCA", clientCA)]
-        where authority.files == nil && authority.leaves == nil && !authority.isNone && authority.lifetime < 2 * leafLifetime {
+    private func certificates() -> [InventoryProblem] {
+        var found: [InventoryProblem] = []
+        for (name, ca) in [("peerCA", peerCA), ("clientCA", clientCA)]
+        where ca.files == nil && ca.externalDirectory == nil && !ca.isNone && ca.lifetime < 2 * leafLifetime {
             found.append(
                 problem(
                     "spec.tls.\(name).lifetime",
-                    "\(DurationText.format(authority.lifetime)) is less than twice the lifetime of a certificate",
+                    "\(DurationText.format(ca.lifetime)) is less than twice the lifetime of a certificate",
                     "at least \(DurationText.format(2 * leafLifetime))"))
         }
-        for (name, authority) in [("peerCA", peerCA), ("clientCA", clientCA)] {
-            found += holders(authority.holders, "spec.tls.\(name).key.issuers")
-            found += files(authority, "spec.tls.\(name)") + leaves(authority, "spec.tls.\(name)")
-            if authority.isNone && !authority.holders.isEmpty {
+        for (name, ca) in [("peerCA", peerCA), ("clientCA", clientCA)] {
+            found += holders(ca.issuers, "spec.tls.\(name).key.issuers")
+            found += files(ca, "spec.tls.\(name)") + leaves(ca, "spec.tls.\(name)")
+            if ca.isNone && !ca.issuers.isEmpty {
                 found.append(problem("spec.tls.\(name).key.issuers", "mode none has no CA", "leave them out"))
             }
         }
-        if let open = openTraffic {
+        if let open = unencryptedTrafficWarning {
             found.append(warning("spec.tls", open, "keep the ports on an isolated network: docs/operations/moving.md"))
         }
         for name in extraNames.keys.sorted() where !hosts.contains(where: { $0.name == name }) {
@@ -177,37 +177,37 @@ extension Inventory {
         return found
     }
 
-    private func files(_ authority: Authority, _ path: String) -> [Problem] {
+    private func files(_ ca: CASettings, _ path: String) -> [InventoryProblem] {
         ["certificate", "key.file"].compactMap { key in
             let isGiven = resolved.find("\(path).\(key)")?.isAbsent == false
-            if authority.files != nil && !isGiven {
+            if ca.files != nil && !isGiven {
                 return problem(path, "mode files needs \(key)", "give the path on the operator's machine")
             }
-            if authority.files == nil && isGiven {
+            if ca.files == nil && isGiven {
                 return problem("\(path).\(key)", "applies only to mode files", "write mode: files, or leave it out")
             }
             return nil
         }
     }
 
-    private func leaves(_ authority: Authority, _ path: String) -> [Problem] {
-        var found: [Problem] = []
+    private func leaves(_ ca: CASettings, _ path: String) -> [InventoryProblem] {
+        var found: [InventoryProblem] = []
         let isGiven = resolved.find("\(path).directory")?.isAbsent == false
-        if authority.leaves != nil && !isGiven {
+        if ca.externalDirectory != nil && !isGiven {
             found.append(problem(path, "mode external needs directory", "give the directory that contains the certificates on each host"))
         }
-        if authority.leaves == nil && isGiven {
+        if ca.externalDirectory == nil && isGiven {
             found.append(problem("\(path).directory", "applies only to mode external", "write mode: external, or leave it out"))
         }
-        if authority.leaves != nil && !authority.holders.isEmpty {
+        if ca.externalDirectory != nil && !ca.issuers.isEmpty {
             found.append(
                 problem("\(path).key.issuers", "Covey does not have this CA's key, so it cannot create intermediate CAs", "leave them out"))
         }
         return found
     }
 
-    private func holders(_ names: [String], _ path: String) -> [Problem] {
-        var found: [Problem] = []
+    private func holders(_ names: [String], _ path: String) -> [InventoryProblem] {
+        var found: [InventoryProblem] = []
         var seen: Set<String> = []
         for name in names {
             if !seen.insert(name).inserted { found.append(problem(path, "names \(name) twice", "remove the duplicate")) }
@@ -219,15 +219,15 @@ extension Inventory {
         return found
     }
 
-    private func listening() -> [Problem] {
+    private func listening() -> [InventoryProblem] {
         guard let listenAddress, !AddressText.isIP(listenAddress) else { return [] }
         return [problem("spec.network.listen", "\(listenAddress) is a host name", "give an IP address to listen on")]
     }
 
     /// Settings that not every etcd supports cause a warning instead of being ignored silently.
-    private func engines() -> [Problem] {
+    private func engines() -> [InventoryProblem] {
         func isGiven(_ path: String) -> Bool { resolved.find(path)?.place != nil }
-        guard engine.program != nil else {
+        guard engine.binary != nil else {
             guard isGiven("spec.server.binary") else { return [] }
             let remedy = "write engine: etcd, or keep it for migrating back: covey migrate --to etcd"
             return [warning("spec.server.binary", "has no effect while the engine is covey", remedy)]
@@ -240,7 +240,7 @@ extension Inventory {
         return all.filter { isGiven($0.0) }.map { warning($0.0, $0.1, "leave it out, or use engine covey") }
     }
 
-    private func foreignUnits() -> [Problem] {
+    private func foreignUnits() -> [InventoryProblem] {
         hosts.compactMap { host in
             guard let unit = host.unit else { return nil }
             let path = "spec.hosts.\(host.name).unit"
@@ -252,15 +252,15 @@ extension Inventory {
         }
     }
 
-    private func accesses() -> [Problem] {
+    private func accesses() -> [InventoryProblem] {
         guard accessLog == nil else { return [] }
         return ["spec.server.accessLogPrefixes", "spec.server.accessLogTo"].filter { resolved.find($0)?.place != nil }.map {
             problem($0, "has no effect without accessLog", "set accessLog: writes, reads or all, or leave it out")
         }
     }
 
-    private func artifacts() -> [Problem] {
-        var found: [Problem] = []
+    private func artifacts() -> [InventoryProblem] {
+        var found: [InventoryProblem] = []
         let path = "spec.server.artifact"
         if artifact.file == nil {
             for (key, isGiven) in [
@@ -277,7 +277,7 @@ extension Inventory {
                     "\(path).allowUnsigned", "allows unsigned releases to run",
                     "sign them: covey artifact sign BINARY --key KEY"))
         }
-        if engine.program != nil && artifact.file == nil && (artifact.sha256 != nil || version != nil) {
+        if engine.binary != nil && artifact.file == nil && (artifact.sha256 != nil || version != nil) {
             found.append(
                 warning(
                     artifact.sha256 != nil ? "\(path).sha256" : "spec.server.version",
@@ -287,8 +287,8 @@ extension Inventory {
         return found
     }
 
-    private func folders() -> [Problem] {
-        var found: [Problem] = []
+    private func directories() -> [InventoryProblem] {
+        var found: [InventoryProblem] = []
         if ["versions", "quarantine"].contains(name) {
             found.append(
                 problem("metadata.name", "\(name) is reserved for a directory next to the clusters' data", "choose another name"))

@@ -5,7 +5,7 @@ extension Inventory {
     /// `text`: the text from which this inventory was read. The caller must read the result again, because a file may be written in
     /// a way that this edit does not foresee.
     package func text(_ text: String, withEngine wanted: String) -> String {
-        guard wanted != (engine.program == nil ? "covey" : "etcd") else { return text }
+        guard wanted != (engine.binary == nil ? "covey" : "etcd") else { return text }
         var lines = text.split(separator: "\n", omittingEmptySubsequences: false).map { Array($0.unicodeScalars) }
         if let place = resolved.find("spec.server.engine")?.place {
             Self.replace(at: place, in: &lines, by: wanted)
@@ -18,7 +18,7 @@ extension Inventory {
     }
 
     /// Replaces the word at this place, with or without quotes.
-    private static func replace(at place: Place, in lines: inout [[Unicode.Scalar]], by word: String) {
+    private static func replace(at place: SourcePosition, in lines: inout [[Unicode.Scalar]], by word: String) {
         guard let line = lines.indices.contains(place.line - 1) ? lines[place.line - 1] : nil, place.column <= line.count else { return }
         let rest = line[(place.column - 1)...]
         let start = rest.firstIndex { $0 != "\"" && $0 != "'" } ?? rest.startIndex
@@ -27,7 +27,7 @@ extension Inventory {
     }
 
     /// Inserts the first key of the group at this place, either after its brace or on a line of its own.
-    private static func insert(_ entry: String, at place: Place, in lines: inout [[Unicode.Scalar]]) {
+    private static func insert(_ entry: String, at place: SourcePosition, in lines: inout [[Unicode.Scalar]]) {
         guard let line = lines.indices.contains(place.line - 1) ? lines[place.line - 1] : nil, place.column <= line.count else { return }
         if line[place.column - 1] == "{" {
             let isEmpty = line[place.column...].first { $0 != " " } == "}"

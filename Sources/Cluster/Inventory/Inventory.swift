@@ -22,7 +22,7 @@ package struct Inventory: Sendable, Equatable {
         /// Upstream etcd, with the path of its binary.
         case etcd(String)
 
-        package var program: String? { if case .etcd(let path) = self { path } else { nil } }
+        package var binary: String? { if case .etcd(let path) = self { path } else { nil } }
     }
 
     package struct Host: Sendable, Equatable {
@@ -35,15 +35,15 @@ package struct Inventory: Sendable, Equatable {
         package var clientPort: Int
         package var peerPort: Int
         package var metricsPort: Int
-        /// The systemd unit of an adopted member, as written in the file; see `foreignUnit`.
+        /// The systemd unit of an adopted member, as written in the file; see `adoptedUnit`.
         package var unit: String?
-        package var place: Place
+        package var place: SourcePosition
 
         /// Services that run more than this member: static pods, k0s, containers. Such a member is monitored but never stopped.
         package static let sharedUnits: Set<String> = [
             "containerd.service", "crio.service", "docker.service", "k0scontroller.service", "kubelet.service", "rke2-server.service",
         ]
-        package var isOnlyWatched: Bool { unit.map(Self.sharedUnits.contains) ?? false }
+        package var isMonitoredOnly: Bool { unit.map(Self.sharedUnits.contains) ?? false }
 
         /// The same for all hosts of a cluster.
         package var clientsUseTLS = true
@@ -61,7 +61,7 @@ package struct Inventory: Sendable, Equatable {
             self.clientPort = clientPort
             self.peerPort = peerPort
             metricsPort = 0
-            place = Place(line: 1, column: 1)
+            place = SourcePosition(line: 1, column: 1)
         }
     }
 
@@ -93,15 +93,15 @@ package struct Inventory: Sendable, Equatable {
         package var isJournal: Bool
     }
 
-    package struct Authority: Sendable, Equatable {
+    package struct CASettings: Sendable, Equatable {
         /// The lifetime in nanoseconds, like all durations here.
         package var lifetime: Int64
         /// The hosts with an intermediate CA, in the order in which they are tried.
-        package var holders: [String] = []
+        package var issuers: [String] = []
         /// The certificate and key of an existing CA, on the operator's machine.
         package var files: Files?
         /// The directory on each host that contains externally issued certificates.
-        package var leaves: String?
+        package var externalDirectory: String?
         /// TLS is off for this role, so there is no CA and no certificate authentication.
         package var isNone = false
 
@@ -141,12 +141,12 @@ package struct Inventory: Sendable, Equatable {
     /// Nil for the server's default.
     package var watchProgress: Int64?
     /// Nil for the server's choice.
-    package var loops: Int64?
+    package var ioThreads: Int64?
     package var memoryMinBytes: Int64
     package var memoryMaxBytes: Int64?
     package var openFilesMax: Int64
-    package var peerCA: Authority
-    package var clientCA: Authority
+    package var peerCA: CASettings
+    package var clientCA: CASettings
     package var leafLifetime: Int64
     package var renewAt: Double
     package var extraNames: [String: [String]]
@@ -159,18 +159,18 @@ package struct Inventory: Sendable, Equatable {
     package var movesLeaderOffSlowDisk: Bool
     package var hooks: Hooks
     /// Nil if no backups are configured, which `covey status` points out.
-    package var backup: BackupOrder?
+    package var backup: BackupSettings?
 
     /// All settings with their defaults and source positions, for `--explain`.
-    package let resolved: Resolved
+    package let resolved: ResolvedValue
     package let digest: InventoryDigest
 
     /// The path of upstream etcd, if the hosts use an installed one.
-    package var installedProgram: String? { artifact.file == nil ? engine.program : nil }
+    package var installedBinary: String? { artifact.file == nil ? engine.binary : nil }
 
     /// The existing unit that runs this host's adopted member, for which Covey renders nothing; nil if Covey's own unit runs it.
-    package func foreignUnit(of host: String) -> String? {
-        engine.program == nil ? nil : hosts.first { $0.name == host }?.unit
+    package func adoptedUnit(of host: String) -> String? {
+        engine.binary == nil ? nil : hosts.first { $0.name == host }?.unit
     }
 
     package var voters: [Host] { hosts.filter { $0.role == .voter } }
@@ -191,20 +191,20 @@ package struct InventoryDigest: Sendable, Hashable, CustomStringConvertible {
 }
 
 extension Inventory {
-    package struct Reading: Sendable {
+    package struct ValidationResult: Sendable {
         /// Nil when the file has errors.
         package var inventory: Inventory?
         /// The problems in the order of the lines.
-        package var problems: [Problem]
+        package var problems: [InventoryProblem]
 
-        package var errors: [Problem] { problems.filter { $0.severity == .error } }
-        package var warnings: [Problem] { problems.filter { $0.severity == .warning } }
+        package var errors: [InventoryProblem] { problems.filter { $0.severity == .error } }
+        package var warnings: [InventoryProblem] { problems.filter { $0.severity == .warning } }
     }
 
     /// Validates a whole file. `root` is nil for an empty one.
-    package static func read(_ root: SourceNode?) -> Reading {
-        let start = Place(line: 1, column: 1)
-        var resolver = Resolver()
+    package static func read(_ root: SourceNode?) -> ValidationResult {
+        let start = SourcePosition(line: 1, column: 1)
+        var resolver = SchemaResolver()
         let resolved = resolver.resolve(root, .record(Schema.root), at: "", place: start)
         var problems = resolver.problems
         var inventory: Inventory?
@@ -213,10 +213,10 @@ extension Inventory {
             problems += typed.crossChecks()
             if !problems.contains(where: { $0.severity == .error }) { inventory = typed }
         }
-        return Reading(inventory: inventory, problems: problems.sorted { $0.place < $1.place })
+        return ValidationResult(inventory: inventory, problems: problems.sorted { $0.place < $1.place })
     }
 
-    private init(_ resolved: Resolved) {
+    private init(_ resolved: ResolvedValue) {
         guard let spec = resolved.find("spec") else { unreachable("the schema requires spec") }
         name = resolved.text("metadata.name")
         generation = resolved.integer("metadata.generation")
@@ -247,12 +247,12 @@ extension Inventory {
         transactionOperationsMax = spec.integer("tuning.transactionMax")
         corruptionCheck = spec.integer("tuning.corruptionCheck")
         watchProgress = spec.integerIfAny("tuning.watchProgress")
-        loops = spec.integerIfAny("tuning.ioThreads")
+        ioThreads = spec.integerIfAny("tuning.ioThreads")
         memoryMinBytes = spec.integer("limits.memoryMin")
         memoryMaxBytes = spec.integerIfAny("limits.memoryMax")
         openFilesMax = spec.integer("limits.openFiles")
-        peerCA = Authority(spec, "tls.peerCA")
-        clientCA = Authority(spec, "tls.clientCA")
+        peerCA = CASettings(spec, "tls.peerCA")
+        clientCA = CASettings(spec, "tls.clientCA")
         leafLifetime = spec.integer("tls.leaf.lifetime")
         renewAt = spec.fraction("tls.leaf.renewAt")
         extraNames = Dictionary(
@@ -264,14 +264,14 @@ extension Inventory {
         quietTime = spec.integer("policy.quietTime")
         movesLeaderOffSlowDisk = spec.flag("policy.leaderOffSlowDisk")
         hooks = Hooks(spec)
-        backup = BackupOrder(spec)
+        backup = BackupSettings(spec)
         self.resolved = resolved
-        digest = Canonical.digest(resolved)
+        digest = CanonicalInventory.digest(resolved)
     }
 }
 
 extension Inventory.Host {
-    fileprivate init(_ member: Resolved.Member, _ spec: Resolved) {
+    fileprivate init(_ member: ResolvedValue.Member, _ spec: ResolvedValue) {
         func port(_ name: String) -> Int {
             Int(member.value.integerIfAny(name) ?? spec.integer("network.\(name)"))
         }
@@ -285,12 +285,12 @@ extension Inventory.Host {
         unit = member.value.textIfAny("unit")
         clientsUseTLS = spec.text("tls.clientCA.mode") != "none"
         peersUseTLS = spec.text("tls.peerCA.mode") != "none"
-        place = member.value.place ?? Place(line: 1, column: 1)
+        place = member.value.place ?? SourcePosition(line: 1, column: 1)
     }
 }
 
 extension Inventory.Artifact {
-    fileprivate init(_ spec: Resolved) {
+    fileprivate init(_ spec: ResolvedValue) {
         file = spec.textIfAny("server.artifact.file")
         sha256 = spec.textIfAny("server.artifact.sha256")
         signer = spec.textIfAny("server.artifact.signer")
@@ -300,16 +300,16 @@ extension Inventory.Artifact {
     }
 }
 
-extension Inventory.Authority {
-    fileprivate init(_ spec: Resolved, _ path: String) {
+extension Inventory.CASettings {
+    fileprivate init(_ spec: ResolvedValue, _ path: String) {
         lifetime = spec.integer(path + ".lifetime")
-        holders = spec.texts(path + ".key.issuers")
+        issuers = spec.texts(path + ".key.issuers")
         // If one of the two is missing, the cross checks report it.
         if spec.text(path + ".mode") == "files" {
             files = Files(
                 certificate: spec.textIfAny(path + ".certificate") ?? "", key: spec.textIfAny(path + ".key.file") ?? "")
         }
-        if spec.text(path + ".mode") == "external" { leaves = spec.textIfAny(path + ".directory") ?? "" }
+        if spec.text(path + ".mode") == "external" { externalDirectory = spec.textIfAny(path + ".directory") ?? "" }
         isNone = spec.text(path + ".mode") == "none"
     }
 }

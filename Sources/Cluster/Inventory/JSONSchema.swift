@@ -36,7 +36,7 @@ package enum JSONSchema {
         return .object(members)
     }
 
-    private static func defaultValue(_ text: String, _ shape: Shape) -> JSONValue {
+    private static func defaultValue(_ text: String, _ shape: SettingType) -> JSONValue {
         switch shape {
         case .integer, .fraction: .number(text)
         case .flag: .bool(text == "true")
@@ -44,7 +44,7 @@ package enum JSONSchema {
         }
     }
 
-    private static func shape(_ shape: Shape) -> [JSONValue.Member] {
+    private static func shape(_ shape: SettingType) -> [JSONValue.Member] {
         switch shape {
         case .text(let rule):
             [.init("type", .string("string"))] + (rule.pattern.map { [.init("pattern", .string($0))] } ?? [])
@@ -63,7 +63,7 @@ package enum JSONSchema {
         case .size:
             [
                 .init("type", .array([.string("string"), .string("integer")])),
-                .init("pattern", .string(SizeText.pattern)),
+                .init("pattern", .string(SizeLiteral.pattern)),
                 .init("$comment", .string(shape.allowed)),
             ]
         case .duration:
@@ -84,7 +84,7 @@ package enum JSONSchema {
                 .init("additionalProperties", .object(self.shape(value))),
             ]
         case .record(let settings): record(settings)
-        case .short(let key, let settings):
+        case .shorthand(let key, let settings):
             [
                 .init(
                     "oneOf",

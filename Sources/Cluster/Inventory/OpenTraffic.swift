@@ -3,7 +3,7 @@
 
 extension Inventory {
     /// Which traffic is unprotected; nil if TLS is on for both clients and peers.
-    package var openTraffic: String? {
+    package var unencryptedTrafficWarning: String? {
         switch (clientCA.isNone, peerCA.isNone) {
         case (false, false): nil
         case (true, true): "traffic is not encrypted, and anyone who can reach the ports can connect (spec.tls: mode none)"

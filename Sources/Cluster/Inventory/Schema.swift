@@ -31,7 +31,7 @@ package enum Schema {
             "What runs the members: systemd on separate hosts, or `covey up` as local processes."),
         Setting("server", .record(server), "The server that the members run."),
         Setting(
-            "hosts", .table(key: .name, .short("address", host), count: 1...64), required: true,
+            "hosts", .table(key: .name, .shorthand("address", host), count: 1...64), required: true,
             "The hosts by name, in any order. `NAME: ADDRESS` is short for `NAME: {address: ADDRESS}`."),
         Setting("network", .record(network), "Default ports and listen address for all hosts."),
         Setting("storage", .record(storage), "Data directories, storage quota and disk latency limit."),
@@ -212,7 +212,7 @@ package enum Schema {
             "Maximum number of open files, which limits the number of connections."),
     ]
 
-    private static func authority(_ whom: String) -> [Setting] {
+    private static func ca(_ whom: String) -> [Setting] {
         [
             Setting(
                 "mode", .choice(["managed", "files", "external", "none"]), default: "managed",
@@ -251,9 +251,9 @@ package enum Schema {
     }
 
     private static let tls: [Setting] = [
-        Setting("peerCA", .record(authority("members")), "The CA for the certificates that members present to each other."),
+        Setting("peerCA", .record(ca("members")), "The CA for the certificates that members present to each other."),
         Setting(
-            "clientCA", .record(authority("clients")),
+            "clientCA", .record(ca("clients")),
             "The CA for client certificates, and for the server certificates that members present to clients."),
         Setting(
             "leaf",
@@ -281,7 +281,7 @@ package enum Schema {
 
     private static let backup: [Setting] = [
         Setting(
-            "targets", .table(key: .name, .short("url", target), count: 0...4),
+            "targets", .table(key: .name, .shorthand("url", target), count: 0...4),
             """
             The backup locations, each under a name of your choice. Without a target no backups are taken. `NAME: URL` is short \
             for `NAME: {url: URL}`.
@@ -382,7 +382,7 @@ package enum Schema {
     // MARK: Text formats
 
     private static let place = TextRule("location", allowed: TargetSettings.allowed, pattern: "^(/|s3://|sftp://)") {
-        TargetSettings.place($0) != nil
+        TargetSettings.location($0) != nil
     }
 
     private static let service = TextRule(
@@ -398,7 +398,7 @@ package enum Schema {
     }
 
     private static let recipient = TextRule("public key", allowed: "age1 and 58 letters, as `age-keygen` prints it", pattern: "^age1") {
-        RecipientText.key($0) != nil
+        AgeRecipientText.key($0) != nil
     }
 
     private static let schedule = TextRule("schedule", allowed: "for example hourly, 02:00, Mon..Fri 01:30, or *-*-* *:00/30; in UTC") {

@@ -19,9 +19,9 @@ package struct SourceNode: Sendable, Equatable {
     }
 
     package var content: Content
-    package var place: Place
+    package var place: SourcePosition
 
-    package init(_ content: Content, at place: Place) {
+    package init(_ content: Content, at place: SourcePosition) {
         self.content = content
         self.place = place
     }
@@ -43,7 +43,7 @@ package struct SourceNode: Sendable, Equatable {
 }
 
 /// A line and column in a file, counted from 1.
-package struct Place: Sendable, Equatable, Comparable {
+package struct SourcePosition: Sendable, Equatable, Comparable {
     package var line: Int
     package var column: Int
 
@@ -52,5 +52,5 @@ package struct Place: Sendable, Equatable, Comparable {
         self.column = column
     }
 
-    package static func < (a: Place, b: Place) -> Bool { (a.line, a.column) < (b.line, b.column) }
+    package static func < (a: SourcePosition, b: SourcePosition) -> Bool { (a.line, a.column) < (b.line, b.column) }
 }

@@ -1,4 +1,4 @@
-// Parses and formats durations in an inventory: `100ms`, `1h30m`, `30d`, `10y`. For sizes, see `SizeText`.
+// Parses and formats durations in an inventory: `100ms`, `1h30m`, `30d`, `10y`. For sizes, see `SizeLiteral`.
 
 import CLI
 

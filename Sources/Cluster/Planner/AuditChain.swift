@@ -12,7 +12,7 @@ import JSON
 import Primitives
 
 package struct AuditChain: Sendable {
-    package struct Broken: Error, Equatable, Sendable, CustomStringConvertible {
+    package struct Violation: Error, Equatable, Sendable, CustomStringConvertible {
         package var record: UInt64
         package var place: String
         package var what: String
@@ -50,11 +50,11 @@ package struct AuditChain: Sendable {
     package private(set) var head: String? = AuditChain.start
     /// The number of the first record that still exists.
     package private(set) var first: UInt64?
-    package private(set) var broken: Broken?
+    package private(set) var broken: Violation?
     /// The number of bytes after the last whole record, which a crash may leave.
-    package private(set) var torn = 0
+    package private(set) var tornBytes = 0
     /// The number of bytes that the whole records of the last file take up.
-    package private(set) var whole = 0
+    package private(set) var intactBytes = 0
     /// Records about the log itself, as text.
     package private(set) var remarks: [String] = []
     /// The number of the last journal record that was copied; -1 before the first.
@@ -89,7 +89,7 @@ package struct AuditChain: Sendable {
     }
 
     /// Reads the files one by one, in order. After the first broken record it ignores the rest.
-    package mutating func take(segment: UInt64, _ bytes: [UInt8], isLast: Bool) {
+    package mutating func append(segment: UInt64, _ bytes: [UInt8], isLast: Bool) {
         guard broken == nil else { return }
         if first == nil {
             first = segment
@@ -99,17 +99,17 @@ package struct AuditChain: Sendable {
         guard segment == count else {
             return fail(Self.name(segment), "expected record \(count) next: a file is missing or does not belong to this log")
         }
-        whole = 0
+        intactBytes = 0
         for (number, line) in bytes.split(separator: 0x0a, omittingEmptySubsequences: false).enumerated() {
-            if whole + line.count >= bytes.count { break }
-            guard take(line, "\(Self.name(segment)) line \(number + 1)") else { return }
-            whole += line.count + 1
+            if intactBytes + line.count >= bytes.count { break }
+            guard append(line, "\(Self.name(segment)) line \(number + 1)") else { return }
+            intactBytes += line.count + 1
         }
-        torn = bytes.count - whole
-        if torn > 0 && !isLast { fail(Self.name(segment), "the record is truncated") }
+        tornBytes = bytes.count - intactBytes
+        if tornBytes > 0 && !isLast { fail(Self.name(segment), "the record is truncated") }
     }
 
-    private mutating func take(_ line: ArraySlice<UInt8>, _ place: String) -> Bool {
+    private mutating func append(_ line: ArraySlice<UInt8>, _ place: String) -> Bool {
         guard let (hash, json) = Self.read(line) else {
             fail(place, "the record does not match its hash")
             return false
@@ -149,14 +149,14 @@ package struct AuditChain: Sendable {
     package mutating func end() {
         guard broken == nil else { return }
         if let first, first > 0, pruned != first {
-            broken = Broken(
+            broken = Violation(
                 record: 0, place: "before \(Self.name(first))", what: "older records are missing, and their removal was not logged")
         }
         if let anchor, anchor.record >= count {
-            broken = Broken(
+            broken = Violation(
                 record: count, place: "the end", what: "record \(anchor.record) existed at the last check but is now missing")
         }
     }
 
-    private mutating func fail(_ place: String, _ what: String) { broken = Broken(record: count, place: place, what: what) }
+    private mutating func fail(_ place: String, _ what: String) { broken = Violation(record: count, place: place, what: what) }
 }

@@ -39,7 +39,7 @@ package struct Ledger: Sendable, Equatable {
         }
     }
 
-    /// An earlier incarnation of the cluster, which this one replaced according to an operator's signed notice (`Succession`).
+    /// An earlier incarnation of the cluster, which this one replaced according to an operator's signed notice (`IncarnationRecord`).
     package struct Predecessor: Sendable, Equatable {
         package var token: String
         package var notice: String
@@ -102,7 +102,7 @@ package struct Ledger: Sendable, Equatable {
     }
 
     /// Puts an inventory into effect, with a new generation when it differs from the last one.
-    package mutating func take(_ inventory: Inventory) {
+    package mutating func adopt(_ inventory: Inventory) {
         if inventory.digest != digest { generation = max(generation + 1, inventory.generation) }
         generation = max(generation, inventory.generation)
         digest = inventory.digest
@@ -181,5 +181,5 @@ extension Ledger {
 }
 
 extension Inventory.Engine {
-    package var name: String { program == nil ? "covey" : "etcd" }
+    package var name: String { binary == nil ? "covey" : "etcd" }
 }

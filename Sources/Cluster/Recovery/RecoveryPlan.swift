@@ -9,9 +9,9 @@ package struct RecoveryPlan: Sendable, Equatable {
 
     package struct Survivor: Sendable, Equatable {
         package var name: String
-        package var end: Remains.End
+        package var end: OfflineMemberState.LogPosition
 
-        package init(name: String, end: Remains.End) {
+        package init(name: String, end: OfflineMemberState.LogPosition) {
             self.name = name
             self.end = end
         }
@@ -46,16 +46,16 @@ package struct RecoveryPlan: Sendable, Equatable {
     package var best: Survivor { survivors[0] }
 
     /// Why the plan must not be carried out in the present situation; nil when it may.
-    package func objection(_ now: Survey) -> String? {
-        let returned = now.witnesses.filter { witness in
-            lost.contains(witness.name) && (witness.isRunning || witness.remains != nil)
+    package func objection(_ now: RecoveryAssessment) -> String? {
+        let returned = now.voters.filter { witness in
+            lost.contains(witness.name) && (witness.isRunning || witness.offlineState != nil)
         }.map(\.name)
         if !returned.isEmpty {
             return "\(returned.joined(separator: " and ")) came back and may have the writes that the plan would discard"
         }
-        if case .isWhole = now.verdict { return "a majority of the voters still have their data, so no recovery is needed" }
+        if case .hasQuorum = now.verdict { return "a majority of the voters still have their data, so no recovery is needed" }
         for survivor in survivors {
-            guard let remains = now.ranked.first(where: { $0.name == survivor.name })?.remains else {
+            guard let remains = now.ranked.first(where: { $0.name == survivor.name })?.offlineState else {
                 return "the data of \(survivor.name) cannot be read any more"
             }
             if remains.end != survivor.end { return "the log of \(survivor.name) ends at \(remains.end) now, not at \(survivor.end)" }
@@ -94,7 +94,7 @@ package struct RecoveryPlan: Sendable, Equatable {
             guard let name = one["name"]?.string, let term = one["lastTerm"]?.uint64, let index = one["lastIndex"]?.uint64 else {
                 return nil
             }
-            survivors.append(Survivor(name: name, end: Remains.End(term: term, index: index)))
+            survivors.append(Survivor(name: name, end: OfflineMemberState.LogPosition(term: term, index: index)))
         }
         self.init(
             cluster: cluster, token: token, made: made, survivors: survivors, lost: lost.compactMap(\.string), bump: bump,

@@ -118,13 +118,13 @@ package enum EtcdError {
     package static func messageTooLarge(_ size: Int, limit: Int) -> GRPCStatus {
         GRPCStatus(.resourceExhausted, "grpc: received message larger than max (\(size) vs. \(limit))")
     }
-    package static func answerTooLarge(_ size: Int) -> GRPCStatus {
+    package static func responseTooLarge(_ size: Int) -> GRPCStatus {
         GRPCStatus(.resourceExhausted, "grpc: trying to send message larger than max (\(size) vs. \(Int32.max))")
     }
     package static let readTooSlowly = GRPCStatus(
         .unavailable,
         "etcdserver: the range was read too slowly while a compaction waited for it; read it again, in pages (with a limit)")
-    package static let noRoomToSort = GRPCStatus(
+    package static let sortBudgetExceeded = GRPCStatus(
         .unavailable, "covey: too many large ranges are being sorted at once; retry later, or use a limit of at most 1000")
     package static func undecodableRequest(_ reason: some CustomStringConvertible) -> GRPCStatus {
         GRPCStatus(.internal, "grpc: error unmarshalling request: \(reason)")

@@ -50,18 +50,18 @@ struct BodyDecoder: Sendable {
             case .length(let rest):
                 if total == 0 && rest > limits.bodyBytesMax { throw .bodyTooLarge(limit: limits.bodyBytesMax) }
                 if rest == 0 { return .end([]) }
-                guard let range = try take(rest, bytes, &position, limits) else { return nil }
+                guard let range = try readContent(rest, bytes, &position, limits) else { return nil }
                 state = .length(rest: rest - range.count)
                 return .content(range)
             case .untilClose:
-                return try take(.max, bytes, &position, limits).map { .content($0) }
+                return try readContent(.max, bytes, &position, limits).map { .content($0) }
             case .chunkSize:
                 guard let size = try chunkSize(bytes, &position, limits) else { return nil }
                 if size > limits.bodyBytesMax - total { throw .bodyTooLarge(limit: limits.bodyBytesMax) }
                 lines.startHead()
                 state = size == 0 ? .trailers : .chunk(rest: size)
             case .chunk(let rest):
-                guard let range = try take(rest, bytes, &position, limits) else { return nil }
+                guard let range = try readContent(rest, bytes, &position, limits) else { return nil }
                 state = rest == range.count ? .chunkEnd : .chunk(rest: rest - range.count)
                 return .content(range)
             case .chunkEnd:
@@ -79,7 +79,7 @@ struct BodyDecoder: Sendable {
         }
     }
 
-    private mutating func take(
+    private mutating func readContent(
         _ count: Int, _ bytes: RawSpan, _ position: inout Int, _ limits: HTTPLimits
     ) throws(HTTPError) -> Range<Int>? {
         let available = min(count, bytes.byteCount - position)

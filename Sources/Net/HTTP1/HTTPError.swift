@@ -18,7 +18,7 @@ package enum HTTPError: Error, Equatable, Sendable, CustomStringConvertible {
     case contentLength
     case transferEncoding
     /// Both Content-Length and Transfer-Encoding are present, which may disagree about the end of the message.
-    case twoLengths
+    case conflictingLengths
     case expectation
     case chunk
     case trailer
@@ -26,9 +26,9 @@ package enum HTTPError: Error, Equatable, Sendable, CustomStringConvertible {
     /// The connection ended within a message.
     case truncated
     /// The client has pipelined too many requests behind the one being served.
-    case tooFarAhead
+    case tooManyPipelined
     /// The memory budget for incomplete request bodies is exhausted, and this is one of the oldest.
-    case noRoom
+    case bufferBudgetExceeded
 
     /// The HTTP status that a server responds with.
     package var status: Int {
@@ -37,8 +37,8 @@ package enum HTTPError: Error, Equatable, Sendable, CustomStringConvertible {
         case .lineTooLong, .headTooLarge, .tooManyFields: 431
         case .transferEncoding: 501
         case .expectation: 417
-        case .bodyTooLarge, .tooFarAhead: 413
-        case .noRoom: 503
+        case .bodyTooLarge, .tooManyPipelined: 413
+        case .bufferBudgetExceeded: 503
         default: 400
         }
     }
@@ -58,14 +58,14 @@ package enum HTTPError: Error, Equatable, Sendable, CustomStringConvertible {
         case .host: "a request must have one well-formed Host header"
         case .contentLength: "malformed or repeated Content-Length"
         case .transferEncoding: "unsupported transfer encoding"
-        case .twoLengths: "Content-Length together with Transfer-Encoding"
+        case .conflictingLengths: "Content-Length together with Transfer-Encoding"
         case .expectation: "unknown expectation"
         case .chunk: "malformed chunked encoding"
         case .trailer: "malformed or forbidden trailer field"
         case .bodyTooLarge(let limit): "body is larger than \(limit) bytes"
         case .truncated: "connection closed inside a message"
-        case .tooFarAhead: "too many pipelined requests"
-        case .noRoom: "too many incomplete requests are buffered, try again"
+        case .tooManyPipelined: "too many pipelined requests"
+        case .bufferBudgetExceeded: "too many incomplete requests are buffered, try again"
         }
     }
 }

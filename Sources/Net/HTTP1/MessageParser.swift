@@ -49,7 +49,7 @@ struct MessageParser: Sendable {
                     let line = try lines.next(
                         bytes, &position, lineMax: limits.lineBytesMax, headMax: limits.headBytesMax)
                 else { return nil }
-                if try take(line, limits) { return .head(startLine: startLine, fields) }
+                if try addHeadLine(line, limits) { return .head(startLine: startLine, fields) }
             }
         }
     }
@@ -69,7 +69,7 @@ struct MessageParser: Sendable {
     }
 
     /// True when this was the empty line that ends the head.
-    private mutating func take(_ line: [UInt8], _ limits: HTTPLimits) throws(HTTPError) -> Bool {
+    private mutating func addHeadLine(_ line: [UInt8], _ limits: HTTPLimits) throws(HTTPError) -> Bool {
         if case .startLine = state {
             // Some clients send an empty line after a body. The limit on the head also applies to these lines.
             if line.isEmpty { return false }
@@ -111,7 +111,7 @@ struct MessageParser: Sendable {
         let encodings = fields.values("transfer-encoding")
         let lengths = fields.values("content-length")
         if !encodings.isEmpty {
-            guard lengths.isEmpty else { throw .twoLengths }
+            guard lengths.isEmpty else { throw .conflictingLengths }
             guard version == .http11, encodings.count == 1, HTTPGrammar.sameName(encodings[0], "chunked") else {
                 throw .transferEncoding
             }

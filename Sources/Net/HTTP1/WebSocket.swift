@@ -105,7 +105,7 @@ package struct WebSocketParser: Sendable {
             if frame == nil {
                 guard try readHead(bytes, &at) else { return nil }
             }
-            guard takePayload(bytes, &at) else { return nil }
+            guard readPayload(bytes, &at) else { return nil }
             if let event = try endFrame() { return event }
         }
         return nil
@@ -118,7 +118,7 @@ package struct WebSocketParser: Sendable {
             guard at < bytes.byteCount else { return false }
             head.append(bytes[byte: at])
             at += 1
-            if head.count == 2 { try judge(head[0], head[1]) }
+            if head.count == 2 { try validateHeader(head[0], head[1]) }
         }
         let length = try WebSocketParser.length(head)
         guard let opcode = WebSocket.Opcode(rawValue: head[0] & 0x0f) else { unreachable("the opcode was validated before") }
@@ -140,7 +140,7 @@ package struct WebSocketParser: Sendable {
         }
     }
 
-    private func judge(_ first: UInt8, _ second: UInt8) throws(WebSocketError) {
+    private func validateHeader(_ first: UInt8, _ second: UInt8) throws(WebSocketError) {
         guard first & 0x70 == 0 else { throw .violation("reserved bits are set") }
         guard let opcode = WebSocket.Opcode(rawValue: first & 0x0f) else { throw .violation("unknown opcode \(first & 0x0f)") }
         guard second & 0x80 != 0 else { throw .violation("a client's frame is not masked") }
@@ -168,14 +168,14 @@ package struct WebSocketParser: Sendable {
     // MARK: Payloads
 
     /// True when the frame is complete.
-    private mutating func takePayload(_ bytes: RawSpan, _ at: inout Int) -> Bool {
+    private mutating func readPayload(_ bytes: RawSpan, _ at: inout Int) -> Bool {
         guard var frame else { return false }
         let count = min(frame.left, bytes.byteCount - at)
-        let piece = bytes.extracting(at..<at + count)
+        let chunk = bytes.extracting(at..<at + count)
         if frame.opcode.isControl {
-            WebSocketParser.append(piece, unmaskedBy: frame.mask, from: frame.taken, to: &control)
+            WebSocketParser.append(chunk, unmaskedBy: frame.mask, from: frame.taken, to: &control)
         } else {
-            WebSocketParser.append(piece, unmaskedBy: frame.mask, from: frame.taken, to: &message)
+            WebSocketParser.append(chunk, unmaskedBy: frame.mask, from: frame.taken, to: &message)
         }
         at += count
         frame.left -= count
@@ -185,9 +185,9 @@ package struct WebSocketParser: Sendable {
     }
 
     /// The chunk is copied as a whole and unmasked in place, because a message may be megabytes long.
-    private static func append(_ piece: RawSpan, unmaskedBy mask: UInt32, from taken: Int, to target: inout [UInt8]) {
+    private static func append(_ chunk: RawSpan, unmaskedBy mask: UInt32, from taken: Int, to target: inout [UInt8]) {
         let start = target.count
-        target.append(piece)
+        target.append(chunk)
         var bytes = target.mutableSpan
         for i in start..<bytes.count {
             bytes[i] ^= UInt8(truncatingIfNeeded: mask >> UInt32(truncatingIfNeeded: 8 * ((taken + i - start) & 3)))

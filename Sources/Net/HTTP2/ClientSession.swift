@@ -23,7 +23,7 @@ package protocol ClientSessionOwner: AnyObject {
     func goAwayReceived(errorCode: UInt32, text: String)
     func pingAcknowledged()
     /// Called when more of a request body was sent and the stream's queue has drained to `ClientSession.Limits.lowWater`.
-    func bodyTaken(_ slot: Int)
+    func bodyQueueDrained(_ slot: Int)
 }
 
 @safe package final class ClientSession {
@@ -92,11 +92,11 @@ package protocol ClientSessionOwner: AnyObject {
     /// Appends more output until there is none left or `output` contains `limit` bytes.
     package func send(into output: inout [UInt8], limit: Int) {
         while output.count < limit {
-            var piece: UnsafePointer<UInt8>?
-            let count = unsafe nghttp2_session_mem_send(session, &piece)
+            var chunk: UnsafePointer<UInt8>?
+            let count = unsafe nghttp2_session_mem_send(session, &chunk)
             if count < 0 { isFinished = true }
             if count <= 0 { return }
-            unsafe output.append(contentsOf: UnsafeBufferPointer(start: piece, count: count))
+            unsafe output.append(contentsOf: UnsafeBufferPointer(start: chunk, count: count))
         }
     }
 
@@ -117,7 +117,7 @@ package protocol ClientSessionOwner: AnyObject {
     /// Opens a stream. Nil when this connection takes no more streams, so that another one is needed.
     package func request(_ head: RequestHead, tag: UInt64 = 0, object: AnyObject? = nil) -> Int? {
         guard !isFinished, !receivedGoAway else { return nil }
-        let slot = streams.take()
+        let slot = streams.allocate()
         let stream = unsafe streams.pointer(slot)
         var provider = unsafe nghttp2_data_provider()
         unsafe provider.source.ptr = UnsafeMutableRawPointer(stream)
@@ -128,7 +128,7 @@ package protocol ClientSessionOwner: AnyObject {
                 session, nil, fields, count, &provider, UnsafeMutableRawPointer(bitPattern: slot + 1))
         }
         guard id > 0 else {
-            streams.giveBack(slot)
+            streams.deallocate(slot)
             return nil
         }
         unsafe stream.pointee.streamID = id
@@ -227,7 +227,7 @@ package protocol ClientSessionOwner: AnyObject {
         guard unsafe stream.pointee.headBytes <= limits.maxHeadBytes else {
             return NGHTTP2_ERR_TEMPORAL_CALLBACK_FAILURE.rawValue
         }
-        unsafe stream.pointee.take(name, value)
+        unsafe stream.pointee.addField(name, value)
         return 0
     }
 
@@ -255,7 +255,7 @@ package protocol ClientSessionOwner: AnyObject {
         owner.streamClosed(slot, errorCode: errorCode, refused: refused)
         unsafe stream.pointee.reset()
         openStreams -= 1
-        streams.giveBack(slot)
+        streams.deallocate(slot)
     }
 
     /// Closes a request that was never sent, because of a GOAWAY or because the connection has run out of stream numbers. nghttp2
@@ -298,10 +298,10 @@ package protocol ClientSessionOwner: AnyObject {
             unsafe stream.pointee.outbound.removeAll(keepingCapacity: !large)
             unsafe stream.pointee.outboundStart = 0
         } else {
-            unsafe stream.pointee.outbound.forgetFront(&stream.pointee.outboundStart)
+            unsafe stream.pointee.outbound.dropSentPrefix(&stream.pointee.outboundStart)
         }
         if count > 0 && waiting > limits.lowWater && waiting - count <= limits.lowWater {
-            if let slot = unsafe slot(of: stream.pointee.streamID) { owner.bodyTaken(slot) }
+            if let slot = unsafe slot(of: stream.pointee.streamID) { owner.bodyQueueDrained(slot) }
         }
         guard unsafe stream.pointee.queuedBytes == 0 else { return count }
         if unsafe stream.pointee.bodyComplete {
@@ -316,7 +316,7 @@ package protocol ClientSessionOwner: AnyObject {
 
 extension ClientStream {
     /// Stores the fields that a gRPC client needs separately. The rest goes to `fields`, to be found by name.
-    fileprivate mutating func take(_ name: RawSpan, _ value: RawSpan) {
+    fileprivate mutating func addField(_ name: RawSpan, _ value: RawSpan) {
         if name.byteCount > 0 && name[byte: 0] == 0x3a {
             guard named(name, ":status"), !headSeen else { return }
             httpStatus = 0

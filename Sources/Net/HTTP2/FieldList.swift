@@ -6,7 +6,7 @@ import Primitives
 package struct FieldList: Sendable {
     /// The size of the two lengths before each name.
     static let headerBytes = 8
-    /// Larger heads are charged to `StreamRoom` separately.
+    /// Larger heads are charged to `StreamMemoryBudget` separately.
     static let largeBytes = 2048
 
     @usableFromInline var bytes: [UInt8] = []

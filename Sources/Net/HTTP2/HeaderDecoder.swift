@@ -4,7 +4,7 @@
 
 import Primitives
 
-package enum HeaderDamage: Error, Equatable {
+package enum HPACKError: Error, Equatable {
     /// The block ends within a field.
     case truncated
     case numberTooLarge
@@ -26,7 +26,7 @@ package struct HeaderDecoder {
     /// incomplete.
     package mutating func decode(
         _ block: RawSpan, into fields: inout FieldList, bytesMax: Int
-    ) throws(HeaderDamage) -> Bool {
+    ) throws(HPACKError) -> Bool {
         var at = 0
         var left = bytesMax
         var isFirst = true
@@ -48,7 +48,7 @@ package struct HeaderDecoder {
         return left >= 0
     }
 
-    private func indexed(_ index: Int, _ fields: inout FieldList, _ left: inout Int) throws(HeaderDamage) {
+    private func indexed(_ index: Int, _ fields: inout FieldList, _ left: inout Int) throws(HPACKError) {
         let size = try recordBytes(index) - FieldList.headerBytes + HeaderTable.overhead
         // One byte here can expand to kilobytes, so fields above the limit are not even copied.
         guard left >= size else {
@@ -61,7 +61,7 @@ package struct HeaderDecoder {
 
     private mutating func literal(
         _ block: RawSpan, _ at: inout Int, isKept: Bool, _ fields: inout FieldList, _ left: inout Int
-    ) throws(HeaderDamage) {
+    ) throws(HPACKError) {
         let index = try HeaderDecoder.number(block, &at, bits: isKept ? 6 : 4)
         let start = fields.bytes.count
         let name = start + FieldList.headerBytes
@@ -84,14 +84,14 @@ package struct HeaderDecoder {
 
     // MARK: Both tables
 
-    private func recordBytes(_ index: Int) throws(HeaderDamage) -> Int {
+    private func recordBytes(_ index: Int) throws(HPACKError) -> Int {
         guard index > 0 else { throw .index(index) }
         if index <= StaticHeaders.count { return StaticHeaders.places[index - 1].count }
         guard index - StaticHeaders.count <= table.count else { throw .index(index) }
         return table[index - StaticHeaders.count - 1].byteCount
     }
 
-    private func nameBytes(_ index: Int) throws(HeaderDamage) -> Int {
+    private func nameBytes(_ index: Int) throws(HPACKError) -> Int {
         _ = try recordBytes(index)
         if index <= StaticHeaders.count {
             let records = StaticHeaders.records
@@ -116,7 +116,7 @@ package struct HeaderDecoder {
 
     /// Reads a number whose first byte is at `at`. Its low bits are the number, or mean that more bytes follow. Four more bytes are
     /// enough for any allowed table or string.
-    private static func number(_ block: RawSpan, _ at: inout Int, bits: Int) throws(HeaderDamage) -> Int {
+    private static func number(_ block: RawSpan, _ at: inout Int, bits: Int) throws(HPACKError) -> Int {
         let mask = 1 << bits - 1
         var number = Int(block[byte: at]) & mask
         at += 1
@@ -131,7 +131,7 @@ package struct HeaderDecoder {
         throw .numberTooLarge
     }
 
-    private static func string(_ block: RawSpan, _ at: inout Int, into bytes: inout [UInt8]) throws(HeaderDamage) {
+    private static func string(_ block: RawSpan, _ at: inout Int, into bytes: inout [UInt8]) throws(HPACKError) {
         guard at < block.byteCount else { throw .truncated }
         let isHuffman = block[byte: at] & 0x80 != 0
         let count = try number(block, &at, bits: 7)

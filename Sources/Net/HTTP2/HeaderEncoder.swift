@@ -40,7 +40,7 @@ enum HeaderEncoder {
 }
 
 /// Encodes the headers and trailers of gRPC responses, and tracks which fields are already in the peer's dynamic table.
-struct AnswerHeaders {
+struct GRPCResponseHeaderEncoder {
     /// The largest size of any block here.
     static let bytesMax = 32
 
@@ -51,9 +51,9 @@ struct AnswerHeaders {
     private var headIsKnown = false
     private var trailersAreKnown = false
 
-    mutating func peerAllows(_ tableBytes: UInt32) {
+    mutating func setPeerTableSize(_ tableBytes: UInt32) {
         guard tableBytes < 4096, isIndexing else { return }
-        self = AnswerHeaders()
+        self = GRPCResponseHeaderEncoder()
         isIndexing = false
         clearsTable = true
     }

@@ -19,7 +19,7 @@ func named(_ name: RawSpan, _ text: StaticString) -> Bool {
 }
 
 /// The parsed head of a request: the offsets of the relevant values in the `FieldList`, and the flags derived from them.
-package struct RequestPlaces: Sendable {
+package struct ParsedRequestHead: Sendable {
     var method: Range<Int32> = 0..<0
     var path: Range<Int32> = 0..<0
     var scheme: Range<Int32> = 0..<0
@@ -47,7 +47,7 @@ package struct RequestPlaces: Sendable {
             let name = at + FieldList.headerBytes
             let value = name + FieldList.word(bytes, at)
             let end = value + FieldList.word(bytes, at + 4)
-            take(
+            parseField(
                 bytes.extracting(name..<value), bytes.extracting(value..<end),
                 Int32(truncatingIfNeeded: value)..<Int32(truncatingIfNeeded: end))
             at = end
@@ -61,12 +61,12 @@ package struct RequestPlaces: Sendable {
         }
     }
 
-    private mutating func take(_ name: RawSpan, _ value: RawSpan, _ place: Range<Int32>) {
+    private mutating func parseField(_ name: RawSpan, _ value: RawSpan, _ place: Range<Int32>) {
         guard name.byteCount > 0 else {
             malformed = true
             return
         }
-        if name[byte: 0] == 0x3a { return takePseudo(name, value, place) }
+        if name[byte: 0] == 0x3a { return parsePseudoHeader(name, value, place) }
         regularSeen = true
         switch name.byteCount {
         case 2 where named(name, "te"):
@@ -77,7 +77,7 @@ package struct RequestPlaces: Sendable {
             isGRPC = value.byteCount >= 16 && named(value.extracting(0..<16), "application/grpc")
         case 12 where named(name, "grpc-timeout"): timeout = place
         case 13 where named(name, "grpc-encoding"): encoding = place
-        case 14 where named(name, "content-length"): takeLength(value)
+        case 14 where named(name, "content-length"): parseContentLength(value)
         case 10 where named(name, "connection") || named(name, "keep-alive"),
             7 where named(name, "upgrade"), 16 where named(name, "proxy-connection"),
             17 where named(name, "transfer-encoding"):
@@ -88,7 +88,7 @@ package struct RequestPlaces: Sendable {
         }
     }
 
-    private mutating func takePseudo(_ name: RawSpan, _ value: RawSpan, _ place: Range<Int32>) {
+    private mutating func parsePseudoHeader(_ name: RawSpan, _ value: RawSpan, _ place: Range<Int32>) {
         if regularSeen { malformed = true }
         var range = 0..<Int32(0)
         if named(name, ":path") {
@@ -108,7 +108,7 @@ package struct RequestPlaces: Sendable {
         if range != 0..<0 { malformed = true }
     }
 
-    private mutating func takeLength(_ value: RawSpan) {
+    private mutating func parseContentLength(_ value: RawSpan) {
         guard (1...15).contains(value.byteCount), announcedBytes < 0 else {
             malformed = true
             return

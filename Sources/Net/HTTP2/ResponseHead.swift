@@ -1,4 +1,4 @@
-// Response headers and trailers. Those of successful gRPC calls are encoded by `AnswerHeaders`.
+// Response headers and trailers. Those of successful gRPC calls are encoded by `GRPCResponseHeaderEncoder`.
 
 import GRPC
 

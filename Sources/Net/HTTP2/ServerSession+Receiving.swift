@@ -7,10 +7,10 @@
 import Primitives
 
 /// The state of the frame reader.
-struct Reading {
+struct FrameReaderState {
     var prefaceSeen = 0
     /// The peer's first SETTINGS have arrived.
-    var isGreeted = false
+    var hasReceivedSettings = false
     /// A frame that has not arrived completely, with its header. It is never a DATA frame.
     var pending: [UInt8] = []
     /// The header of that frame, once it is complete.
@@ -51,13 +51,13 @@ extension ServerSession {
         var (at, steps) = (start, 0)
         while at < bytes.byteCount && !isFinished {
             if reading.isInData {
-                at = takeData(bytes, at)
+                at = readData(bytes, at)
             } else if reading.pending.isEmpty && reading.skipped == 0 && reading.prefaceSeen == ServerSession.preface.count {
-                at = takeFrame(bytes, at)
+                at = readFrame(bytes, at)
             } else {
-                at = takeRest(bytes, at)
+                at = readPartialFrame(bytes, at)
             }
-            if queuedBytes > queueMax && !forTurn.isEmpty && isRequest(bytes, at) { break }
+            if queuedBytes > queueMax && !readyToSend.isEmpty && isRequest(bytes, at) { break }
             steps &+= 1
             if steps >= stepsMax && isRequest(bytes, at, orMessage: true) { break }
         }
@@ -76,26 +76,26 @@ extension ServerSession {
 
     /// Reads from the start of a frame.
     @inline(__always)
-    private func takeFrame(_ bytes: RawSpan, _ at: Int) -> Int {
+    private func readFrame(_ bytes: RawSpan, _ at: Int) -> Int {
         let have = bytes.byteCount - at - FrameHeader.size
         guard have >= 0 else {
             reading.pending.append(bytes.extracting(at..<bytes.byteCount))
             return bytes.byteCount
         }
         let header = FrameHeader(bytes, at: at)
-        guard mayCome(header) else { return bytes.byteCount }
+        guard validateHeader(header) else { return bytes.byteCount }
         let start = at + FrameHeader.size
-        if startsInPieces(header) { return start }
+        if startsInChunks(header) { return start }
         guard have >= header.length else {
             reading.pending.append(bytes.extracting(at..<bytes.byteCount))
             return bytes.byteCount
         }
-        take(header, bytes.extracting(start..<start + header.length))
+        handleFrame(header, bytes.extracting(start..<start + header.length))
         return start + header.length
     }
 
     /// Reads the connection preface, or continues a partially received frame.
-    private func takeRest(_ bytes: RawSpan, _ at: Int) -> Int {
+    private func readPartialFrame(_ bytes: RawSpan, _ at: Int) -> Int {
         let have = bytes.byteCount - at
         if reading.prefaceSeen < ServerSession.preface.count {
             guard bytes[byte: at] == ServerSession.preface[reading.prefaceSeen] else {
@@ -115,11 +115,11 @@ extension ServerSession {
             reading.pending.append(bytes.extracting(at..<at + count))
             guard reading.pending.count == FrameHeader.size else { return at + count }
             let header = reading.pendingHeader
-            guard mayCome(header) else { return bytes.byteCount }
-            if startsInPieces(header) {
+            guard validateHeader(header) else { return bytes.byteCount }
+            if startsInChunks(header) {
                 reading.pending.removeAll(keepingCapacity: true)
             } else if header.length == 0 {
-                takePending(header)
+                handlePendingFrame(header)
             }
             return at + count
         }
@@ -127,14 +127,14 @@ extension ServerSession {
         let missing = FrameHeader.size + header.length - reading.pending.count
         let count = min(missing, have)
         reading.pending.append(bytes.extracting(at..<at + count))
-        if count == missing { takePending(header) }
+        if count == missing { handlePendingFrame(header) }
         return at + count
     }
 
-    private func takePending(_ header: FrameHeader) {
+    private func handlePendingFrame(_ header: FrameHeader) {
         var frame: [UInt8] = []
         swap(&frame, &reading.pending)
-        take(header, frame.rawSpan.extracting(FrameHeader.size..<FrameHeader.size + header.length))
+        handleFrame(header, frame.rawSpan.extracting(FrameHeader.size..<FrameHeader.size + header.length))
         // Only the memory of small frames is kept, because they are frequent.
         guard frame.capacity <= 4096 else { return }
         frame.removeAll(keepingCapacity: true)
@@ -143,10 +143,10 @@ extension ServerSession {
 
     /// Validates the frame header alone, for all frame types.
     @inline(__always)
-    private func mayCome(_ header: FrameHeader) -> Bool {
+    private func validateHeader(_ header: FrameHeader) -> Bool {
         if header.length > FrameHeader.payloadMax {
             fail(HTTP2ErrorCode.frameSizeError, "frame larger than allowed")
-        } else if !reading.isGreeted && (header.type != FrameHeader.Kind.settings || header.has(FrameHeader.acknowledge)) {
+        } else if !reading.hasReceivedSettings && (header.type != FrameHeader.Kind.settings || header.has(FrameHeader.acknowledge)) {
             fail(HTTP2ErrorCode.protocolError, "SETTINGS expected")
         } else if reading.blockStream != 0
             && (header.type != FrameHeader.Kind.continuation || header.streamID != reading.blockStream)
@@ -160,7 +160,7 @@ extension ServerSession {
 
     /// Handles frames whose payload can be processed in parts.
     @inline(__always)
-    private func startsInPieces(_ header: FrameHeader) -> Bool {
+    private func startsInChunks(_ header: FrameHeader) -> Bool {
         if header.type == FrameHeader.Kind.data {
             startData(header)
             return true
@@ -172,14 +172,14 @@ extension ServerSession {
         return false
     }
 
-    private func take(_ header: FrameHeader, _ payload: RawSpan) {
+    private func handleFrame(_ header: FrameHeader, _ payload: RawSpan) {
         switch header.type {
-        case FrameHeader.Kind.headers: takeHeaders(header, payload)
-        case FrameHeader.Kind.continuation: takeContinuation(header, payload)
-        case FrameHeader.Kind.windowUpdate: takeWindowUpdate(header, payload)
-        case FrameHeader.Kind.reset: takeReset(header, payload)
-        case FrameHeader.Kind.ping: takePing(header, payload)
-        case FrameHeader.Kind.settings: takeSettings(header, payload)
+        case FrameHeader.Kind.headers: handleHeaders(header, payload)
+        case FrameHeader.Kind.continuation: handleContinuation(header, payload)
+        case FrameHeader.Kind.windowUpdate: handleWindowUpdate(header, payload)
+        case FrameHeader.Kind.reset: handleReset(header, payload)
+        case FrameHeader.Kind.ping: handlePing(header, payload)
+        case FrameHeader.Kind.settings: handleSettings(header, payload)
         case FrameHeader.Kind.priority:
             // Priorities have no meaning any more, but the frame must still be valid.
             if header.streamID == 0 { return fail(HTTP2ErrorCode.protocolError, "PRIORITY on stream 0") }
@@ -194,7 +194,7 @@ extension ServerSession {
 
     // MARK: Heads and trailers
 
-    private func takeHeaders(_ header: FrameHeader, _ payload: RawSpan) {
+    private func handleHeaders(_ header: FrameHeader, _ payload: RawSpan) {
         guard header.streamID & 1 == 1 else { return fail(HTTP2ErrorCode.protocolError, "HEADERS on a server-initiated stream") }
         var start = 0
         var end = payload.byteCount
@@ -208,14 +208,14 @@ extension ServerSession {
         guard start <= end else { return fail(HTTP2ErrorCode.protocolError, "padding") }
         let block = payload.extracting(start..<end)
         let ends = header.has(FrameHeader.endStream)
-        if header.has(FrameHeader.endHeaders) { return takeBlock(header.streamID, block, ends) }
+        if header.has(FrameHeader.endHeaders) { return handleHeaderBlock(header.streamID, block, ends) }
         reading.blockStream = header.streamID
         reading.blockEnds = ends
         reading.continuations = 0
         reading.block.append(block)
     }
 
-    private func takeContinuation(_ header: FrameHeader, _ payload: RawSpan) {
+    private func handleContinuation(_ header: FrameHeader, _ payload: RawSpan) {
         guard reading.blockStream != 0 else { return fail(HTTP2ErrorCode.protocolError, "CONTINUATION without HEADERS") }
         reading.continuations += 1
         guard reading.continuations <= limits.continuationsMax else {
@@ -226,18 +226,18 @@ extension ServerSession {
         var block: [UInt8] = []
         swap(&block, &reading.block)
         reading.blockStream = 0
-        takeBlock(header.streamID, block.rawSpan, reading.blockEnds)
+        handleHeaderBlock(header.streamID, block.rawSpan, reading.blockEnds)
     }
 
-    private func takeBlock(_ streamID: Int32, _ block: RawSpan, _ ends: Bool) {
-        if let slot = index[streamID] { return takeTrailers(slot, block, ends) }
+    private func handleHeaderBlock(_ streamID: Int32, _ block: RawSpan, _ ends: Bool) {
+        if let slot = index[streamID] { return handleTrailers(slot, block, ends) }
         guard streamID > highestSeenID, !sentGoAway else {
             highestSeenID = max(highestSeenID, streamID)
             _ = decodeTrailers(block)
             return
         }
         highestSeenID = streamID
-        guard openStreams < granted || grantMore() else {
+        guard openStreams < granted || reserveMoreStreams() else {
             if decodeTrailers(block) != nil {
                 control.appendFrame(FrameHeader.Kind.reset, stream: streamID, word: HTTP2ErrorCode.refusedStream)
             }
@@ -245,7 +245,7 @@ extension ServerSession {
         }
         reading.emptyFrames = 0
         let slot = begin(streamID)
-        guard takeHead(slot, block) else { return }
+        guard decodeHead(slot, block) else { return }
         guard queuedBytes <= limits.queuedBytesMax else { return resetStream(slot, HTTP2ErrorCode.refusedStream) }
         let stream = unsafe streams.pointer(slot)
         let serial = unsafe stream.pointee.serial
@@ -256,56 +256,56 @@ extension ServerSession {
 
     /// False when this ends the stream or the connection.
     @inline(__always)
-    private func takeHead(_ slot: Int, _ block: RawSpan) -> Bool {
+    private func decodeHead(_ slot: Int, _ block: RawSpan) -> Bool {
         let stream = unsafe streams.pointer(slot)
         let generation = decoder.table.generation
         if unsafe heads.find(block, generation, &stream.pointee.head, &stream.pointee.places) { return true }
         unsafe stream.pointee.head.removeAll()
-        unsafe stream.pointee.places = RequestPlaces()
-        do throws(HeaderDamage) {
+        unsafe stream.pointee.places = ParsedRequestHead()
+        do throws(HPACKError) {
             guard try unsafe decoder.decode(block, into: &stream.pointee.head, bytesMax: limits.maxHeadBytes) else {
-                resetProvoked(slot, HTTP2ErrorCode.internalError)
+                resetForPeerError(slot, HTTP2ErrorCode.internalError)
                 return false
             }
         } catch {
             fail(HTTP2ErrorCode.compressionError, "header block")
             return false
         }
-        unsafe stream.pointee.places = RequestPlaces(stream.pointee.head)
+        unsafe stream.pointee.places = ParsedRequestHead(stream.pointee.head)
         if unsafe stream.pointee.places.malformed {
-            resetProvoked(slot, HTTP2ErrorCode.protocolError)
+            resetForPeerError(slot, HTTP2ErrorCode.protocolError)
             return false
         }
-        if unsafe stream.pointee.head.bytes.count > FieldList.largeBytes, unsafe !takeLargeHead(stream) {
+        if unsafe stream.pointee.head.bytes.count > FieldList.largeBytes, unsafe !admitLargeHead(stream) {
             resetStream(slot, HTTP2ErrorCode.refusedStream)
             return false
         }
         if decoder.table.generation == generation {
-            unsafe heads.keep(block, generation, stream.pointee.head, stream.pointee.places)
+            unsafe heads.insert(block, generation, stream.pointee.head, stream.pointee.places)
         }
         return true
     }
 
     /// Trims a large head to the metadata that handlers read. Returns false if it does not fit the memory budget.
-    private func takeLargeHead(_ stream: UnsafeMutablePointer<ServerStream>) -> Bool {
+    private func admitLargeHead(_ stream: UnsafeMutablePointer<ServerStream>) -> Bool {
         if let read = limits.metadataRead, unsafe stream.pointee.places.isGRPC {
             unsafe stream.pointee.head.keep(read)
-            unsafe stream.pointee.places = RequestPlaces(stream.pointee.head)
+            unsafe stream.pointee.places = ParsedRequestHead(stream.pointee.head)
         }
-        return unsafe stream.pointee.head.bytes.count <= FieldList.largeBytes || keepLargeHead(stream)
+        return unsafe stream.pointee.head.bytes.count <= FieldList.largeBytes || reserveLargeHead(stream)
     }
 
-    private func takeTrailers(_ slot: Int, _ block: RawSpan, _ ends: Bool) {
+    private func handleTrailers(_ slot: Int, _ block: RawSpan, _ ends: Bool) {
         guard let areGood = decodeTrailers(block) else { return }
-        if unsafe streams.pointer(slot).pointee.remoteEnded { return resetProvoked(slot, HTTP2ErrorCode.streamClosed) }
-        guard areGood, ends else { return resetProvoked(slot, HTTP2ErrorCode.protocolError) }
+        if unsafe streams.pointer(slot).pointee.remoteEnded { return resetForPeerError(slot, HTTP2ErrorCode.streamClosed) }
+        guard areGood, ends else { return resetForPeerError(slot, HTTP2ErrorCode.protocolError) }
         ended(slot)
     }
 
     /// Trailers must be decoded to keep the header table correct, and to refuse invalid fields. Nil when the connection has failed.
     private func decodeTrailers(_ block: RawSpan) -> Bool? {
         trailers.removeAll()
-        do throws(HeaderDamage) {
+        do throws(HPACKError) {
             return try decoder.decode(block, into: &trailers, bytesMax: limits.maxHeadBytes) && trailers.areTrailers
         } catch {
             fail(HTTP2ErrorCode.compressionError, "header block")
@@ -316,13 +316,13 @@ extension ServerSession {
     private func ended(_ slot: Int) {
         let stream = unsafe streams.pointer(slot)
         unsafe stream.pointee.remoteEnded = true
-        guard unsafe stream.pointee.fitsAnnounced(ended: true) else { return resetProvoked(slot, HTTP2ErrorCode.protocolError) }
+        guard unsafe stream.pointee.matchesContentLength(ended: true) else { return resetForPeerError(slot, HTTP2ErrorCode.protocolError) }
         unsafe owner.requestEnded(slot)
     }
 
     /// Resets a stream because of an error by the peer. This counts against the peer's reset limit.
-    private func resetProvoked(_ slot: Int, _ errorCode: UInt32) {
-        guard resets.take() else { return fail(HTTP2ErrorCode.enhanceYourCalm, "too many streams were reset") }
+    private func resetForPeerError(_ slot: Int, _ errorCode: UInt32) {
+        guard resets.tryConsume() else { return fail(HTTP2ErrorCode.enhanceYourCalm, "too many streams were reset") }
         resetStream(slot, errorCode)
     }
 
@@ -350,9 +350,9 @@ extension ServerSession {
         if let slot = index[header.streamID] {
             let stream = unsafe streams.pointer(slot)
             if unsafe stream.pointee.remoteEnded {
-                resetProvoked(slot, HTTP2ErrorCode.streamClosed)
+                resetForPeerError(slot, HTTP2ErrorCode.streamClosed)
             } else if unsafe stream.pointee.received + length > max(limits.streamWindow, 65_535) + stream.pointee.credit {
-                resetProvoked(slot, HTTP2ErrorCode.flowControlError)
+                resetForPeerError(slot, HTTP2ErrorCode.flowControlError)
             } else {
                 unsafe stream.pointee.received += length
                 reading.dataSlot = slot
@@ -363,7 +363,7 @@ extension ServerSession {
     }
 
     @inline(__always)
-    private func takeData(_ bytes: RawSpan, _ start: Int) -> Int {
+    private func readData(_ bytes: RawSpan, _ start: Int) -> Int {
         var at = start
         if reading.needsPadding {
             let padding = Int(bytes[byte: at])
@@ -381,7 +381,7 @@ extension ServerSession {
         if reading.dataLeft > 0 {
             let count = min(reading.dataLeft, bytes.byteCount - at)
             reading.dataLeft -= count
-            if count > 0 { takeBody(bytes.extracting(at..<at + count)) }
+            if count > 0 { handleBody(bytes.extracting(at..<at + count)) }
             at += count
         }
         if reading.dataLeft == 0 {
@@ -394,13 +394,13 @@ extension ServerSession {
     }
 
     @inline(__always)
-    private func takeBody(_ bytes: RawSpan) {
+    private func handleBody(_ bytes: RawSpan) {
         let slot = reading.dataSlot
         guard slot >= 0 else { return consumeOfConnection(Int32(truncatingIfNeeded: bytes.byteCount)) }
         let stream = unsafe streams.pointer(slot)
         unsafe stream.pointee.bodyBytes += bytes.byteCount
-        guard unsafe stream.pointee.fitsAnnounced(ended: false) else {
-            return resetProvoked(slot, HTTP2ErrorCode.protocolError)
+        guard unsafe stream.pointee.matchesContentLength(ended: false) else {
+            return resetForPeerError(slot, HTTP2ErrorCode.protocolError)
         }
         unsafe owner.requestBody(slot, bytes)
     }
@@ -421,11 +421,11 @@ extension ServerSession {
         consumeOfConnection(count)
         let stream = unsafe streams.pointer(slot)
         unsafe stream.pointee.consumed += count
-        if unsafe !stream.pointee.keepsWindow { unsafe giveBack(stream) }
+        if unsafe !stream.pointee.keepsWindow { unsafe replenishWindow(stream) }
     }
 
     @inline(__always)
-    private func giveBack(_ stream: UnsafeMutablePointer<ServerStream>) {
+    private func replenishWindow(_ stream: UnsafeMutablePointer<ServerStream>) {
         guard unsafe stream.pointee.consumed >= limits.streamWindow / 2 && !stream.pointee.remoteEnded else { return }
         unsafe control.appendFrame(
             FrameHeader.Kind.windowUpdate, stream: stream.pointee.streamID, word: UInt32(bitPattern: stream.pointee.consumed))
@@ -438,10 +438,10 @@ extension ServerSession {
     // control holds back the others.
 
     /// Withholds stream flow-control credit for processed bytes until `settle` is called.
-    package func hold(_ slot: Int) { unsafe streams.pointer(slot).pointee.keepsWindow = true }
+    package func holdWindow(_ slot: Int) { unsafe streams.pointer(slot).pointee.keepsWindow = true }
 
     /// Enlarges the stream's window so that the whole message can arrive. `rest`: the bytes not yet passed to the owner.
-    package func welcome(_ slot: Int, rest: Int) {
+    package func admitLargeMessage(_ slot: Int, rest: Int) {
         let stream = unsafe streams.pointer(slot)
         // The whole frame that is being read has been counted as received.
         let counted = reading.isInData && reading.dataSlot == slot ? reading.dataLeft : 0
@@ -452,7 +452,7 @@ extension ServerSession {
         unsafe stream.pointee.credit += missing
     }
 
-    package func settle(_ slot: Int) {
+    package func releaseWindow(_ slot: Int) {
         let stream = unsafe streams.pointer(slot)
         // The peer was allowed to send these bytes in advance.
         unsafe stream.pointee.received -= stream.pointee.credit
@@ -460,7 +460,7 @@ extension ServerSession {
         unsafe stream.pointee.credit = 0
         unsafe stream.pointee.keepsWindow = false
         let isLast = reading.dataSlot == slot && reading.dataEnds
-        if !isLast { unsafe giveBack(stream) }
+        if !isLast { unsafe replenishWindow(stream) }
     }
 
     func consumeOfConnection(_ count: Int32) {
@@ -473,7 +473,7 @@ extension ServerSession {
 
     // MARK: Control frames
 
-    private func takeWindowUpdate(_ header: FrameHeader, _ payload: RawSpan) {
+    private func handleWindowUpdate(_ header: FrameHeader, _ payload: RawSpan) {
         guard header.length == 4 else { return fail(HTTP2ErrorCode.frameSizeError, "WINDOW_UPDATE") }
         let more = Int(payload.word(at: 0) & 0x7fff_ffff)
         if header.streamID == 0 {
@@ -484,28 +484,28 @@ extension ServerSession {
         }
         guard isKnown(header.streamID) else { return fail(HTTP2ErrorCode.protocolError, "WINDOW_UPDATE of an idle stream") }
         guard let slot = index[header.streamID] else { return }
-        guard more > 0 else { return resetProvoked(slot, HTTP2ErrorCode.protocolError) }
+        guard more > 0 else { return resetForPeerError(slot, HTTP2ErrorCode.protocolError) }
         let stream = unsafe streams.pointer(slot)
         guard unsafe stream.pointee.sendWindow + pendingWindowChange + more <= Int(Int32.max) else {
-            return resetProvoked(slot, HTTP2ErrorCode.flowControlError)
+            return resetForPeerError(slot, HTTP2ErrorCode.flowControlError)
         }
         unsafe stream.pointee.sendWindow += more
         if unsafe stream.pointee.queuedBytes > 0 { unsafe schedule(slot, stream) }
     }
 
-    private func takeReset(_ header: FrameHeader, _ payload: RawSpan) {
+    private func handleReset(_ header: FrameHeader, _ payload: RawSpan) {
         guard header.length == 4 else { return fail(HTTP2ErrorCode.frameSizeError, "RST_STREAM") }
         guard isKnown(header.streamID) else { return fail(HTTP2ErrorCode.protocolError, "RST_STREAM of an idle stream") }
         guard let slot = index[header.streamID] else { return }
-        guard resets.take() else { return fail(HTTP2ErrorCode.enhanceYourCalm, "too many streams were reset") }
+        guard resets.tryConsume() else { return fail(HTTP2ErrorCode.enhanceYourCalm, "too many streams were reset") }
         close(slot, payload.word(at: 0))
     }
 
-    private func takePing(_ header: FrameHeader, _ payload: RawSpan) {
+    private func handlePing(_ header: FrameHeader, _ payload: RawSpan) {
         guard header.streamID == 0 else { return fail(HTTP2ErrorCode.protocolError, "PING on a stream") }
         guard header.length == 8 else { return fail(HTTP2ErrorCode.frameSizeError, "PING") }
         if header.has(FrameHeader.acknowledge) { return unsafe owner.pingAcknowledged() }
-        guard acknowledgementMayWait() else { return }
+        guard countAcknowledgement() else { return }
         control.append(addingCapacity: FrameHeader.size + 8) { output in
             output.appendFrame(FrameHeader.Kind.ping, flags: FrameHeader.acknowledge, stream: 0, length: 8)
             output.append(payload)
@@ -513,26 +513,26 @@ extension ServerSession {
         unsafe owner.pingReceived()
     }
 
-    private func acknowledgementMayWait() -> Bool {
+    private func countAcknowledgement() -> Bool {
         waitingAcknowledgements += 1
         if waitingAcknowledgements > limits.acknowledgementsMax { fail(HTTP2ErrorCode.enhanceYourCalm, "flood") }
         return !isFinished
     }
 
-    private func takeSettings(_ header: FrameHeader, _ payload: RawSpan) {
+    private func handleSettings(_ header: FrameHeader, _ payload: RawSpan) {
         guard header.streamID == 0 else { return fail(HTTP2ErrorCode.protocolError, "SETTINGS on a stream") }
         if header.has(FrameHeader.acknowledge) {
             if header.length != 0 { fail(HTTP2ErrorCode.frameSizeError, "SETTINGS") }
             return
         }
         guard header.length % 6 == 0 else { return fail(HTTP2ErrorCode.frameSizeError, "SETTINGS") }
-        guard header.length <= 6 * limits.settingsMax, settingsLeft.take() else {
+        guard header.length <= 6 * limits.settingsMax, settingsLeft.tryConsume() else {
             return fail(HTTP2ErrorCode.enhanceYourCalm, "too many settings")
         }
         for at in stride(from: 0, to: header.length, by: 6) {
             let value = payload.word(at: at + 2)
             switch Int(payload[byte: at]) << 8 | Int(payload[byte: at + 1]) {
-            case 1: answerHeaders.peerAllows(value)
+            case 1: responseHeaders.setPeerTableSize(value)
             case 2 where value > 1: return fail(HTTP2ErrorCode.protocolError, "ENABLE_PUSH")
             case 4:
                 guard value <= UInt32(Int32.max) else { return fail(HTTP2ErrorCode.flowControlError, "INITIAL_WINDOW_SIZE") }
@@ -542,8 +542,8 @@ extension ServerSession {
             default: break
             }
         }
-        reading.isGreeted = true
-        guard acknowledgementMayWait() else { return }
+        reading.hasReceivedSettings = true
+        guard countAcknowledgement() else { return }
         control.append(addingCapacity: FrameHeader.size) { output in
             output.appendFrame(FrameHeader.Kind.settings, flags: FrameHeader.acknowledge, stream: 0, length: 0)
         }

@@ -57,25 +57,27 @@ extension ServerSession {
     /// Called when the stream may have something to send.
     @inline(__always)
     func schedule(_ slot: Int, _ stream: UnsafeMutablePointer<ServerStream>) {
-        if unsafe stream.pointee.waits == .nowhere { unsafe forTurn.append(slot, .forTurn, &streams) }
+        if unsafe stream.pointee.waits == .notQueued { unsafe readyToSend.append(slot, .readyToSend, &streams) }
     }
 
-    /// Requests a `roomAvailable` callback. If the queue is already at or below the low watermark, it comes during the next `send`.
-    package func askForRoom(_ slot: Int) {
+    /// Requests a `canSendMore` callback. If the queue is already at or below the low watermark, it comes during the next `send`.
+    package func requestWritable(_ slot: Int) {
         let stream = unsafe streams.pointer(slot)
         if unsafe stream.pointee.queuedBytes <= limits.lowWater {
-            unsafe room.append((slot, stream.pointee.serial))
+            unsafe drainedStreams.append((slot, stream.pointee.serial))
         } else {
-            unsafe stream.pointee.wantsRoom = true
+            unsafe stream.pointee.wantsWritable = true
         }
     }
 
-    package func awaitsRoom(_ slot: Int) -> Bool { withStream(slot) { $0.wantsRoom } || room.contains { $0.slot == slot } }
+    package func awaitsWritable(_ slot: Int) -> Bool {
+        withStream(slot) { $0.wantsWritable } || drainedStreams.contains { $0.slot == slot }
+    }
 
-    private func tellRoom() {
-        let waiting = room
-        room.removeAll(keepingCapacity: true)
-        for (slot, serial) in waiting where isCurrent(slot, serial) { unsafe owner.roomAvailable(slot) }
+    private func notifyDrainedStreams() {
+        let waiting = drainedStreams
+        drainedStreams.removeAll(keepingCapacity: true)
+        for (slot, serial) in waiting where isCurrent(slot, serial) { unsafe owner.canSendMore(slot) }
     }
 
     // MARK: Output
@@ -88,32 +90,32 @@ extension ServerSession {
             waitingAcknowledgements = 0
         }
         while output.count < limit && !isFinished {
-            if sendWindow > 0 && !forConnection.isEmpty {
-                let slot = Int(forConnection.first)
-                unsafe forConnection.remove(slot, &streams)
+            if sendWindow > 0 && !blockedOnConnection.isEmpty {
+                let slot = Int(blockedOnConnection.first)
+                unsafe blockedOnConnection.remove(slot, &streams)
                 serve(slot, &output)
-            } else if !forTurn.isEmpty {
-                let slot = Int(forTurn.first)
-                unsafe forTurn.remove(slot, &streams)
+            } else if !readyToSend.isEmpty {
+                let slot = Int(readyToSend.first)
+                unsafe readyToSend.remove(slot, &streams)
                 serve(slot, &output)
             } else {
                 break
             }
         }
-        if !room.isEmpty { tellRoom() }
+        if !drainedStreams.isEmpty { notifyDrainedStreams() }
     }
 
     /// The maximum size of the frame headers, response head and trailers around one DATA payload.
-    private static let aroundBytes = 3 * FrameHeader.size + 2 * AnswerHeaders.bytesMax
+    private static let aroundBytes = 3 * FrameHeader.size + 2 * GRPCResponseHeaderEncoder.bytesMax
 
     /// Serves one stream: sends its head if necessary, one DATA frame, and the trailers if that was the end of the body.
     @inline(__always)
     private func serve(_ slot: Int, _ output: inout [UInt8]) {
         let stream = unsafe streams.pointer(slot)
         guard unsafe stream.pointee.headSent else { return }
-        turnsTaken &+= 1
+        sendCount &+= 1
         if unsafe stream.pointee.pendingHead == .block || stream.pointee.pendingHead == .onlyBlock {
-            if unsafe sendBlock(stream, &output) { return unsafe answerSent(slot, stream, &output) }
+            if unsafe sendBlock(stream, &output) { return unsafe responseSent(slot, stream, &output) }
         }
         let start = unsafe stream.pointee.outboundStart
         let waiting = unsafe stream.pointee.queuedBytes
@@ -123,23 +125,23 @@ extension ServerSession {
         unsafe stream.pointee.pendingHead = .none
         let id = unsafe stream.pointee.streamID
         unsafe stream.pointee.outbound.withUnsafeBytes { bytes in
-            let piece = unsafe UnsafeRawBufferPointer(rebasing: bytes[start..<start + count]).bytes
+            let chunk = unsafe UnsafeRawBufferPointer(rebasing: bytes[start..<start + count]).bytes
             output.append(addingCapacity: count + ServerSession.aroundBytes) { output in
                 if needsHead {
                     output.appendFrame(
-                        FrameHeader.Kind.headers, flags: FrameHeader.endHeaders, stream: id, length: answerHeaders.headBytes)
-                    answerHeaders.appendHead(to: &output)
+                        FrameHeader.Kind.headers, flags: FrameHeader.endHeaders, stream: id, length: responseHeaders.headBytes)
+                    responseHeaders.appendHead(to: &output)
                 }
                 if count > 0 || end == .body {
                     output.appendFrame(
                         FrameHeader.Kind.data, flags: end == .body ? FrameHeader.endStream : 0, stream: id, length: count)
-                    output.append(piece)
+                    output.append(chunk)
                 }
                 if end == .ok {
                     output.appendFrame(
                         FrameHeader.Kind.headers, flags: FrameHeader.endHeaders | FrameHeader.endStream, stream: id,
-                        length: answerHeaders.trailerBytes)
-                    answerHeaders.appendTrailers(to: &output)
+                        length: responseHeaders.trailerBytes)
+                    responseHeaders.appendTrailers(to: &output)
                 }
             }
         }
@@ -148,8 +150,8 @@ extension ServerSession {
         case .open: break
         case .status:
             unsafe sendStatus(stream, &output)
-            unsafe answerSent(slot, stream, &output)
-        case .body, .ok: unsafe answerSent(slot, stream, &output)
+            unsafe responseSent(slot, stream, &output)
+        case .body, .ok: unsafe responseSent(slot, stream, &output)
         }
     }
 
@@ -182,32 +184,32 @@ extension ServerSession {
             unsafe stream.pointee.outboundStart += count
             unsafe stream.pointee.counted -= count
             queuedBytes -= count
-            if unsafe stream.pointee.wantsRoom && waiting - count <= limits.lowWater {
-                unsafe stream.pointee.wantsRoom = false
-                unsafe room.append((slot, stream.pointee.serial))
+            if unsafe stream.pointee.wantsWritable && waiting - count <= limits.lowWater {
+                unsafe stream.pointee.wantsWritable = false
+                unsafe drainedStreams.append((slot, stream.pointee.serial))
             }
         }
         if count == waiting {
             if waiting > 0 { unsafe empty(stream) }
             return
         }
-        unsafe stream.pointee.outbound.forgetFront(&stream.pointee.outboundStart)
+        unsafe stream.pointee.outbound.dropSentPrefix(&stream.pointee.outboundStart)
         // Without a window the stream waits for a WINDOW_UPDATE.
         guard unsafe stream.pointee.sendWindow > 0 else { return }
         if sendWindow > 0 {
-            unsafe forTurn.append(slot, .forTurn, &streams)
+            unsafe readyToSend.append(slot, .readyToSend, &streams)
         } else {
-            unsafe forConnection.append(slot, .forConnection, &streams)
+            unsafe blockedOnConnection.append(slot, .blockedOnConnection, &streams)
         }
     }
 
     /// Called when the queue has drained. The stream keeps a small buffer; a large one is returned to the shared pool.
     @inline(__always)
     private func empty(_ stream: UnsafeMutablePointer<ServerStream>) {
-        if unsafe stream.pointee.outbound.capacity < SpareBuffers.bufferBytes.lowerBound {
+        if unsafe stream.pointee.outbound.capacity < ResponseBufferPool.bufferBytes.lowerBound {
             unsafe stream.pointee.outbound.removeAll(keepingCapacity: true)
         } else {
-            unsafe spares.give(&stream.pointee.outbound)
+            unsafe spares.recycle(&stream.pointee.outbound)
         }
         unsafe stream.pointee.outboundStart = 0
     }
@@ -216,7 +218,7 @@ extension ServerSession {
     private func sendBlock(_ stream: UnsafeMutablePointer<ServerStream>, _ output: inout [UInt8]) -> Bool {
         let isAll = unsafe stream.pointee.pendingHead == .onlyBlock
         unsafe stream.pointee.pendingHead = .none
-        unsafe answerHeaders.begin(&stream.pointee.headBlock)
+        unsafe responseHeaders.begin(&stream.pointee.headBlock)
         unsafe output.appendHeaders(stream.pointee.headBlock, stream: stream.pointee.streamID, endsStream: isAll)
         unsafe stream.pointee.headBlock.removeAll(keepingCapacity: stream.pointee.headBlock.capacity <= 4096)
         return isAll
@@ -226,14 +228,14 @@ extension ServerSession {
         guard case .status(let code, let message)? = unsafe stream.pointee.trailers else { return }
         var block: [UInt8] = []
         ResponseHead.trailers(code: code, message: message).appendBlock(to: &block)
-        answerHeaders.begin(&block)
+        responseHeaders.begin(&block)
         unsafe output.appendHeaders(block, stream: stream.pointee.streamID, endsStream: true)
     }
 
     /// Called when a response has been sent completely. If the peer is still sending its request, the stream is reset with NO_ERROR,
     /// because it would otherwise stay half open.
     @inline(__always)
-    private func answerSent(_ slot: Int, _ stream: UnsafeMutablePointer<ServerStream>, _ output: inout [UInt8]) {
+    private func responseSent(_ slot: Int, _ stream: UnsafeMutablePointer<ServerStream>, _ output: inout [UInt8]) {
         if unsafe !stream.pointee.remoteEnded {
             unsafe output.appendFrame(
                 FrameHeader.Kind.reset, stream: stream.pointee.streamID, word: HTTP2ErrorCode.noError)

@@ -7,8 +7,8 @@
 // Events are delivered during `receive`, and `streamClosed` also during `send`. The owner may respond immediately or later, and fetches
 // output in chunks with `send`. For backpressure, the peer's windows reopen only when the owner has processed the bytes (`consume`).
 //
-// A small unary call costs one `HeadCache` lookup (which copies a few hundred bytes), two stream lookups, and three response frames written
-// to the output in one step. It allocates nothing.
+// A small unary call costs one `RequestHeadCache` lookup (which copies a few hundred bytes), two stream lookups, and three response frames
+// written to the output in one step. It allocates nothing.
 
 import Primitives
 
@@ -21,8 +21,8 @@ package protocol ServerSessionOwner: AnyObject {
     func requestEnded(_ slot: Int)
     /// Called when a stream has ended or was reset by either side, before its slot is reused.
     func streamClosed(_ slot: Int, errorCode: UInt32)
-    /// Called between frames when a queue that was too long (`wantsRoom`) has drained to the low watermark.
-    func roomAvailable(_ slot: Int)
+    /// Called between frames when a queue that was too long (`wantsWritable`) has drained to the low watermark.
+    func canSendMore(_ slot: Int)
     func pingReceived()
     func pingAcknowledged()
 }
@@ -72,9 +72,9 @@ package final class ServerSession {
 
     @exclusivity(unchecked) var streams = StreamSlab<ServerStream> { ServerStream() }
     var index = StreamIndex()
-    private(set) var spares: SpareBuffers
+    private(set) var spares: ResponseBufferPool
     /// Limits the number of open streams, and the memory of their large heads, for all sessions together.
-    private(set) var streamRoom: StreamRoom
+    private(set) var streamBudget: StreamMemoryBudget
     var granted = 0
     var largeHeads = 0
     package private(set) var nextSerial: UInt64
@@ -86,15 +86,15 @@ package final class ServerSession {
     var highestSeenID: Int32 = 0
 
     // Receiving.
-    var reading = Reading()
+    var reading = FrameReaderState()
     var decoder = HeaderDecoder()
-    var heads = HeadCache()
+    var heads = RequestHeadCache()
     var trailers = FieldList()
     /// The connection's window: the bytes received, and those that have been processed.
     var received: Int32 = 0
     var consumed: Int32 = 0
-    var resets: ResetBudget
-    var settingsLeft: ResetBudget
+    var resets: FrameRateLimiter
+    var settingsLeft: FrameRateLimiter
     var receivedGoAway = false
     var sentGoAway = false
 
@@ -102,30 +102,31 @@ package final class ServerSession {
     /// Control frames and stream resets. They are sent before everything else.
     var control: [UInt8] = []
     var waitingAcknowledgements = 0
-    var answerHeaders = AnswerHeaders()
+    var responseHeaders = GRPCResponseHeaderEncoder()
     /// The round-robin queue of streams with data to send, and the queue of those blocked on the connection's window.
-    var forTurn = StreamQueue()
-    var forConnection = StreamQueue()
+    var readyToSend = StreamQueue()
+    var blockedOnConnection = StreamQueue()
     var sendWindow = 65_535
     var peerStreamWindow = 65_535
     /// The peer has changed the initial window, and the open streams have not been adjusted yet.
     var pendingWindowChange = 0
-    var room: [(slot: Int, serial: UInt64)] = []
+    var drainedStreams: [(slot: Int, serial: UInt64)] = []
     /// The number of times that any stream was served for sending.
-    package internal(set) var turnsTaken: UInt64 = 0
+    package internal(set) var sendCount: UInt64 = 0
 
     /// Streams get serials from `firstSerial` upwards.
     package init(
-        owner: any ServerSessionOwner, limits: Limits = Limits(), firstSerial: UInt64 = 1, spares: SpareBuffers = SpareBuffers(),
-        streamRoom: StreamRoom = StreamRoom()
+        owner: any ServerSessionOwner, limits: Limits = Limits(), firstSerial: UInt64 = 1,
+        spares: ResponseBufferPool = ResponseBufferPool(),
+        streamBudget: StreamMemoryBudget = StreamMemoryBudget()
     ) {
         unsafe self.owner = owner
         self.spares = spares
-        self.streamRoom = streamRoom
+        self.streamBudget = streamBudget
         nextSerial = firstSerial
         self.limits = limits
-        resets = ResetBudget(burst: limits.resetBurst, perSecond: limits.resetsPerSecond)
-        settingsLeft = ResetBudget(burst: limits.settingsBurst, perSecond: limits.settingsPerSecond)
+        resets = FrameRateLimiter(burst: limits.resetBurst, perSecond: limits.resetsPerSecond)
+        settingsLeft = FrameRateLimiter(burst: limits.settingsBurst, perSecond: limits.settingsPerSecond)
         let settings: [(id: UInt8, value: UInt32)] = [
             (3, limits.maxConcurrentStreams), (4, UInt32(limits.streamWindow)), (6, UInt32(limits.maxHeadBytes)),
         ]
@@ -140,15 +141,15 @@ package final class ServerSession {
         if more > 0 { control.appendFrame(FrameHeader.Kind.windowUpdate, word: UInt32(more)) }
     }
 
-    deinit { streamRoom.give(granted + largeHeads) }
+    deinit { streamBudget.release(granted + largeHeads) }
 
     /// Detaches the session from its loop's shared buffers and memory budget, before it moves to another thread.
-    package func leaveLoop() { joinLoop(SpareBuffers(), StreamRoom()) }
+    package func leaveLoop() { joinLoop(ResponseBufferPool(), StreamMemoryBudget()) }
 
-    package func joinLoop(_ spares: SpareBuffers, _ streamRoom: StreamRoom) {
-        self.streamRoom.give(granted + largeHeads)
-        streamRoom.adopt(granted + largeHeads)
-        (self.spares, self.streamRoom) = (spares, streamRoom)
+    package func joinLoop(_ spares: ResponseBufferPool, _ streamBudget: StreamMemoryBudget) {
+        self.streamBudget.release(granted + largeHeads)
+        streamBudget.adopt(granted + largeHeads)
+        (self.spares, self.streamBudget) = (spares, streamBudget)
     }
 
     // MARK: Streams
@@ -171,7 +172,7 @@ package final class ServerSession {
     }
 
     /// Call this before queuing a large response, to reuse a pooled buffer.
-    package func expectLargeAnswer(_ slot: Int) {
+    package func expectLargeResponse(_ slot: Int) {
         let stream = unsafe streams.pointer(slot)
         if unsafe stream.pointee.outbound.isEmpty { unsafe stream.pointee.outbound = spares.take() }
     }
@@ -180,7 +181,7 @@ package final class ServerSession {
     /// reused.
     package func expectMore(_ slot: Int) {
         let stream = unsafe streams.pointer(slot)
-        expectLargeAnswer(slot)
+        expectLargeResponse(slot)
         if unsafe stream.pointee.outboundStart > stream.pointee.queuedBytes {
             unsafe stream.pointee.outbound.removeSubrange(..<stream.pointee.outboundStart)
             unsafe stream.pointee.outboundStart = 0
@@ -197,7 +198,7 @@ package final class ServerSession {
     }
 
     func begin(_ streamID: Int32) -> Int {
-        let slot = unsafe streams.take()
+        let slot = unsafe streams.allocate()
         let stream = unsafe streams.pointer(slot)
         unsafe stream.pointee.streamID = streamID
         unsafe stream.pointee.serial = nextSerial
@@ -223,47 +224,47 @@ package final class ServerSession {
         }
         if left > 0 { consumeOfConnection(left) }
         switch unsafe stream.pointee.waits {
-        case .nowhere: break
-        case .forTurn: unsafe forTurn.remove(slot, &streams)
-        case .forConnection: unsafe forConnection.remove(slot, &streams)
+        case .notQueued: break
+        case .readyToSend: unsafe readyToSend.remove(slot, &streams)
+        case .blockedOnConnection: unsafe blockedOnConnection.remove(slot, &streams)
         }
-        if unsafe stream.pointee.head.bytes.count > FieldList.largeBytes { unsafe forgetHead(stream) }
+        if unsafe stream.pointee.head.bytes.count > FieldList.largeBytes { unsafe releaseLargeHead(stream) }
         index.remove(unsafe stream.pointee.streamID)
         unsafe stream.pointee.reset()
         openStreams &-= 1
-        unsafe streams.giveBack(slot)
+        unsafe streams.deallocate(slot)
     }
 
     /// Reserves budget for sixteen more streams, a kilobyte each. Returns false if the budget or the stream limit is exhausted.
-    func grantMore() -> Bool {
+    func reserveMoreStreams() -> Bool {
         let more = min(16, Int(limits.maxConcurrentStreams) - granted)
-        guard more > 0, streamRoom.take(more, held: granted + largeHeads) else { return false }
+        guard more > 0, streamBudget.reserve(more, held: granted + largeHeads) else { return false }
         granted += more
         return true
     }
 
     /// Reserves budget for a head that exceeds a stream's standard allowance. Returns false if the budget is exhausted.
-    func keepLargeHead(_ stream: UnsafeMutablePointer<ServerStream>) -> Bool {
+    func reserveLargeHead(_ stream: UnsafeMutablePointer<ServerStream>) -> Bool {
         let kilobytes = unsafe stream.pointee.head.bytes.count >> 10
-        guard streamRoom.take(kilobytes, held: granted + largeHeads) else { return false }
+        guard streamBudget.reserve(kilobytes, held: granted + largeHeads) else { return false }
         unsafe stream.pointee.headKilobytes = kilobytes
         largeHeads += kilobytes
         return true
     }
 
-    private func forgetHead(_ stream: UnsafeMutablePointer<ServerStream>) {
+    private func releaseLargeHead(_ stream: UnsafeMutablePointer<ServerStream>) {
         let kilobytes = unsafe stream.pointee.headKilobytes
         unsafe stream.pointee.head = FieldList()
         unsafe stream.pointee.headKilobytes = 0
         largeHeads -= kilobytes
-        streamRoom.give(kilobytes)
+        streamBudget.release(kilobytes)
     }
 
     /// Releases the memory that many streams needed. Called when none is open.
     package func shrink() {
         guard openStreams == 0, granted > 64 else { return }
         unsafe streams.removeAll()
-        streamRoom.give(granted)
+        streamBudget.release(granted)
         granted = 0
     }
 
@@ -304,7 +305,7 @@ package final class ServerSession {
 
     package var wantsToSend: Bool {
         if !control.isEmpty { return true }
-        return !isFinished && (!forTurn.isEmpty || (sendWindow > 0 && !forConnection.isEmpty))
+        return !isFinished && (!readyToSend.isEmpty || (sendWindow > 0 && !blockedOnConnection.isEmpty))
     }
 
     /// Whether there is nothing left to read or to send.

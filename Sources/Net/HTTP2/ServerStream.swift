@@ -17,7 +17,7 @@ package struct ServerStream {
     package internal(set) var head = FieldList()
     /// Other modules read its fields directly, as in `stream.places.isPost`. With getters on this struct, the compiler would copy the whole
     /// stream several times per call.
-    package internal(set) var places = RequestPlaces()
+    package internal(set) var places = ParsedRequestHead()
     /// The kilobytes charged to the memory budget for a large head.
     var headKilobytes = 0
     /// The head was valid, and the owner has been notified of the request.
@@ -27,7 +27,7 @@ package struct ServerStream {
     // Flow-control state in both directions. Bytes that the owner has processed are credited to the peer in batches.
     var received: Int32 = 0
     var consumed: Int32 = 0
-    /// Additional window for the large message that is arriving (`ServerSession.welcome`).
+    /// Additional window for the large message that is arriving (`ServerSession.admitLargeMessage`).
     var credit: Int32 = 0
     /// While a large message arrives, processed bytes are not returned to the window.
     package internal(set) var keepsWindow = false
@@ -35,11 +35,11 @@ package struct ServerStream {
     var sendWindow = 0
 
     // The send queue that the stream is in, and its neighbours there.
-    var waits = Waiting.nowhere
+    var waits = SendQueue.notQueued
     var previous: Int32 = -1
     var next: Int32 = -1
 
-    enum Waiting { case nowhere, forTurn, forConnection }
+    enum SendQueue { case notQueued, readyToSend, blockedOnConnection }
 
     /// For the owner's use: the handler, its progress, and its deadline.
     package var route: Int32 = -1
@@ -48,7 +48,7 @@ package struct ServerStream {
     package var object: AnyObject?
 
     /// The bytes reserved for a large incoming message.
-    package var roomTaken = 0
+    package var reservedBytes = 0
     /// The bytes of a message that has not arrived completely, and since when it has been incomplete.
     package var inbound: [UInt8] = []
     package var arrivingSince: UInt64 = 0
@@ -76,7 +76,7 @@ package struct ServerStream {
     /// What follows the body and ends the stream.
     package var trailers: Trailers?
     /// The owner has paused because the queue is long, and wants a callback when it has drained.
-    package var wantsRoom = false
+    package var wantsWritable = false
 
     package enum Trailers {
         /// grpc-status 0.
@@ -111,7 +111,7 @@ package struct ServerStream {
     }
 
     /// Whether the body length equals content-length or, before the end, does not exceed it.
-    func fitsAnnounced(ended: Bool) -> Bool {
+    func matchesContentLength(ended: Bool) -> Bool {
         places.announcedBytes < 0 || (ended ? bodyBytes == places.announcedBytes : bodyBytes <= places.announcedBytes)
     }
 
@@ -125,7 +125,7 @@ package struct ServerStream {
         consumed = 0
         credit = 0
         keepsWindow = false
-        roomTaken = 0
+        reservedBytes = 0
         route = -1
         tag = 0
         deadline = 0
@@ -139,6 +139,6 @@ package struct ServerStream {
         pendingHead = .none
         if !headBlock.isEmpty { headBlock.removeAll(keepingCapacity: headBlock.capacity <= 4096) }
         if trailers != nil { trailers = nil }
-        wantsRoom = false
+        wantsWritable = false
     }
 }

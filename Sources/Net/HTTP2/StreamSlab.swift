@@ -33,7 +33,7 @@ import Primitives
 
     @inlinable var slotCount: Int { unsafe chunks.count << Self.chunkShift }
 
-    mutating func take() -> Int {
+    mutating func allocate() -> Int {
         if let slot = free.popLast() { return Int(slot) }
         let base = slotCount
         let chunk = UnsafeMutablePointer<Stream>.allocate(capacity: Self.chunkCount)
@@ -43,7 +43,7 @@ import Primitives
         return base
     }
 
-    mutating func giveBack(_ slot: Int) { free.append(Int32(slot)) }
+    mutating func deallocate(_ slot: Int) { free.append(Int32(slot)) }
 
     /// The pointer is valid as long as the slab exists. Callers must only use their own slot.
     @inlinable @inline(__always)

@@ -51,7 +51,7 @@ package struct TLSConfiguration: Sendable, Equatable {
     /// Clients verify this name instead of the host to which they connect.
     package var serverName = ""
     /// Reject key files that are world-readable.
-    package var refusesOpenKeys = false
+    package var rejectsWorldReadableKeys = false
 
     package static func server(
         certificate: String, key: String, trustedCA: String? = nil, requireClientCertificate: Bool? = nil
@@ -94,9 +94,9 @@ package struct TLSConfiguration: Sendable, Equatable {
         if minimumVersion == .tls13 && !cipherSuites.isEmpty {
             throw .configuration("cipher suites cannot be configured when only TLS1.3 is enabled")
         }
-        do throws(CipherSuites.Unknown) { _ = try CipherSuites.openSSLNames(cipherSuites) } catch { throw .cipherSuite(error) }
+        do throws(CipherSuiteNames.Unknown) { _ = try CipherSuiteNames.openSSLNames(cipherSuites) } catch { throw .cipherSuite(error) }
         if role == .server && applicationProtocols.contains("h2") && maximumVersion != .tls13
-            && !CipherSuites.allowsHTTP2(cipherSuites)
+            && !CipherSuiteNames.allowsHTTP2(cipherSuites)
         {
             throw .configuration(
                 "the cipher suites lack one that HTTP/2 needs: add TLS_ECDHE_RSA_WITH_AES_128_GCM_SHA256 or "
@@ -109,7 +109,7 @@ package struct TLSConfiguration: Sendable, Equatable {
 package enum TLSError: Error, Equatable, Sendable, CustomStringConvertible {
     case configuration(String)
     case files(PKIError)
-    case cipherSuite(CipherSuites.Unknown)
+    case cipherSuite(CipherSuiteNames.Unknown)
     case library(String)
 
     package var description: String {

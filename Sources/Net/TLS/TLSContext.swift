@@ -10,20 +10,20 @@ import Primitives
 
 package final class TLSContext: Sendable {
     /// The sizes and times of the files, in their order.
-    private struct Stamp: Equatable, Sendable {
+    private struct FileState: Equatable, Sendable {
         var parts: [Int64] = []
     }
 
     private struct State: Sendable {
         var material: TLSMaterial
-        var stamp: Stamp
+        var stamp: FileState
         /// The state of files that could not be used. They are not read again until they change.
-        var rejected: Stamp?
+        var rejected: FileState?
         /// Why the last reload failed; nil after a successful one.
         var failure: TLSError?
         var reloads = 0
         /// When the files were last checked for open connections, in monotonic nanoseconds.
-        var lookedAt: UInt64 = 0
+        var checkedAt: UInt64 = 0
     }
 
     package let configuration: TLSConfiguration
@@ -69,19 +69,19 @@ package final class TLSContext: Sendable {
 
     /// Whether the revocation list was non-empty at the last reload.
     var hasRevocations: Bool {
-        lookAgain()
+        reloadIfDue()
         return state.withLock { $0.material.revocation?.isEmpty == false }
     }
 
     /// Whether a CA has been removed from the trust bundles since `material` was loaded.
     func hasDistrusted(since material: TLSMaterial) -> Bool {
-        lookAgain()
-        return state.withLock { $0.material.distrusts != material.distrusts }
+        reloadIfDue()
+        return state.withLock { $0.material.caRemovals != material.caRemovals }
     }
 
     /// `chain`: the chain that was verified when the connection began.
     func trusts(_ chain: [Certificate]) -> Bool {
-        let trusted = state.withLock { $0.material.authorities }
+        let trusted = state.withLock { $0.material.caSet }
         // Without a bundle the system's CAs apply, and only a new handshake can check those.
         return trusted.isEmpty || chain.contains { trusted.contains($0.fingerprint) }
     }
@@ -89,11 +89,11 @@ package final class TLSContext: Sendable {
     func revokes(_ leaf: Certificate) -> Bool { state.withLock { $0.material.revocation }?.contains(leaf.serial) == true }
 
     /// Checks the files at most about once a second, because every open connection calls this once a second.
-    private func lookAgain() {
+    private func reloadIfDue() {
         let now = Clock.monotonic()
         let isDue = state.withLock { state in
-            guard now > state.lookedAt + 900_000_000 else { return false }
-            state.lookedAt = now
+            guard now > state.checkedAt + 900_000_000 else { return false }
+            state.checkedAt = now
             return true
         }
         if isDue { _ = current() }
@@ -112,7 +112,7 @@ package final class TLSContext: Sendable {
         do throws(TLSError) {
             let material = try TLSMaterial(configuration, after: state.material)
             // Files that changed while they were being read may be inconsistent, so they are read again at the next check.
-            state.stamp = Self.stamp(files) == stamp ? stamp : Stamp()
+            state.stamp = Self.stamp(files) == stamp ? stamp : FileState()
             state.material = material
             state.rejected = nil
             state.failure = nil
@@ -125,8 +125,8 @@ package final class TLSContext: Sendable {
         }
     }
 
-    private static func stamp(_ files: [String]) -> Stamp {
-        var stamp = Stamp()
+    private static func stamp(_ files: [String]) -> FileState {
+        var stamp = FileState()
         for file in files {
             var status = stat()
             guard unsafe stat(file, &status) == 0 else {

@@ -4,7 +4,7 @@ package enum TLSFailure: Error, Equatable, Sendable, CustomStringConvertible {
     /// The first bytes were not TLS. Either a cleartext client uses a TLS port, or the other way round.
     case notTLS
     /// The two sides have no version, suite or application protocol in common.
-    case nothingInCommon(String)
+    case negotiationFailed(String)
     case noCertificate
     case certificate(Certificate)
     /// The peer rejected the connection with a TLS alert.
@@ -14,7 +14,7 @@ package enum TLSFailure: Error, Equatable, Sendable, CustomStringConvertible {
     case `protocol`(String)
 
     package enum Certificate: Error, Equatable, Sendable, CustomStringConvertible {
-        case unknownAuthority
+        case unknownCA
         case expired
         case notYetValid
         case revoked(serial: String)
@@ -28,7 +28,7 @@ package enum TLSFailure: Error, Equatable, Sendable, CustomStringConvertible {
 
         package var description: String {
             switch self {
-            case .unknownAuthority: "certificate signed by unknown authority"
+            case .unknownCA: "certificate signed by unknown authority"
             case .expired: "certificate has expired"
             case .notYetValid: "certificate is not yet valid"
             case .revoked(let serial): "certificate serial \(serial) revoked"
@@ -48,7 +48,7 @@ package enum TLSFailure: Error, Equatable, Sendable, CustomStringConvertible {
     package var description: String {
         switch self {
         case .notTLS: "tls: first record does not look like a TLS handshake"
-        case .nothingInCommon(let what): what
+        case .negotiationFailed(let what): what
         case .noCertificate: "tls: client didn't provide a certificate"
         case .certificate(let reason): "tls: failed to verify certificate: \(reason)"
         case .refusedByPeer(let alert): "remote error: tls: \(alert)"
@@ -58,7 +58,7 @@ package enum TLSFailure: Error, Equatable, Sendable, CustomStringConvertible {
     }
 
     /// Whether a `description` means that a certificate has expired, either the peer's or (according to its alert) our own.
-    package static func tellsExpiry(_ text: String) -> Bool {
+    package static func indicatesExpiry(_ text: String) -> Bool {
         text.contains(Certificate.expired.description) || text.contains("remote error: tls: certificate expired")
     }
 }

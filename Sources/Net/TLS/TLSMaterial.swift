@@ -12,9 +12,9 @@ import Primitives
     /// The certificate that peers see.
     let certificate: Certificate?
     /// The fingerprints of the CAs in the trust bundles; empty if the system's CAs are trusted or verification is off.
-    let authorities: Set<[UInt8]>
+    let caSet: Set<[UInt8]>
     /// The number of reloads of this context, up to this one, that removed a CA.
-    let distrusts: Int
+    let caRemovals: Int
     private let owned: OwnedContext
     var context: OpaquePointer { unsafe owned.pointer }
     /// The protocols with the length prefixes that the extension needs.
@@ -32,9 +32,9 @@ import Primitives
         owned = unsafe OwnedContext(context)
         protocols = configuration.applicationProtocols.flatMap { [UInt8($0.utf8.count)] + Array($0.utf8) }
         certificate = unsafe try Self.loadPair(configuration, context)
-        let authorities = unsafe try Self.loadAuthorities(configuration, context)
-        self.authorities = authorities
-        distrusts = former.map { $0.distrusts + ($0.authorities.isSubset(of: authorities) ? 0 : 1) } ?? 0
+        let caSet = unsafe try Self.loadCAs(configuration, context)
+        self.caSet = caSet
+        caRemovals = former.map { $0.caRemovals + ($0.caSet.isSubset(of: caSet) ? 0 : 1) } ?? 0
         unsafe try Self.chooseCiphers(configuration, context)
         setOptions()
     }
@@ -44,7 +44,7 @@ import Primitives
         let chain: [Certificate]
         do throws(PKIError) {
             chain = try Certificate.load(configuration.certificateFile)
-            let key = try PrivateKey.load(configuration.keyFile, mustBePrivate: configuration.refusesOpenKeys)
+            let key = try PrivateKey.load(configuration.keyFile, mustBePrivate: configuration.rejectsWorldReadableKeys)
             guard chain[0].belongs(to: key) else {
                 throw .mismatch(certificate: configuration.certificateFile, key: configuration.keyFile)
             }
@@ -59,7 +59,7 @@ import Primitives
         return chain[0]
     }
 
-    private static func loadAuthorities(
+    private static func loadCAs(
         _ configuration: TLSConfiguration, _ context: OpaquePointer
     ) throws(TLSError) -> Set<[UInt8]> {
         guard configuration.verification == .required else { return [] }
@@ -71,12 +71,12 @@ import Primitives
         var all: Set<[UInt8]> = []
         let store = unsafe SSL_CTX_get_cert_store(context)
         for file in configuration.trustedCAFiles {
-            let authorities: [Certificate]
-            do throws(PKIError) { authorities = try Certificate.load(file) } catch { throw .files(error) }
-            for authority in authorities {
-                all.insert(authority.fingerprint)
-                unsafe X509_STORE_add_cert(store, authority.pointer)
-                if configuration.role == .server { unsafe SSL_CTX_add_client_CA(context, authority.pointer) }
+            let caSet: [Certificate]
+            do throws(PKIError) { caSet = try Certificate.load(file) } catch { throw .files(error) }
+            for ca in caSet {
+                all.insert(ca.fingerprint)
+                unsafe X509_STORE_add_cert(store, ca.pointer)
+                if configuration.role == .server { unsafe SSL_CTX_add_client_CA(context, ca.pointer) }
             }
         }
         // As in Go, every certificate in the bundle is trusted, even if it is not a root.
@@ -86,13 +86,13 @@ import Primitives
 
     private static func chooseCiphers(_ configuration: TLSConfiguration, _ context: OpaquePointer) throws(TLSError) {
         let chosen: [String]
-        do throws(CipherSuites.Unknown) {
+        do throws(CipherSuiteNames.Unknown) {
             chosen =
                 configuration.cipherSuites.isEmpty
-                ? CipherSuites.defaults : try CipherSuites.openSSLNames(configuration.cipherSuites)
+                ? CipherSuiteNames.defaults : try CipherSuiteNames.openSSLNames(configuration.cipherSuites)
         } catch { throw .cipherSuite(error) }
         // If all given suites are those of TLS 1.3, which have no effect here, TLS 1.2 keeps its defaults.
-        let list = chosen.isEmpty ? CipherSuites.defaults : chosen
+        let list = chosen.isEmpty ? CipherSuiteNames.defaults : chosen
         guard unsafe SSL_CTX_set_cipher_list(context, list.joined(separator: ":")) == 1 else {
             ERR_clear_error()
             throw .configuration(
@@ -168,10 +168,10 @@ enum SSLOption {
 
 // MARK: OpenSSL callbacks
 
-/// Replaces OpenSSL's verification callback: verifies the chain, and then applies `PeerRules`.
+/// Replaces OpenSSL's verification callback: verifies the chain, and then applies `PeerCertificateVerifier`.
 private func verifyChain(_ store: OpaquePointer?, _ argument: UnsafeMutableRawPointer?) -> Int32 {
     unsafe Unmanaged<TLSMaterial>.fromOpaque(argument.unsafelyUnwrapped)._withUnsafeGuaranteedRef { material in
-        unsafe PeerRules.verify(store.unsafelyUnwrapped, material)
+        unsafe PeerCertificateVerifier.verify(store.unsafelyUnwrapped, material)
     }
 }
 

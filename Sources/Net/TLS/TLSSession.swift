@@ -62,7 +62,7 @@ import Primitives
     private func prepareClient(_ host: String) {
         let bare = host.hasPrefix("[") && host.hasSuffix("]") ? String(host.dropFirst().dropLast()) : host
         let rules = unsafe SSL_get0_param(ssl)
-        if let address = IPText.parse(bare) {
+        if let address = IPAddressText.parse(bare) {
             unsafe X509_VERIFY_PARAM_set1_ip(rules, address, address.count)
         } else {
             unsafe SSL_set_hostflags(ssl, UInt32(X509_CHECK_FLAG_NEVER_CHECK_SUBJECT | X509_CHECK_FLAG_NO_PARTIAL_WILDCARDS))
@@ -75,7 +75,7 @@ import Primitives
     private func mayResume(_ ticket: TLSTicket) -> Bool {
         guard material.configuration.verification == .required else { return true }
         guard let leaf = ticket.certificate, !ticket.isExpired(now: Int64(Clock.wall() / 1_000_000_000)) else { return false }
-        return PeerRules.judge(leaf, material) == nil
+        return PeerCertificateVerifier.checkLeaf(leaf, material) == nil
     }
 
     package var isEstablished: Bool { state == .established }
@@ -84,7 +84,7 @@ import Primitives
 
     /// Clients must call this first. For servers it does nothing until bytes arrive.
     package func start(cipher: inout [UInt8]) {
-        lend(&cipher) { handshake() }
+        withCipherBuffer(&cipher) { handshake() }
     }
 
     /// Takes ciphertext from the peer. Appends plaintext to `plain` and everything to be sent to `cipher`. False when the session
@@ -94,7 +94,7 @@ import Primitives
         unsafe bytes.withUnsafeBytes { buffer in
             unsafe input = buffer
             inputStart = 0
-            lend(&cipher) {
+            withCipherBuffer(&cipher) {
                 if state == .handshaking { handshake() }
                 if state == .established { decrypt(into: &plain) }
             }
@@ -104,9 +104,9 @@ import Primitives
     }
 
     /// Encrypts `plain` and appends the result to `cipher`. False when the session is not established or has failed.
-    package func seal(_ plain: RawSpan, cipher: inout [UInt8]) -> Bool {
+    package func encrypt(_ plain: RawSpan, cipher: inout [UInt8]) -> Bool {
         guard state == .established else { return false }
-        lend(&cipher) {
+        withCipherBuffer(&cipher) {
             unsafe plain.withUnsafeBytes { buffer in
                 var start = 0
                 while start < buffer.count {
@@ -124,7 +124,7 @@ import Primitives
     /// Closes the session. Nothing can be sent afterwards, and later input is ignored.
     package func shutdown(cipher: inout [UInt8]) {
         guard state == .established else { return }
-        lend(&cipher) { _ = unsafe SSL_shutdown(ssl) }
+        withCipherBuffer(&cipher) { _ = unsafe SSL_shutdown(ssl) }
         state = .closed
     }
 
@@ -139,7 +139,7 @@ import Primitives
     }
 
     /// Runs `body` with the caller's buffer as the destination for ciphertext.
-    private func lend(_ cipher: inout [UInt8], _ body: () -> Void) {
+    private func withCipherBuffer(_ cipher: inout [UInt8], _ body: () -> Void) {
         swap(&cipher, &pending)
         body()
         swap(&cipher, &pending)
@@ -190,7 +190,7 @@ import Primitives
             return .notTLS
         case SSL_R_UNSUPPORTED_PROTOCOL, SSL_R_VERSION_TOO_LOW, SSL_R_VERSION_TOO_HIGH, SSL_R_NO_SHARED_CIPHER,
             SSL_R_NO_APPLICATION_PROTOCOL, SSL_R_NO_PROTOCOLS_AVAILABLE, SSL_R_NO_SUITABLE_SIGNATURE_ALGORITHM:
-            return .nothingInCommon(text)
+            return .negotiationFailed(text)
         case SSL_R_PEER_DID_NOT_RETURN_A_CERTIFICATE: return .noCertificate
         case 1000..<1256: return .refusedByPeer(alert: alertName(reason - 1000))
         default: return .protocol(text)
@@ -259,7 +259,7 @@ import Primitives
     }
 
     /// For a client: the subjects of the CAs that the server accepts. Empty if the server requested no certificate.
-    package var acceptedAuthorities: [String] {
+    package var acceptedCAs: [String] {
         guard material.configuration.role == .client, let names = unsafe SSL_get0_peer_CA_list(ssl) else { return [] }
         return unsafe (0..<covey_subjects_count(names)).map { unsafe Certificate.oneLine(covey_subjects_at(names, $0)) }
     }
@@ -291,7 +291,7 @@ import Primitives
     }
 
     /// Copies input for OpenSSL. 0 when there is none now.
-    fileprivate func take(_ destination: UnsafeMutablePointer<CChar>, _ room: Int) -> Int {
+    fileprivate func readInput(_ destination: UnsafeMutablePointer<CChar>, _ room: Int) -> Int {
         guard let input = unsafe input else { return 0 }
         let count = min(room, input.count - inputStart)
         if count > 0 {
@@ -301,7 +301,7 @@ import Primitives
         return count
     }
 
-    fileprivate func put(_ source: UnsafePointer<CChar>, _ count: Int) {
+    fileprivate func appendOutput(_ source: UnsafePointer<CChar>, _ count: Int) {
         unsafe pending.append(contentsOf: UnsafeRawBufferPointer(start: source, count: count))
     }
 }
@@ -317,7 +317,7 @@ import Primitives
         unsafe BIO_meth_set_read(method) { bio, destination, room in
             unsafe covey_bio_clear_retry(bio)
             guard let session = unsafe SessionBIO.session(bio), let destination = unsafe destination else { return -1 }
-            let count = unsafe session.take(destination, Int(room))
+            let count = unsafe session.readInput(destination, Int(room))
             if count == 0 {
                 unsafe covey_bio_retry_read(bio)
                 return -1
@@ -326,7 +326,7 @@ import Primitives
         }
         unsafe BIO_meth_set_write(method) { bio, source, count in
             guard let session = unsafe SessionBIO.session(bio), let source = unsafe source else { return -1 }
-            unsafe session.put(source, Int(count))
+            unsafe session.appendOutput(source, Int(count))
             return count
         }
         unsafe BIO_meth_set_ctrl(method) { _, command, _, _ in command == BIO_CTRL_FLUSH ? 1 : 0 }

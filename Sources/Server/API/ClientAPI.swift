@@ -13,10 +13,10 @@ import Transport
 
 package final class ClientAPI {
     package let member: ReplicaServer
-    package let server: GRPCServer
+    package let server: HTTPServer
     package let methods: MethodTable
     package let clientVersions = ClientVersions()
-    package let longReads: LongReads
+    package let longReads: LongReadScheduler
     package let limiter: ClientLimiter
     package let tracing: CallTracing
 
@@ -34,14 +34,14 @@ package final class ClientAPI {
     private let quotas: QuotaService
 
     /// Used instead of weak references, which would slow down retaining these two objects on every call.
-    package let tether = Tether<ClientAPI>()
-    private let memberTether = Tether<ReplicaServer>()
+    package let tether = UnsafeWeakBox<ClientAPI>()
+    private let memberTether = UnsafeWeakBox<ReplicaServer>()
     private var leaderStreams: [WeakStream] = []
     private var leaderlessChecks = 0
 
     /// `accessLog`: nil disables the access log. `tracer`: nil disables tracing.
     package init(
-        member: ReplicaServer, server: GRPCServer, hasher: any PasswordHasher, accessLog: AccessLog? = nil, tracer: Tracer? = nil,
+        member: ReplicaServer, server: HTTPServer, hasher: any PasswordHasher, accessLog: AccessLog? = nil, tracer: Tracer? = nil,
         limits: ClientLimitRules = ClientLimitRules()
     ) {
         self.member = member
@@ -50,7 +50,7 @@ package final class ClientAPI {
         let forwarder = LeaderForwarder(member: member)
         let scans = Worker(name: "scans")
         methods = MethodTable(member: member, waiters: waiters)
-        longReads = LongReads(member, server)
+        longReads = LongReadScheduler(member, server)
         limiter = ClientLimiter(limits, member: member, server: server, longReads: longReads)
         tracing = CallTracing(tracer: tracer, member: member, server: server)
 
@@ -67,21 +67,21 @@ package final class ClientAPI {
         elections = ElectionService(member: member, server: server, client: client)
         locks = LockService(member: member, server: server, client: client)
 
-        tether.tie(to: self)
-        memberTether.tie(to: member)
+        tether.set(to: self)
+        memberTether.set(to: member)
         connectMember()
         registerServices()
         if let accessLog { AccessLogInterceptor(member: member, methods: methods).install(accessLog) }
         // The access log, traces and limits must see every call.
         if accessLog == nil, tracer == nil, limits.isEmpty {
-            server.makeLoopService = { [unowned self] in LoopReads(self.member, memberTether, times: kv.rangeTimes, $0) }
+            server.makeLoopService = { [unowned self] in IOThreadReadService(self.member, memberTether, times: kv.rangeTimes, $0) }
         }
         route()
     }
 
     deinit {
-        tether.cut()
-        memberTether.cut()
+        tether.clear()
+        memberTether.clear()
         member.watches = nil
         member.sendLarge = { _, _, _ in }
     }
@@ -90,11 +90,13 @@ package final class ClientAPI {
 
     private func connectMember() {
         member.server = server
-        server.observeShareTaken = { [unowned member] peer, method, took in member.turns.note("\(method) from \(peer.address)", took) }
+        server.observeSliceExceeded = { [unowned member] peer, method, took in
+            member.iterationTimes.note("\(method) from \(peer.address)", took)
+        }
         member.watches = watches
         member.sendLarge = { [unowned longReads] reply, beginning, rest in longReads.send(reply, beginning, rest) }
         member.onPermissionsChanged = { [unowned self] in
-            member.windows.permissions += 1
+            member.publishedViews.permissions += 1
             watches.checkPermissions()
         }
     }

@@ -8,14 +8,14 @@ import Primitives
 import Replica
 import Telemetry
 
-package enum ServerProgram {
+package enum ServerCommand {
     /// The options, for manual pages and completion.
     package static var options: [Option] { ServerOptions.all }
     package static func manual(_ name: String) -> String { ServerCommandLine.manual(name) }
 
     /// `runProxy` runs the subcommands `gateway` and `grpc-proxy`, given the arguments and the name of the command.
     package static func run(
-        _ words: [String], calledAs program: String, runProxy: ([String], String) -> Int32, takeOver: @escaping DataTakeOver
+        _ words: [String], calledAs program: String, runProxy: ([String], String) -> Int32, takeOver: @escaping EtcdDataImporter
     ) -> Int32 {
         if let code = check(words, calledAs: program) { return code }
         let outcome = ServerCommandLine.read(
@@ -106,10 +106,10 @@ package enum ServerProgram {
     }
 
     /// Writes a line to stderr.
-    package static func complain(_ text: String) { ProcessControl.printError(text) }
+    package static func printError(_ text: String) { ProcessControl.printError(text) }
 
     private static func start(
-        _ configuration: ServerConfiguration, _ notices: [ServerCommandLine.Notice], _ takeOver: @escaping DataTakeOver
+        _ configuration: ServerConfiguration, _ notices: [ServerCommandLine.Notice], _ takeOver: @escaping EtcdDataImporter
     ) -> Int32 {
         let logger: Logger
         do throws(SystemError) { logger = try configuration.log.open() } catch {
@@ -129,7 +129,7 @@ package enum ServerProgram {
             logger.log(.fatal, "failed to get \(side) self-signed certs", list: [("error", .text(error))])
             return 1
         }
-        do throws(FailpointSyntax) {
+        do throws(FailpointSyntaxError) {
             if let text = ProcessControl.variable("COVEY_FAILPOINTS") { try Failpoint.arm(text) }
         } catch {
             logger.log(.error, .invalidConfiguration, list: [("error", .text("COVEY_FAILPOINTS: \(error)"))])
@@ -143,9 +143,9 @@ package enum ServerProgram {
         let running = RunningServer(configuration, loop, logger, arguments: CommandLine.arguments, takeOver: takeOver)
         guard running.start() else { return max(1, running.exitCode) }
         loop.run()
-        if running.storeCare.beginsAnew {
+        if running.storeIntegrity.needsReexec {
             logger.finish()
-            DamagedStore.beginAnew()
+            StoreDamageHandler.reexecute()
         }
         if let signal = running.endedBySignal, getpid() != 1 {
             logger.finish()

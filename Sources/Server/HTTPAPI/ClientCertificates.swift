@@ -12,7 +12,7 @@ package struct ClientCertificates: Sendable {
     package static let entriesMax = 4_096
 
     package struct Entry: Sendable, Equatable {
-        package var certificate: ShownCertificate
+        package var certificate: VerifiedClientCertificate
         /// The client's address without the port.
         package var host: String
         /// How many connections are open now.
@@ -22,7 +22,7 @@ package struct ClientCertificates: Sendable {
     }
 
     private struct Key: Hashable, Sendable {
-        var authority: String
+        var ca: String
         var subject: String
         var host: String
     }
@@ -37,8 +37,8 @@ package struct ClientCertificates: Sendable {
     package init(since now: Int64) { completeSince = now }
 
     /// Returns the entry's index; nil if the table is full and every entry has open connections.
-    package mutating func began(_ certificate: ShownCertificate, from host: String, at now: Int64) -> Int? {
-        let key = Key(authority: certificate.authority, subject: certificate.subject, host: host)
+    package mutating func began(_ certificate: VerifiedClientCertificate, from host: String, at now: Int64) -> Int? {
+        let key = Key(ca: certificate.ca, subject: certificate.subject, host: host)
         if let place = places[key] {
             entries[place]?.certificate = certificate
             entries[place]?.open += 1
@@ -72,7 +72,7 @@ package struct ClientCertificates: Sendable {
     private mutating func forgetOldest() {
         let oldest = places.values.filter { entries[$0]?.open == 0 }.min { (entries[$0]?.last ?? 0, $0) < (entries[$1]?.last ?? 0, $1) }
         guard let oldest, let entry = entries[oldest] else { return }
-        places[Key(authority: entry.certificate.authority, subject: entry.certificate.subject, host: entry.host)] = nil
+        places[Key(ca: entry.certificate.ca, subject: entry.certificate.subject, host: entry.host)] = nil
         entries[oldest] = nil
         free.append(oldest)
         completeSince = max(completeSince, entry.last + 1)
@@ -80,7 +80,7 @@ package struct ClientCertificates: Sendable {
 
     /// All entries, sorted by CA, subject and address.
     package var all: [Entry] {
-        places.sorted { ($0.key.authority, $0.key.subject, $0.key.host) < ($1.key.authority, $1.key.subject, $1.key.host) }
+        places.sorted { ($0.key.ca, $0.key.subject, $0.key.host) < ($1.key.ca, $1.key.subject, $1.key.host) }
             .compactMap { entries[$0.value] }
     }
 
@@ -88,8 +88,8 @@ package struct ClientCertificates: Sendable {
     package func counts(at now: Int64) -> [String: (recent: Int, open: Int)] {
         var counts: [String: (recent: Int, open: Int)] = [:]
         for entry in all where entry.open > 0 || now - entry.last < 86_400 {
-            counts[entry.certificate.authority, default: (0, 0)].recent += 1
-            if entry.open > 0 { counts[entry.certificate.authority, default: (0, 0)].open += 1 }
+            counts[entry.certificate.ca, default: (0, 0)].recent += 1
+            if entry.open > 0 { counts[entry.certificate.ca, default: (0, 0)].open += 1 }
         }
         return counts
     }
@@ -103,7 +103,7 @@ package struct ClientCertificates: Sendable {
                 .array(
                     all.map { entry in
                         .object([
-                            .init("authority", .string(entry.certificate.authority)), .init("subject", .string(entry.certificate.subject)),
+                            .init("authority", .string(entry.certificate.ca)), .init("subject", .string(entry.certificate.subject)),
                             .init("issuer", .string(entry.certificate.issuer)), .init("notAfter", .number(entry.certificate.notAfter)),
                             .init("address", .string(entry.host)), .init("open", .number(entry.open)), .init("last", .number(entry.last)),
                         ])

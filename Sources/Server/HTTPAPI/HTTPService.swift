@@ -25,11 +25,11 @@ package final class HTTPService {
     }
 
     private unowned let api: ClientAPI
-    private unowned let server: GRPCServer
-    package let gateway: Gateway
+    private unowned let server: HTTPServer
+    package let gateway: JSONGateway
     private let settings: Settings
     /// The operator endpoints. Their responses have no CORS headers, so scripts on web pages cannot read them.
-    package var operators: OperatorPages?
+    package var operators: OperatorEndpoints?
     /// Makes the text of /metrics. `showsKeys`: including the families that name key prefixes.
     package var metrics: (_ showsKeys: Bool, _ done: @escaping (String) -> Void) -> Void = { $1("") }
     /// Called with the result of each check: the endpoint, the check, and whether it passed.
@@ -41,7 +41,7 @@ package final class HTTPService {
         self.api = api
         self.settings = settings
         server = api.server
-        gateway = Gateway(api)
+        gateway = JSONGateway(api)
         server.router.http = { [unowned self] request, call, peer in serve(request, call, peer) }
         server.router.httpBodies = { [unowned self] request, call, peer in
             if settings.gateway, api.state.auth.isEnabled, let refusal = gateway.refusalUnread(request) {
@@ -56,7 +56,7 @@ package final class HTTPService {
             let host = HTTPService.hostName(request.header("host") ?? "")
             if !settings.hosts.contains(host) { return respond(call, .misdirected(host: host), []) }
         }
-        if let operators, request.path.hasPrefix(OperatorPages.prefix) { return respond(call, operators.answer(request, peer), []) }
+        if let operators, request.path.hasPrefix(OperatorEndpoints.prefix) { return respond(call, operators.serve(request, peer), []) }
         let common = crossOrigin(request)
         if request.method == "OPTIONS" { return respond(call, PlainResponse(200, [], ""), common) }
         let path = request.path
@@ -65,14 +65,14 @@ package final class HTTPService {
             return respond(call, .moved(to: HTTPPercent.encode(clean.utf8, keeping: "/:@!$&'()*+,;=") + query, request.method), common)
         }
         if settings.gateway {
-            if Gateway.isGatewayPath(path) { return gateway.serve(request, call, peer, common) }
+            if JSONGateway.isGatewayPath(path) { return gateway.serve(request, call, peer, common) }
             if path == "/v3" { return respond(call, .moved(to: "/v3/", request.method), common) }
         }
         observability(request, path, peer) { [unowned self] response in respond(call, response ?? .notFound, common) }
     }
 
     /// Serves the metrics listeners, which only offer health and metrics.
-    package func serveObservability(_ request: HTTPRequest, _ call: Call, from peer: PeerIdentity, on server: GRPCServer) {
+    package func serveObservability(_ request: HTTPRequest, _ call: Call, from peer: PeerIdentity, on server: HTTPServer) {
         observability(request, request.path, peer) { response in
             let response = response ?? .notFound
             server.respond(call, status: response.status, headers: response.headers, body: Bytes(response.body.utf8))
@@ -92,11 +92,11 @@ package final class HTTPService {
         case "/health":
             guard request.method == "GET" else { return done(.methodNotAllowed()) }
             return health(request, done)
-        case "/livez": return checks("livez", HealthCheck.live, request, done)
-        case "/readyz": return checks("readyz", HealthCheck.ready, request, done)
+        case "/livez": return checks("livez", ProbeCheck.live, request, done)
+        case "/readyz": return checks("readyz", ProbeCheck.ready, request, done)
         default:
-            for (prefix, all) in [("/livez/", HealthCheck.live), ("/readyz/", HealthCheck.ready)] where path.hasPrefix(prefix) {
-                guard let check = HealthCheck(rawValue: String(path.dropFirst(prefix.count))), all.contains(check) else {
+            for (prefix, all) in [("/livez/", ProbeCheck.live), ("/readyz/", ProbeCheck.ready)] where path.hasPrefix(prefix) {
+                guard let check = ProbeCheck(rawValue: String(path.dropFirst(prefix.count))), all.contains(check) else {
                     return done(nil)
                 }
                 return checks(String(prefix.dropFirst().dropLast()), [check], request, done)
@@ -127,7 +127,7 @@ package final class HTTPService {
     }
 
     private func checks(
-        _ type: String, _ checks: [HealthCheck], _ request: HTTPRequest, _ done: @escaping (PlainResponse?) -> Void
+        _ type: String, _ checks: [ProbeCheck], _ request: HTTPRequest, _ done: @escaping (PlainResponse?) -> Void
     ) {
         guard request.method == "GET" else { return done(.methodNotAllowed()) }
         let excluded = request.queryValues("exclude")
@@ -135,7 +135,7 @@ package final class HTTPService {
         let verbose = !request.queryValues("verbose").isEmpty
         gather(linearizable: left.contains(.linearizableRead)) { [unowned self] facts in
             for check in left { checked(type, check.rawValue, check.failure(facts) == nil) }
-            done(HealthCheck.response(left, facts, verbose: verbose))
+            done(ProbeCheck.response(left, facts, verbose: verbose))
         }
     }
 
@@ -187,7 +187,7 @@ package final class HTTPService {
         return PlainResponse(
             200, [("Content-Type", "application/json; charset=utf-8")],
             "{\n\"cmdline\": \(arguments),\n\"file_descriptor_limit\": \(DescriptorLimit.current),\n"
-                + "\"memstats\": {\"Sys\":\(OwnProcess.bytes(.resident) ?? 0)},\n\"raft.status\": \(raft)\n}\n")
+                + "\"memstats\": {\"Sys\":\(CurrentProcess.bytes(.resident) ?? 0)},\n\"raft.status\": \(raft)\n}\n")
     }
 
     private func crossOrigin(_ request: HTTPRequest) -> [(name: String, value: String)] {

@@ -55,14 +55,14 @@ package enum HealthEndpoint {
 }
 
 /// The checks behind `/livez` and `/readyz`. Each can also be requested alone, as a sub-path.
-package enum HealthCheck: String, CaseIterable, Sendable {
+package enum ProbeCheck: String, CaseIterable, Sendable {
     case dataCorruption = "data_corruption"
     case serializableRead = "serializable_read"
     case linearizableRead = "linearizable_read"
     case nonLearner = "non_learner"
 
-    package static let live: [HealthCheck] = [.serializableRead]
-    package static let ready: [HealthCheck] = [.dataCorruption, .serializableRead, .linearizableRead, .nonLearner]
+    package static let live: [ProbeCheck] = [.serializableRead]
+    package static let ready: [ProbeCheck] = [.dataCorruption, .serializableRead, .linearizableRead, .nonLearner]
 
     /// Why the check fails; nil when it passes.
     package func failure(_ facts: HealthFacts) -> String? {
@@ -74,7 +74,7 @@ package enum HealthCheck: String, CaseIterable, Sendable {
         }
     }
 
-    package static func response(_ checks: [HealthCheck], _ facts: HealthFacts, verbose: Bool) -> PlainResponse {
+    package static func response(_ checks: [ProbeCheck], _ facts: HealthFacts, verbose: Bool) -> PlainResponse {
         var lines = ""
         var failed = false
         for check in checks {

@@ -26,36 +26,36 @@ package final class PeerEndpoints {
 
     private var state: StateMachine { member.state }
 
-    package func serve(_ page: PeerPage, _ answer: @escaping (PeerPageAnswer) -> Void) {
+    package func serve(_ page: PeerEndpoint, _ response: @escaping (PeerEndpointResponse) -> Void) {
         switch page {
-        case .members: answer(members())
-        case .version: answer(.json(maintenance.versions))
+        case .members: response(members())
+        case .version: response(.json(maintenance.versions))
         case .downgradeEnabled:
             member.linearizable { [unowned self] failure in
-                if let failure { return answer(.error(500, failure.message)) }
+                if let failure { return response(.error(500, failure.message)) }
                 let text = state.membership.downgrade.isEnabled ? "true" : "false"
-                answer(PeerPageAnswer(contentType: "text/plain", body: Bytes(text.utf8)))
+                response(PeerEndpointResponse(contentType: "text/plain", body: Bytes(text.utf8)))
             }
         case .promote(let id):
             cluster.promote(id) { [unowned self] result in
                 switch result {
-                case .success: answer(members())
-                case .failure(let status): answer(Self.promotionAnswer(status))
+                case .success: response(members())
+                case .failure(let status): response(Self.promotionResponse(status))
                 }
             }
-        case .hashKV(let body): hashKV(body, answer)
-        case .leaseKeepAlive(let body): keepAlive(body, answer)
-        case .leaseTimeToLive(let body): timeToLive(body, answer)
+        case .hashKV(let body): hashKV(body, response)
+        case .leaseKeepAlive(let body): keepAlive(body, response)
+        case .leaseTimeToLive(let body): timeToLive(body, response)
         // `ReplicaServer` serves these endpoints itself.
-        case .promise, .revisions, .store: answer(.error(404, "404 page not found"))
+        case .ackWatermark, .revisions, .store: response(.error(404, "404 page not found"))
         }
     }
 
-    private func members() -> PeerPageAnswer {
-        PeerPageAnswer(contentType: "application/json", body: state.membership.membersJSON + [0x0a])
+    private func members() -> PeerEndpointResponse {
+        PeerEndpointResponse(contentType: "application/json", body: state.membership.membersJSON + [0x0a])
     }
 
-    private static func promotionAnswer(_ status: GRPCStatus) -> PeerPageAnswer {
+    private static func promotionResponse(_ status: GRPCStatus) -> PeerEndpointResponse {
         switch status {
         case EtcdError.memberNotFound: .error(404, "membership: ID not found")
         case EtcdError.memberNotLearner: .error(412, "membership: can only promote a learner member")
@@ -66,22 +66,22 @@ package final class PeerEndpoints {
         }
     }
 
-    private func hashKV(_ body: Bytes, _ answer: @escaping (PeerPageAnswer) -> Void) {
+    private func hashKV(_ body: Bytes, _ response: @escaping (PeerEndpointResponse) -> Void) {
         guard let object = try? JSONValue(parsing: body), let revision = object["revision"] == nil ? 0 : object["revision"]?.int64
-        else { return answer(.error(400, "error unmarshalling request")) }
+        else { return response(.error(400, "error unmarshalling request")) }
         let began = Linux.Clock.monotonic()
         maintenance.hash(revision) { [unowned self] result in
             member.families?.mvcc.hashRevDurationSeconds.observe(nanoseconds: Linux.Clock.monotonic() - began)
             switch result {
             case .failure(let status):
                 let text = status.message.hasPrefix("etcdserver: ") ? String(status.message.dropFirst(12)) : status.message
-                answer(.error(400, text))
+                response(.error(400, text))
             case .success(let hash):
                 var text = "{\"header\":{\"revision\":\(state.kv.currentRevision)}"
                 if hash.hash != 0 { text += ",\"hash\":\(hash.hash)" }
                 if hash.compactRevision != 0 { text += ",\"compact_revision\":\(hash.compactRevision)" }
                 if hash.revision != 0 { text += ",\"hash_revision\":\(hash.revision)" }
-                answer(.json(text + "}"))
+                response(.json(text + "}"))
             }
         }
     }
@@ -89,46 +89,46 @@ package final class PeerEndpoints {
     // MARK: Leases
 
     /// Other members retry after this response, and after status 408.
-    private static let notLeader = PeerPageAnswer.error(400, "not a primary lessor")
+    private static let notLeader = PeerEndpointResponse.error(400, "not a primary lessor")
 
     /// Runs `body` after a linearizable read on the leader.
-    private func asLeader(_ answer: @escaping (PeerPageAnswer) -> Void, _ body: @escaping () -> Void) {
-        guard member.isLeader else { return answer(Self.notLeader) }
+    private func asLeader(_ response: @escaping (PeerEndpointResponse) -> Void, _ body: @escaping () -> Void) {
+        guard member.isLeader else { return response(Self.notLeader) }
         member.linearizable { failure in
-            if let failure { answer(.error(408, failure.message)) } else { body() }
+            if let failure { response(.error(408, failure.message)) } else { body() }
         }
     }
 
-    private func keepAlive(_ body: Bytes, _ answer: @escaping (PeerPageAnswer) -> Void) {
+    private func keepAlive(_ body: Bytes, _ reply: @escaping (PeerEndpointResponse) -> Void) {
         guard let request = try? LeaseKeepAliveRequest(decoding: body) else {
-            return answer(.error(400, "error unmarshalling request"))
+            return reply(.error(400, "error unmarshalling request"))
         }
         member.extend(LeaseID(request.id))
-        asLeader(answer) { [unowned self] in
+        asLeader(reply) { [unowned self] in
             switch member.renew(LeaseID(request.id)) {
             case .renewed(let ttl, _):
                 let response = LeaseKeepAliveResponse(id: request.id, ttl: ttl)
-                answer(PeerPageAnswer(contentType: "application/protobuf", body: response.encoded()))
-            case .unknown: answer(.error(404, "lease not found"))
-            case .notLeader: answer(Self.notLeader)
-            case .expiring: answer(.error(408, "the lease is being revoked"))
+                reply(PeerEndpointResponse(contentType: "application/protobuf", body: response.encoded()))
+            case .unknown: reply(.error(404, "lease not found"))
+            case .notLeader: reply(Self.notLeader)
+            case .expiring: reply(.error(408, "the lease is being revoked"))
             }
         }
     }
 
-    private func timeToLive(_ body: Bytes, _ answer: @escaping (PeerPageAnswer) -> Void) {
+    private func timeToLive(_ body: Bytes, _ response: @escaping (PeerEndpointResponse) -> Void) {
         guard let request = try? LeasePB.LeaseInternalRequest(decoding: body), let inner = request.leaseTimeToLiveRequest else {
-            return answer(.error(400, "error unmarshalling request"))
+            return response(.error(400, "error unmarshalling request"))
         }
-        asLeader(answer) { [unowned self] in
-            guard inner.keys else { return sendTimeToLive(inner, answer) }
-            member.betweenEntries { [unowned self] in sendTimeToLive(inner, answer) }
+        asLeader(response) { [unowned self] in
+            guard inner.keys else { return sendTimeToLive(inner, response) }
+            member.betweenEntries { [unowned self] in sendTimeToLive(inner, response) }
         }
     }
 
-    private func sendTimeToLive(_ request: LeaseTimeToLiveRequest, _ answer: @escaping (PeerPageAnswer) -> Void) {
-        guard let found = leases.timeToLive(LeaseID(request.id)) else { return answer(Self.notLeader) }
-        guard found.ttl >= 0 else { return answer(.error(404, "lease not found")) }
+    private func sendTimeToLive(_ request: LeaseTimeToLiveRequest, _ reply: @escaping (PeerEndpointResponse) -> Void) {
+        guard let found = leases.timeToLive(LeaseID(request.id)) else { return reply(Self.notLeader) }
+        guard found.ttl >= 0 else { return reply(.error(404, "lease not found")) }
         let keys = (request.keys ? state.lessor.keys(of: LeaseID(request.id)) : nil) ?? SortedKeys()
         leases.list(keys.count) {
             var response = LeasePB.LeaseInternalResponse()
@@ -138,8 +138,8 @@ package final class PeerEndpoints {
             return response.encoded()
         } _: { result in
             switch result {
-            case .success(let body): answer(PeerPageAnswer(contentType: "application/protobuf", body: body))
-            case .failure(let status): answer(.error(503, status.message))
+            case .success(let body): reply(PeerEndpointResponse(contentType: "application/protobuf", body: body))
+            case .failure(let status): reply(.error(503, status.message))
             }
         }
     }

@@ -102,7 +102,7 @@ final class Peer {
     func snapshotFinished(_ problem: String?) {
         snapshot = nil
         if let problem {
-            transport.note(problem, id)
+            transport.logRateLimited(problem, id)
             transport.reportUnreachable(id)
         }
         transport.reportSnapshot(id, ok: problem == nil)
@@ -151,7 +151,7 @@ final class Peer {
     func readerChanged(_ reader: StreamReader, problem: String?) {
         if let problem {
             if !readers.contains(where: { $0.isConnected }) { becameInactive() }
-            transport.note("stream \(reader.kind.rawValue): \(problem)", id)
+            transport.logRateLimited("stream \(reader.kind.rawValue): \(problem)", id)
         } else {
             becameActive()
         }
@@ -172,7 +172,7 @@ final class Peer {
     func pipelineFailed(_ problem: String) {
         counters?.sentFailures.increment()
         if isRemote { becameInactive() }
-        transport.note(problem, id)
+        transport.logRateLimited(problem, id)
         if !isRemote { transport.reportUnreachable(id) }
     }
 

@@ -21,7 +21,7 @@ struct PeerCounters {
         let duration: Histogram
     }
 
-    init(_ families: NetworkFamilies, local: MemberID, remote: MemberID) {
+    init(_ families: NetworkMetrics, local: MemberID, remote: MemberID) {
         let (local, remote) = ("\(local)", "\(remote)")
         sentBytes = families.peerSentBytesTotal(remote)
         receivedBytes = families.peerReceivedBytesTotal(remote)
@@ -36,7 +36,7 @@ struct PeerCounters {
             successes: families.snapshotSendSuccess(remote), duration: families.snapshotSendTotalDurationSeconds(remote))
     }
 
-    static func receiving(_ families: NetworkFamilies, from remote: MemberID) -> SnapshotCounters {
+    static func receiving(_ families: NetworkMetrics, from remote: MemberID) -> SnapshotCounters {
         let remote = "\(remote)"
         return SnapshotCounters(
             failures: families.snapshotReceiveFailures(remote), underWay: families.snapshotReceiveInflightsTotal(remote),

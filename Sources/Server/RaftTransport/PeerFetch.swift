@@ -75,7 +75,7 @@ package enum PeerFetch {
     package static func wait(_ request: PeerRequest, tls: TLSContext? = nil) -> PeerResult {
         let loop: EventLoop
         do throws(SystemError) { loop = try EventLoop() } catch { return .failure(PeerFailure(description: "\(error)")) }
-        let client = HTTP1Client(loop: loop, tls: tls, resolver: Resolver(loop))
+        let client = HTTP1Client(loop: loop, tls: tls, resolver: DNSResolver(loop))
         var result: PeerResult?
         start(request, client) {
             result = $0

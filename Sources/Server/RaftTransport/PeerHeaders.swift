@@ -50,7 +50,7 @@ struct PeerHeaders {
         /// Answer with status 412 and this text.
         case refused(String)
         /// Close the connection without a response.
-        case cut
+        case abort
     }
 
     static let incompatible = "incompatible version"
@@ -59,7 +59,7 @@ struct PeerHeaders {
     func check(_ request: HTTPRequest) -> Verdict {
         guard let server = Self.version(request.header("x-server-version")),
             let minimum = Self.version(request.header("x-min-cluster-version"))
-        else { return .cut }
+        else { return .abort }
         if server.release < PeerHeaders.minimumVersion || minimum.release > version.release {
             return .refused(PeerHeaders.incompatible)
         }

@@ -12,7 +12,7 @@ import Transport
 extension PeerTransport {
     /// The limit for a message posted to /raft.
     static let messageBytesMax = 512 << 20
-    private static let pageBytesMax = 1 << 20
+    private static let endpointBodyBytesMax = 1 << 20
 
     var clusterHeader: [(name: String, value: String)] { [(PeerHeaders.Name.cluster, "\(identity.cluster)")] }
 
@@ -29,12 +29,12 @@ extension PeerTransport {
         case "/raft/probing":
             server.respond(
                 call, status: 200, headers: [("Content-Type", "text/plain; charset=utf-8")],
-                body: ProbeText.answer(Clock.wall()))
+                body: ProbeResponse.encode(Clock.wall()))
             return nil
         case _ where path.hasPrefix("/raft/stream/"):
             openStream(path, request, call)
             return nil
-        default: return servePage(path, request, call)
+        default: return routeEndpoint(path, request, call)
         }
     }
 
@@ -49,11 +49,11 @@ extension PeerTransport {
     /// Checks version and cluster. An unknown sender that passes is remembered, so that it can be answered.
     private func check(_ request: HTTPRequest, _ call: Call, _ headers: [(name: String, value: String)]) -> Bool {
         switch self.headers.check(request) {
-        case .cut:
+        case .abort:
             server.abort(call)
             return false
         case .refused(let text):
-            note("refused \(request.method) \(request.path): \(text)", request.header("x-server-from"))
+            logRateLimited("refused \(request.method) \(request.path): \(text)", request.header("x-server-from"))
             server.respond(call, .error(412, text), headers)
             return false
         case .good:
@@ -68,7 +68,7 @@ extension PeerTransport {
     }
 
     private func gather(_ call: Call, max: Int, _ done: @escaping (Bytes) -> Void) -> any HTTPBodyReceiver {
-        GatheredBody(max: max, done) { [self] in
+        BufferedBody(max: max, done) { [self] in
             server.respond(call, .error(413, "request body is larger than \(max) bytes"), [])
         }
     }
@@ -84,9 +84,9 @@ extension PeerTransport {
         } catch { return server.respond(call, .error(400, "error unmarshalling raft message"), clusterHeader) }
         peers[message.from]?.counters?.receivedBytes.increment(by: body.count)
         if let problem = problem(message) {
-            let answer: PeerPageAnswer =
+            let response: PeerEndpointResponse =
                 problem == .removed ? .error(403, problem.text) : .error(500, "error processing raft message")
-            return server.respond(call, answer, clusterHeader)
+            return server.respond(call, response, clusterHeader)
         }
         // A snapshot must come together with its database.
         guard message.kind != .snapshot else {
@@ -104,9 +104,10 @@ extension PeerTransport {
         snapshotsSeen += 1
         let sink: any SnapshotSink
         if let store = settings.storePath, let trees = request.header("x-covey-image-trees").flatMap({ BoltTree.parse($0) }) {
-            sink = SnapshotStore("\(store).incoming-\(snapshotsSeen)", trees, sums: settings.storeHasSums, checks: settings.checksDatabases)
+            sink = SnapshotStoreSink(
+                "\(store).incoming-\(snapshotsSeen)", trees, sums: settings.storeHasChecksums, checks: settings.checksDatabases)
         } else {
-            sink = SnapshotFile("\(settings.snapshotDirectory)/tmp\(Clock.wall())-\(snapshotsSeen)", checks: settings.checksDatabases)
+            sink = SnapshotFileSink("\(settings.snapshotDirectory)/tmp\(Clock.wall())-\(snapshotsSeen)", checks: settings.checksDatabases)
         }
         let receiver = SnapshotReceiver(self, call, sink)
         snapshotsUnderWay[ObjectIdentifier(receiver)] = receiver
@@ -137,32 +138,32 @@ extension PeerTransport {
 
     // MARK: Other endpoints
 
-    private func servePage(_ path: String, _ request: HTTPRequest, _ call: Call) -> (any HTTPBodyReceiver)? {
+    private func routeEndpoint(_ path: String, _ request: HTTPRequest, _ call: Call) -> (any HTTPBodyReceiver)? {
         switch path {
         case "/members":
-            if allow("GET", request, call) { ask(.members, call, clusterHeader) }
+            if allow("GET", request, call) { dispatch(.members, call, clusterHeader) }
         case "/version":
-            if allow("GET", request, call) { ask(.version, call, []) }
+            if allow("GET", request, call) { dispatch(.version, call, []) }
         case "/downgrade/enabled":
             guard allow("GET", request, call) else { return nil }
             // With more than one voter the response comes later, so the receiver of the body holds the call.
-            return gather(call, max: PeerTransport.pageBytesMax) { [self] _ in ask(.downgradeEnabled, call, clusterHeader) }
+            return gather(call, max: PeerTransport.endpointBodyBytesMax) { [self] _ in dispatch(.downgradeEnabled, call, clusterHeader) }
         case "/members/hashkv":
             guard allow("GET", request, call) else { return nil }
             if let cluster = request.header("x-etcd-cluster-id"), !cluster.isEmpty, cluster != "\(identity.cluster)" {
                 server.respond(call, .error(412, PeerHeaders.otherCluster), clusterHeader)
                 return nil
             }
-            return gather(call, max: PeerTransport.pageBytesMax) { [self] in ask(.hashKV(body: $0), call, clusterHeader) }
+            return gather(call, max: PeerTransport.endpointBodyBytesMax) { [self] in dispatch(.hashKV(body: $0), call, clusterHeader) }
         case "/leases":
             guard allow("POST", request, call, says: false) else { return nil }
-            return gather(call, max: PeerTransport.pageBytesMax) { [self] in ask(.leaseKeepAlive(body: $0), call, []) }
+            return gather(call, max: PeerTransport.endpointBodyBytesMax) { [self] in dispatch(.leaseKeepAlive(body: $0), call, []) }
         case "/leases/internal":
             guard allow("POST", request, call, says: false) else { return nil }
-            return gather(call, max: PeerTransport.pageBytesMax) { [self] body in
+            return gather(call, max: PeerTransport.endpointBodyBytesMax) { [self] body in
                 // Reject an empty body explicitly. Old etcd members drop the connection on it.
                 if body.isEmpty { return server.respond(call, .error(400, "error unmarshalling request"), []) }
-                ask(.leaseTimeToLive(body: body), call, [])
+                dispatch(.leaseTimeToLive(body: body), call, [])
             }
         case "/covey/promise", "/covey/revisions", "/covey/store":
             guard allow("POST", request, call) else { return nil }
@@ -171,13 +172,13 @@ extension PeerTransport {
                 return nil
             }
             return gather(call, max: 256) { [self] body in
-                let page: PeerPage =
+                let page: PeerEndpoint =
                     switch path {
                     case "/covey/revisions": .revisions(body: body)
                     case "/covey/store": .store(body: body)
-                    default: .promise(body: body)
+                    default: .ackWatermark(body: body)
                     }
-                ask(page, call, clusterHeader)
+                dispatch(page, call, clusterHeader)
             }
         case _ where path.hasPrefix("/members/promote/"):
             guard allow("POST", request, call) else { return nil }
@@ -186,29 +187,30 @@ extension PeerTransport {
                 server.respond(call, .error(404, "member \(text) not found in cluster"), clusterHeader)
                 return nil
             }
-            return gather(call, max: PeerTransport.pageBytesMax) { [self] _ in ask(.promote(MemberID(id)), call, clusterHeader) }
+            return gather(call, max: PeerTransport.endpointBodyBytesMax) { [self] _ in dispatch(.promote(MemberID(id)), call, clusterHeader)
+            }
         default: server.respond(call, .error(404, "404 page not found"), [])
         }
         return nil
     }
 
     /// The owner may answer later. By then the member may be gone.
-    private func ask(_ page: PeerPage, _ call: Call, _ headers: [(name: String, value: String)]) {
+    private func dispatch(_ page: PeerEndpoint, _ call: Call, _ headers: [(name: String, value: String)]) {
         guard let owner else { return server.abort(call) }
-        owner.page(page) { [weak self] in self?.server.respond(call, $0, headers) }
+        owner.serveEndpoint(page) { [weak self] in self?.server.respond(call, $0, headers) }
     }
 }
 
-extension GRPCServer {
-    func respond(_ call: Call, _ answer: PeerPageAnswer, _ headers: [(name: String, value: String)]) {
-        var all = [(name: "Content-Type", value: answer.contentType)]
-        if answer.contentType == PeerPageAnswer.errorType { all.append(("X-Content-Type-Options", "nosniff")) }
-        respond(call, status: answer.status, headers: all + headers, body: answer.body)
+extension HTTPServer {
+    func respond(_ call: Call, _ response: PeerEndpointResponse, _ headers: [(name: String, value: String)]) {
+        var all = [(name: "Content-Type", value: response.contentType)]
+        if response.contentType == PeerEndpointResponse.errorType { all.append(("X-Content-Type-Options", "nosniff")) }
+        respond(call, status: response.status, headers: all + headers, body: response.body)
     }
 }
 
 /// Collects a body of bounded size.
-private final class GatheredBody: HTTPBodyReceiver {
+private final class BufferedBody: HTTPBodyReceiver {
     private var bytes: Bytes = []
     private let max: Int
     private var done: ((Bytes) -> Void)?
@@ -220,14 +222,14 @@ private final class GatheredBody: HTTPBodyReceiver {
         self.tooLarge = tooLarge
     }
 
-    func received(_ piece: RawSpan) {
+    func received(_ chunk: RawSpan) {
         guard done != nil else { return }
-        if bytes.count + piece.byteCount > max {
+        if bytes.count + chunk.byteCount > max {
             done = nil
             bytes = []
             return tooLarge()
         }
-        bytes.append(piece)
+        bytes.append(chunk)
     }
 
     func ended() {

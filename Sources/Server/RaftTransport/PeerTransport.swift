@@ -5,7 +5,7 @@
 //     sendSnapshot   -> POST /raft/snapshot               /
 //
 // One loop's thread owns the transport, which must live until the loop has finished. Create it after everything that sends at the
-// end of a loop iteration has registered there (`EventLoop.atEndOfTurn`), so that messages leave in the same loop iteration.
+// end of a loop iteration has registered there (`EventLoop.atEndOfIteration`), so that messages leave in the same loop iteration.
 //
 // Limits: at most 64 MiB wait for a member whose stream is slow, and 64 messages for a member without streams. Messages beyond that
 // are dropped, and the member is reported as unreachable. A connection that makes no progress for five seconds is closed.
@@ -24,7 +24,7 @@ import Transport
 package final class PeerTransport {
     package struct Settings: Sendable {
         /// The version announced to other members, which must be the same as in /version.
-        package var serverVersion = "\(Level.usual.release)"
+        package var serverVersion = "\(CompatibilityVersion.standard.release)"
         /// This server's own URLs. Members that do not know it yet need them to answer.
         package var peerURLs: [String] = []
         /// The directory for received databases, on the same disk as the data directory.
@@ -32,7 +32,7 @@ package final class PeerTransport {
         /// Databases that can be read while they arrive become stores here, as `PATH.incoming-N`. Nil to save all of them as files.
         package var storePath: String?
         /// Whether the records of these stores get checksums.
-        package var storeHasSums = true
+        package var storeHasChecksums = true
         /// Refuses a database on which a member could not start. Only tests of the transport, which send arbitrary bytes, turn it off.
         package var checksDatabases = true
         package var electionTimeout: UInt64 = 1_000_000_000
@@ -40,7 +40,7 @@ package final class PeerTransport {
         package var skipsAddressCheck = false
         /// The address of this host from which other members are dialled. Without it, the kernel chooses one.
         package var ownAddress: SocketAddress?
-        package var metrics: NetworkFamilies?
+        package var metrics: NetworkMetrics?
 
         package init() {}
     }
@@ -54,7 +54,7 @@ package final class PeerTransport {
     package let identity: LogIdentity
     let settings: Settings
     /// The server on the peer port. gRPC services that should be available there too must be registered before `listen`.
-    package let server: GRPCServer
+    package let server: HTTPServer
     package var router: GRPCRouter { server.router }
     /// Receives the transport's log messages.
     package var report: (String, [(String, String)]) -> Void = { _, _ in }
@@ -65,10 +65,10 @@ package final class PeerTransport {
     let client: HTTP1Client
     weak var owner: (any PeerTransportOwner)?
     private let tlsServer: TLSContext?
-    private let resolver: Resolver
+    private let resolver: DNSResolver
     private var listeners: [Listener] = []
     /// The other servers in this process, whose idle connections may be closed to free a file descriptor for a peer.
-    package var neighbours: () -> [GRPCServer] = { [] }
+    package var otherServers: () -> [HTTPServer] = { [] }
     var peers: [MemberID: Peer] = [:]
     private var listed: Set<MemberID> = []
     private var heartbeats: TimerID?
@@ -99,16 +99,16 @@ package final class PeerTransport {
         self.tlsServer = tlsServer
         self.owner = owner
         headers = PeerHeaders(identity, version: settings.serverVersion, urls: settings.peerURLs)
-        resolver = Resolver(loop)
+        resolver = DNSResolver(loop)
         var clientLimits = HTTP1Client.Limits()
         clientLimits.connectTimeout = 1_000_000_000 + settings.electionTimeout
         clientLimits.ownAddress = settings.ownAddress
         client = HTTP1Client(loop: loop, tls: tlsClient, resolver: resolver, limits: clientLimits)
-        var limits = GRPCServer.Limits()
+        var limits = HTTPServer.Limits()
         limits.headTimeout = 5_000_000_000
         limits.idleTimeout = 5_000_000_000
         limits.writeTimeout = 5_000_000_000
-        server = GRPCServer(loop: loop, router: GRPCRouter(), limits: limits)
+        server = HTTPServer(loop: loop, router: GRPCRouter(), limits: limits)
         server.router.httpBodies = { [unowned self] request, call, _ in serve(request, call) }
         server.observeRejection = { [weak self] address, name, reason in
             self?.report(
@@ -127,9 +127,9 @@ package final class PeerTransport {
         if target.isSecure && tls == nil { throw SystemError("listen without certificates", url, code: EINVAL) }
         for address in try target.addresses() {
             let listener = try Listener(
-                address, loop: loop, share: .members,
+                address, loop: loop, share: .peers,
                 makeRoom: { [weak self] newcomer in
-                    self.map { GRPCServer.makeRoom(in: [$0.server] + $0.neighbours(), for: newcomer) } ?? false
+                    self.map { HTTPServer.evictConnections(in: [$0.server] + $0.otherServers(), for: newcomer) } ?? false
                 },
                 report: { [weak self] in self?.report($0, []) },
                 accepted: { [weak self] in self?.accept($0, tls) })
@@ -154,13 +154,13 @@ package final class PeerTransport {
         guard let peer = session.peer() else { return decide(true) }
         let judged: (Bool) -> Void = { [weak self] isAccepted in
             if !isAccepted {
-                let why = PeerAddressRule.refusal(peer, remoteHost: remote)
-                self?.note("refused \(remote): its certificate does not match this address: \(why)", nil as String?)
+                let why = PeerAddressCheck.refusal(peer, remoteHost: remote)
+                self?.logRateLimited("refused \(remote): its certificate does not match this address: \(why)", nil as String?)
             }
             decide(isAccepted)
         }
-        if let accepted = PeerAddressRule.acceptsWithoutNames(peer, remoteHost: remote) { return judged(accepted) }
-        resolver.run({ PeerAddressRule.accepts(peer, remoteHost: remote) }, judged)
+        if let accepted = PeerAddressCheck.acceptsWithoutNames(peer, remoteHost: remote) { return judged(accepted) }
+        resolver.run({ PeerAddressCheck.accepts(peer, remoteHost: remote) }, judged)
     }
 
     /// Adds a member or changes its URLs.
@@ -214,10 +214,10 @@ package final class PeerTransport {
 
     /// Writes the queued messages of the streams to members, but touches no other connection. So it can be called at any point of a
     /// loop iteration.
-    package func flushStreams(withSignOfLife: Bool) {
+    package func flushStreams(withLinkHeartbeat: Bool) {
         guard !isStopped else { return }
         for peer in peers.values {
-            if withSignOfLife { peer.heartbeat() }
+            if withLinkHeartbeat { peer.heartbeat() }
             peer.flushStreams()
         }
     }
@@ -246,20 +246,20 @@ package final class PeerTransport {
     // MARK: To the owner
 
     enum Problem: Equatable {
-        case removed, notForUs, fromNobody
+        case removed, notForUs, noSender
 
         var text: String {
             switch self {
             case .removed: "cannot process message from removed member"
             case .notForUs: "message is for another member"
-            case .fromNobody: "message has no sender"
+            case .noSender: "message has no sender"
             }
         }
     }
 
     /// Why a message must not reach consensus; nil when it may.
     func problem(_ message: Message) -> Problem? {
-        if message.from == .none { return .fromNobody }
+        if message.from == .none { return .noSender }
         if message.to != identity.member { return .notForUs }
         return owner?.isRemoved(message.from) == true ? .removed : nil
     }
@@ -267,8 +267,8 @@ package final class PeerTransport {
     /// Delivers a message that came from a stream or a POST.
     func deliver(_ message: Message) {
         guard !isStopped else { return }
-        if message.kind == .snapshot { return note("a snapshot without its database", message.from) }
-        if let problem = problem(message) { return note("message dropped: \(problem.text)", message.from) }
+        if message.kind == .snapshot { return logRateLimited("a snapshot without its database", message.from) }
+        if let problem = problem(message) { return logRateLimited("message dropped: \(problem.text)", message.from) }
         owner?.received(message)
     }
 
@@ -300,7 +300,7 @@ package final class PeerTransport {
     }
 
     func removedByOthers(_ id: MemberID, _ text: String) {
-        note("this member was removed from the cluster: \(text)", id)
+        logRateLimited("this member was removed from the cluster: \(text)", id)
         guard !removalReported else { return }
         removalReported = true
         loop.schedule(after: 0) { [weak self] in
@@ -311,10 +311,10 @@ package final class PeerTransport {
 
     // MARK: The log
 
-    func note(_ text: String, _ id: MemberID?) { note(text, id.map { "\($0)" }) }
+    func logRateLimited(_ text: String, _ id: MemberID?) { logRateLimited(text, id.map { "\($0)" }) }
 
     /// Logs the same text at most every half minute, because problems between members tend to repeat ten times a second.
-    func note(_ text: String, _ id: String?) {
+    func logRateLimited(_ text: String, _ id: String?) {
         let key = "\(id ?? "") \(text)"
         if let last = notes[key], loop.now < last + PeerTransport.noteInterval { return }
         if notes.count >= PeerTransport.notesMax { notes = [:] }

@@ -29,11 +29,11 @@ package protocol PeerTransportOwner: AnyObject {
     func selfRemoved(_ reason: String)
 
     /// Serves a peer endpoint. The method, path and cluster ID have been checked. The completion must be called exactly once, now or later.
-    func page(_ page: PeerPage, _ answer: @escaping (PeerPageAnswer) -> Void)
+    func serveEndpoint(_ page: PeerEndpoint, _ response: @escaping (PeerEndpointResponse) -> Void)
 }
 
 /// The peer endpoints that the member serves. Paths and formats are etcd's.
-package enum PeerPage: Equatable, Sendable {
+package enum PeerEndpoint: Equatable, Sendable {
     /// GET /members: the members as a line of JSON, sorted by id. The list must not be empty with status 200.
     case members
     /// GET /version: `{"etcdserver":"3.5.21","etcdcluster":"3.5.0"}`.
@@ -48,14 +48,14 @@ package enum PeerPage: Equatable, Sendable {
     case leaseKeepAlive(body: Bytes)
     /// POST /leases/internal: a LeaseInternalRequest, which is never empty.
     case leaseTimeToLive(body: Bytes)
-    /// POST /covey/promise: only known to Covey; see `Remembrance`.
-    case promise(body: Bytes)
+    /// POST /covey/promise: only known to Covey; see `AckWatermarkStore`.
+    case ackWatermark(body: Bytes)
     /// POST /covey/revisions and /covey/store: store repair, also only known to Covey.
     case revisions(body: Bytes)
     case store(body: Bytes)
 }
 
-package struct PeerPageAnswer: Equatable, Sendable {
+package struct PeerEndpointResponse: Equatable, Sendable {
     package var status: Int
     package var contentType: String
     package var body: Bytes
@@ -66,13 +66,13 @@ package struct PeerPageAnswer: Equatable, Sendable {
         self.body = body
     }
 
-    package static func json(_ text: String) -> PeerPageAnswer {
-        PeerPageAnswer(contentType: "application/json", body: Bytes(text.utf8))
+    package static func json(_ text: String) -> PeerEndpointResponse {
+        PeerEndpointResponse(contentType: "application/json", body: Bytes(text.utf8))
     }
 
     /// A single line, to which a line break is added. Other members compare these texts.
-    package static func error(_ status: Int, _ text: String) -> PeerPageAnswer {
-        PeerPageAnswer(status, contentType: PeerPageAnswer.errorType, body: Bytes((text + "\n").utf8))
+    package static func error(_ status: Int, _ text: String) -> PeerEndpointResponse {
+        PeerEndpointResponse(status, contentType: PeerEndpointResponse.errorType, body: Bytes((text + "\n").utf8))
     }
 
     static let errorType = "text/plain; charset=utf-8"
@@ -83,12 +83,12 @@ package enum ReceivedDatabase: Equatable, Sendable {
     /// A bbolt file without a digest.
     case image(path: String)
     /// A store that was built while the image arrived.
-    case store(folder: String)
+    case store(directory: String)
 
     package var path: String {
         switch self {
         case .image(let path): path
-        case .store(let folder): folder
+        case .store(let directory): directory
         }
     }
 }

@@ -53,38 +53,38 @@ final class Prober: HTTP1ResponseHandler {
         let trip = Clock.monotonic() - sentAt
         roundTrip = trip
         peer.counters?.roundTrip.observe(nanoseconds: trip)
-        guard let theirs = ProbeText.time(String(decoding: text, as: UTF8.self)) else { return }
+        guard let theirs = ProbeResponse.time(String(decoding: text, as: UTF8.self)) else { return }
         let ahead = theirs - Int64(Clock.wall()) + Int64(trip / 2)
         clockAhead = ahead
         let now = peer.transport.loop.now
         if abs(ahead) > Prober.driftMax, warnedAt == 0 || now > warnedAt + Prober.warningInterval {
             warnedAt = now
-            peer.transport.note("prober found high clock drift: \(ahead / 1_000_000) ms", peer.id)
+            peer.transport.logRateLimited("prober found high clock drift: \(ahead / 1_000_000) ms", peer.id)
         }
     }
 
     func failed(_ error: HTTPClientError) {
         call = nil
-        peer.transport.note("prober detected unhealthy status: \(error)", peer.id)
+        peer.transport.logRateLimited("prober detected unhealthy status: \(error)", peer.id)
     }
 }
 
 /// `{"OK":true,"Now":"2026-11-21T02:22:29.679231598Z"}` and a newline.
-package enum ProbeText {
-    package static func answer(_ wall: UInt64) -> Bytes {
-        Bytes("{\"OK\":true,\"Now\":\"\(UTCTime.text(wall))\"}\n".utf8)
+package enum ProbeResponse {
+    package static func encode(_ wall: UInt64) -> Bytes {
+        Bytes("{\"OK\":true,\"Now\":\"\(ProbeTimestamp.text(wall))\"}\n".utf8)
     }
 
     /// The time in a response, in nanoseconds since 1970.
-    package static func time(_ answer: String) -> Int64? {
+    package static func time(_ response: String) -> Int64? {
         let mark = "\"Now\":\""
-        guard let start = answer.indices.first(where: { answer[$0...].hasPrefix(mark) }) else { return nil }
-        return UTCTime.parse(answer[start...].dropFirst(mark.count).prefix { $0 != "\"" })
+        guard let start = response.indices.first(where: { response[$0...].hasPrefix(mark) }) else { return nil }
+        return ProbeTimestamp.parse(response[start...].dropFirst(mark.count).prefix { $0 != "\"" })
     }
 }
 
 /// Parses RFC 3339 times as Go writes them, with any number of digits in the fraction of the second.
-package enum UTCTime {
+package enum ProbeTimestamp {
     package static func text(_ nanoseconds: UInt64) -> String {
         var fraction = String(nanoseconds % 1_000_000_000)
         fraction = String(repeating: "0", count: 9 - fraction.count) + fraction

@@ -29,8 +29,8 @@ package final class SnapshotReceiver: HTTPBodyReceiver {
     private var isOver = false
     private var hasWritten = false
     /// Small chunks are collected up to this size before they are written.
-    private var piece: Bytes = []
-    private static let pieceBytes = 256 << 10
+    private var chunk: Bytes = []
+    private static let chunkBytes = 256 << 10
 
     init(_ transport: PeerTransport, _ call: Call, _ sink: any SnapshotSink) {
         self.transport = transport
@@ -46,8 +46,8 @@ package final class SnapshotReceiver: HTTPBodyReceiver {
             start = takePrefix(bytes)
             guard message != nil else { return }
         }
-        piece.append(bytes.extracting(start..<bytes.byteCount))
-        if piece.count >= SnapshotReceiver.pieceBytes { write() }
+        chunk.append(bytes.extracting(start..<bytes.byteCount))
+        if chunk.count >= SnapshotReceiver.chunkBytes { write() }
     }
 
     /// Reads the length and the message at the beginning, and returns how many of the bytes belong to them.
@@ -93,8 +93,8 @@ package final class SnapshotReceiver: HTTPBodyReceiver {
     // MARK: To the disk
 
     private func write() {
-        let bytes = piece
-        piece = []
+        let bytes = chunk
+        chunk = []
         guard !bytes.isEmpty else { return }
         ahead += bytes.count
         hasWritten = true
@@ -149,20 +149,20 @@ package final class SnapshotReceiver: HTTPBodyReceiver {
     private func refuse(_ status: Int, _ text: String) {
         guard !isOver else { return }
         drop()
-        transport.note("snapshot refused: \(text)", message?.from)
+        transport.logRateLimited("snapshot refused: \(text)", message?.from)
         transport.server.respond(call, .error(status, text), transport.clusterHeader)
     }
 
     package func failed() {
         guard !isOver else { return }
         drop()
-        transport.note("the sender aborted a snapshot transfer", message?.from)
+        transport.logRateLimited("the sender aborted a snapshot transfer", message?.from)
     }
 
     private func drop() {
         end()
         counters?.failures.increment()
-        piece = []
+        chunk = []
         if hasWritten {
             let sink = sink
             transport.disk.run(transport.loop, { sink.remove() }) {}

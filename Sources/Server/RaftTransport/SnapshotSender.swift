@@ -10,12 +10,12 @@ import RaftWire
 import Transport
 
 final class SnapshotSender: HTTP1ResponseHandler, HTTP1BodySource {
-    static let pieceBytes = 256 << 10
-    static let piecesAhead = 8
+    static let chunkBytes = 256 << 10
+    static let chunksAhead = 8
     /// Before the member answers, it has to sync the file, which may be large.
-    static let silenceMax: UInt64 = 300_000_000_000
+    static let responseTimeout: UInt64 = 300_000_000_000
     /// How long the member may go without reading anything. Meanwhile the store has to keep an old state, and grows.
-    static let patience: UInt64 = 60_000_000_000
+    static let timeout: UInt64 = 60_000_000_000
 
     private unowned let peer: Peer
     /// Nil once all of it was read, so that the store can reuse its pages.
@@ -23,11 +23,11 @@ final class SnapshotSender: HTTP1ResponseHandler, HTTP1BodySource {
     private var prefix: Bytes
     private let origin: HTTPOrigin
     private var call: HTTP1ClientCall?
-    private var pieces = Deque<Bytes>()
+    private var chunks = Deque<Bytes>()
     private var isReading = false
     private var isComplete = false
     private var isBroken = false
-    private var rest: Int
+    private var remainingBytes: Int
     private var status = 0
     private var text: Bytes = []
     private let startedAt: UInt64
@@ -37,7 +37,7 @@ final class SnapshotSender: HTTP1ResponseHandler, HTTP1BodySource {
         self.peer = peer
         self.database = database
         self.origin = origin
-        rest = database.byteCount
+        remainingBytes = database.byteCount
         startedAt = peer.transport.loop.now
         lastTaken = startedAt
         prefix = []
@@ -50,7 +50,7 @@ final class SnapshotSender: HTTP1ResponseHandler, HTTP1BodySource {
         if let trees = database?.trees { fields.append(PeerHeaders.Name.trees, BoltTree.text(trees)) }
         var request = HTTP1ClientRequest("POST", "/raft/snapshot", fields: fields, body: .source(self))
         request.usesPool = false
-        request.silenceTimeout = SnapshotSender.silenceMax
+        request.inactivityTimeout = SnapshotSender.responseTimeout
         peer.counters?.snapshotSends.underWay.add(1)
         call = peer.transport.client.send(request, to: origin, self)
         read()
@@ -58,13 +58,13 @@ final class SnapshotSender: HTTP1ResponseHandler, HTTP1BodySource {
     }
 
     private func watch() {
-        peer.transport.loop.schedule(after: SnapshotSender.patience / 4) { [weak self] in
+        peer.transport.loop.schedule(after: SnapshotSender.timeout / 4) { [weak self] in
             guard let self, let call, database != nil else { return }
-            guard !pieces.isEmpty, peer.transport.loop.now &- lastTaken > SnapshotSender.patience else { return watch() }
+            guard !chunks.isEmpty, peer.transport.loop.now &- lastTaken > SnapshotSender.timeout else { return watch() }
             call.cancel()
             isBroken = true
             database = nil
-            finish("POST /raft/snapshot: the member read nothing for \(SnapshotSender.patience / 1_000_000_000) s")
+            finish("POST /raft/snapshot: the member read nothing for \(SnapshotSender.timeout / 1_000_000_000) s")
         }
     }
 
@@ -84,32 +84,32 @@ final class SnapshotSender: HTTP1ResponseHandler, HTTP1BodySource {
         if !prefix.isEmpty {
             output.append(contentsOf: prefix)
             prefix = []
-            return rest == 0 && isComplete ? .end : .more
+            return remainingBytes == 0 && isComplete ? .end : .more
         }
-        if pieces.isEmpty { return isComplete ? .end : .wait }
-        let piece = pieces.removeFirst()
-        output.append(contentsOf: piece)
-        peer.counters?.sentBytes.increment(by: piece.count)
+        if chunks.isEmpty { return isComplete ? .end : .wait }
+        let chunk = chunks.removeFirst()
+        output.append(contentsOf: chunk)
+        peer.counters?.sentBytes.increment(by: chunk.count)
         read()
-        return pieces.isEmpty && isComplete ? .end : .more
+        return chunks.isEmpty && isComplete ? .end : .more
     }
 
     /// Requests more chunks when few are left.
     private func read() {
-        guard !isReading, !isComplete, !isBroken, pieces.count <= SnapshotSender.piecesAhead / 2, let database else { return }
+        guard !isReading, !isComplete, !isBroken, chunks.count <= SnapshotSender.chunksAhead / 2, let database else { return }
         isReading = true
-        let count = SnapshotSender.piecesAhead / 2
-        peer.transport.scans.run(peer.transport.loop, { SnapshotSender.take(database, count) }) { [weak self] in
+        let count = SnapshotSender.chunksAhead / 2
+        peer.transport.scans.run(peer.transport.loop, { SnapshotSender.readChunks(database, count) }) { [weak self] in
             self?.arrived($0)
         }
     }
 
-    private static func take(_ database: any DatabaseSource, _ count: Int) -> Result<[Bytes], PeerFailure> {
-        var pieces: [Bytes] = []
+    private static func readChunks(_ database: any DatabaseSource, _ count: Int) -> Result<[Bytes], PeerFailure> {
+        var chunks: [Bytes] = []
         do {
-            while pieces.count < count, let piece = try database.next(pieceBytes) { pieces.append(piece) }
+            while chunks.count < count, let chunk = try database.next(chunkBytes) { chunks.append(chunk) }
         } catch { return .failure(PeerFailure(description: "\(error)")) }
-        return .success(pieces)
+        return .success(chunks)
     }
 
     private func arrived(_ result: Result<[Bytes], PeerFailure>) {
@@ -118,16 +118,16 @@ final class SnapshotSender: HTTP1ResponseHandler, HTTP1BodySource {
         switch result {
         case .failure(let error): problem = "reading the database: \(error)"
         case .success(let new):
-            for piece in new {
-                rest -= piece.count
-                pieces.append(piece)
+            for chunk in new {
+                remainingBytes -= chunk.count
+                chunks.append(chunk)
             }
             // The other side would take a body of the wrong length for a whole database.
             if new.isEmpty {
                 isComplete = true
                 database = nil
             }
-            if rest < 0 || (isComplete && rest > 0) { problem = "the database size differs from its announced size" }
+            if remainingBytes < 0 || (isComplete && remainingBytes > 0) { problem = "the database size differs from its announced size" }
         }
         if problem != nil { isBroken = true }
         call?.bodyReady()

@@ -11,7 +11,7 @@ import Transport
 final class StreamReader: HTTP1ResponseHandler {
     static let retryInterval: UInt64 = 100_000_000
     /// Members send three heartbeats within this time.
-    static let silenceMax: UInt64 = 5_000_000_000
+    static let idleTimeout: UInt64 = 5_000_000_000
     /// The limit for the text of an error.
     private static let textBytesMax = 4096
 
@@ -63,7 +63,7 @@ final class StreamReader: HTTP1ResponseHandler {
             "GET", "/raft/stream/\(kind.rawValue)/\(peer.transport.identity.member)", fields: fields)
         request.usesPool = false
         request.isUrgent = true
-        request.silenceTimeout = StreamReader.silenceMax
+        request.inactivityTimeout = StreamReader.idleTimeout
         call = peer.transport.client.send(request, to: origin, self)
     }
 
@@ -94,7 +94,7 @@ final class StreamReader: HTTP1ResponseHandler {
             return broken("the member's version has no streams: \(head.fields[PeerHeaders.Name.version] ?? "none")")
         }
         isConnected = true
-        tell("established TCP streaming connection with remote peer")
+        log("established TCP streaming connection with remote peer")
         peer.readerChanged(self, problem: nil)
     }
 
@@ -123,7 +123,7 @@ final class StreamReader: HTTP1ResponseHandler {
     }
 
     private func passedOver(_ error: PeerWireError) {
-        if !isStopped { peer.transport.note("skipped message: \(error)", peer.id) }
+        if !isStopped { peer.transport.logRateLimited("skipped message: \(error)", peer.id) }
     }
 
     func ended() {
@@ -140,7 +140,7 @@ final class StreamReader: HTTP1ResponseHandler {
     }
 
     /// Logs with etcd's wording, which tools search for.
-    private func tell(_ message: String, _ reason: String? = nil) {
+    private func log(_ message: String, _ reason: String? = nil) {
         peer.transport.report(
             message, [("stream-reader-type", kind.rawValue), ("remote-peer-id", "\(peer.id)")] + (reason.map { [("error", $0)] } ?? []))
     }
@@ -150,7 +150,7 @@ final class StreamReader: HTTP1ResponseHandler {
         let wasConnected = isConnected
         isConnected = false
         guard !isStopped else { return }
-        if wasConnected { tell("lost TCP streaming connection with remote peer", reason) }
+        if wasConnected { log("lost TCP streaming connection with remote peer", reason) }
         if let origin { peer.urls.failed(origin) }
         peer.readerChanged(self, problem: reason)
         start()

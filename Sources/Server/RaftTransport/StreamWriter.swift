@@ -18,12 +18,12 @@ final class StreamWriter: CallObserver {
 
     let kind: StreamKind
     let call: Call
-    private let server: GRPCServer
+    private let server: HTTPServer
     private var encoder = AppendStreamEncoder()
     private let closed: (StreamWriter) -> Void
 
     /// `closed` is called when the member closes the stream, but not after `close`.
-    init(_ kind: StreamKind, _ call: Call, _ server: GRPCServer, closed: @escaping (StreamWriter) -> Void) {
+    init(_ kind: StreamKind, _ call: Call, _ server: HTTPServer, closed: @escaping (StreamWriter) -> Void) {
         self.kind = kind
         self.call = call
         self.server = server
@@ -41,7 +41,7 @@ final class StreamWriter: CallObserver {
         guard server.isOpen(call) else { return .gone }
         guard server.queuedBytes(call) < StreamWriter.queueBytesMax else { return .full }
         var bytes = 0
-        server.sendPiece(call) { output in
+        server.sendChunk(call) { output in
             let start = output.count
             switch kind {
             case .append: encoder.append(message, to: &output)
@@ -56,7 +56,7 @@ final class StreamWriter: CallObserver {
     func sendLinkHeartbeat() {
         // Queued messages serve the same purpose.
         guard server.isOpen(call), server.queuedBytes(call) == 0 else { return }
-        server.sendPiece(call) { output in
+        server.sendChunk(call) { output in
             switch kind {
             case .append: AppendStreamEncoder.appendLinkHeartbeat(to: &output)
             case .message: MessageStreamEncoder.appendLinkHeartbeat(to: &output)

@@ -69,7 +69,7 @@ package struct AppendStreamDecoder {
     private let from: MemberID
     private let to: MemberID
     private let frameBytesMax: Int
-    private var gatherer = FrameGatherer()
+    private var gatherer = FrameAssembler()
     private var need = 1
     private var state = State.type
     private var position = AppendPosition()
@@ -87,41 +87,41 @@ package struct AppendStreamDecoder {
     package mutating func feed(_ bytes: RawSpan, _ deliver: (Message) -> Void) throws(PeerWireError) {
         if bytes.byteCount == 0 { return }
         // The gatherer is moved out during the call, so that `step` can mutate the other properties.
-        var gatherer = FrameGatherer()
+        var gatherer = FrameAssembler()
         swap(&gatherer, &self.gatherer)
         var need = self.need
-        try gatherer.feed(bytes, need: &need) { piece throws(PeerWireError) in try step(piece, deliver) }
+        try gatherer.feed(bytes, need: &need) { chunk throws(PeerWireError) in try step(chunk, deliver) }
         self.need = need
         swap(&gatherer, &self.gatherer)
     }
 
     /// Reads one chunk, and returns the length of the next.
-    private mutating func step(_ piece: RawSpan, _ deliver: (Message) -> Void) throws(PeerWireError) -> Int {
+    private mutating func step(_ chunk: RawSpan, _ deliver: (Message) -> Void) throws(PeerWireError) -> Int {
         switch state {
-        case .type: return try start(piece[byte: 0])
+        case .type: return try start(chunk[byte: 0])
         case .count:
-            let count = piece.bigEndian64
+            let count = chunk.bigEndian64
             guard count <= UInt64(AppendStreamDecoder.entriesMax) else {
                 throw .tooLarge(count, limit: AppendStreamDecoder.entriesMax)
             }
             return expectEntry(rest: Int(count))
         case .entrySize(let rest):
-            let size = try accept(piece.bigEndian64)
+            let size = try accept(chunk.bigEndian64)
             state = .entry(rest: rest)
             return size
         case .entry(let rest):
-            entries.append(try MessageCodec.decodeEntry(piece))
+            entries.append(try MessageCodec.decodeEntry(chunk))
             return expectEntry(rest: rest - 1)
         case .commit:
-            try finishFast(commit: piece.bigEndian64, deliver)
+            try finishFast(commit: chunk.bigEndian64, deliver)
             state = .type
             return 1
         case .messageSize:
-            let size = try accept(piece.bigEndian64)
+            let size = try accept(chunk.bigEndian64)
             state = .message
             return size
         case .message:
-            let message = try MessageCodec.decode(piece)
+            let message = try MessageCodec.decode(chunk)
             guard message.kind == .append else { throw .notAnAppend }
             position.note(message)
             deliver(message)

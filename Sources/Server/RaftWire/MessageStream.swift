@@ -19,7 +19,7 @@ package enum MessageStreamEncoder {
 package struct MessageStreamDecoder {
     package static let frameBytesMax = 512 << 20
 
-    private var gatherer = FrameGatherer()
+    private var gatherer = FrameAssembler()
     private var need = 8
     private var inBody = false
     private let frameBytesMax: Int
@@ -32,16 +32,16 @@ package struct MessageStreamDecoder {
         _ bytes: RawSpan, foreign: (PeerWireError) -> Void = { _ in }, _ deliver: (Message) -> Void
     ) throws(PeerWireError) {
         if bytes.byteCount == 0 { return }
-        try gatherer.feed(bytes, need: &need) { piece throws(PeerWireError) in
+        try gatherer.feed(bytes, need: &need) { chunk throws(PeerWireError) in
             if !inBody {
-                let length = piece.bigEndian64
+                let length = chunk.bigEndian64
                 guard length <= UInt64(frameBytesMax) else { throw .tooLarge(length, limit: frameBytesMax) }
                 inBody = true
                 return Int(length)
             }
             inBody = false
             do throws(PeerWireError) {
-                let message = try MessageCodec.decode(piece)
+                let message = try MessageCodec.decode(chunk)
                 if !MessageCodec.isLinkHeartbeat(message) { deliver(message) }
             } catch {
                 guard case .foreignKind = error else { throw error }

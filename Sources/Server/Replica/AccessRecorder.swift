@@ -4,25 +4,25 @@ import GRPC
 import Primitives
 
 /// A handle to the access log's record of an in-flight call.
-package struct AccessNote {
-    package let place: Int32
+package struct AccessLogHandle {
+    package let slot: Int32
 
-    package init(place: Int32) { self.place = place }
+    package init(place: Int32) { self.slot = place }
 }
 
 package protocol AccessRecorder: AnyObject {
-    func end(_ note: AccessNote, answerBytes: Int, hasChanges: Bool, _ failure: GRPCStatus?)
+    func end(_ note: AccessLogHandle, responseBytes: Int, hasChanges: Bool, _ failure: GRPCStatus?)
 }
 
 extension AccessRecorder {
-    package func end(_ note: AccessNote, answerBytes: Int, _ failure: GRPCStatus? = nil) {
-        end(note, answerBytes: answerBytes, hasChanges: false, failure)
+    package func end(_ note: AccessLogHandle, responseBytes: Int, _ failure: GRPCStatus? = nil) {
+        end(note, responseBytes: responseBytes, hasChanges: false, failure)
     }
 
-    func end(_ note: AccessNote, _ result: Result<Bytes, GRPCStatus>) {
+    func end(_ note: AccessLogHandle, _ result: Result<Bytes, GRPCStatus>) {
         switch result {
-        case .success(let answer): end(note, answerBytes: answer.count)
-        case .failure(let status): end(note, answerBytes: 0, status)
+        case .success(let response): end(note, responseBytes: response.count)
+        case .failure(let status): end(note, responseBytes: 0, status)
         }
     }
 }

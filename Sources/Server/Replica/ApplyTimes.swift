@@ -10,8 +10,8 @@ import Telemetry
 final class ApplyTimes {
     private typealias Times = (apply: Histogram, request: Histogram)
 
-    private let family: Labelled<Histogram>
-    private let requests: Labelled<Histogram>
+    private let family: LabelledMetric<Histogram>
+    private let requests: LabelledMetric<Histogram>
     /// The frequent kinds, two entries for each: failed and succeeded.
     private var frequent: [Times?]
     /// When the last entry was applied.
@@ -19,7 +19,7 @@ final class ApplyTimes {
 
     private static let frequentKinds = 16
 
-    init(_ families: ServerFamilies) {
+    init(_ families: EtcdServerMetrics) {
         family = families.applyDurationSeconds
         requests = families.requestDurationSeconds
         frequent = [Times?](repeating: nil, count: 2 * ApplyTimes.frequentKinds)

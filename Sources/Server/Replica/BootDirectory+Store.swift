@@ -12,7 +12,7 @@ import WAL
 
 extension BootDirectory {
     /// What the log knows about the member.
-    package struct Place {
+    package struct LogSummary {
         package var identity: LogIdentity
         /// The store must have at least this entry, because the log begins behind it.
         package var index: LogIndex
@@ -21,24 +21,26 @@ extension BootDirectory {
     }
 
     /// Whether the store must be examined: the previous process recorded damage, or ran for less than a minute.
-    package var isInDoubt: Bool {
+    package var needsExamination: Bool {
         FileSystem.entryExists(directory.store)
             && (FileSystem.entryExists(directory.damageFile) || FileSystem.entryExists(directory.trialFile)
-                || ProcessControl.variable(DamagedStore.variable) != nil)
+                || ProcessControl.variable(StoreDamageHandler.variable) != nil)
     }
 
     /// The damage that the previous process recorded, if any.
-    package var notedDamage: String? {
+    package var recordedDamage: String? {
         (try? FileSystem.read(directory.damageFile)).map { String(decoding: $0.prefix { $0 != 0x0a }, as: UTF8.self) }
     }
 
     /// Creates a marker file, because from here on damage may crash the process before it can record the cause.
-    package func beginTrial() throws(BootError) {
+    package func setCrashMarker() throws(BootError) {
         // The file need not survive a loss of power, so it is not synced.
-        try onDisk { () throws(SystemError) in try NoteFile(directory.trialFile).write([[1]]) }
+        try onDisk { () throws(SystemError) in try UnsyncedRecordFile(directory.trialFile).write([[1]]) }
     }
 
-    package func endTrial() throws(BootError) { try onDisk { () throws(SystemError) in try FileSystem.remove(directory.trialFile) } }
+    package func clearCrashMarker() throws(BootError) {
+        try onDisk { () throws(SystemError) in try FileSystem.remove(directory.trialFile) }
+    }
 
     /// Records damage for the host's agent and for the next start, which retries the repair.
     package func note(damage: String) {
@@ -46,25 +48,25 @@ extension BootDirectory {
         try? FileSystem.replace(directory.damageFile, with: Bytes((damage + "\n").utf8))
     }
 
-    package func endDoubt() throws(BootError) {
+    package func clearDamageMarkers() throws(BootError) {
         try onDisk { () throws(SystemError) in
             try FileSystem.remove(directory.damageFile)
             try FileSystem.remove(directory.trialFile)
         }
     }
 
-    package func examineStore(alive: () -> Void) throws(BootError) -> StoreFindings {
+    package func examineStore(alive: () -> Void) throws(BootError) -> StoreDamageReport {
         // The kernel may still have in memory what never reached the disk.
-        try onDisk { () throws(SystemError) in if try directory.forgetCopies().isEmpty { lock.noteForgottenCopies() } }
+        try onDisk { () throws(SystemError) in if try directory.evictPageCache().isEmpty { lock.notePageCacheEvicted() } }
         // Whatever the damage was, the next start rebuilds the index from the data.
         LMDBStore.removeSavedIndex(directory.store)
-        return StoreExamination.run(directory.store, alive: alive)
+        return StoreVerifier.run(directory.store, alive: alive)
     }
 
-    package func place() throws(BootError) -> Place {
+    package func readLogSummary() throws(BootError) -> LogSummary {
         do throws(LogError) {
             let (log, recovered, snapshot, _) = try DiskLog.open(directory.wal, newestOf: directory.snap, logOptions)
-            return Place(
+            return LogSummary(
                 identity: log.identity, index: snapshot?.index ?? 0, members: members(log.identity, snapshot, recovered.entries))
         } catch { throw .log(error) }
     }
@@ -82,15 +84,15 @@ extension BootDirectory {
     }
 
     /// Writes other members' records over damaged ones.
-    package func mend(with lists: [Bytes]) throws(BootError) {
-        do throws(StoreError) { try StoreMend.write(lists, into: directory.store) } catch { throw .store(error) }
-        guard StoreExamination.run(directory.store).isGood else { throw .refused("the store is still damaged") }
-        try endDoubt()
+    package func repair(with lists: [Bytes]) throws(BootError) {
+        do throws(StoreError) { try RevisionRepair.write(lists, into: directory.store) } catch { throw .store(error) }
+        guard StoreVerifier.run(directory.store).isGood else { throw .refused("the store is still damaged") }
+        try clearDamageMarkers()
     }
 
     /// Replaces the damaged store with another member's. As for any snapshot, the WAL first records that everything up to its index is
     /// present. If the process crashes in between, the damage is found again.
-    package func take(_ snapshot: Raft.Snapshot, _ folder: String) throws(BootError) {
+    package func replaceStore(_ snapshot: Raft.Snapshot, _ directoryPath: String) throws(BootError) {
         let metadata = snapshot.metadata
         let file = SnapFile(data: snapshot.data, index: metadata.index, term: metadata.term, confState: metadata.confState.encoded)
         do throws(LogError) {
@@ -104,10 +106,10 @@ extension BootDirectory {
             try log.sync()
         } catch { throw .log(error) }
         try onDisk { () throws(SystemError) in
-            try StoreSwap.swap(new: folder, current: directory.store)
+            try StoreSwap.swap(new: directoryPath, current: directory.store)
             try StoreSwap.removeOld(directory.store)
         }
-        try endDoubt()
+        try clearDamageMarkers()
     }
 
     private func onDisk(_ body: () throws(SystemError) -> Void) throws(BootError) {

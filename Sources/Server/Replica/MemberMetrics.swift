@@ -14,7 +14,7 @@ package struct MemberMetrics {
     package var defragmentsUnderWay = 0
     package var lateHeartbeats: UInt64 = 0
     /// The number of writes rejected with "too many requests", by the backlog that was full.
-    package var refusedWrites: [Backlog: UInt64] = [:]
+    package var refusedWrites: [WriteBacklog: UInt64] = [:]
     /// How many messages with entries from the leader were ignored because too many were waiting.
     package var refusedAppends: UInt64 = 0
     package var storeCheckedBytes: UInt64 = 0

@@ -6,7 +6,7 @@ import Linux
 import Primitives
 import Raft
 
-package enum Backlog: String, CaseIterable {
+package enum WriteBacklog: String, CaseIterable {
     /// Proposals whose callers wait for the result.
     case outcomes
     /// Bytes that are not in the log yet.
@@ -32,32 +32,34 @@ package enum Backlog: String, CaseIterable {
 
 extension ReplicaServer {
     /// The backlog that is over its limit, if any. Checked on every write.
-    var backlog: Backlog? {
-        if waiters.count > Backlog.outcomesMax { return .outcomes }
+    var backlog: WriteBacklog? {
+        if waiters.count > WriteBacklog.outcomesMax { return .outcomes }
         if log.isBacklogged { return .log }
         if store.isBacklogged { return .store }
-        if raft.log.committed > state.appliedIndex + Backlog.entriesMax || raft.log.waitingBytes > Backlog.entryBytesMax { return .entries }
+        if raft.log.committed > state.appliedIndex + WriteBacklog.entriesMax || raft.log.waitingBytes > WriteBacklog.entryBytesMax {
+            return .entries
+        }
         return nil
     }
 
-    func refuse(_ reply: Reply, _ backlog: Backlog) {
+    func refuse(_ reply: Reply, _ backlog: WriteBacklog) {
         metrics.refusedWrites[backlog, default: 0] += 1
         warnOf(backlog)
         respond(reply, .failure(EtcdError.tooManyRequests))
     }
 
     /// Whether to ignore entries from the leader for now. It will send them again.
-    func takesNoMore(_ message: Message) -> Bool {
-        guard message.kind == .append, !message.entries.isEmpty, raft.waitingBytes > Backlog.entryBytesMax else { return false }
+    func shouldDropAppend(_ message: Message) -> Bool {
+        guard message.kind == .append, !message.entries.isEmpty, raft.waitingBytes > WriteBacklog.entryBytesMax else { return false }
         metrics.refusedAppends += 1
         warnOf(store.isBacklogged ? .store : .entries)
         return true
     }
 
     /// Warns at most once in ten seconds, because the cause stays the same.
-    private func warnOf(_ backlog: Backlog) {
-        guard backlogTold == 0 || loop.now &- backlogTold > 10_000_000_000 else { return }
-        backlogTold = loop.now
+    private func warnOf(_ backlog: WriteBacklog) {
+        guard backlogLoggedAt == 0 || loop.now &- backlogLoggedAt > 10_000_000_000 else { return }
+        backlogLoggedAt = loop.now
         warn(
             "rejecting writes because a backlog is full",
             [

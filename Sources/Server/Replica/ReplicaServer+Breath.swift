@@ -1,13 +1,13 @@
 // Keeps Raft running during long work that cannot be sliced, such as building the index of a received store. Clients wait until the work is
 // done, but peers must not: followers replace a leader that sends nothing for an election timeout, and a leader that hears from no quorum
-// steps down. Work over many keys therefore has yield points (`Breather`), at which the member receives messages, appends to the WAL and
+// steps down. Work over many keys therefore has yield points (`YieldPoint`), at which the member receives messages, appends to the WAL and
 // responds.
 //
 //     iteration [ requests ][ consensus: apply  a million checks ~~ yield ~~ yield ~~ yield ~~      ][ flush ]
 //                                                                      |  peers' streams -> Raft -> WAL -> peers' streams
 //
 // A yield touches only Raft, the WAL and the peers' streams. All other results (a new leader, confirmed reads, a snapshot to send, a halt)
-// are deferred until the work is done: see `catchBreath`.
+// are deferred until the work is done: see `processDeferredReady`.
 
 import Linux
 import Primitives
@@ -17,22 +17,22 @@ import StateMachine
 import WAL
 
 /// The Raft results that were deferred at yield points.
-struct HeldBreath {
+struct DeferredReady {
     var softState: SoftState?
     var readStates: [ReadState] = []
-    var stores: [Message] = []
+    var snapshots: [Message] = []
     var halt: String?
 }
 
 extension ReplicaServer {
-    func breathe() {
-        if restFromLongEntry() { return }
+    func serviceRaft() {
+        if yieldIncrementalApply() { return }
         let now = Linux.Clock.monotonic()
-        guard now &- max(lastBreath, loop.now) > settings.heartbeat / 4, !isStopped, !isBreathing else { return }
-        lastBreath = now
+        guard now &- max(lastRaftService, loop.now) > settings.heartbeat / 4, !isStopped, !isServicingRaft else { return }
+        lastRaftService = now
         // A snapshot that has just arrived is installed by the current loop iteration itself.
         guard let transport, !isAlone, received == nil else { return }
-        isBreathing = true
+        isServicingRaft = true
         loop.serveUrgent()
         if now &- lastTick >= settings.heartbeat {
             lastTick = now
@@ -40,58 +40,58 @@ extension ReplicaServer {
         }
         let wasPaused = raft.isApplyPaused
         raft.isApplyPaused = true
-        while raft.hasReady, held?.halt == nil { perform(inBreath: raft.ready()) }
+        while raft.hasReady, deferredReady?.halt == nil { perform(atYieldPoint: raft.ready()) }
         raft.isApplyPaused = wasPaused
-        let isSilent = now &- lastSignOfLife > PeerTransport.heartbeatInterval
-        if isSilent { lastSignOfLife = now }
-        transport.flushStreams(withSignOfLife: isSilent)
-        isBreathing = false
+        let isSilent = now &- lastLinkHeartbeat > PeerTransport.heartbeatInterval
+        if isSilent { lastLinkHeartbeat = now }
+        transport.flushStreams(withLinkHeartbeat: isSilent)
+        isServicingRaft = false
     }
 
-    private func perform(inBreath ready: Ready) {
+    private func perform(atYieldPoint ready: Ready) {
         invariant(ready.snapshot == nil && ready.committed.isEmpty, "nothing is installed or applied at a yield point")
         var ready = ready
         if ready.softState != nil || !ready.readStates.isEmpty || ready.messages.contains(where: { $0.kind == .snapshot }) {
-            var rest = held ?? HeldBreath()
+            var rest = deferredReady ?? DeferredReady()
             rest.softState = ready.softState ?? rest.softState
             rest.readStates += ready.readStates
-            rest.stores += ready.messages.filter { $0.kind == .snapshot }
+            rest.snapshots += ready.messages.filter { $0.kind == .snapshot }
             ready.messages.removeAll { $0.kind == .snapshot }
-            held = rest
+            deferredReady = rest
         }
         write(ready)
     }
 
     /// Processes the results deferred at yield points. Called when the long work is done.
-    func catchBreath() {
-        guard let rest = held else { return }
-        held = nil
+    func processDeferredReady() {
+        guard let rest = deferredReady else { return }
+        deferredReady = nil
         if let reason = rest.halt { return halt(reason) }
         if let softState = rest.softState { leadershipChanged(softState) }
-        for message in rest.stores { sendStore(message) }
+        for message in rest.snapshots { sendStore(message) }
         if !rest.readStates.isEmpty { confirmed(rest.readStates) }
     }
 
     // MARK: Slow loop iterations
 
-    func watchTurns() {
+    func observeIterations() {
         // The first iteration opens the data, and no client waits for it.
         var isStarting = true
-        var long = LongTurns()
-        loop.observeTurn = { [unowned self] took in
-            let parts = turns.end(took)
+        var long = SlowIterationLimiter()
+        loop.observeIteration = { [unowned self] took in
+            let parts = iterationTimes.end(took)
             if isStarting {
                 isStarting = false
                 return
             }
             // No client waits for the last iteration either, which saves the index.
             guard !isStopped, let untold = long.note(took, now: loop.now) else { return }
-            let what = parts.map { "\($0.what) \(SlowRequest.shown($0.took))" }.joined(separator: ", ")
-            let tell = took > LongTurns.alarming ? warn : report
+            let what = parts.map { "\($0.what) \(RequestLogFormat.duration($0.took))" }.joined(separator: ", ")
+            let tell = took > SlowIterationLimiter.alarming ? warn : report
             tell(
                 "event loop was blocked",
                 [
-                    ("took", SlowRequest.shown(took)), ("expected-duration", SlowRequest.shown(LongTurns.least)),
+                    ("took", RequestLogFormat.duration(took)), ("expected-duration", RequestLogFormat.duration(SlowIterationLimiter.least)),
                     ("what", what.isEmpty ? "many small tasks, or waiting for the CPU" : what), ("suppressed", "\(untold)"),
                 ])
         }

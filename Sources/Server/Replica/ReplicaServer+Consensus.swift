@@ -18,24 +18,24 @@ import WAL
 
 extension ReplicaServer {
     func drive() {
-        catchBreath()
-        goOnApplying()
+        processDeferredReady()
+        resumeApplying()
         while !isStopped, let action = core.next() {
             perform(action)
-            catchBreath()
+            processDeferredReady()
         }
     }
 
     private func perform(_ action: MemberCore.Action) {
         switch action {
-        case .noteSilence: do throws(SystemError) { try remembrance.keepSilence() } catch { halt("\(error)") }
+        case .persistFencing: do throws(SystemError) { try ackWatermarks.persistFence() } catch { halt("\(error)") }
         case .followLeader(let leader): leadershipChanged(leader)
         case .accept(let snapshot): accept(snapshot)
         case .write(let entries, let hardState): write(entries, hardState)
         case .send(let messages): send(messages)
         case .sync(let ticket): sync(ticket)
         case .apply(let entries): apply(entries[...])
-        case .confirm(let answers): confirmed(answers)
+        case .confirm(let responses): confirmed(responses)
         }
     }
 
@@ -57,9 +57,9 @@ extension ReplicaServer {
 
     func leadershipChanged(_ soft: SoftState) {
         let hasStopped = core.leadershipChanged(soft)
-        let stoodBefore = stands
-        stands = soft.role == .preCandidate || soft.role == .candidate
-        if stands && !stoodBefore { report("\(identity.member) is starting a new election at term \(raft.term)", []) }
+        let stoodBefore = isCandidate
+        isCandidate = soft.role == .preCandidate || soft.role == .candidate
+        if isCandidate && !stoodBefore { report("\(identity.member) is starting a new election at term \(raft.term)", []) }
         let hadLeader = metrics.leader != .none
         metrics.leader = soft.leader
         if hasStopped { report("stopped leading", [("term", "\(raft.term)")]) }
@@ -75,13 +75,13 @@ extension ReplicaServer {
                 .info, .electedLeader,
                 [("local-member-id", "\(identity.member)"), ("leader", "\(soft.leader)"), ("term", "\(raft.term)")])
         }
-        failAskedReads(EtcdError.leaderChanged)
+        failInFlightReads(EtcdError.leaderChanged)
         onLeaderChanged()
     }
 
     /// Called when the first entry of a new term is applied. Proposals given to earlier leaders have been applied by now or are
     /// lost, except those still on their way. Their callers need not wait for the whole timeout.
-    private func giveUpOnFormerLeaders() {
+    private func expireProposalsOfFormerLeaders() {
         let bound = formerOffered
         guard bound > 0, waiters.count > 0 else { return }
         loop.schedule(after: settings.electionTimeout / 2) { [weak self] in
@@ -102,15 +102,15 @@ extension ReplicaServer {
             log.syncInBackground(ticket: ticket)
             return
         }
-        if isBreathing { transport?.flushStreams(withSignOfLife: false) } else { transport?.flush() }
-        if !isBreathing { windows.show(self) }
+        if isServicingRaft { transport?.flushStreams(withLinkHeartbeat: false) } else { transport?.flush() }
+        if !isServicingRaft { publishedViews.publish(self) }
         let start = Linux.Clock.monotonic()
         do throws(LogError) { try log.sync() } catch { return halt("\(error)") }
         let took = Linux.Clock.monotonic() - start
-        lastSync = SyncTime(took: took, ended: start + took)
-        turns.note("fdatasync of the log", took)
+        lastSync = SyncTiming(took: took, ended: start + took)
+        iterationTimes.note("fdatasync of the log", took)
         syncPolicy.note(took)
-        judgeDisk(took)
+        checkSyncDuration(took)
         persisted(ticket)
     }
 
@@ -120,15 +120,15 @@ extension ReplicaServer {
     }
 
     /// Reports every sync that takes a second. A disk that is generally slow is reported only once a minute.
-    private func judgeDisk(_ took: UInt64) {
+    private func checkSyncDuration(_ took: UInt64) {
         usualSync = (usualSync * 15 + took) / 16
-        if took > 1_000_000_000 { return tellSlowSync(took, "1s") }
-        guard usualSync > 50_000_000, slowDiskTold == 0 || loop.now &- slowDiskTold > 60_000_000_000 else { return }
-        slowDiskTold = loop.now
-        tellSlowSync(usualSync, "50ms")
+        if took > 1_000_000_000 { return logSlowSync(took, "1s") }
+        guard usualSync > 50_000_000, slowDiskLoggedAt == 0 || loop.now &- slowDiskLoggedAt > 60_000_000_000 else { return }
+        slowDiskLoggedAt = loop.now
+        logSlowSync(usualSync, "50ms")
     }
 
-    private func tellSlowSync(_ took: UInt64, _ expected: String) {
+    private func logSlowSync(_ took: UInt64, _ expected: String) {
         journal(.warn, .slowSync, [("took", "\(took / 1_000_000)ms"), ("expected-duration", expected), ("path", log.directory)])
     }
 
@@ -141,7 +141,7 @@ extension ReplicaServer {
         lastSync.took = lastSync.ended &- syncStarted
         syncStarted = lastSync.ended
         syncPolicy.note(lastSync.took)
-        judgeDisk(lastSync.took)
+        checkSyncDuration(lastSync.took)
     }
 
     // MARK: Peers
@@ -173,22 +173,22 @@ extension ReplicaServer {
         applyTimes?.begin()
         let end = sliceEnd(least: 2_000_000)
         var last = entries.last?.index ?? before
-        if sendLarge != nil { state.answerWeightMax = ReplicaServer.largePieceWeight }
+        if sendLarge != nil { state.responseWeightMax = ReplicaServer.largeChunkWeight }
         // Entries that the store already has are skipped. Raft learns its own configuration from the list in the store.
         for place in entries.indices where !core.hasApplied(entries[place]) {
             let entry = entries[place]
             if entry.kind == .normal {
                 let request = LoggedRequest(in: entry.data ?? [])
-                let isLong = request.map { $0.mayVisitMany && beginLongEntry(entry, $0) } ?? false
+                let isLong = request.map { $0.mayVisitMany && beginIncrementalApply(entry, $0) } ?? false
                 if !isLong { apply(entry, request) }
             } else {
                 applyMembership(entry)
             }
             if isStopped { return }
-            guard longEntry != nil || hub.isTelling || applyTimes?.mark ?? 0 > end else { continue }
+            guard incrementalApply != nil || hub.isNotifying || applyTimes?.mark ?? 0 > end else { continue }
             unapplied = (entries[(place + 1)...], entry.index)
-            last = longEntry == nil ? entry.index : entry.index - 1
-            loop.turnAgain()
+            last = incrementalApply == nil ? entry.index : entry.index - 1
+            loop.iterateAgain()
             break
         }
         run(core.applied(through: last))
@@ -215,8 +215,8 @@ extension ReplicaServer {
         // A legacy entry (a published name, a new cluster version) has no request header, so its ID is only known after applying it.
         if waiter == nil, applied.requestID != 0 { waiter = waiters.take(applied.requestID) }
         if let waiter {
-            answer(waiter, applied)
-            noteSlowRequest(waiter, data, answer: output.count)
+            completeProposal(waiter, applied)
+            noteSlowRequest(waiter, data, response: output.count)
         }
         if applied.hasChanges {
             if !isLong, quotas.update(state.kv) { quotasChanged() }
@@ -224,18 +224,18 @@ extension ReplicaServer {
         }
         perform(applied.effect, entry)
         if !data.isEmpty, request.map({ $0.kind == RequestKind.legacy }) ?? true { legacyIndex = entry.index }
-        if let request, RequestKind.takesRoom(request.kind) { checkQuota() }
+        if let request, RequestKind.countsTowardsQuota(request.kind) { checkQuota() }
         if !data.isEmpty, let applyTimes {
             let took = applyTimes.applied(request?.kind ?? RequestKind.legacy, data, ok: !applied.hasFailed, asked: waiter?.started)
-            if !isLong { turns.note("applying \(SlowRequest.text(data))", took) }
+            if !isLong { iterationTimes.note("applying \(RequestLogFormat.text(data))", took) }
         }
     }
 
-    private func answer(_ waiter: Waiter, _ applied: Applied) {
+    private func completeProposal(_ waiter: Waiter, _ applied: Applied) {
         switch applied.outcome {
         case .failed(let status):
             respond(waiter.reply, .failure(status))
-        case .answered, .silent:
+        case .responded, .noResponse:
             if waiter.compactsTo > 0 && state.kv.isCompacting {
                 compactionWaiters.append((waiter.compactsTo, waiter.reply, output))
                 return
@@ -246,15 +246,15 @@ extension ReplicaServer {
 
     private func succeed(_ reply: Reply, _ hasChanges: Bool) {
         switch reply {
-        case .noted(let call, let note):
-            accessLog?.end(note, answerBytes: output.count, hasChanges: hasChanges, nil)
+        case .logged(let call, let note):
+            accessLog?.end(note, responseBytes: output.count, hasChanges: hasChanges, nil)
             succeed(.call(call), hasChanges)
-        case .call(let call) where state.answerRest == nil: server?.reply(call) { $0.append(contentsOf: output) }
-        case .call, .body, .pieces, .nobody:
-            if let rest = state.answerRest.take() { sendLarge?(reply, output, rest) } else { respond(reply, .success(output)) }
-        case .told(let call):
+        case .call(let call) where state.responseCursor == nil: server?.reply(call) { $0.append(contentsOf: output) }
+        case .call, .body, .chunks, .discard:
+            if let rest = state.responseCursor.take() { sendLarge?(reply, output, rest) } else { respond(reply, .success(output)) }
+        case .intercepted(let call):
             call.applied(hasChanges: hasChanges)
-            call.end(answerBytes: output.count, nil)
+            call.end(responseBytes: output.count, nil)
             succeed(call.reply, hasChanges)
         }
     }
@@ -287,7 +287,7 @@ extension ReplicaServer {
         case .termBegan:
             // Older etcd leaders drop the requests that arrive before the first entry of their term is committed.
             retryReads(askedBefore: .max)
-            giveUpOnFormerLeaders()
+            expireProposalsOfFormerLeaders()
             if raft.isLeader, entry.term == raft.term { onLeaderChanged() }
         case .alarmsChanged:
             quotaAlarmProposed = false
@@ -305,6 +305,6 @@ extension ReplicaServer {
     /// Starts a leadership transfer. Callers poll `leader` to see when it has completed.
     package func transferLeadership(to id: MemberID) {
         raft.transferLeader(to: id)
-        loop.turnAgain()
+        loop.iterateAgain()
     }
 }

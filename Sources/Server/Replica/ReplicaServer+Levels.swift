@@ -11,17 +11,17 @@ import StateMachine
 
 extension ReplicaServer {
     /// The entry that the next .snap file must cover soon; 0 when there is none.
-    var snapshotNeeded: LogIndex { max(snapshotNeededAt, isFreeOfOldest ? legacyIndex : 0) }
+    var snapshotNeeded: LogIndex { max(snapshotNeededAt, hasNoV34Members ? legacyIndex : 0) }
 
     /// Whether the cluster has no 3.4 members and cannot get any.
-    private var isFreeOfOldest: Bool { state.membership.version?.knowsMembershipRequests ?? false }
+    private var hasNoV34Members: Bool { state.membership.version?.knowsMembershipRequests ?? false }
 
     func versionChanged(to version: ClusterVersion, from former: ClusterVersion?, at index: LogIndex) {
         report(
             former == nil ? "set initial cluster version" : "updated cluster version",
             (former.map { [("from", $0.short)] } ?? []) + [(former == nil ? "cluster-version" : "to", version.short)])
         if version.storageVersion != former?.storageVersion {
-            report("updated storage version", [("new-storage-version", "\(version.storageVersion ?? Level.v3_5.version)")])
+            report("updated storage version", [("new-storage-version", "\(version.storageVersion ?? CompatibilityVersion.v3_5.version)")])
         }
         if let former, version < former {
             report("Cluster version downgrade detected, forcing snapshot", [])
@@ -44,7 +44,7 @@ extension ReplicaServer {
     /// Called at every heartbeat. A leader that still has such an entry in memory would send it to a new member. Present followers
     /// already have it, so none of them needs a store because of this.
     func forgetLegacyEntries() {
-        guard legacyIndex >= raft.firstIndex, isFreeOfOldest, !keepsLog, legacyIndex <= min(storedIndex, raft.appliedIndex),
+        guard legacyIndex >= raft.firstIndex, hasNoV34Members, !keepsLog, legacyIndex <= min(storedIndex, raft.appliedIndex),
             raft.peerStatus.allSatisfy({ $0.match >= legacyIndex || !$0.isRecentlyActive })
         else { return }
         raft.compact(to: legacyIndex)
@@ -52,5 +52,5 @@ extension ReplicaServer {
 }
 
 extension Entry {
-    var isLegacy: Bool { kind == .normal && (data.map { LegacyEntry.isOne($0.rawSpan) } ?? false) }
+    var isLegacy: Bool { kind == .normal && (data.map { LegacyEntry.isLegacy($0.rawSpan) } ?? false) }
 }

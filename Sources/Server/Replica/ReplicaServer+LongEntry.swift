@@ -1,12 +1,12 @@
 // Applying pauses when its time slice is used up, so that other calls are served: within an entry that deletes, compares or counts many
 // keys, while many watchers are notified, or between two entries of a long batch. A long entry is applied on a coroutine that alternates
-// with the main thread (`AlternatingWork`).
+// with the main thread (`ThreadCoroutine`).
 //
 //     iteration [ requests ][ slice of the entry ][ flush ]   ...   iteration [ requests ][ last slice, response ][ flush ]
 //
-// Until the entry is fully applied, reads see the state before it (`KeyValueStore.isConcealed`), which is correct because it has not been
-// acknowledged. Later entries, and linearizable reads on a member that is not the only voter, wait as they do for any unapplied entry. The
-// store must not commit half of the entry, and no compaction may change the index meanwhile.
+// Until the entry is fully applied, reads see the state before it (`KeyValueStore.hidesUncommitted`), which is correct because it has not
+// been acknowledged. Later entries, and linearizable reads on a member that is not the only voter, wait as they do for any unapplied entry.
+// The store must not commit half of the entry, and no compaction may change the index meanwhile.
 
 import GRPC
 import Linux
@@ -16,7 +16,7 @@ import Raft
 import ReplicaCore
 import StateMachine
 
-package final class LongEntry {
+package final class IncrementalApply {
     /// Entries that visit fewer keys take less than a slice.
     package static let keysMin = 2_000
     static let sliceNanoseconds: UInt64 = 800_000
@@ -24,10 +24,10 @@ package final class LongEntry {
     let entry: Entry
     let request: LoggedRequest
     let waiter: ReplicaServer.Waiter?
-    fileprivate var work: AlternatingWork!
+    fileprivate var work: ThreadCoroutine!
     fileprivate var result = Applied()
     fileprivate var output: Bytes = []
-    fileprivate var hasOtherQuotas = false
+    fileprivate var quotasChanged = false
     fileprivate var deferredReads: [() -> Void] = []
     fileprivate var sliceEnd: UInt64 = 0
     /// Reallocated after each slice. glibc coalesces freed small blocks at the next large allocation, and doing that for all keys of a
@@ -41,50 +41,50 @@ package final class LongEntry {
 
 extension ReplicaServer {
     /// Prepares to apply the entry incrementally if it visits many keys. Returns false otherwise.
-    func beginLongEntry(_ entry: Entry, _ request: LoggedRequest) -> Bool {
-        guard let data = entry.data, state.keysVisited(by: data.rawSpan) >= LongEntry.keysMin else { return false }
+    func beginIncrementalApply(_ entry: Entry, _ request: LoggedRequest) -> Bool {
+        guard let data = entry.data, state.keysVisited(by: data.rawSpan) >= IncrementalApply.keysMin else { return false }
         // Earlier entries go into their own batch, so that they can be committed while this one is in progress.
         submitBatch(force: true)
-        let long = LongEntry(entry, request, waiters.take(request.id))
+        let long = IncrementalApply(entry, request, waiters.take(request.id))
         let core = core
-        long.work = AlternatingWork(name: "long-entry") { [unowned long] in
+        long.work = ThreadCoroutine(name: "long-entry") { [unowned long] in
             long.result = core.apply(entry, data, isAwaited: long.waiter != nil, output: &long.output)
         }
         state.kv.beforeEndOfWrite = { [unowned self, unowned long] in
-            long.hasOtherQuotas = quotas.update(state.kv)
-            if case .told(let call) = long.waiter?.reply { call.tellAll { $0.changedMany(in: self.state.kv) } }
+            long.quotasChanged = quotas.update(state.kv)
+            if case .intercepted(let call) = long.waiter?.reply { call.notifyAll { $0.didChangeManyKeys(in: self.state.kv) } }
         }
-        longEntry = long
+        incrementalApply = long
         return true
     }
 
     /// The deadline for applying or catching up in this loop iteration. The slice is twice as long as the iteration's requests took;
     /// otherwise an overloaded member would accept ever more work and finish ever less.
-    func sliceEnd(least: UInt64 = LongEntry.sliceNanoseconds) -> UInt64 {
+    func sliceEnd(least: UInt64 = IncrementalApply.sliceNanoseconds) -> UInt64 {
         Linux.Clock.monotonic() + max(least, 2 * min(requestsTook, 5_000_000))
     }
 
     /// Resumes paused applying; called in each loop iteration. `toTheEnd` disables pauses, for example before the member stops.
-    func goOnApplying(toTheEnd: Bool = false) {
+    func resumeApplying(toTheEnd: Bool = false) {
         guard let rest = unapplied else { return }
         let (began, end) = (Linux.Clock.monotonic(), toTheEnd ? .max : sliceEnd())
-        defer { turns.note("resuming apply at entry \(rest.after)", Linux.Clock.monotonic() - began) }
-        loop.turnAgain()
-        if let long = longEntry {
-            (state.kv.isConcealed, long.sliceEnd) = (false, end)
-            guard long.work.goOn() else {
-                state.kv.isConcealed = true
+        defer { iterationTimes.note("resuming apply at entry \(rest.after)", Linux.Clock.monotonic() - began) }
+        loop.iterateAgain()
+        if let long = incrementalApply {
+            (state.kv.hidesUncommitted, long.sliceEnd) = (false, end)
+            guard long.work.resume() else {
+                state.kv.hidesUncommitted = true
                 long.largeBlock = Bytes(repeating: 0, count: 4 << 10)
                 return
             }
-            (longEntry, state.kv.beforeEndOfWrite) = (nil, nil)
-            if long.hasOtherQuotas { quotasChanged() }
+            (incrementalApply, state.kv.beforeEndOfWrite) = (nil, nil)
+            if long.quotasChanged { quotasChanged() }
             output = long.output
             finish(long.entry, long.request, long.waiter, long.result, isLong: true)
             for read in long.deferredReads { read() }
         }
-        while hub.isTelling, let watches {
-            hub.tellMore(state.kv, watches)
+        while hub.isNotifying, let watches {
+            hub.continueNotifying(state.kv, watches)
             if Linux.Clock.monotonic() > end { return }
         }
         unapplied = nil
@@ -93,11 +93,11 @@ extension ReplicaServer {
 
     /// For reads of the keys of leases. Unlike the key-value store, the lessor does not hide the changes of an unfinished entry.
     package func betweenEntries(_ read: @escaping () -> Void) {
-        if let longEntry { longEntry.deferredReads.append(read) } else { read() }
+        if let incrementalApply { incrementalApply.deferredReads.append(read) } else { read() }
     }
 
     func finishApplying() {
-        while unapplied != nil, !isStopped { goOnApplying(toTheEnd: true) }
+        while unapplied != nil, !isStopped { resumeApplying(toTheEnd: true) }
     }
 
     /// Applies everything that is known to be committed, without a pause.
@@ -109,10 +109,10 @@ extension ReplicaServer {
     }
 
     /// Called at every yield point. Returns true if the caller is the long entry's coroutine, which yields if its slice is over.
-    func restFromLongEntry() -> Bool {
+    func yieldIncrementalApply() -> Bool {
         // Readers can only be shown the previous state while the write transaction is open.
-        guard let long = longEntry, long.work.isWorking, state.kv.isWriting else { return false }
-        if Linux.Clock.monotonic() > long.sliceEnd { long.work.rest() }
+        guard let long = incrementalApply, long.work.isRunning, state.kv.isWriting else { return false }
+        if Linux.Clock.monotonic() > long.sliceEnd { long.work.yield() }
         return true
     }
 }

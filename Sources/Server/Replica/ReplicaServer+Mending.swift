@@ -11,39 +11,39 @@ import StateMachine
 extension ReplicaServer {
     /// Marks a snapshot that was requested for a repair. Raft treats any snapshot as coming from a leader, so running members discard
     /// these.
-    static let mendingMark = Bytes("mend".utf8)
+    static let repairMarker = Bytes("mend".utf8)
 
-    func sendRevisions(_ body: Bytes, _ answer: @escaping (PeerPageAnswer) -> Void) {
+    func sendRevisions(_ body: Bytes, _ response: @escaping (PeerEndpointResponse) -> Void) {
         whenStored { [weak self] in
-            guard let self, !isStopped else { return answer(.error(503, "server stopped")) }
-            answer(.revisions(requestedBy: body, read: store.revisions))
+            guard let self, !isStopped else { return response(.error(503, "server stopped")) }
+            response(.revisions(requestedBy: body, read: store.revisions))
         }
     }
 
-    func sendStore(to body: Bytes, _ answer: @escaping (PeerPageAnswer) -> Void) {
+    func sendStore(to body: Bytes, _ response: @escaping (PeerEndpointResponse) -> Void) {
         let words = String(decoding: body, as: UTF8.self).split(separator: " ")
         guard words.count == 2, let id = MemberID(hexadecimal: String(words[0])), let index = LogIndex(words[1]) else {
-            return answer(.error(400, "expected a member ID and an index"))
+            return response(.error(400, "expected a member ID and an index"))
         }
-        guard id != identity.member, state.membership[id] != nil else { return answer(.error(404, "no such member")) }
-        guard transfersUnderWay == 0 else { return answer(.error(503, "a store is being sent already")) }
-        guard state.appliedIndex >= index else { return answer(.error(409, "this member is behind")) }
+        guard id != identity.member, state.membership[id] != nil else { return response(.error(404, "no such member")) }
+        guard transfersUnderWay == 0 else { return response(.error(503, "a store is being sent already")) }
+        guard state.appliedIndex >= index else { return response(.error(409, "this member is behind")) }
         var message = Message(.snapshot, to: id, from: identity.member, term: raft.term)
-        message.context = Self.mendingMark
+        message.context = Self.repairMarker
         message.snapshot = Snapshot(metadata: SnapshotMetadata(index: index, term: 0, confState: raft.confState))
         sendStore(message)
-        answer(PeerPageAnswer(202, contentType: "text/plain", body: []))
+        response(PeerEndpointResponse(202, contentType: "text/plain", body: []))
     }
 }
 
-extension PeerPageAnswer {
+extension PeerEndpointResponse {
     /// If the records exceed this size, the peer fetches a whole store instead.
     private static let revisionBytesMax = 7 << 20
 
     /// The response to POST /covey/revisions.
     package static func revisions(
         requestedBy body: Bytes, read: (_ from: Bytes, _ to: Bytes, _ bytesMax: Int) throws -> Bytes?
-    ) -> PeerPageAnswer {
+    ) -> PeerEndpointResponse {
         let words = String(decoding: body, as: UTF8.self).split(separator: " ", omittingEmptySubsequences: false)
         guard words.count == 2, let from = Hexadecimal.decode(String(words[0])), let to = Hexadecimal.decode(String(words[1])) else {
             return .error(400, "expected two keys")
@@ -52,7 +52,7 @@ extension PeerPageAnswer {
             guard let list = try read(from, to, revisionBytesMax) else {
                 return .error(409, "the requested revisions are too large, or damaged on this member too")
             }
-            return PeerPageAnswer(contentType: "application/octet-stream", body: list)
+            return PeerEndpointResponse(contentType: "application/octet-stream", body: list)
         } catch { return .error(500, "\(error)") }
     }
 }

@@ -8,11 +8,11 @@ import StateMachine
 
 extension ReplicaServer: PeerTransportOwner {
     package func received(_ message: Message) {
-        guard !isStopped, !takesNoMore(message) else { return }
+        guard !isStopped, !shouldDropAppend(message) else { return }
         var message = message
-        if remembrance.holds(message) { return }
+        if ackWatermarks.holds(message) { return }
         if message.kind == .propose {
-            refuseUnfit(&message)
+            dropInvalidProposals(&message)
             if raft.isLeader { holdOwnRemoval(&message) }
         }
         let before = raft.rejections
@@ -40,7 +40,7 @@ extension ReplicaServer: PeerTransportOwner {
 
     /// Another member may have forwarded a proposal without checking it. One that cannot be applied must not be committed, so it is
     /// dropped here, and its proposer reports a timeout.
-    private func refuseUnfit(_ message: inout Message) {
+    private func dropInvalidProposals(_ message: inout Message) {
         let count = message.entries.count
         message.entries.removeAll { entry in
             let data = entry.data ?? []
@@ -112,18 +112,18 @@ extension ReplicaServer: PeerTransportOwner {
         onRemoved(reason)
     }
 
-    package func page(_ page: PeerPage, _ answer: @escaping (PeerPageAnswer) -> Void) {
-        guard !isStopped else { return answer(.error(503, "server stopped")) }
+    package func serveEndpoint(_ page: PeerEndpoint, _ response: @escaping (PeerEndpointResponse) -> Void) {
+        guard !isStopped else { return response(.error(503, "server stopped")) }
         switch page {
-        case .promise(let body): answer(remembrance.answer(body))
-        case .revisions(let body): sendRevisions(body, answer)
-        case .store(let body): sendStore(to: body, answer)
-        default: servePage(page, answer)
+        case .ackWatermark(let body): response(ackWatermarks.serve(body))
+        case .revisions(let body): sendRevisions(body, response)
+        case .store(let body): sendStore(to: body, response)
+        default: servePeerEndpoint(page, response)
         }
     }
 
     /// Whether a member can be reached, which decides whether the membership may change.
-    package func reach(_ id: MemberID) -> Membership.Reach {
+    package func reach(_ id: MemberID) -> Membership.Connectivity {
         if id == identity.member { return .steady }
         guard let since = transport?.activeSince(id) else { return .away }
         return loop.now &- since >= 5_000_000_000 ? .steady : .recent

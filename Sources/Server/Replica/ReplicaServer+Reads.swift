@@ -10,15 +10,15 @@ extension ReplicaServer {
     private static let retryInterval: UInt64 = 500_000_000
 
     @inline(__always)
-    package var readsAtOnce: Bool { core.readsAtOnce }
+    package var canReadLocally: Bool { core.readsAtOnce }
 
     /// Runs `body` once the applied state includes everything that was acknowledged before this call, or with an error.
     package func linearizable(_ body: @escaping (GRPCStatus?) -> Void) {
         guard !isStopped, !isExpelled else { return body(EtcdError.stopped) }
-        if readsAtOnce { return body(nil) }
+        if canReadLocally { return body(nil) }
         guard core.reads.waitingCount < ReplicaServer.waitingMax else { return body(EtcdError.tooManyRequests) }
         core.reads.add((loop.now, body))
-        loop.turnAgain()
+        loop.iterateAgain()
     }
 
     /// The same for lease calls, which clients expect to survive an election.
@@ -32,14 +32,14 @@ extension ReplicaServer {
         attempt()
     }
 
-    func askForReads() {
-        for read in core.askForReads(id: readIDs.next(), now: loop.now) { read.body(nil) }
+    func requestReadIndex() {
+        for read in core.requestReadIndex(id: readIDs.next(), now: loop.now) { read.body(nil) }
     }
 
-    func confirmed(_ answers: [ReadState]) {
-        for answer in answers { core.reads.confirm(answer, now: loop.now) }
+    func confirmed(_ responses: [ReadState]) {
+        for response in responses { core.reads.confirm(response, now: loop.now) }
         runConfirmedReads()
-        askForReads()
+        requestReadIndex()
     }
 
     func runConfirmedReads() { run(core.reads.takeReady(applied: state.appliedIndex)) }
@@ -54,14 +54,14 @@ extension ReplicaServer {
         }
     }
 
-    func failAskedReads(_ status: GRPCStatus) {
-        let failed = core.reads.takeAsked()
+    func failInFlightReads(_ status: GRPCStatus) {
+        let failed = core.reads.takeInFlight()
         metrics.readIndexesFailed += UInt64(failed.count)
         for read in failed { read.body(status) }
     }
 
     func failReads(_ status: GRPCStatus) {
-        failAskedReads(status)
+        failInFlightReads(status)
         for read in core.reads.takeAll() { read.body(status) }
     }
 
@@ -81,7 +81,7 @@ extension ReplicaServer {
                 "waiting for ReadIndex response took too long, retrying",
                 [
                     ("sent-request-id", Hexadecimal.encode(token)),
-                    ("retry-timeout", SlowRequest.shown(ReplicaServer.retryInterval)),
+                    ("retry-timeout", RequestLogFormat.duration(ReplicaServer.retryInterval)),
                 ])
         }
     }

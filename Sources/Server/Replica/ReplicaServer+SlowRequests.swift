@@ -8,18 +8,18 @@ import Raft
 import StateMachine
 
 /// The timing of the most recent WAL sync.
-package struct SyncTime {
+package struct SyncTiming {
     var took: UInt64 = 0
     package var ended: UInt64 = 0
 }
 
 /// Rate-limits slow request logs, which would slow an overloaded member down further, and counts the suppressed lines.
-struct SlowRequestLimit {
+struct SlowRequestLogLimiter {
     static let perSecond = 50
 
     private var second: UInt64 = 0
     private var count = 0
-    private var untold = 0
+    private var suppressed = 0
 
     /// Returns the number of lines suppressed since the last admitted one, or nil if this line must be suppressed.
     mutating func admit(at now: UInt64) -> Int? {
@@ -28,18 +28,18 @@ struct SlowRequestLimit {
             count = 0
         }
         guard count < Self.perSecond else {
-            untold += 1
+            suppressed += 1
             return nil
         }
         count += 1
-        defer { untold = 0 }
-        return untold
+        defer { suppressed = 0 }
+        return suppressed
     }
 }
 
 extension ReplicaServer {
     /// Logs the request in `data` if it was slow. `answer` is the size of its response.
-    func noteSlowRequest(_ waiter: Waiter, _ data: Bytes, answer: Int) {
+    func noteSlowRequest(_ waiter: Waiter, _ data: Bytes, response: Int) {
         // Every put comes through here, so the clock is read only when the request may have been slow.
         let limit = min(settings.slowRequest, settings.slowApply)
         guard
@@ -57,20 +57,20 @@ extension ReplicaServer {
         guard let untold = slowRequestLimit.admit(at: now) else { return }
         let expected = took > settings.slowRequest ? settings.slowRequest : settings.slowApply
         var fields: [(String, String)] = [
-            ("took", SlowRequest.shown(took)), ("expected-duration", SlowRequest.shown(expected)), ("prefix", ""),
-            ("request", SlowRequest.text(data)), ("response", "size:\(answer)"),
-            ("until-committed", SlowRequest.shown(turn - waiter.started)),
+            ("took", RequestLogFormat.duration(took)), ("expected-duration", RequestLogFormat.duration(expected)), ("prefix", ""),
+            ("request", RequestLogFormat.text(data)), ("response", "size:\(response)"),
+            ("until-committed", RequestLogFormat.duration(turn - waiter.started)),
         ]
         fields += partsUntilCommitted(started: waiter.started, committed: turn)
-        fields += [("applying", SlowRequest.shown(applying)), ("pending", "\(waiters.count)"), ("suppressed", "\(untold)")]
+        fields += [("applying", RequestLogFormat.duration(applying)), ("pending", "\(waiters.count)"), ("suppressed", "\(untold)")]
         warn("apply request took too long", fields)
-        guard took > settings.slowRequest, let method = SlowRequest.method(data) else { return }
+        guard took > settings.slowRequest, let method = RequestLogFormat.method(data) else { return }
         // The same information in etcd's format, which tools search for.
         warn(
             "request stats",
             [
-                ("time spent", SlowRequest.shown(took)), ("response type", method),
-                ("request size", "\(data.count)"), ("response size", "\(answer)"), ("request content", SlowRequest.text(data)),
+                ("time spent", RequestLogFormat.duration(took)), ("response type", method),
+                ("request size", "\(data.count)"), ("response size", "\(response)"), ("request content", RequestLogFormat.text(data)),
             ])
     }
 
@@ -79,9 +79,9 @@ extension ReplicaServer {
     private func partsUntilCommitted(started: UInt64, committed: UInt64) -> [(String, String)] {
         guard let disk = written(since: started) else { return [("last-fdatasync", "before it")] }
         return [
-            ("queue", SlowRequest.shown(disk.begin - started)), ("log", SlowRequest.shown(disk.end - disk.begin)),
-            ("majority", SlowRequest.shown(committed - min(committed, disk.end))),
-            ("last-fdatasync", SlowRequest.shown(lastSync.took)),
+            ("queue", RequestLogFormat.duration(disk.begin - started)), ("log", RequestLogFormat.duration(disk.end - disk.begin)),
+            ("majority", RequestLogFormat.duration(committed - min(committed, disk.end))),
+            ("last-fdatasync", RequestLogFormat.duration(lastSync.took)),
         ]
     }
 
@@ -93,13 +93,14 @@ extension ReplicaServer {
 
     /// Logs at most once per second, because whatever delays one heartbeat also delays the next.
     func noteLateHeartbeat(by exceeded: UInt64) {
-        guard loop.now > lateHeartbeatTold + 1_000_000_000 else { return }
-        lateHeartbeatTold = loop.now
+        guard loop.now > lateHeartbeatLoggedAt + 1_000_000_000 else { return }
+        lateHeartbeatLoggedAt = loop.now
         warn(
             "leader failed to send out heartbeat on time; took too long, leader is overloaded likely from slow disk",
             [
-                ("heartbeat-interval", SlowRequest.shown(settings.heartbeat)),
-                ("expected-duration", SlowRequest.shown(2 * settings.heartbeat)), ("exceeded-duration", SlowRequest.shown(exceeded)),
+                ("heartbeat-interval", RequestLogFormat.duration(settings.heartbeat)),
+                ("expected-duration", RequestLogFormat.duration(2 * settings.heartbeat)),
+                ("exceeded-duration", RequestLogFormat.duration(exceeded)),
             ])
     }
 
@@ -109,20 +110,20 @@ extension ReplicaServer {
         warn(
             "linearizable read took too long",
             [
-                ("took", SlowRequest.shown(took)), ("expected-duration", SlowRequest.shown(settings.slowRequest)),
-                ("until-asked", SlowRequest.shown(max(asked, started) - started)),
-                ("until-confirmed", SlowRequest.shown(max(confirmed, asked) - asked)),
-                ("until-applied", SlowRequest.shown(loop.now &- max(confirmed, asked))), ("suppressed", "\(untold)"),
+                ("took", RequestLogFormat.duration(took)), ("expected-duration", RequestLogFormat.duration(settings.slowRequest)),
+                ("until-asked", RequestLogFormat.duration(max(asked, started) - started)),
+                ("until-confirmed", RequestLogFormat.duration(max(confirmed, asked) - asked)),
+                ("until-applied", RequestLogFormat.duration(loop.now &- max(confirmed, asked))), ("suppressed", "\(untold)"),
             ])
     }
 }
 
 /// Describes a proposed request in one line.
-package enum SlowRequest {
+package enum RequestLogFormat {
     private static let keyBytesShown = 128
 
     /// Chooses the unit of a duration like etcd, but shows only whole numbers.
-    package static func shown(_ nanoseconds: UInt64) -> String {
+    package static func duration(_ nanoseconds: UInt64) -> String {
         if nanoseconds < 1_000 { return "\(nanoseconds)ns" }
         return nanoseconds < 1_000_000 ? "\(nanoseconds / 1_000)\u{b5}s" : "\(nanoseconds / 1_000_000)ms"
     }

@@ -31,7 +31,7 @@ extension ReplicaServer {
 
     package func submitBatch(force: Bool) {
         // The store never gets half an entry. What was applied before a long one was submitted when it began.
-        guard state.hasBatch, longEntry == nil else { return }
+        guard state.hasBatch, incrementalApply == nil else { return }
         let now = loop.now
         let isDue = core.batches.isDue(state, now: now, interval: settings.batchInterval, operationsMax: settings.batchLimit)
         let index = state.appliedIndex, appliedTerm = state.appliedTerm
@@ -83,7 +83,7 @@ extension ReplicaServer {
     /// copied would leave the new pages half empty.
     package func defragment(_ done: @escaping (DefragmentationError?) -> Void) {
         defragmentationWaiters.append(done)
-        loop.turnAgain()
+        loop.iterateAgain()
     }
 
     private func startDefragmentation() {
@@ -130,7 +130,7 @@ extension ReplicaServer {
         // Forgets many entries at once, but fewer when the settings keep only few.
         let step = isAlone ? 1_000 : min(1_000, settings.catchUpEntries)
         let bytes = connectedPeers.isEmpty ? ReplicaServer.unsentBytesMost : ReplicaServer.catchUpBytesMost
-        if let index = core.batches.forgettable(core.raft, kept: kept, atLeast: step, bytesMost: bytes) { raft.compact(to: index) }
+        if let index = core.batches.compactableIndex(core.raft, kept: kept, atLeast: step, bytesMost: bytes) { raft.compact(to: index) }
     }
 
     /// True during a transfer and shortly after it.
@@ -141,7 +141,7 @@ extension ReplicaServer {
         let directory = directory.snap
         transfers.run(
             loop,
-            { () -> Result<LogSnapshots.Times, LogError> in
+            { () -> Result<SnapFileManager.Times, LogError> in
                 do throws(LogError) { return .success(try directory.save(file)) } catch { return .failure(error) }
             },
             { [weak self] result in
@@ -171,7 +171,7 @@ extension ReplicaServer {
         try snapshots.marked(mark, keepingSegments: keepsLog)
     }
 
-    private func observe(_ times: LogSnapshots.Times) {
+    private func observe(_ times: SnapFileManager.Times) {
         guard let families else { return }
         families.debugging.snapSaveMarshallingDurationSeconds.observe(nanoseconds: times.encoding)
         families.snap.fsyncDurationSeconds.observe(nanoseconds: times.writing)
@@ -181,24 +181,24 @@ extension ReplicaServer {
     // MARK: Work in slices
 
     func compactSlice() {
-        if longEntry != nil { return }
+        if incrementalApply != nil { return }
         guard state.kv.isCompacting else { return finishCompactions() }
         // Deletions become durable with their batch. Too many batches in the queue would delay puts.
-        if core.batches.count > 4 || state.kv.isCompactionHeld { return }
+        if core.batches.count > 4 || state.kv.isCompactionBlocked { return }
         let began = Linux.Clock.monotonic()
         let end = sliceEnd(least: 500_000)
         var isFinished: Bool
         repeat {
             isFinished = state.kv.compactionStep(budget: 250)
-        } while !isFinished && !state.kv.isCompactionHeld && Linux.Clock.monotonic() < end
+        } while !isFinished && !state.kv.isCompactionBlocked && Linux.Clock.monotonic() < end
         noteCompaction(began, isFinished: isFinished)
-        if !isFinished { loop.turnAgain() } else { finishCompactions() }
+        if !isFinished { loop.iterateAgain() } else { finishCompactions() }
     }
 
     /// The index and the store are compacted in the same slices, so one pause counts for both.
     private func noteCompaction(_ began: UInt64, isFinished: Bool) {
         let now = Linux.Clock.monotonic()
-        turns.note("compaction", now &- began)
+        iterationTimes.note("compaction", now &- began)
         let pause = Double(now - began) / 1e6
         families?.debugging.mvccIndexCompactionPauseDurationMilliseconds.observe(pause)
         guard isFinished else {
@@ -219,7 +219,7 @@ extension ReplicaServer {
         compactionWaiters = []
         // "Physically" means that the records are gone from the store, not only from memory.
         whenStored { [weak self] in
-            for waiter in waiting { self?.respond(waiter.reply, .success(waiter.answer)) }
+            for waiter in waiting { self?.respond(waiter.reply, .success(waiter.response)) }
         }
     }
 
@@ -228,8 +228,8 @@ extension ReplicaServer {
         let began = Linux.Clock.monotonic()
         let end = sliceEnd(least: 300_000)
         while !hub.catchUp(state.kv, watches), Linux.Clock.monotonic() < end {}
-        if hub.hasLagging { loop.turnAgain() }
-        turns.note("history for watchers", Linux.Clock.monotonic() &- began)
+        if hub.hasLagging { loop.iterateAgain() }
+        iterationTimes.note("history for watchers", Linux.Clock.monotonic() &- began)
     }
 }
 

@@ -94,7 +94,7 @@ extension ReplicaServer {
         transferGrace = loop.now + 30_000_000_000
         if ok { report("sent database snapshot", [("remote-peer-id", "\(id)")]) } else { raft.reportUnreachable(id) }
         raft.reportSnapshot(to: id, succeeded: ok)
-        loop.turnAgain()
+        loop.iterateAgain()
     }
 
     // MARK: Receiving
@@ -102,13 +102,13 @@ extension ReplicaServer {
     package func receivedSnapshot(_ message: Message, _ database: ReceivedDatabase) {
         guard !isStopped, let snapshot = message.snapshot else { return }
         // A snapshot requested for a repair is obsolete once the member is running.
-        if message.context == Self.mendingMark || !raft.isWellFormed(message) { return discard(database) }
+        if message.context == Self.repairMarker || !raft.isWellFormed(message) { return discard(database) }
         // Only one transfer at a time. The sender notices that this one is missing, and sends it again.
         if isInstalling || received != nil { return discard(database) }
         let kept: ReceivedDatabase =
             switch database {
             case .image: .image(path: directory.snap.imagePath(snapshot.metadata.index))
-            case .store: .store(folder: directory.receivedStore)
+            case .store: .store(directory: directory.receivedStore)
             }
         if kept != database {
             do throws(SystemError) {
@@ -128,14 +128,14 @@ extension ReplicaServer {
             received = nil
             discard(kept)
         }
-        loop.turnAgain()
+        loop.iterateAgain()
     }
 
     /// Files that cannot be removed now are found at the next start.
     private func discard(_ database: ReceivedDatabase) {
         switch database {
         case .image(let path): _ = unsafe unlink(path)
-        case .store(let folder): try? FileSystem.removeFlatDirectory(folder)
+        case .store(let directory): try? FileSystem.removeFlatDirectory(directory)
         }
     }
 
@@ -161,7 +161,7 @@ extension ReplicaServer {
             }
             return
         }
-        let new = directory.store + ".new", sums = directory.storeHasSums
+        let new = directory.store + ".new", sums = directory.storeHasChecksums
         transfers.run(
             loop,
             { () -> Result<Void, ImageLoadError> in
@@ -180,8 +180,8 @@ extension ReplicaServer {
 
     private func install(_ snapshot: Snapshot, _ new: String) {
         let known = state.kv.currentRevision
-        state.kv.hide()
-        state.kv.endTurn()
+        state.kv.retractIndex()
+        state.kv.releaseView()
         store.cancelDefragmentation()
         store.waitUntilCommitted()
         let opened: LMDBStore
@@ -214,7 +214,7 @@ extension ReplicaServer {
         for body in waiting { body() }
         runConfirmedReads()
         report("applied snapshot", [("current-applied-index", "\(state.appliedIndex)")])
-        loop.turnAgain()
+        loop.iterateAgain()
     }
 }
 

@@ -39,7 +39,7 @@ package final class ReplicaServer {
         package var batchLimit = 1_000
         package var progressInterval: UInt64 = 600_000_000_000
         /// The etcd compatibility version; nil to follow the cluster version, or `joinedAt` until that is known.
-        package var level: Level?
+        package var compatibilityVersion: CompatibilityVersion?
         package var joinedAt: ClusterVersion?
         package var slowRequest: UInt64 = 300_000_000
         package var slowApply: UInt64 = 100_000_000
@@ -48,9 +48,9 @@ package final class ReplicaServer {
         package var advancesFirstElection = true
         package var leaseCheckpoints = false
         /// A file outside the data directory that records what this member has acknowledged; empty for none.
-        package var promiseFile = ""
+        package var ackWatermarkFile = ""
         /// How long a client may stop reading a snapshot that it has requested.
-        package var snapshotPatience: UInt64 = 60_000_000_000
+        package var snapshotTimeout: UInt64 = 60_000_000_000
 
         package init() {}
 
@@ -68,7 +68,7 @@ package final class ReplicaServer {
     }
 
     /// The size of one chunk of a large response; see `RangeOptions.weight`.
-    package static var largePieceWeight: Int { 256 << 10 }
+    package static var largeChunkWeight: Int { 256 << 10 }
 
     typealias Proposal = WaitingProposals.Proposal
 
@@ -92,22 +92,22 @@ package final class ReplicaServer {
 
     /// Set by the client API, which clears it before it is deallocated.
     package unowned var watches: (any WatchSink)?
-    package var server: GRPCServer?
+    package var server: HTTPServer?
     package var onHalt: (String) -> Void = { _ in }
     /// Called when this member has been removed from the cluster and must stop for good.
     package var onRemoved: (String) -> Void = { _ in }
     package var onAlarmsChanged: () -> Void = {}
     package var onPermissionsChanged: () -> Void = {}
-    /// Completes access log records. `followExpiry` returns the reply that records the keys of an expired lease.
+    /// Completes access log records. `makeLeaseExpiryReply` returns the reply that records the keys of an expired lease.
     package var accessLog: (any AccessRecorder)?
-    package var followExpiry: () -> Reply = { .nobody }
+    package var makeLeaseExpiryReply: () -> Reply = { .discard }
     /// Streams a large response: its encoded beginning, then the remainder. If nil, responses are encoded in full.
-    package var sendLarge: ((Reply, Bytes, AnswerRest) -> Void)?
+    package var sendLarge: ((Reply, Bytes, ResponseCursor) -> Void)?
     package var onLeaderChanged: () -> Void = {}
     package var onVersionChanged: () -> Void = {}
     package var onCompacted: (Int64) -> Void = { _ in }
-    package var servePage: (PeerPage, @escaping (PeerPageAnswer) -> Void) -> Void = { _, answer in
-        answer(.error(503, "not ready"))
+    package var servePeerEndpoint: (PeerEndpoint, @escaping (PeerEndpointResponse) -> Void) -> Void = { _, completeProposal in
+        completeProposal(.error(503, "not ready"))
     }
     package var report: (String, [(String, String)]) -> Void = { _, _ in }
     /// Logs a warning.
@@ -128,26 +128,26 @@ package final class ReplicaServer {
     package var waitingProposals: Int { waiters.count }
     package internal(set) var isStopped = false
     /// The member stopped for a reason that a restart does not fix. An operator has to act.
-    package private(set) var needsHelp = false
+    package private(set) var needsOperator = false
     /// The member was removed from the cluster and is about to stop.
     package private(set) var isExpelled = false
 
     /// The last heartbeat, in monotonic nanoseconds.
     var lastTick: UInt64 = 0
     private var isExpiringLeases = false
-    var lateHeartbeatTold: UInt64 = 0
-    var lastBreath: UInt64 = 0
-    var lastSignOfLife: UInt64 = 0
-    var isBreathing = false
-    var held: HeldBreath?
+    var lateHeartbeatLoggedAt: UInt64 = 0
+    var lastRaftService: UInt64 = 0
+    var lastLinkHeartbeat: UInt64 = 0
+    var isServicingRaft = false
+    var deferredReady: DeferredReady?
     /// The entry that is being applied in slices.
-    package var longEntry: LongEntry?
+    package var incrementalApply: IncrementalApply?
     /// Committed entries that wait while applying pauses, and the one before them.
     var unapplied: (entries: ArraySlice<Entry>, after: LogIndex)?
     /// The time that the current loop iteration spent on requests.
     private(set) var requestsTook: UInt64 = 0
-    package var turns = TurnTimes()
-    package var windows = ReadWindows()
+    package var iterationTimes = IterationTimes()
+    package var publishedViews = PublishedViews()
     /// When the current compaction was accepted; 0 when there is none.
     var compactionStarted: UInt64 = 0
 
@@ -157,7 +157,7 @@ package final class ReplicaServer {
     var waiters: PendingProposals<Waiter>
     var output: Bytes = []
     package let quotas = PrefixQuotas()
-    var compactionWaiters: [(revision: Int64, reply: Reply, answer: Bytes)] = []
+    var compactionWaiters: [(revision: Int64, reply: Reply, response: Bytes)] = []
     var defragmentationWaiters: [(DefragmentationError?) -> Void] = []
 
     // Consensus
@@ -167,17 +167,17 @@ package final class ReplicaServer {
     /// Requests that began before this time were offered to earlier leaders.
     var formerOffered: UInt64 = 0
     var lastTicket: WriteTicket = 0
-    package var lastSync = SyncTime()
-    var slowRequestLimit = SlowRequestLimit()
+    package var lastSync = SyncTiming()
+    var slowRequestLimit = SlowRequestLogLimiter()
     var syncStarted: UInt64 = 0
     var syncPolicy = SyncPolicy()
     /// Long reads are in progress, so the main thread has work to do while the WAL syncs.
     package var hasLongReads = false
     /// The moving average of sync times in nanoseconds, and when it was last reported as too high.
     var usualSync: UInt64 = 0
-    var slowDiskTold: UInt64 = 0
+    var slowDiskLoggedAt: UInt64 = 0
     /// When refused writes were last reported.
-    var backlogTold: UInt64 = 0
+    var backlogLoggedAt: UInt64 = 0
     var isMembershipDirty = true
     var connectedPeers: [MemberID] = []
 
@@ -185,15 +185,15 @@ package final class ReplicaServer {
 
     // Store
     var submitTimer: TimerID?
-    let snapshots: LogSnapshots
+    let snapshots: SnapFileManager
     /// A .snap file must cover this entry soon, however few entries there were since the last file; see `snapshotNeeded`.
     var snapshotNeededAt: LogIndex = 0
     /// The last entry in a form that crashes 3.7 members.
     var legacyIndex: LogIndex
     var quotaAlarmProposed = false
     /// Whether this member is a candidate.
-    var stands = false
-    private(set) var remembrance: Remembrance!
+    var isCandidate = false
+    private(set) var ackWatermarks: AckWatermarkStore!
     private var beats = 0
 
     // Transfers
@@ -216,7 +216,7 @@ package final class ReplicaServer {
         makeState = opened.makeState
         openStore = opened.openStore
         legacyIndex = opened.restart.entries.last { $0.isLegacy }?.index ?? 0
-        snapshots = LogSnapshots(
+        snapshots = SnapFileManager(
             opened.log, opened.directory.snap, every: settings.snapshotCount, lastIndex: opened.snapshotIndex,
             indexes: opened.snapshotIndexes, bytesRead: opened.restart.entries.reduce(0) { $0 + $1.weight })
         hub = WatchHub(seed: Linux.Clock.monotonic())
@@ -228,14 +228,14 @@ package final class ReplicaServer {
         raftSettings.preVote = settings.preVote
         core = MemberCore(
             RaftNode(settings: raftSettings, seed: Linux.Clock.wall() ^ opened.identity.member.rawValue, restart: opened.restart),
-            opened.state, silentAfter: opened.silentAfter)
+            opened.state, fencedAfter: opened.fencedAfter)
         leaderlessSince = loop.now
-        remembrance = Remembrance(self, silentAfter: opened.silentAfter)
-        loop.atEndOfTurn { [unowned self] in turn() }
-        opened.breather.pause = { [unowned self] in breathe() }
-        var diskWaits = DiskWaits()
-        opened.breather.lookAtDisk = { diskWaits.hasNew(turn: loop.turns) }
-        watchTurns()
+        ackWatermarks = AckWatermarkStore(self, fencedAfter: opened.fencedAfter)
+        loop.atEndOfIteration { [unowned self] in runIteration() }
+        opened.yieldPoint.onYield = { [unowned self] in serviceRaft() }
+        var diskWaits = DiskStallDetector()
+        opened.yieldPoint.diskStallCheck = { diskWaits.hasStalled(turn: loop.iterations) }
+        observeIterations()
         setClock()
     }
 
@@ -248,16 +248,16 @@ package final class ReplicaServer {
     }
     /// Whether this leader has applied an entry of its own term. Only then does it know what is committed, and may it decide about
     /// leases.
-    package var leadsForSure: Bool { core.leadsForSure }
+    package var isEstablishedLeader: Bool { core.isEstablishedLeader }
     /// The last entry that is durable in the store.
     package var storedIndex: LogIndex { core.batches.storedIndex }
 
     /// The etcd compatibility version that this member presents to clients and peers.
-    package var level: Level {
-        if let level = settings.level { return level }
-        return (state.membership.version ?? settings.joinedAt).map { Level.least(for: $0) } ?? .usual
+    package var compatibilityVersion: CompatibilityVersion {
+        if let level = settings.compatibilityVersion { return level }
+        return (state.membership.version ?? settings.joinedAt).map { CompatibilityVersion.least(for: $0) } ?? .standard
     }
-    package var serverVersion: String { "\(level.release)" }
+    package var serverVersion: String { "\(compatibilityVersion.release)" }
 
     package var term: Term { raft.term }
     package var committed: LogIndex { raft.commitIndex }
@@ -266,18 +266,18 @@ package final class ReplicaServer {
     package var isLearner: Bool { raft.isLearner }
     package var hasLeader: Bool { raft.leader != .none }
     package var peerStatus: [RaftNode.PeerStatus] { raft.peerStatus }
-    package var raftRole: Raft.Role { raft.role }
+    package var raftRole: Raft.RaftRole { raft.role }
     package var vote: MemberID { raft.vote }
     /// Whether the member is fenced after losing data: it neither votes nor campaigns.
-    package var isSilent: Bool { raft.silentAfter != nil }
+    package var isFenced: Bool { raft.fencedAfter != nil }
 
     /// Why this member cannot recover lost data; nil when it can, or when nothing was lost.
-    package var lossForGood: String? {
-        guard isAlone, let term = raft.silentAfter else { return nil }
+    package var unrecoverableLoss: String? {
+        guard isAlone, let term = raft.fencedAfter else { return nil }
         return
             "\(settings.dataDirectory) is older than what this member has acknowledged in term \(term); it ends at entry \(raft.lastIndex)."
             + " It is the only voter, so no other member has the missing data. Restore the newest data or, to accept the loss of the "
-            + "later writes: rm -f \(settings.promiseFile) \(directory.silenceFile)"
+            + "later writes: rm -f \(settings.ackWatermarkFile) \(directory.fencingFile)"
     }
 
     /// Whether this member is the only voter, in which case nothing was acknowledged that it has not applied.
@@ -291,7 +291,7 @@ package final class ReplicaServer {
         // Apply the committed entries first, including a new cluster's member list, because they determine the voters.
         driveToTheEnd()
         if isStopped { return }
-        remembrance.begin()
+        ackWatermarks.begin()
         if isAlone {
             raft.campaign()
         } else if settings.advancesFirstElection {
@@ -300,7 +300,7 @@ package final class ReplicaServer {
             for _ in 0..<max(0, settings.electionTicks - 3) { raft.tick() }
         }
         tick()
-        loop.turnAgain()
+        loop.iterateAgain()
     }
 
     // MARK: Proposing
@@ -326,7 +326,7 @@ package final class ReplicaServer {
         if case .fail = Failpoint.memberPropose.hit() { return respond(reply, .failure(EtcdError.timeout)) }
         let now = loop.now
         var id: UInt64
-        if case .nobody = reply {
+        if case .discard = reply {
             id = waiters.anonymousID()
         } else {
             id = waiters.add(
@@ -335,7 +335,7 @@ package final class ReplicaServer {
         var header = RequestHeader()
         header.id = id
         if !who.user.isEmpty {
-            header.username = AnyText(who.user)
+            header.username = ByteString(who.user)
             header.authRevision = who.authRevision
         }
         var data: Bytes = []
@@ -365,18 +365,18 @@ package final class ReplicaServer {
 
     package func respond(_ reply: Reply, _ result: Result<Bytes, GRPCStatus>) {
         switch reply {
-        case .nobody: break
+        case .discard: break
         case .body(let body): body(result)
-        case .pieces(let taker): taker.whole(result)
+        case .chunks(let taker): taker.whole(result)
         case .call(let call):
             switch result {
             case .success(let bytes): server?.reply(call, bytes)
             case .failure(let status): server?.finish(call, status)
             }
-        case .noted(let call, let note):
+        case .logged(let call, let note):
             accessLog?.end(note, result)
             respond(.call(call), result)
-        case .told(let call):
+        case .intercepted(let call):
             call.end(result)
             respond(call.reply, result)
         }
@@ -384,20 +384,20 @@ package final class ReplicaServer {
 
     // MARK: The loop iteration
 
-    private func turn() {
+    private func runIteration() {
         guard !isStopped else { return }
         requestsTook = setClock() &- loop.now
-        turns.note("requests", requestsTook)
+        iterationTimes.note("requests", requestsTook)
         core.proposals.offer(to: &core.raft)
-        askForReads()
+        requestReadIndex()
         drive()
         guard !isStopped else { return }
-        remembrance.noteElection()
+        ackWatermarks.recordIfNeeded()
         submitBatch(force: false)
         compactSlice()
-        windows.show(self)
+        publishedViews.publish(self)
         catchUpSlice()
-        state.kv.endTurn()
+        state.kv.releaseView()
     }
 
     /// Returns the monotonic time.
@@ -422,7 +422,7 @@ package final class ReplicaServer {
         lastTick = loop.now
         raft.tick()
         beats += 1
-        remembrance.tick(isSecond: beats % max(1, Int(1_000_000_000 / settings.heartbeat)) == 0)
+        ackWatermarks.tick(isSecond: beats % max(1, Int(1_000_000_000 / settings.heartbeat)) == 0)
         let now = loop.now
         for waiter in waiters.expire(now: now) {
             metrics.proposalsFailed += 1
@@ -460,12 +460,12 @@ package final class ReplicaServer {
     private func expireLeases() {
         guard !isStopped else { return }
         for lease in core.takeExpiredLeases(max: 64) { revoke(expired: lease) }
-        isExpiringLeases = leadsForSure && state.lessor.isBehind
+        isExpiringLeases = isEstablishedLeader && state.lessor.isBehind
         guard isExpiringLeases else { return }
-        loop.afterTurn { [weak self] in
+        loop.afterIteration { [weak self] in
             self?.expireLeases()
             // Revocations are proposed in a loop iteration.
-            self?.loop.turnAgain()
+            self?.loop.iterateAgain()
         }
     }
 
@@ -473,7 +473,7 @@ package final class ReplicaServer {
         var request = LeaseRevokeRequest()
         request.id = lease.rawValue
         metrics.leasesExpired += 1
-        propose(RequestKind.leaseRevoke, request.encoded().rawSpan, rootIdentity, 0, followExpiry(), onlyIn: raft.term)
+        propose(RequestKind.leaseRevoke, request.encoded().rawSpan, rootIdentity, 0, makeLeaseExpiryReply(), onlyIn: raft.term)
     }
 
     /// The server's own requests pass all permission checks.
@@ -493,14 +493,14 @@ package final class ReplicaServer {
     package func extend(_ lease: LeaseID) { _ = renew(lease, isCounted: false) }
 
     private func checkpointLeases() {
-        if settings.leaseCheckpoints, leadsForSure { proposeCheckpoints(state.lessor.takeCheckpoints(now: state.clock.now)) }
+        if settings.leaseCheckpoints, isEstablishedLeader { proposeCheckpoints(state.lessor.takeCheckpoints(now: state.clock.now)) }
     }
 
     private func proposeCheckpoints(_ due: [(id: LeaseID, remainingTTL: Int64)]) {
         guard !due.isEmpty else { return }
         var request = LeaseCheckpointRequest()
         request.checkpoints = due.map { LeaseCheckpoint(id: $0.id.rawValue, remainingTTL: $0.remainingTTL) }
-        propose(RequestKind.leaseCheckpoint, request.encoded().rawSpan, .anonymous, 0, .nobody, onlyIn: raft.term)
+        propose(RequestKind.leaseCheckpoint, request.encoded().rawSpan, .anonymous, 0, .discard, onlyIn: raft.term)
     }
 
     // MARK: Quota
@@ -510,13 +510,13 @@ package final class ReplicaServer {
         for prefix in quotas.ignored.prefix(8) {
             warn(
                 "a quota is not enforced: its limit is not a number of bytes, or there are too many quotas",
-                [("prefix", AccessKeyText.text(prefix)), ("most", "\(PrefixQuotas.countMax)")])
+                [("prefix", AccessLogKeyEscaping.text(prefix)), ("most", "\(PrefixQuotas.countMax)")])
         }
     }
 
     /// Compares the quota with the bytes in use, so freed pages count as free space without a defragmentation. Pages pinned by an open read
     /// do not, because the file grows by that much.
-    package func hasRoom(for cost: Int) -> Bool {
+    package func fitsQuota(for cost: Int) -> Bool {
         QuotaCost.fits(cost: cost, allocatedBytes: store.usedBytes + store.pinnedBytes, quota: settings.quotaBytes)
     }
 
@@ -541,7 +541,7 @@ package final class ReplicaServer {
     /// the alarm, so after it was disarmed it stays off until the next write.
     func checkQuota() {
         guard !quotaAlarmProposed, settings.quotaBytes != nil, !state.alarms.isOutOfSpace else { return }
-        if !hasRoom(for: 1) { raiseNoSpace() }
+        if !fitsQuota(for: 1) { raiseNoSpace() }
     }
 
     // MARK: Shutdown
@@ -550,31 +550,31 @@ package final class ReplicaServer {
     /// something that it cannot apply.
     func halt(_ reason: String) {
         guard !isStopped else { return }
-        if isBreathing {
+        if isServicingRaft {
             // Clients are failed when the current long work is done.
-            if held == nil { held = HeldBreath() }
-            held?.halt = reason
+            if deferredReady == nil { deferredReady = DeferredReady() }
+            deferredReady?.halt = reason
             return
         }
         isStopped = true
-        failEverybody()
+        failAllWaiters()
         onHalt(reason)
     }
 
     /// A committed entry cannot be applied.
     func halt(_ reason: HaltReason) {
-        needsHelp = true
+        needsOperator = true
         halt("\(reason)")
     }
 
     /// Fails waiting requests and rejects new ones, because peers ignore a removed member and they would never complete.
     func expel() {
         isExpelled = true
-        failEverybody()
+        failAllWaiters()
     }
 
-    private func failEverybody() {
-        state.kv.hide()
+    private func failAllWaiters() {
+        state.kv.retractIndex()
         for waiter in waiters.takeAll() { respond(waiter.reply, .failure(EtcdError.stopped)) }
         failReads(EtcdError.stopped)
     }
@@ -589,11 +589,11 @@ package final class ReplicaServer {
     }
 
     /// Hands the leadership over before a planned stop, if another member can take it. Calls `done` then, or after a while.
-    package func handOver(_ done: @escaping () -> Void) {
+    package func transferLeadershipBeforeStop(_ done: @escaping () -> Void) {
         guard raft.isLeader, !isAlone, !isStopped, !isExpelled, let target = successor(of: identity.member) else { return done() }
         report("leadership transfer starting", [("current-leader-member-id", "\(identity.member)"), ("transferee-member-id", "\(target)")])
         raft.transferLeader(to: target)
-        loop.turnAgain()
+        loop.iterateAgain()
         let deadline = loop.now + settings.requestTimeout
         func look() {
             // Waits until the next leader is known, so that requests that arrive meanwhile can be forwarded.
@@ -612,15 +612,15 @@ package final class ReplicaServer {
         submitBatch(force: true)
         isStopped = true
         transport?.stop()
-        failEverybody()
-        state.kv.endTurn()
+        failAllWaiters()
+        state.kv.releaseView()
         for done in defragmentationWaiters { done(.cancelled) }
         defragmentationWaiters = []
         store.cancelDefragmentation()
         store.waitUntilCommitted()
         guard log.failure == nil, store.failure == nil else { return }
         saveIndex()
-        lock.leaveInOrder()
+        lock.recordCleanShutdown()
     }
 
     private func saveIndex() {

@@ -10,43 +10,43 @@ import Transport
 package enum Reply {
     case call(Call)
     /// A gRPC call with an open access log record. A separate case, because allocating an interceptor would cost as much as logging.
-    case noted(Call, AccessNote)
+    case logged(Call, AccessLogHandle)
     case body((Result<Bytes, GRPCStatus>) -> Void)
-    case pieces(PieceTaker)
-    case nobody
+    case chunks(ChunkedReply)
+    case discard
     /// Another reply, wrapped by an interceptor that observes its completion.
-    case told(any ToldCall)
+    case intercepted(any CallInterceptor)
 
     /// The underlying gRPC call, if any.
     package var call: Call? {
         switch self {
-        case .call(let call), .noted(let call, _): call
-        case .told(let told): told.reply.call
-        case .body, .pieces, .nobody: nil
+        case .call(let call), .logged(let call, _): call
+        case .intercepted(let told): told.reply.call
+        case .body, .chunks, .discard: nil
         }
     }
 
     /// Notifies the interceptors that a large response has started, or has failed to. The client may take minutes to read the remainder.
-    package func began(_ log: (any AccessRecorder)?, answerBytes: Int, _ failure: GRPCStatus?) {
+    package func began(_ log: (any AccessRecorder)?, responseBytes: Int, _ failure: GRPCStatus?) {
         switch self {
-        case .noted(_, let note): log?.end(note, answerBytes: answerBytes, failure)
-        case .told(let told):
-            told.tellAll { $0.end(answerBytes: answerBytes, failure) }
-            told.target.began(log, answerBytes: answerBytes, failure)
-        case .call, .body, .pieces, .nobody: break
+        case .logged(_, let note): log?.end(note, responseBytes: responseBytes, failure)
+        case .intercepted(let told):
+            told.notifyAll { $0.end(responseBytes: responseBytes, failure) }
+            told.target.began(log, responseBytes: responseBytes, failure)
+        case .call, .body, .chunks, .discard: break
         }
     }
 }
 
 /// A destination that can receive a large range in chunks. A class, to keep `Reply` small: replies are copied on every write.
-package final class PieceTaker {
+package final class ChunkedReply {
     let whole: (Result<Bytes, GRPCStatus>) -> Void
     /// Receives the encoded beginning and a cursor for the remainder.
-    package let rest: (Bytes, AnswerRest) -> Void
+    package let remainder: (Bytes, ResponseCursor) -> Void
 
-    package init(_ whole: @escaping (Result<Bytes, GRPCStatus>) -> Void, rest: @escaping (Bytes, AnswerRest) -> Void) {
+    package init(_ whole: @escaping (Result<Bytes, GRPCStatus>) -> Void, rest: @escaping (Bytes, ResponseCursor) -> Void) {
         self.whole = whole
-        self.rest = rest
+        self.remainder = rest
     }
 }
 
@@ -71,7 +71,7 @@ package struct Caller {
 
     package static let plain = Caller()
 
-    package static let inner: Caller = {
+    package static let internalCaller: Caller = {
         var caller = Caller()
         caller.isInternal = true
         return caller

@@ -25,7 +25,7 @@ package final class MemberCore {
     package enum Action {
         /// The term after which this member is fenced (it neither votes nor campaigns); nil if it is not fenced. Must be stored before
         /// anything else is written.
-        case noteSilence(Term?)
+        case persistFencing(Term?)
         /// Call `leadershipChanged`.
         case followLeader(SoftState)
         /// The log continues from this snapshot, whose store was received with it: record it in the WAL, and `install` the store.
@@ -42,27 +42,27 @@ package final class MemberCore {
         case confirm([ReadState])
     }
 
-    private enum Stage: UInt8 { case gather, silence, leader, snapshot, write, send, sync, apply, reads }
+    private enum Stage: UInt8 { case gather, fencing, leader, snapshot, write, send, sync, apply, reads }
 
     package var raft: RaftNode
     package private(set) var state: StateMachine
     package var proposals = WaitingProposals()
     package var reads = PendingReads()
-    package var batches: StoredBatches
+    package var batches: BatchTracker
     /// Whether this leader has applied an entry of its own term. Only then does it know what is committed, and may it decide about
     /// leases.
-    package private(set) var leadsForSure = false
+    package private(set) var isEstablishedLeader = false
 
     private var stage = Stage.gather
     private var work = Ready()
-    private var silentAfter: Term?
+    private var fencedAfter: Term?
 
-    /// `silentAfter`: the term that was stored on the disk.
-    package init(_ raft: consuming RaftNode, _ state: StateMachine, silentAfter: Term?) {
+    /// `fencedAfter`: the term that was stored on the disk.
+    package init(_ raft: consuming RaftNode, _ state: StateMachine, fencedAfter: Term?) {
         self.raft = raft
         self.state = state
-        self.silentAfter = silentAfter
-        batches = StoredBatches(storedIndex: state.appliedIndex)
+        self.fencedAfter = fencedAfter
+        batches = BatchTracker(storedIndex: state.appliedIndex)
         state.raftTerm = self.raft.term
     }
 
@@ -75,12 +75,12 @@ package final class MemberCore {
             case .gather:
                 guard raft.hasReady else { return nil }
                 work = raft.ready()
-                stage = .silence
-            case .silence:
+                stage = .fencing
+            case .fencing:
                 stage = .leader
-                if raft.silentAfter != silentAfter {
-                    silentAfter = raft.silentAfter
-                    return .noteSilence(silentAfter)
+                if raft.fencedAfter != fencedAfter {
+                    fencedAfter = raft.fencedAfter
+                    return .persistFencing(fencedAfter)
                 }
             case .leader:
                 stage = .snapshot
@@ -116,21 +116,21 @@ package final class MemberCore {
     package func leadershipChanged(_ now: SoftState) -> Bool {
         state.raftTerm = raft.term
         guard now.role != .leader else { return false }
-        let hasStopped = leadsForSure
-        leadsForSure = false
+        let hasStopped = isEstablishedLeader
+        isEstablishedLeader = false
         state.lessor.demote()
         return hasStopped
     }
 
     /// Whether reads can be served at once, because the applied state includes everything that was acknowledged. A single voter
     /// acknowledges nothing before it is applied. A voter that is being added may do so as soon as it has applied its own addition.
-    package var readsAtOnce: Bool { leadsForSure && raft.isOnlyVoter && raft.pendingConfIndex <= raft.log.applied }
+    package var readsAtOnce: Bool { isEstablishedLeader && raft.isOnlyVoter && raft.pendingConfIndex <= raft.log.applied }
 
     /// Sends a ReadIndex request for the waiting reads. Returns the reads that can run at once without one.
-    package func askForReads(id: @autoclosure () -> UInt64, now: UInt64) -> [PendingReads.Read] {
-        guard reads.mayAsk else { return [] }
+    package func requestReadIndex(id: @autoclosure () -> UInt64, now: UInt64) -> [PendingReads.Read] {
+        guard reads.mayRequest else { return [] }
         if readsAtOnce { return reads.takeWaiting() }
-        if raft.leader != .none { reads.ask(&raft, id: id(), now: now) }
+        if raft.leader != .none { reads.requestIndex(&raft, id: id(), now: now) }
         return []
     }
 
@@ -142,7 +142,7 @@ package final class MemberCore {
 
     /// The leases to revoke now. The proposals are only valid during this leadership; see `WaitingProposals`.
     package func takeExpiredLeases(max: Int) -> [LeaseID] {
-        leadsForSure ? state.lessor.takeExpired(now: state.clock.now, max: max) : []
+        isEstablishedLeader ? state.lessor.takeExpired(now: state.clock.now, max: max) : []
     }
 
     // MARK: Applying
@@ -160,8 +160,8 @@ package final class MemberCore {
 
     /// An empty entry by another member means that a change of members was refused. It does not begin a term.
     private func termBegan(_ term: Term) {
-        guard raft.isLeader, term == raft.term, !leadsForSure else { return }
-        leadsForSure = true
+        guard raft.isLeader, term == raft.term, !isEstablishedLeader else { return }
+        isEstablishedLeader = true
         state.lessor.promote(now: state.clock.now)
     }
 

@@ -13,7 +13,7 @@ package struct PendingReads {
     /// `body` receives nil when the applied state is recent enough, or otherwise the error.
     package typealias Read = (started: UInt64, body: (GRPCStatus?) -> Void)
 
-    package struct Asked {
+    package struct InFlightRequest {
         /// One for each attempt. A response to any of them will do, because all attempts began after the reads.
         var tokens: [Bytes]
         var started: UInt64
@@ -32,21 +32,21 @@ package struct PendingReads {
     private static let askedMax = 2
 
     private var waiting: [Read] = []
-    private var asked: [Asked] = []
+    private var asked: [InFlightRequest] = []
     private var confirmed: [Confirmed] = []
 
     package init() {}
 
     package var waitingCount: Int { waiting.count }
-    package var mayAsk: Bool { !waiting.isEmpty && asked.count < PendingReads.askedMax }
+    package var mayRequest: Bool { !waiting.isEmpty && asked.count < PendingReads.askedMax }
 
     package mutating func add(_ read: Read) { waiting.append(read) }
 
     /// Sends one ReadIndex request for all waiting reads. `id`: must be unique across all members, and never be reused.
-    package mutating func ask(_ raft: inout RaftNode, id: UInt64, now: UInt64) {
+    package mutating func requestIndex(_ raft: inout RaftNode, id: UInt64, now: UInt64) {
         let token = Bytes(bigEndian: id)
-        guard raft.readIndex(token) == .asked else { return }
-        asked.append(Asked(tokens: [token], started: now, lastAsked: now, reads: waiting))
+        guard raft.readIndex(token) == .requested else { return }
+        asked.append(InFlightRequest(tokens: [token], started: now, lastAsked: now, reads: waiting))
         waiting = []
     }
 
@@ -56,7 +56,7 @@ package struct PendingReads {
         var retried: [Bytes] = []
         for i in asked.indices where asked[i].lastAsked < moment {
             let previous = asked[i].tokens[asked[i].tokens.count - 1]
-            let token = raft.settings.sabotage.contains(.repeatsReadTokens) ? previous : Bytes(bigEndian: nextID())
+            let token = raft.settings.injectedBugs.contains(.repeatsReadTokens) ? previous : Bytes(bigEndian: nextID())
             retried.append(previous)
             asked[i].lastAsked = now
             asked[i].tokens.append(token)
@@ -68,8 +68,8 @@ package struct PendingReads {
     /// Called for each response. Late and repeated ones are ignored.
     package mutating func confirm(_ state: ReadState, now: UInt64) {
         guard let position = asked.firstIndex(where: { $0.tokens.contains(state.token) }) else { return }
-        let answered = asked.remove(at: position)
-        confirmed.append(Confirmed(index: state.index, asked: answered.started, confirmed: now, reads: answered.reads))
+        let responded = asked.remove(at: position)
+        confirmed.append(Confirmed(index: state.index, asked: responded.started, confirmed: now, reads: responded.reads))
     }
 
     /// Returns the reads that can run now that the state has everything up to `applied`.
@@ -87,14 +87,14 @@ package struct PendingReads {
     }
 
     /// Takes the reads whose request went to a member that no longer leads.
-    package mutating func takeAsked() -> [Read] {
+    package mutating func takeInFlight() -> [Read] {
         defer { asked = [] }
         return asked.flatMap(\.reads)
     }
 
     package mutating func takeAll() -> [Read] {
         defer { confirmed = [] }
-        return takeAsked() + takeWaiting() + confirmed.flatMap(\.reads)
+        return takeInFlight() + takeWaiting() + confirmed.flatMap(\.reads)
     }
 
     /// Takes the reads that began, or whose request did, before `moment`.

@@ -143,7 +143,7 @@ package struct BoltImage {
 
     /// Checks every page and key. Nested buckets, which etcd never uses, are an error.
     package func check() throws(BoltDamage) {
-        var seen = PageSet(Int(meta.highWater))
+        var seen = BoltPageSet(Int(meta.highWater))
         try mark(0, 2, in: &seen)
         if meta.freelist != Bolt.noFreelist { try markFreelist(&seen) }
         try checkReachable(meta.root, depth: 0, &seen)
@@ -155,7 +155,7 @@ package struct BoltImage {
         throw BoltDamage(page: UInt64(lost), "it is neither used nor free")
     }
 
-    private func checkReachable(_ id: UInt64, depth: Int, _ seen: inout PageSet) throws(BoltDamage) {
+    private func checkReachable(_ id: UInt64, depth: Int, _ seen: inout BoltPageSet) throws(BoltDamage) {
         guard depth < 64 else { throw BoltDamage(page: id, "the tree is too deep or has a cycle") }
         let page = try self.page(id)
         try mark(id, page.overflow + 1, in: &seen)
@@ -166,7 +166,7 @@ package struct BoltImage {
         for i in 0..<page.count { try checkReachable(page.branchElement(i).child, depth: depth + 1, &seen) }
     }
 
-    private func markFreelist(_ seen: inout PageSet) throws(BoltDamage) {
+    private func markFreelist(_ seen: inout BoltPageSet) throws(BoltDamage) {
         let page = try self.page(meta.freelist)
         guard page.flags == Bolt.freelist else { throw BoltDamage(page: page.id, "it is not a freelist page") }
         try mark(page.id, page.overflow + 1, in: &seen)
@@ -188,7 +188,7 @@ package struct BoltImage {
         }
     }
 
-    private func mark(_ id: UInt64, _ count: Int, in seen: inout PageSet) throws(BoltDamage) {
+    private func mark(_ id: UInt64, _ count: Int, in seen: inout BoltPageSet) throws(BoltDamage) {
         for page in Int(id)..<(Int(id) + count) where !seen.insert(page) {
             throw BoltDamage(page: UInt64(page), "it is used twice")
         }
@@ -240,7 +240,7 @@ struct KeyOrder {
     }
 }
 
-private struct PageSet {
+private struct BoltPageSet {
     private var words: [UInt64]
     private let count: Int
 

@@ -5,7 +5,7 @@
 import Digest
 import Primitives
 
-package enum SnapshotFile {
+package enum SnapshotFileLayout {
     /// Whether a file of this length ends with a digest, and the length of the database in it.
     package static func layout(fileBytes: Int) -> (imageBytes: Int, hasDigest: Bool) {
         fileBytes % 512 == SHA256Digest.digestBytes ? (fileBytes - SHA256Digest.digestBytes, true) : (fileBytes, false)

@@ -5,7 +5,7 @@ import Primitives
 extension WALEncoder {
     /// Encodes the identity and the empty snapshot record, followed by the entries, the hard state, and a record for the snapshot that
     /// covers them.
-    package static func opening(
+    package static func firstSegment(
         _ identity: LogIdentity, _ entries: [LogEntry] = [], _ state: LogState? = nil, snapshot: LogSnapshot? = nil
     ) -> Bytes {
         var encoder = WALEncoder()

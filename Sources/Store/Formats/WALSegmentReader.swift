@@ -102,7 +102,7 @@ package struct WALSegmentReader: Sendable {
     }
 
     /// Whether the window contains a part of the segment. If not, the part is requested.
-    private mutating func shows(_ part: Range<Int>) -> Bool {
+    private mutating func ensureWindow(_ part: Range<Int>) -> Bool {
         if part.lowerBound >= windowStart && part.upperBound <= windowStart + window.count { return true }
         let start = part.lowerBound
         wanted = start..<max(part.upperBound, min(count, start + windowBytes))
@@ -113,7 +113,7 @@ package struct WALSegmentReader: Sendable {
         if end != nil || wanted != nil { return nil }
         let left = count - validEnd
         if left == 0 || zeroEnd > validEnd { return try finish() }
-        guard shows(validEnd..<validEnd + min(left, WALFrame.wordBytes)) else { return nil }
+        guard ensureWindow(validEnd..<validEnd + min(left, WALFrame.wordBytes)) else { return nil }
         guard left >= WALFrame.wordBytes else {
             if isZero(validEnd..<count) { return try finish() }
             return try torn(.truncated(needed: WALFrame.wordBytes, have: left), claimedEnd: count)
@@ -124,7 +124,7 @@ package struct WALSegmentReader: Sendable {
         let needed = WALFrame.wordBytes + recordBytes + padding
         if needed > left { return try torn(.truncated(needed: needed, have: left), claimedEnd: count) }
 
-        guard shows(validEnd..<validEnd + needed) else { return nil }
+        guard ensureWindow(validEnd..<validEnd + needed) else { return nil }
         guard let record = WALTail.record(in: window, at: validEnd - windowStart)?.moved(by: windowStart) else {
             return try tornIfUnwritten(.malformed("not a log record"), recordBytes, needed)
         }
@@ -160,7 +160,7 @@ package struct WALSegmentReader: Sendable {
         if validEnd == 0 { throw damage(.malformed("the segment is empty")) }
         zeroEnd = max(zeroEnd, validEnd)
         while zeroEnd < count {
-            guard shows(zeroEnd..<zeroEnd + 1) else { return nil }
+            guard ensureWindow(zeroEnd..<zeroEnd + 1) else { return nil }
             let seen = windowStart + window.count
             guard isZero(zeroEnd..<seen) else {
                 return try torn(.malformed("data after the end of the log"), claimedEnd: validEnd)
@@ -178,9 +178,9 @@ package struct WALSegmentReader: Sendable {
         var start = validEnd + WALFrame.wordBytes
         let stop = start + recordBytes
         while start < stop {
-            let pieceEnd = min(stop, (start / WALSegmentReader.sectorBytes + 1) * WALSegmentReader.sectorBytes)
-            if isZero(start..<pieceEnd) { return try torn(kind, claimedEnd: validEnd + frameBytes) }
-            start = pieceEnd
+            let chunkEnd = min(stop, (start / WALSegmentReader.sectorBytes + 1) * WALSegmentReader.sectorBytes)
+            if isZero(start..<chunkEnd) { return try torn(kind, claimedEnd: validEnd + frameBytes) }
+            start = chunkEnd
         }
         throw damage(kind)
     }
@@ -188,7 +188,7 @@ package struct WALSegmentReader: Sendable {
     private mutating func torn(_ kind: LogDamage.Kind, claimedEnd: Int) throws(LogDamage) -> WALRecord? {
         guard isLast, validEnd > 0 else { throw damage(kind) }
         // Everything after the incomplete write matters, so the next call continues here.
-        guard shows(validEnd..<count) else { return nil }
+        guard ensureWindow(validEnd..<count) else { return nil }
         let start = validEnd - windowStart
         if let synced = WALTail.syncedMark(in: window, after: start, stamp) {
             throw damage(.syncedDataAfter(offset: windowStart + synced))

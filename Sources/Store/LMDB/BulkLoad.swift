@@ -10,7 +10,7 @@ import Primitives
 @safe package final class BulkLoad {
     private let path: String
     private let building: String
-    private var environment: Environment?
+    private var environment: LMDBEnvironment?
     @safe private var txn: OpaquePointer?
     private var pendingChanges = 0
     private var pendingBytes = 0
@@ -28,7 +28,7 @@ import Primitives
         if LMDBStore.exists(path) { throw .exists(path: path) }
         BulkLoad.remove(building)
         guard unsafe mkdir(building, 0o700) == 0 else { throw .failed(call: "mkdir", path: building, code: errno) }
-        environment = try Environment(building, mapBytes: mapBytes, creating: true, sums: sums, flags: UInt32(MDB_NOSYNC))
+        environment = try LMDBEnvironment(building, mapBytes: mapBytes, creating: true, sums: sums, flags: UInt32(MDB_NOSYNC))
     }
 
     /// Deletes an unfinished store.
@@ -70,12 +70,12 @@ import Primitives
         try BulkLoad.sync(parent(path))
     }
 
-    private func open() throws(StoreError) -> Environment {
+    private func open() throws(StoreError) -> LMDBEnvironment {
         guard let environment else { throw .failed(call: "write", path: path, code: EBADF) }
         return environment
     }
 
-    private func transaction(_ environment: Environment) throws(StoreError) -> OpaquePointer {
+    private func transaction(_ environment: LMDBEnvironment) throws(StoreError) -> OpaquePointer {
         if let txn { return unsafe txn }
         if environment.extentBytes() > environment.mapBytes / 2 {
             let grown = try environment.grow()
@@ -101,16 +101,16 @@ import Primitives
         return slash == path.startIndex ? "/" : String(path[..<slash])
     }
 
-    private static func sync(_ folder: String) throws(StoreError) {
-        let descriptor = unsafe Glibc.open(folder, O_RDONLY | O_DIRECTORY | O_CLOEXEC)
-        guard descriptor >= 0 else { throw .failed(call: "open", path: folder, code: errno) }
+    private static func sync(_ directory: String) throws(StoreError) {
+        let descriptor = unsafe Glibc.open(directory, O_RDONLY | O_DIRECTORY | O_CLOEXEC)
+        guard descriptor >= 0 else { throw .failed(call: "open", path: directory, code: errno) }
         defer { close(descriptor) }
-        guard fsync(descriptor) == 0 else { throw .failed(call: "fsync", path: folder, code: errno) }
+        guard fsync(descriptor) == 0 else { throw .failed(call: "fsync", path: directory, code: errno) }
     }
 
     /// Removes what an interrupted load left. If that fails, creating the directory reports why.
-    private static func remove(_ folder: String) {
-        for name in ["data.mdb", "lock.mdb"] { _ = unsafe unlink(folder + "/" + name) }
-        _ = unsafe rmdir(folder)
+    private static func remove(_ directory: String) {
+        for name in ["data.mdb", "lock.mdb"] { _ = unsafe unlink(directory + "/" + name) }
+        _ = unsafe rmdir(directory)
     }
 }

@@ -4,7 +4,7 @@ import CLMDB
 import MVCC
 import Primitives
 
-extension Environment {
+extension LMDBEnvironment {
     /// Returns LMDB's error for the first failed change, or success.
     /// `forgotten`: receives the batch's compacted tombstones.
     func apply(_ batch: StoreBatch, _ txn: OpaquePointer, _ forgotten: inout Bytes) -> Int32 {
@@ -16,7 +16,7 @@ extension Environment {
                 code = unsafe put(txn, table, bytes.extracting(key), bytes.extracting(value), append: append)
             case .delete(let table, let key): code = unsafe delete(txn, table, bytes.extracting(key))
             case .clear(let table): code = unsafe mdb_drop(txn, dbi(table), 0)
-            case .forget(let deletion):
+            case .compactedTombstone(let deletion):
                 forgotten.append(bytes.extracting(deletion))
                 code = MDB_SUCCESS
             }
@@ -34,15 +34,15 @@ extension Environment {
     /// Reserves space in LMDB's page, and writes the value and its checksum directly into it.
     private func write(_ txn: OpaquePointer, _ table: StoreTable, _ key: RawSpan, _ value: RawSpan, _ flags: UInt32) -> Int32 {
         unsafe withValue(key) { name in
-            guard hasSums else { return unsafe withValue(value) { unsafe mdb_put(txn, dbi(table), &name, &$0, flags) } }
-            var room = unsafe MDB_val(mv_size: value.byteCount + RecordSum.byteCount, mv_data: nil)
+            guard hasChecksums else { return unsafe withValue(value) { unsafe mdb_put(txn, dbi(table), &name, &$0, flags) } }
+            var room = unsafe MDB_val(mv_size: value.byteCount + RecordChecksum.byteCount, mv_data: nil)
             let code = unsafe mdb_put(txn, dbi(table), &name, &room, flags | UInt32(MDB_RESERVE))
             guard code == MDB_SUCCESS, let start = unsafe room.mv_data else { return code }
             unsafe value.withUnsafeBytes { bytes in
                 if let source = bytes.baseAddress { unsafe start.copyMemory(from: source, byteCount: bytes.count) }
             }
             unsafe start.storeBytes(
-                of: RecordSum.of(table, key, value).littleEndian, toByteOffset: value.byteCount, as: UInt32.self)
+                of: RecordChecksum.of(table, key, value).littleEndian, toByteOffset: value.byteCount, as: UInt32.self)
             return code
         }
     }
@@ -61,8 +61,8 @@ extension Environment {
         let found = unsafe withValue(prefix) { prefix in unsafe mdb_get(txn, dbi(table), &prefix, &old) }
         guard found == MDB_SUCCESS || found == MDB_NOTFOUND else { return found }
         var before = found == MDB_SUCCESS ? unsafe span(old) : RawSpan()
-        if hasSums, found == MDB_SUCCESS {
-            guard let content = RecordSum.opened(table, prefix, before) else { return MDB_CORRUPTED }
+        if hasChecksums, found == MDB_SUCCESS {
+            guard let content = RecordChecksum.verified(table, prefix, before) else { return MDB_CORRUPTED }
             before = content
         }
         let list = LongKeys.changed(before, key, value)

@@ -40,22 +40,22 @@ final class Defragmentation {
     private static let reservedBytesMax = 128 << 20
     private static let reservedBytesMin = 1 << 20
 
-    let copy: Environment
-    private let source: Environment
+    let copy: LMDBEnvironment
+    private let source: LMDBEnvironment
     private let sliceBytes: Int
     /// The next record to copy; nil when all tables are copied.
     private var position: (table: StoreTable, key: Bytes)? = (StoreTable.allCases[0], [])
     /// Batches that the source has committed since the last slice.
     private var missed: [StoreBatch] = []
 
-    init(_ source: Environment, sliceBytes: Int) throws(DefragmentationError) {
+    init(_ source: LMDBEnvironment, sliceBytes: Int) throws(DefragmentationError) {
         self.source = source
         self.sliceBytes = sliceBytes
         try Defragmentation.checkSpace(source)
         do throws(StoreError) {
             try Defragmentation.removeCopy(in: source.path)
-            copy = try Environment(
-                source.path, mapBytes: source.mapBytes, creating: true, sums: source.hasSums, damage: source.damage,
+            copy = try LMDBEnvironment(
+                source.path, mapBytes: source.mapBytes, creating: true, sums: source.hasChecksums, damage: source.damage,
                 fileName: Defragmentation.copyFile)
         } catch {
             // The first error is the one to report. The next pass or start removes what is left.
@@ -80,7 +80,7 @@ final class Defragmentation {
     // MARK: Copying
 
     /// Copies one slice and syncs it. Returns true when the copy is complete; nothing may be committed to the source after that.
-    func copySlice(index: IndexMark.State) throws(DefragmentationError) -> Bool {
+    func copySlice(index: SavedIndexRecord.State) throws(DefragmentationError) -> Bool {
         try Defragmentation.checkSpace(source)
         // The copy advances faster than the writers append, so that it ends under any load.
         let budget = sliceBytes + 2 * missed.reduce(0) { $0 + $1.memoryBytes }
@@ -107,7 +107,7 @@ final class Defragmentation {
     private var copyPath: String { source.path + "/" + Defragmentation.copyFile }
 
     /// A small store needs less than the full reserve, so that it can be defragmented on a disk that is nearly full.
-    private static func checkSpace(_ source: Environment) throws(DefragmentationError) {
+    private static func checkSpace(_ source: LMDBEnvironment) throws(DefragmentationError) {
         // Some file systems do not report their free space. A write to the copy then fails with ENOSPC.
         guard let free = DiskSpace.freeBytes(source.path) else { return }
         let used: Int
@@ -135,7 +135,7 @@ final class Defragmentation {
                     code = unsafe copy.delete(txn, table, bytes.extracting(key))
                 case .clear(let table): code = unsafe mdb_drop(txn, copy.dbi(table), 0)
                 // `complete` takes these from the source.
-                case .forget: break
+                case .compactedTombstone: break
                 }
                 try check(code, "write", copyPath)
             }
@@ -156,7 +156,7 @@ final class Defragmentation {
         while left > 0, let (table, from) = position {
             var code = MDB_SUCCESS
             var next: Bytes?
-            let walk = TableWalk(reader, table, from: from)
+            let walk = TableScan(reader, table, from: from)
             while walk.next({ key, value in
                 // A damaged record must not be written, because it would get a valid checksum.
                 if reader.hasMetDamage { return false }
@@ -182,9 +182,9 @@ final class Defragmentation {
     }
 
     /// Compares the record counts, which reveals records that a damaged page has hidden, and carries over the saved index.
-    private func complete(_ txn: OpaquePointer, index: IndexMark.State) throws(StoreError) {
-        let forgotten = try IndexMark.forgotten(source)
-        try check(unsafe IndexMark.note(index, forgotten: forgotten, copy, txn), "write", copyPath)
+    private func complete(_ txn: OpaquePointer, index: SavedIndexRecord.State) throws(StoreError) {
+        let forgotten = try SavedIndexRecord.compactedTombstones(source)
+        try check(unsafe SavedIndexRecord.note(index, forgotten: forgotten, copy, txn), "write", copyPath)
         let reader = try source.acquireReader()
         defer { source.release(reader) }
         for table in StoreTable.allCases {
@@ -211,7 +211,7 @@ final class Defragmentation {
         defer { close(directory) }
         if case .fail(let errno) = Failpoint.storeDefragRename.hit() { throw .copyFailed(.failed(call: "rename", path: path, code: errno)) }
         // The lock file holds no durable state: LMDB initializes it whenever the store is opened.
-        for (from, to) in [(Defragmentation.copyLockFile, "lock.mdb"), (Defragmentation.copyFile, Environment.dataFile)] {
+        for (from, to) in [(Defragmentation.copyLockFile, "lock.mdb"), (Defragmentation.copyFile, LMDBEnvironment.dataFile)] {
             guard unsafe renameat(directory, from, directory, to) == 0 else {
                 throw .copyFailed(.failed(call: "rename", path: path + "/" + from, code: errno))
             }

@@ -3,7 +3,7 @@
 import CLMDB
 import Primitives
 
-extension Environment {
+extension LMDBEnvironment {
     /// Calls `body` for each transaction that freed pages, starting with the given one, until it returns false. The list contains
     /// the number of pages, followed by the pages themselves.
     private func eachFreed(

@@ -26,13 +26,13 @@ package enum ImageLoad {
     /// Builds the store `folder` from the image at `path`, after removing the remains of an interrupted load. `check` sees each
     /// record and may report a problem; `adding` writes records that the image lacks, or replaces some.
     package static func load(
-        _ path: String, into folder: String, sums: Bool = true, leavingOut tables: Set<StoreTable> = [],
+        _ path: String, into directory: String, sums: Bool = true, leavingOut tables: Set<StoreTable> = [],
         check: (StoreTable, _ key: RawSpan, _ value: RawSpan) -> String? = { _, _, _ in nil },
         adding: (BulkLoad) throws(StoreError) -> Void = { _ in }
     ) throws(ImageLoadError) {
         try withImage(path) { image in
-            discard(folder)
-            let load = try BulkLoad(folder, sums: sums)
+            discard(directory)
+            let load = try BulkLoad(directory, sums: sums)
             for table in StoreTable.allCases where !tables.contains(table) {
                 guard let bucket = try bucket(table, image, path) else { continue }
                 var failure: StoreError?
@@ -102,8 +102,8 @@ package enum ImageLoad {
         return bytes
     }
 
-    private static func discard(_ folder: String) {
-        for name in ["data.mdb", "lock.mdb"] { _ = unsafe unlink(folder + "/" + name) }
-        _ = unsafe rmdir(folder)
+    private static func discard(_ directory: String) {
+        for name in ["data.mdb", "lock.mdb"] { _ = unsafe unlink(directory + "/" + name) }
+        _ = unsafe rmdir(directory)
     }
 }

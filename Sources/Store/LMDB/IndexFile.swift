@@ -1,5 +1,5 @@
-// The file of a saved index, in the store's directory. It starts with an ID that the store also records (`IndexMark`), and each chunk has a
-// checksum. The file therefore needs no sync: both a file torn by a power loss and the file of another store are detected.
+// The file of a saved index, in the store's directory. It starts with an ID that the store also records (`SavedIndexRecord`), and each
+// chunk has a checksum. The file therefore needs no sync: both a file torn by a power loss and the file of another store are detected.
 //
 //     chunk = { byte count u64 LE, crc32c u64 LE, the bytes }
 
@@ -25,26 +25,26 @@ package final class IndexFile: SavedIndexWriter, SavedIndexReader, @unchecked Se
 
     deinit { close(descriptor) }
 
-    private static func path(_ folder: String) -> String { folder + "/index" }
-    private static func newPath(_ folder: String) -> String { folder + "/index.new" }
+    private static func path(_ directory: String) -> String { directory + "/index" }
+    private static func newPath(_ directory: String) -> String { directory + "/index.new" }
 
-    static func remove(_ folder: String) { for path in [path(folder), newPath(folder)] { _ = unsafe unlink(path) } }
+    static func remove(_ directory: String) { for path in [path(directory), newPath(directory)] { _ = unsafe unlink(path) } }
 
     /// Zero when there is none.
-    static func byteCount(_ folder: String) -> Int {
+    static func byteCount(_ directory: String) -> Int {
         var status = stat()
-        return unsafe stat(path(folder), &status) == 0 ? Int(status.st_size) : 0
+        return unsafe stat(path(directory), &status) == 0 ? Int(status.st_size) : 0
     }
 
     // MARK: Writing
 
-    static func create(_ folder: String) throws(StoreError) -> IndexFile {
-        let path = newPath(folder)
+    static func create(_ directory: String) throws(StoreError) -> IndexFile {
+        let path = newPath(directory)
         // An abandoned save may still be writing to a file of this name.
         _ = unsafe unlink(path)
         let descriptor = unsafe covey_open(path, O_WRONLY | O_CREAT | O_EXCL, 0o600)
         guard descriptor >= 0 else { throw .failed(call: "create", path: path, code: errno) }
-        let number = IndexMark.newNumber()
+        let number = SavedIndexRecord.newNumber()
         let file = IndexFile(path, descriptor, number)
         file.write(number.rawSpan)
         return file
@@ -79,16 +79,16 @@ package final class IndexFile: SavedIndexWriter, SavedIndexReader, @unchecked Se
     /// Call this after the last write. If a write failed, removes the file and throws.
     package func finish() throws(StoreError) {
         guard let failure else { return }
-        giveUp()
+        discard()
         throw failure
     }
 
     /// Removes a file that will not be used.
-    package func giveUp() { _ = unsafe unlink(path) }
+    package func discard() { _ = unsafe unlink(path) }
 
     /// Replaces the previous saved index with this file.
-    func publish(in folder: String) throws(StoreError) {
-        let place = IndexFile.path(folder)
+    func publish(in directory: String) throws(StoreError) {
+        let place = IndexFile.path(directory)
         guard unsafe rename(path, place) == 0 else { throw .failed(call: "rename", path: path, code: errno) }
         path = place
     }
@@ -96,8 +96,8 @@ package final class IndexFile: SavedIndexWriter, SavedIndexReader, @unchecked Se
     // MARK: Reading
 
     /// Nil if there is no file with this ID.
-    static func open(_ folder: String, number: Bytes) -> IndexFile? {
-        let path = path(folder)
+    static func open(_ directory: String, number: Bytes) -> IndexFile? {
+        let path = path(directory)
         let descriptor = unsafe covey_open(path, O_RDONLY, 0)
         guard descriptor >= 0 else { return nil }
         let file = IndexFile(path, descriptor, number)

@@ -39,15 +39,15 @@ package final class LMDBStore: OrderedStore, Sendable {
     }
 
     /// False also for a store that cannot be opened.
-    package static func lacksSums(_ path: String) -> Bool {
-        guard let environment = try? Environment(path, mapBytes: StoreOptions().mapBytes, creating: false) else { return false }
-        return !environment.hasSums
+    package static func lacksChecksums(_ path: String) -> Bool {
+        guard let environment = try? LMDBEnvironment(path, mapBytes: StoreOptions().mapBytes, creating: false) else { return false }
+        return !environment.hasChecksums
     }
 
     package static func open(
         _ path: String, _ options: StoreOptions = StoreOptions(), completion: @escaping Completion = { _, _ in }
     ) throws(StoreError) -> LMDBStore {
-        let environment = try Environment(path, mapBytes: options.mapBytes, creating: false, damage: options.damage)
+        let environment = try LMDBEnvironment(path, mapBytes: options.mapBytes, creating: false, damage: options.damage)
         return LMDBStore(path, Committer(environment, options, completion))
     }
 
@@ -57,9 +57,9 @@ package final class LMDBStore: OrderedStore, Sendable {
     /// Validates the free list and the list of tables. Ordinary reads never traverse them completely, and LMDB aborts during a commit if
     /// they are damaged. The store must have no writer.
     package static func checkBookkeeping(_ path: String) throws(StoreError) {
-        let pages = try StorePages(path + "/" + Environment.dataFile, bypassingCache: false)
+        let pages = try StorePages(path + "/" + LMDBEnvironment.dataFile, bypassingCache: false)
         do throws(PageDamage) {
-            let mark = try pages.newestCompleteMark()
+            let mark = try pages.newestCompleteMetaPage()
             _ = try pages.freePages(mark)
             _ = try pages.tables(mark)
         } catch { throw .damaged(path: path, what: "\(error)") }
@@ -87,17 +87,17 @@ package final class LMDBStore: OrderedStore, Sendable {
 
     /// Like `view`, but first waits up to 100 ms if the map must grow. For threads that open views back to back, which would otherwise
     /// never leave the store without readers.
-    package func patientView() -> any StoreView {
-        var patience = 100
-        while patience > 0, committer.waitsForReaders.load(ordering: .relaxed) {
+    package func viewAfterGrowth() -> any StoreView {
+        var timeout = 100
+        while timeout > 0, committer.waitsForReaders.load(ordering: .relaxed) {
             usleep(1000)
-            patience -= 1
+            timeout -= 1
         }
         return view()
     }
 
     /// Like `view`, but returns nil while the map is waiting to grow. For callers that have a fallback.
-    package func modestView() -> (any StoreView)? { committer.waitsForReaders.load(ordering: .relaxed) ? nil : view() }
+    package func viewUnlessGrowing() -> (any StoreView)? { committer.waitsForReaders.load(ordering: .relaxed) ? nil : view() }
 
     package func submit(_ batch: StoreBatch) {
         committer.queuedBytes.add(batch.memoryBytes, ordering: .relaxed)
@@ -112,10 +112,10 @@ package final class LMDBStore: OrderedStore, Sendable {
     package func cancelDefragmentation() { committer.queue.push(.cancelDefragmentation) }
 
     /// Releases the pages of the file that were read into memory. Runs on the store's thread.
-    package func letGoOfPages() { committer.queue.push(.letGoOfPages) }
+    package func releaseMappedPages() { committer.queue.push(.releaseMappedPages) }
 
     /// Frees memory on the store's thread, between two commits. An additional thread could compete with the member's thread for a CPU.
-    package func free(_ memory: consuming LargeMemory) { committer.queue.push(.free(SpentMemory(memory))) }
+    package func free(_ memory: consuming RetiredBuffers) { committer.queue.push(.free(RetiredBuffersBox(memory))) }
 
     /// Reports how long each commit took, in nanoseconds. The observer is called on the store's thread.
     package func observeCommits(_ observer: @escaping @Sendable (UInt64) -> Void) {
@@ -144,8 +144,8 @@ package final class LMDBStore: OrderedStore, Sendable {
 
     package func savedIndex() -> SavedIndexFile? {
         // Errors are ignored, because the index can always be rebuilt from the revisions.
-        guard let number = try? IndexMark.number(environment), let file = IndexFile.open(path, number: number),
-            let forgotten = try? IndexMark.forgotten(environment)
+        guard let number = try? SavedIndexRecord.number(environment), let file = IndexFile.open(path, number: number),
+            let forgotten = try? SavedIndexRecord.compactedTombstones(environment)
         else { return nil }
         return SavedIndexFile(file, forgotten: forgotten)
     }
@@ -154,7 +154,8 @@ package final class LMDBStore: OrderedStore, Sendable {
     package static func removeSavedIndex(_ path: String) { IndexFile.remove(path) }
 
     package func keepSavedIndex() -> Bool {
-        guard IndexFile.byteCount(path) >= committer.options.keptIndexBytesMin, let number = try? IndexMark.number(environment) else {
+        guard IndexFile.byteCount(path) >= committer.options.keptIndexBytesMin, let number = try? SavedIndexRecord.number(environment)
+        else {
             return false
         }
         committer.index.withLock { $0 = .kept(number) }
@@ -176,10 +177,10 @@ package final class LMDBStore: OrderedStore, Sendable {
     /// Too many batches are waiting. Apply no more entries until some are committed.
     package var isBacklogged: Bool { committer.isBacklogged }
 
-    var environment: Environment { committer.environment }
+    var environment: LMDBEnvironment { committer.environment }
 
     /// Whether its records have checksums.
-    package var hasSums: Bool { environment.hasSums }
+    package var hasChecksums: Bool { environment.hasChecksums }
 
     /// What reads have found to be damaged since the store was opened.
     package var damage: [StoreDamage] { environment.damage.seen }
@@ -223,16 +224,16 @@ private enum Task: Sendable {
     case batch(StoreBatch)
     case defragment(LMDBStore.DefragmentationCompletion)
     case cancelDefragmentation
-    case letGoOfPages
-    case free(SpentMemory)
+    case releaseMappedPages
+    case free(RetiredBuffersBox)
     case index(IndexFile, _ done: @Sendable (StoreError?) -> Void)
 }
 
 /// A box that the store's thread empties, so that it does not matter which thread holds the task longer.
-private final class SpentMemory: Sendable {
-    let memory: Mutex<LargeMemory?>
+private final class RetiredBuffersBox: Sendable {
+    let memory: Mutex<RetiredBuffers?>
 
-    init(_ memory: consuming LargeMemory) { self.memory = Mutex(memory) }
+    init(_ memory: consuming RetiredBuffers) { self.memory = Mutex(memory) }
 }
 
 /// A closure must not be the value of a mutex itself: each `withLock` would wrap it in further thunks, until calling it overflows
@@ -244,7 +245,7 @@ private struct CommitObserver {
 /// The store's thread.
 private final class Committer: Sendable {
     /// Replaced by a defragmentation. Readers that began earlier keep the previous one.
-    private let current: Mutex<Environment>
+    private let current: Mutex<LMDBEnvironment>
     let queue = BlockingQueue<Task>()
     let queuedBytes = Atomic<Int>(0)
     let committed = Atomic<UInt64>(0)
@@ -253,7 +254,7 @@ private final class Committer: Sendable {
     /// As of the last commit: the size of the pages that cannot be reused, and the ID of the read transaction that pins them.
     private let pinned = Atomic<Int>(0)
     private let pinnedState = Atomic<Int>(0)
-    let index = Mutex(IndexMark.State.unused)
+    let index = Mutex(SavedIndexRecord.State.unused)
     /// Set while the committer waits for all readers to finish, because the map can only grow without readers.
     let waitsForReaders = Atomic<Bool>(false)
     let failure = Mutex<StoreError?>(nil)
@@ -261,13 +262,13 @@ private final class Committer: Sendable {
     let options: StoreOptions
     private let completion: LMDBStore.Completion
 
-    init(_ environment: Environment, _ options: StoreOptions, _ completion: @escaping LMDBStore.Completion) {
+    init(_ environment: LMDBEnvironment, _ options: StoreOptions, _ completion: @escaping LMDBStore.Completion) {
         current = Mutex(environment)
         self.options = options
         self.completion = completion
     }
 
-    var environment: Environment { current.withLock { $0 } }
+    var environment: LMDBEnvironment { current.withLock { $0 } }
 
     var isBacklogged: Bool { queuedBytes.load(ordering: .relaxed) >= options.backlogBytesMax }
 
@@ -288,7 +289,7 @@ private final class Committer: Sendable {
     func run() {
         var requests = DefragmentationRequests()
         // Closing a replaced file frees all its blocks, which can take seconds. That must not happen on a reader's thread.
-        var replaced: [Environment] = []
+        var replaced: [LMDBEnvironment] = []
         while let tasks = nextTasks(isBusy: !requests.isEmpty, isPolling: !replaced.isEmpty) {
             var batches: [StoreBatch] = []
             for task in tasks {
@@ -297,7 +298,7 @@ private final class Committer: Sendable {
                 case .defragment(let done): requests.waiting.append(done)
                 case .cancelDefragmentation: requests.cancel()
                 // Only this thread moves the map, so its address cannot change now.
-                case .letGoOfPages: MappedPages.letGo(of: environment.path + "/" + Environment.dataFile, .data)
+                case .releaseMappedPages: MappedPages.release(of: environment.path + "/" + LMDBEnvironment.dataFile, .data)
                 case .free(let spent): spent.memory.withLock { $0 = nil }
                 case .index(let file, let done):
                     commitAll(batches, copyingTo: requests.pass)
@@ -327,7 +328,7 @@ private final class Committer: Sendable {
         pass?.sourceCommitted(batches)
     }
 
-    private func defragmentSlice(_ requests: inout DefragmentationRequests, _ replaced: inout [Environment]) {
+    private func defragmentSlice(_ requests: inout DefragmentationRequests, _ replaced: inout [LMDBEnvironment]) {
         if requests.active.isEmpty { (requests.active, requests.waiting) = (requests.waiting, []) }
         if let failure = failure.withLock({ $0 }) { return requests.endPass(.storeFailed(failure)) }
         do throws(DefragmentationError) {
@@ -406,7 +407,7 @@ private final class Committer: Sendable {
 
     func use(_ file: IndexFile) throws(StoreError) {
         try file.publish(in: environment.path)
-        try IndexMark.begin(file.number, environment)
+        try SavedIndexRecord.begin(file.number, environment)
         index.withLock { $0 = .kept(file.number) }
     }
 
@@ -416,7 +417,7 @@ private final class Committer: Sendable {
             return state
         }
         if case .unused = state { IndexFile.remove(environment.path) }
-        return unsafe IndexMark.note(state, forgotten: forgotten, environment, txn)
+        return unsafe SavedIndexRecord.note(state, forgotten: forgotten, environment, txn)
     }
 
     private func attempt(_ group: ArraySlice<StoreBatch>) throws(StoreError) -> Int32 {

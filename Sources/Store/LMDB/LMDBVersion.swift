@@ -1,7 +1,7 @@
 // The versions of LMDB whose page layout Covey knows.
 //
-// `RecordFinder`, `LeavesAhead`, `PageLayout`, `StorePages` and the free-list reader parse LMDB's pages directly. That layout is not part
-// of LMDB's API, and the library is linked dynamically, so two checks protect them:
+// `RecordFinder`, `LeafPrefetcher`, `PageLayout`, `StorePages` and the free-list reader parse LMDB's pages directly. That layout is not
+// part of LMDB's API, and the library is linked dynamically, so two checks protect them:
 //
 //     the library   `Environment` refuses to create or open a store with a library that is not `isSupported`
 //     the file      `StorePages` refuses a meta page whose data format is not `dataFormat`; opening a store reads both meta pages

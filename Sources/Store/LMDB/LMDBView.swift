@@ -6,8 +6,8 @@ import MVCC
 import Primitives
 
 package final class LMDBView: StoreView {
-    private let environment: Environment
-    private let reader: Reader
+    private let environment: LMDBEnvironment
+    private let reader: ReadTransaction
     /// False if the reader is borrowed from an owner that outlives this view.
     private let ownsReader: Bool
     /// The number of lookups until the view tries the cursor's next record before searching. That finds consecutively written keys at a
@@ -19,13 +19,13 @@ package final class LMDBView: StoreView {
     private var finder: (table: StoreTable, finder: RecordFinder?)?
     private static let foundTogetherMin = 4
 
-    init(_ environment: Environment) throws(StoreError) {
+    init(_ environment: LMDBEnvironment) throws(StoreError) {
         self.environment = environment
         reader = try environment.acquireReader()
         ownsReader = true
     }
 
-    init(_ environment: Environment, lent reader: Reader) {
+    init(_ environment: LMDBEnvironment, lent reader: ReadTransaction) {
         self.environment = environment
         self.reader = reader
         ownsReader = false
@@ -39,7 +39,7 @@ package final class LMDBView: StoreView {
         var value = unsafe MDB_val()
         // A cursor is faster, because it starts at its current page, and a range reads revisions that are close together.
         let cursor = unsafe reader.takeCursor(table)
-        defer { unsafe reader.giveBack(cursor, table) }
+        defer { unsafe reader.returnCursor(cursor, table) }
         if step == 0 {
             if unsafe isNext(key, cursor, &value) { return body(reader.content(table, key, unsafe span(value))) }
             step = LMDBView.stepsAfterMiss
@@ -56,12 +56,12 @@ package final class LMDBView: StoreView {
     package func get(_ table: StoreTable, each keyBytes: Int, of keys: RawSpan, _ body: (RawSpan?) -> Void) {
         invariant(keyBytes > 0 && keyBytes < LongKeys.prefixBytes, "keys of \(keyBytes) bytes are looked up together")
         let cursor = unsafe reader.takeCursor(table)
-        defer { unsafe reader.giveBack(cursor, table) }
+        defer { unsafe reader.returnCursor(cursor, table) }
         var value = unsafe MDB_val()
         var start = 0
         while start < keys.byteCount {
             if isScattered, keys.byteCount - start >= LMDBView.foundTogetherMin * keyBytes, let finder = finder(table) {
-                let end = min(keys.byteCount, start + RecordFinder.most * keyBytes)
+                let end = min(keys.byteCount, start + RecordFinder.batchMax * keyBytes)
                 let areNeighbours = finder.find(keys.extracting(start..<end), each: keyBytes) { i, stored in
                     let key = keys.extracting(start + i * keyBytes..<start + (i + 1) * keyBytes)
                     if let stored, let content = reader.intact(table, key, stored) { return body(content) }
@@ -116,7 +116,7 @@ package final class LMDBView: StoreView {
     package func scan(
         _ table: StoreTable, from: [UInt8], to: [UInt8]?, _ body: (_ key: RawSpan, _ value: RawSpan) -> Bool
     ) {
-        let walk = TableWalk(reader, table, from: from)
+        let walk = TableScan(reader, table, from: from)
         defer { walk.finish() }
         while walk.next({ key, value in
             if let to, key.compare(to.rawSpan) >= 0 { return false }
@@ -156,8 +156,8 @@ package final class LMDBView: StoreView {
 ///
 /// A damaged page can hide records. So the walk checks the layout of the pages that it passes, and the number of records if it covers the
 /// whole table. It reports a mismatch as damage, and ends there.
-@safe final class TableWalk {
-    private let reader: Reader
+@safe final class TableScan {
+    private let reader: ReadTransaction
     private let table: StoreTable
     private let from: Bytes
     @safe private let cursor: OpaquePointer
@@ -176,7 +176,7 @@ package final class LMDBView: StoreView {
     private var touched: (low: UInt, high: UInt) = (.max, 0)
     private var walkedBytes = 0
     private var isLong = false
-    private var leaves: LeavesAhead?
+    private var leaves: LeafPrefetcher?
     /// The end of the address range for which read-ahead has been requested.
     private var awaited: UInt = 0
 
@@ -186,7 +186,7 @@ package final class LMDBView: StoreView {
     /// Read-ahead starts after this many bytes, because the scan will then probably continue.
     private static let shortBytes = 1 << 20
 
-    init(_ reader: Reader, _ table: StoreTable, from: Bytes) {
+    init(_ reader: ReadTransaction, _ table: StoreTable, from: Bytes) {
         self.reader = reader
         self.table = table
         self.from = from
@@ -196,7 +196,7 @@ package final class LMDBView: StoreView {
     }
 
     func finish() {
-        unsafe reader.giveBack(cursor, table)
+        unsafe reader.returnCursor(cursor, table)
         if isLong { releasePages() }
     }
 
@@ -216,13 +216,13 @@ package final class LMDBView: StoreView {
     /// Prefetches overflow pages. They are mostly sequential in the file, apart from backward jumps to reused pages. The kernel's own
     /// read-ahead is only 128 KiB around a fault, so the scan would wait for each such block.
     private func readAhead(_ place: UInt) {
-        guard place + TableWalk.aheadBytes / 2 > awaited else { return }
-        let isNear = place < awaited + TableWalk.aheadBytes
-        let start = isNear ? awaited : place / TableWalk.aheadBytes * TableWalk.aheadBytes
-        awaited = start + TableWalk.aheadBytes
+        guard place + TableScan.aheadBytes / 2 > awaited else { return }
+        let isNear = place < awaited + TableScan.aheadBytes
+        let start = isNear ? awaited : place / TableScan.aheadBytes * TableScan.aheadBytes
+        awaited = start + TableScan.aheadBytes
         // After a jump it is not known yet whether the scan continues from there.
         if isNear, let first = unsafe UnsafeMutableRawPointer(bitPattern: start) {
-            _ = unsafe madvise(first, Int(TableWalk.aheadBytes), MADV_WILLNEED)
+            _ = unsafe madvise(first, Int(TableScan.aheadBytes), MADV_WILLNEED)
         }
     }
 
@@ -230,7 +230,7 @@ package final class LMDBView: StoreView {
     @inline(__always)
     func next(_ body: (_ key: RawSpan, _ value: RawSpan) -> Bool) -> Bool {
         if nextPair < pairs.count { return nextLong(body) }
-        if walkedBytes > TableWalk.residentBytesMax {
+        if walkedBytes > TableScan.residentBytesMax {
             isLong = true
             releasePages()
         }
@@ -251,9 +251,9 @@ package final class LMDBView: StoreView {
         unsafe touched = (min(touched.low, place), max(touched.high, place + UInt(value.mv_size)))
         unsafe walkedBytes += value.mv_size
         let found = unsafe span(key)
-        if isLong || walkedBytes > TableWalk.shortBytes {
-            if leaves == nil, let finder = finder ?? reader.finder(table) { leaves = LeavesAhead(finder, found) }
-            if unsafe value.mv_size < 2048 { leaves?.come(to: place) } else { readAhead(place) }
+        if isLong || walkedBytes > TableScan.shortBytes {
+            if leaves == nil, let finder = finder ?? reader.finder(table) { leaves = LeafPrefetcher(finder, found) }
+            if unsafe value.mv_size < 2048 { leaves?.advance(to: place) } else { readAhead(place) }
         }
         let content = reader.content(table, found, unsafe span(value))
         if found.byteCount == LongKeys.prefixBytes {

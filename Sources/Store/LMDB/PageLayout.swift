@@ -21,7 +21,7 @@ enum PageLayout {
             if isLeaf {
                 let flags = number(node + 4)
                 guard flags <= Int(StorePages.valueIsTree) else { return false }
-                size += flags == Int(StorePages.valueIsElsewhere) ? 8 : number(node) | number(node + 2) << 16
+                size += flags == Int(StorePages.valueOverflows) ? 8 : number(node) | number(node + 2) << 16
             }
             guard node + size <= page.byteCount else { return false }
             total += size + size % 2

@@ -7,34 +7,34 @@ import Primitives
 
 import struct Synchronization.Atomic
 
-final class ReadAhead<Reader: PieceReader>: Sendable {
-    private let pieces = BlockingQueue<Reader.Piece>()
+final class ReadAhead<Reader: StoreChunkReader>: Sendable {
+    private let chunks = BlockingQueue<Reader.Chunk>()
     private let isOver = Atomic<Bool>(false)
 
     /// The longest wait, in nanoseconds, between two calls of `waiting`.
-    private static var patience: UInt64 { 5_000_000 }
+    private static var timeout: UInt64 { 5_000_000 }
 
-    func run(_ reader: Reader, _ store: LMDBStore, waiting: () -> Void, _ take: (Reader.Piece) -> Bool) {
+    func run(_ reader: Reader, _ store: LMDBStore, waiting: () -> Void, _ take: (Reader.Chunk) -> Bool) {
         let thread = BackgroundThread(name: "read-ahead") { [self] in
             make(reader, store.view())
-            pieces.close()
+            chunks.close()
         }
-        var goesOn = true
-        while goesOn, let some = pieces.takeAll(atMost: Self.patience) {
+        var shouldContinue = true
+        while shouldContinue, let some = chunks.takeAll(atMost: Self.timeout) {
             if some.isEmpty { waiting() }
-            for piece in some where goesOn { goesOn = take(piece) }
+            for chunk in some where shouldContinue { shouldContinue = take(chunk) }
         }
         isOver.store(true, ordering: .relaxed)
         // The thread may be blocked until the last chunk is taken.
-        _ = pieces.takeWaiting()
+        _ = chunks.takeWaiting()
         thread.join()
     }
 
     private func make(_ reader: Reader, _ view: any StoreView) {
         var reader = reader
-        while !isOver.load(ordering: .relaxed), let piece = reader.next(view) {
-            pieces.waitUntilDone()
-            pieces.push(piece)
+        while !isOver.load(ordering: .relaxed), let chunk = reader.next(view) {
+            chunks.waitUntilDone()
+            chunks.push(chunk)
         }
     }
 }
@@ -43,10 +43,10 @@ extension LMDBStore {
     /// Reading less than this takes some milliseconds, and is not worth a thread.
     private static let smallBytes = 16 << 20
 
-    package func read<Reader: PieceReader>(_ reader: Reader, waiting: () -> Void, _ take: (Reader.Piece) -> Bool) {
+    package func read<Reader: StoreChunkReader>(_ reader: Reader, waiting: () -> Void, _ take: (Reader.Chunk) -> Bool) {
         if usedBytes > LMDBStore.smallBytes { return ReadAhead<Reader>().run(reader, self, waiting: waiting, take) }
         var reader = reader
         let view = view()
-        while let piece = reader.next(view), take(piece) {}
+        while let chunk = reader.next(view), take(chunk) {}
     }
 }

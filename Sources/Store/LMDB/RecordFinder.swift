@@ -18,11 +18,11 @@ import Primitives
 
 @safe struct RecordFinder {
     /// The number of interleaved searches.
-    static let most = 16
+    static let batchMax = 16
 
     private static let headBytes = 16
     static let (branch, leaf): (UInt16, UInt16) = (1, 2)
-    private static let valueIsElsewhere: UInt16 = 1
+    private static let valueOverflows: UInt16 = 1
     private static let treeBytes = 48
     private static let lineBytes = 64
     /// The CPU cannot prefetch sixteen whole values at once. The first cache lines of each are prefetched early, and the rest while the
@@ -76,7 +76,7 @@ import Primitives
     /// up. Returns true if most of the records are adjacent.
     func find(_ keys: RawSpan, each keyBytes: Int, _ body: (Int, RawSpan?) -> Void) -> Bool {
         let count = keys.byteCount / keyBytes
-        invariant(count <= RecordFinder.most && keyBytes >= 8, "a batched lookup has at most 16 keys of at least 8 bytes")
+        invariant(count <= RecordFinder.batchMax && keyBytes >= 8, "a batched lookup has at most 16 keys of at least 8 bytes")
         var searches = InlineArray<16, Search>(repeating: Search(page: root * pageBytes, prefix: 0))
         for i in 0..<count {
             searches[i].prefix = unsafe keys.unsafeLoadUnaligned(fromByteOffset: i &* keyBytes, as: UInt64.self).bigEndian
@@ -89,17 +89,17 @@ import Primitives
             }
             for i in 0..<count where searches[i].page > 0 {
                 searches[i].page = child(searches[i], keys.extracting(i &* keyBytes..<i &* keyBytes &+ keyBytes))
-                ask(searches[i].page)
+                prefetch(searches[i].page)
             }
         }
-        for i in 0..<count where searches[i].page > 0 { askForKeys(searches[i].page) }
+        for i in 0..<count where searches[i].page > 0 { prefetchKeys(searches[i].page) }
         var neighbours = 0
         for i in 0..<count where searches[i].page > 0 {
             findRecord(&searches[i], keys.extracting(i &* keyBytes..<i &* keyBytes &+ keyBytes))
             if i > 0, searches[i].place == searches[i &- 1].place &+ 1 || searches[i].place == 0 { neighbours &+= 1 }
         }
         for i in 0..<count {
-            if i &+ 1 < count { askForValue(searches[i &+ 1], lines: RecordFinder.firstLines..<RecordFinder.linesMost) }
+            if i &+ 1 < count { prefetchValue(searches[i &+ 1], lines: RecordFinder.firstLines..<RecordFinder.linesMost) }
             let found = searches[i]
             body(i, found.valueBytes < 0 ? nil : unsafe RawSpan(_unsafeStart: map + found.value, byteCount: found.valueBytes))
         }
@@ -112,23 +112,23 @@ import Primitives
             let page = searches[i].page
             (searches[i].low, searches[i].high) = (0, page > 0 ? self.count(page, RecordFinder.branch) : 0)
             for line in 1..<(RecordFinder.headBytes &+ 2 &* searches[i].high) / RecordFinder.lineBytes &+ 2 {
-                ask(page &+ line &* RecordFinder.lineBytes)
+                prefetch(page &+ line &* RecordFinder.lineBytes)
             }
         }
-        for i in 0..<count where searches[i].high > 1 { askForNode(searches[i].page, searches[i].high / 2) }
-        var goesOn = true
-        while goesOn {
-            goesOn = false
+        for i in 0..<count where searches[i].high > 1 { prefetchNode(searches[i].page, searches[i].high / 2) }
+        var shouldContinue = true
+        while shouldContinue {
+            shouldContinue = false
             for i in 0..<count where searches[i].high &- searches[i].low > 1 {
                 var search = searches[i]
                 narrow(search.page, search.prefix, keys.extracting(i &* keyBytes..<i &* keyBytes &+ keyBytes), &search.low, &search.high)
-                askForNode(search.page, (search.low &+ search.high) / 2)
-                (searches[i], goesOn) = (search, true)
+                prefetchNode(search.page, (search.low &+ search.high) / 2)
+                (searches[i], shouldContinue) = (search, true)
             }
         }
         for i in 0..<count where searches[i].page > 0 {
             searches[i].page = child(searches[i].page, searches[i].low)
-            ask(searches[i].page)
+            prefetch(searches[i].page)
         }
     }
 
@@ -136,7 +136,7 @@ import Primitives
 
     private func number16(_ offset: Int) -> UInt16 { unsafe map.load(fromByteOffset: offset, as: UInt16.self) }
 
-    private func ask(_ offset: Int) { unsafe covey_prefetch(map + offset) }
+    private func prefetch(_ offset: Int) { unsafe covey_prefetch(map + offset) }
 
     private func page(_ number: Int) -> Int { number > 1 && number < pageCount ? number &* pageBytes : 0 }
 
@@ -218,19 +218,19 @@ import Primitives
     }
 
     /// Prefetches up to four nodes of a leaf. A page holds few large records, and each starts on a different cache line.
-    private func askForKeys(_ page: Int) {
+    private func prefetchKeys(_ page: Int) {
         let count = count(page, RecordFinder.leaf)
-        for i in 0..<min(count, 4) { askForNode(page, count <= 4 ? i : count / 4 &* i) }
+        for i in 0..<min(count, 4) { prefetchNode(page, count <= 4 ? i : count / 4 &* i) }
     }
 
     /// `i` must be less than the page's count. The node is not validated, because that would wait for it; prefetching any address is
     /// harmless.
-    private func askForNode(_ page: Int, _ i: Int) { ask(page &+ Int(number16(page &+ RecordFinder.headBytes &+ 2 &* i))) }
+    private func prefetchNode(_ page: Int, _ i: Int) { prefetch(page &+ Int(number16(page &+ RecordFinder.headBytes &+ 2 &* i))) }
 
-    private func askForValue(_ search: Search, lines: Range<Int>) {
+    private func prefetchValue(_ search: Search, lines: Range<Int>) {
         for line in lines {
             if line &* RecordFinder.lineBytes > search.valueBytes { return }
-            ask(search.value &+ line &* RecordFinder.lineBytes)
+            prefetch(search.value &+ line &* RecordFinder.lineBytes)
         }
     }
 
@@ -257,7 +257,7 @@ import Primitives
         case 0:
             guard value &+ count <= pageBytes else { return }
             search.value = search.page &+ value
-        case RecordFinder.valueIsElsewhere:
+        case RecordFinder.valueOverflows:
             guard value &+ 8 <= pageBytes else { return }
             let number = unsafe map.loadUnaligned(fromByteOffset: search.page &+ value, as: Int.self)
             let first = page(number)
@@ -266,6 +266,6 @@ import Primitives
         default: return
         }
         search.valueBytes = count
-        askForValue(search, lines: 0..<RecordFinder.firstLines)
+        prefetchValue(search, lines: 0..<RecordFinder.firstLines)
     }
 }

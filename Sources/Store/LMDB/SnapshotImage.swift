@@ -13,12 +13,12 @@ import MVCC
 import Primitives
 
 package final class SnapshotImage {
-    private let environment: Environment
-    private let reader: Reader
+    private let environment: LMDBEnvironment
+    private let reader: ReadTransaction
     private var writer: BoltImageWriter
     private let hash = SHA256Digest()
     private var table: StoreTable?
-    private var walk: TableWalk?
+    private var walk: TableScan?
     private var finished = false
     private var sent = 0
     /// How many bytes of the writer's output were already returned.
@@ -32,14 +32,14 @@ package final class SnapshotImage {
 
     private let hashes: Bool
 
-    init(_ environment: Environment, hashes: Bool) throws(StoreError) {
+    init(_ environment: LMDBEnvironment, hashes: Bool) throws(StoreError) {
         self.environment = environment
         self.hashes = hashes
         reader = try environment.acquireReader()
         var plan = BoltPlan()
         for table in StoreTable.allCases {
             plan.open(table.bucketName)
-            let walk = TableWalk(reader, table, from: [])
+            let walk = TableScan(reader, table, from: [])
             while walk.next({ key, value in
                 plan.add(keyBytes: key.byteCount, valueBytes: value.byteCount)
                 return true
@@ -71,10 +71,10 @@ package final class SnapshotImage {
         }
         while writer.output.count - taken < bytesMax, !finished { step(bytesMax) }
         guard writer.output.count > taken else { return nil }
-        let piece = Bytes(writer.output[taken..<min(taken + bytesMax, writer.output.count)])
-        taken += piece.count
-        sent += piece.count
-        return piece
+        let chunk = Bytes(writer.output[taken..<min(taken + bytesMax, writer.output.count)])
+        taken += chunk.count
+        sent += chunk.count
+        return chunk
     }
 
     /// Hashes the image while it is created. The digest follows the last page.
@@ -112,7 +112,7 @@ package final class SnapshotImage {
         table = next
         guard let next else { return }
         writer.open(next.bucketName)
-        walk = TableWalk(reader, next, from: [])
+        walk = TableScan(reader, next, from: [])
     }
 }
 

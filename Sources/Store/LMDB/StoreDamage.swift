@@ -25,7 +25,7 @@ package struct StoreDamage: Error, Equatable, Sendable, CustomStringConvertible 
     package var description: String { "\(path) is damaged: \(what)" }
 }
 
-package final class DamageWatch: Sendable {
+package final class DamageReporter: Sendable {
     private static let seenMax = 100
 
     private let list = Mutex<[StoreDamage]>([])
@@ -39,7 +39,7 @@ package final class DamageWatch: Sendable {
 
     func found(_ damage: StoreDamage) {
         list.withLock { list in
-            if list.count < DamageWatch.seenMax, !list.contains(damage) { list.append(damage) }
+            if list.count < DamageReporter.seenMax, !list.contains(damage) { list.append(damage) }
         }
         act(damage)
     }

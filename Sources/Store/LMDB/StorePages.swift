@@ -32,7 +32,7 @@ final class StorePages {
     }
 
     /// One of the two meta pages, which point to the roots of all trees.
-    struct Mark {
+    struct MetaPage {
         var transaction: Int
         var lastPage: Int
         var free: Tree
@@ -41,7 +41,7 @@ final class StorePages {
 
     static let headBytes = 16
     static let (branch, leaf, overflow): (UInt16, UInt16, UInt16) = (1, 2, 4)
-    static let (valueIsElsewhere, valueIsTree): (UInt16, UInt16) = (1, 2)
+    static let (valueOverflows, valueIsTree): (UInt16, UInt16) = (1, 2)
     private static let (meta, integerKeys): (UInt16, UInt16) = (8, 8)
     private static let treeBytes = 48
 
@@ -61,7 +61,7 @@ final class StorePages {
         guard descriptor >= 0 else { throw .failed(call: "open", path: path, code: errno) }
         // If direct I/O is unavailable, as on tmpfs, reads go through the page cache.
         bypassesCache = bypassingCache && covey_bypass_cache(descriptor, 1) == 0
-        forget()
+        dropBuffers()
     }
 
     deinit { close(descriptor) }
@@ -89,7 +89,7 @@ final class StorePages {
     private static let windowsMax = 32
 
     /// Drops the buffered pages, so that later reads see the current file.
-    func forget() {
+    func dropBuffers() {
         for window in windows { window.start = -1 }
         var status = stat()
         fileBytes = unsafe fstat(descriptor, &status) == 0 ? Int(status.st_size) : 0
@@ -141,9 +141,9 @@ final class StorePages {
     // MARK: Meta pages
 
     /// The meta page of a transaction, or the newest one. Nil if that meta page has been overwritten.
-    func mark(of transaction: Int? = nil) throws(PageDamage) -> Mark? {
+    func metaPage(of transaction: Int? = nil) throws(PageDamage) -> MetaPage? {
         // LMDB refuses the file unless both are valid.
-        let both = [try readMark(0), try readMark(1)]
+        let both = [try readMetaPage(0), try readMetaPage(1)]
         guard let transaction else { return both.max { $0.transaction < $1.transaction } }
         return both[transaction & 1].transaction == transaction ? both[transaction & 1] : nil
     }
@@ -152,8 +152,8 @@ final class StorePages {
     ///
     /// A valid file may end before the last page that the meta page names: LMDB never writes a page that one transaction both allocates and
     /// frees. Such pages are in the free list, which distinguishes them from pages lost to truncation.
-    func newestCompleteMark() throws(PageDamage) -> Mark {
-        guard let mark = try mark(), mark.lastPage > 0, mark.lastPage < 1 << 40, mark.free.flags == StorePages.integerKeys,
+    func newestCompleteMetaPage() throws(PageDamage) -> MetaPage {
+        guard let mark = try metaPage(), mark.lastPage > 0, mark.lastPage < 1 << 40, mark.free.flags == StorePages.integerKeys,
             mark.tables.flags == 0
         else {
             throw PageDamage(page: 0, what: "has invalid root pointers")
@@ -168,7 +168,7 @@ final class StorePages {
     }
 
     /// The page numbers in LMDB's free list, in no particular order.
-    func freePages(_ mark: Mark) throws(PageDamage) -> [Int] {
+    func freePages(_ mark: MetaPage) throws(PageDamage) -> [Int] {
         var pages: [Int] = []
         var isWellFormed = true
         try walk(mark.free, numbers: true) { _, list, _ in
@@ -182,7 +182,7 @@ final class StorePages {
         return pages
     }
 
-    private func readMark(_ page: Int) throws(PageDamage) -> Mark {
+    private func readMetaPage(_ page: Int) throws(PageDamage) -> MetaPage {
         let bytes = try read(page, 4096)
         let head = StorePages.headBytes
         let size = Int(number32(bytes, head + 24))
@@ -195,7 +195,7 @@ final class StorePages {
         }
         pageBytes = size
         let trees = head + 24
-        return Mark(
+        return MetaPage(
             transaction: Int(truncatingIfNeeded: number64(bytes, trees + 2 * StorePages.treeBytes + 8)),
             lastPage: Int(truncatingIfNeeded: number64(bytes, trees + 2 * StorePages.treeBytes)), free: tree(bytes, trees),
             tables: tree(bytes, trees + StorePages.treeBytes))
@@ -208,7 +208,7 @@ final class StorePages {
     }
 
     /// The tree of each table.
-    func tables(_ mark: Mark) throws(PageDamage) -> [String: Tree] {
+    func tables(_ mark: MetaPage) throws(PageDamage) -> [String: Tree] {
         var found: [String: Tree] = [:]
         try walk(mark.tables) { name, value, isTree in
             if isTree, value.byteCount == StorePages.treeBytes {
@@ -282,7 +282,7 @@ final class StorePages {
             let end = place.upperBound
             let flags = number16(bytes, node + 4)
             let isTree = flags & StorePages.valueIsTree != 0
-            if flags & StorePages.valueIsElsewhere != 0 {
+            if flags & StorePages.valueOverflows != 0 {
                 let value = try longValue(number64(bytes, end), Int(size))
                 guard body(key, value.rawSpan.extracting(StorePages.headBytes..<value.count), isTree) else { return false }
             } else {

@@ -19,25 +19,25 @@ package struct ScrubProgress: Sendable, Equatable {
 
 // Sent from one step to the next; only one thread uses it at a time.
 package final class StoreScrub: @unchecked Sendable {
-    private let environment: Environment
+    private let environment: LMDBEnvironment
     private let pages: StorePages
     private var found: StoreDamage?
 
-    init(_ environment: Environment) throws(StoreError) {
+    init(_ environment: LMDBEnvironment) throws(StoreError) {
         self.environment = environment
-        pages = try StorePages(environment.path + "/" + Environment.dataFile, bypassingCache: true)
+        pages = try StorePages(environment.path + "/" + LMDBEnvironment.dataFile, bypassingCache: true)
     }
 
     /// Reads about `bytesMax`. Throws what is damaged as StoreDamage, and a StoreError when it cannot read at all.
     package func step(_ start: ScrubProgress, bytesMax: Int) throws -> ScrubProgress {
         let reader = try environment.acquireReader()
         defer { environment.release(reader) }
-        pages.forget()
+        pages.dropBuffers()
         // A defragmentation or a snapshot may have replaced the file, and this reader does not protect the new file's pages.
         let isSameFile = try pages.isSameFile(as: environment.descriptor())
         do throws(PageDamage) {
             // Two commits later the reader's meta page is overwritten. The step then makes no progress.
-            guard isSameFile, let mark = try pages.mark(of: reader.state) else {
+            guard isSameFile, let mark = try pages.metaPage(of: reader.state) else {
                 var same = start
                 (same.bytes, same.records, same.isAtEnd) = (0, 0, false)
                 return same
@@ -60,7 +60,7 @@ package final class StoreScrub: @unchecked Sendable {
             guard let tree = tables[table.bucketName] else { throw PageDamage(page: 0, what: "has no table \(table.bucketName)") }
             let from = table == start.table ? start.from : []
             var stoppedAt: Bytes?
-            let hasSums = environment.hasSums
+            let hasChecksums = environment.hasChecksums
             try pages.walk(tree, from: from) { key, stored, _ in
                 if progress.bytes >= bytesMax {
                     stoppedAt = Bytes(key)
@@ -68,7 +68,7 @@ package final class StoreScrub: @unchecked Sendable {
                 }
                 progress.bytes += key.byteCount + stored.byteCount
                 progress.records += 1
-                if !hasSums || RecordSum.opened(table, key, stored) != nil { return true }
+                if !hasChecksums || RecordChecksum.verified(table, key, stored) != nil { return true }
                 found = StoreDamage(environment.path, table, Bytes(key))
                 return false
             }

@@ -38,16 +38,16 @@ extension KeyValueStore {
         guard isCompacting else { return true }
         invariant(!isWriting, "a compaction step runs between transactions")
         if !compactionHashStep(budget: budget) { return false }
-        hide()
+        retractIndex()
         var left = budget
-        while let (next, isTombstone) = nextGarbage(limit: min(compactedRevision, held.lowest)) {
+        while let (next, isTombstone) = nextGarbage(limit: min(compactedRevision, pinned.lowest)) {
             if left == 0 { return false }
             left -= 1
             operations.compacted += 1
             let gone = drop(next, isTombstone)
             batch.deleteRevision(gone.revision, isTombstone: gone.isTombstone)
         }
-        if isCompactionHeld { return false }
+        if isCompactionBlocked { return false }
         for orphan in orphans where orphan.revision.main <= compactedRevision {
             batch.deleteRevision(orphan.revision, isTombstone: orphan.isTombstone)
         }
@@ -63,7 +63,9 @@ extension KeyValueStore {
         let index = index
         let latest = index.entries.latest(garbage.entry)
         // The store is about to lose its only record of this deletion, but the saved index still contains the deleted key.
-        if isTombstone, isRestored, garbage.main > savedRevision { batch.forget(garbage.revision, index.key(garbage.entry)) }
+        if isTombstone, isRestored, garbage.main > savedRevision {
+            batch.recordCompactedTombstone(garbage.revision, index.key(garbage.entry))
+        }
         if isTombstone && latest.revision == garbage.revision {
             index.remove(garbage.entry)
             return latest
@@ -73,9 +75,9 @@ extension KeyValueStore {
     }
 
     /// Whether everything left to delete is pinned by a read. The compaction continues when the read ends.
-    package var isCompactionHeld: Bool {
-        guard isCompacting, compactionHash == nil, held.lowest < compactedRevision else { return false }
-        return nextGarbage(limit: held.lowest) == nil && nextGarbage(limit: compactedRevision) != nil
+    package var isCompactionBlocked: Bool {
+        guard isCompacting, compactionHash == nil, pinned.lowest < compactedRevision else { return false }
+        return nextGarbage(limit: pinned.lowest) == nil && nextGarbage(limit: compactedRevision) != nil
     }
 
     /// Returns the older of the first elements of both queues, if the compaction and `limit` have reached it. A deletion is in both

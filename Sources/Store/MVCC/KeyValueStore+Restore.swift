@@ -1,7 +1,7 @@
 // Rebuilds the in-memory state at startup. One scan of the stored revisions, in sorted runs, restores the index, the compaction queues and
 // the keys of leases. If the previous process saved its index, only later revisions are read:
 //
-//     saved index  +  later revisions  +  deletions that were compacted since (`Forgotten`)  -  what finished compactions have deleted
+//     saved index  +  later revisions  +  deletions that were compacted since (`CompactedTombstone`)  -  what finished compactions have deleted
 //
 // The records may come from another server's snapshot, so they are checked. A store that cannot be right is refused with the place of the
 // error, never repaired by guessing.
@@ -56,20 +56,20 @@ extension KeyValueStore {
         let view = store.view()
         let scheduled = try compactionRecord(MetaKey.scheduledCompaction, view) ?? -1
         let finished = try compactionRecord(MetaKey.finishedCompaction, view) ?? -1
-        var reader = RunReader(revisionsMost: runsOf)
+        var reader = RevisionRunReader(revisionsMost: runsOf)
         if let saved {
-            take(saved)
+            load(saved)
             let revision = saved.currentRevision
-            reader.begin(after: revision, Forgotten.list(forgotten, after: revision, below: max(scheduled, finished)))
+            reader.begin(after: revision, CompactedTombstone.list(forgotten, after: revision, below: max(scheduled, finished)))
         }
 
         var failure: RestoreError?
         var leases: [[UInt8]: Int64]?
-        store.read(reader, waiting: breather.pause) { run in
+        store.read(reader, waiting: breather.onYield) { run in
             if run.count > 0 {
                 var known = leases ?? Dictionary(saved?.leases.map { ($0.key, $0.lease) } ?? []) { $1 }
                 leases = nil
-                take(run, &known)
+                load(run, &known)
                 leases = known
             }
             orphans += run.orphans
@@ -80,7 +80,7 @@ extension KeyValueStore {
         }
         if let failure { throw failure }
 
-        if let saved, finished > saved.finishedCompaction { dropGone(finished) }
+        if let saved, finished > saved.finishedCompaction { dropCompacted(finished) }
         compactedRevision = max(scheduled, finished)
         finishedCompaction = finished
         // Another server's compaction may have deleted the newest record.
@@ -92,13 +92,13 @@ extension KeyValueStore {
         }
     }
 
-    private func take(_ saved: SavedIndex) {
+    private func load(_ saved: SavedIndex) {
         currentRevision = saved.currentRevision
         (superseded, tombstones, orphans) = (saved.superseded, saved.tombstones, saved.orphans)
     }
 
     /// Removes from the index what a compaction deleted from the store after the index was saved.
-    private func dropGone(_ finished: Int64) {
+    private func dropCompacted(_ finished: Int64) {
         compactedRevision = finished
         while let (garbage, isTombstone) = nextGarbage(limit: finished) {
             _ = drop(garbage, isTombstone)
@@ -119,7 +119,7 @@ extension KeyValueStore {
         return revision
     }
 
-    private func take(_ run: RestoredRun, _ leases: inout [[UInt8]: Int64]) {
+    private func load(_ run: RevisionRun, _ leases: inout [[UInt8]: Int64]) {
         var garbage = RestoredGarbage()
         run.forEach { key, version, storedBytes, lease in
             let change = index.restore(key, version)

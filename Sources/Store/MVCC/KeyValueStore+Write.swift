@@ -1,7 +1,7 @@
 // Write transactions. All changes between `beginWrite` and `endWrite` share one new revision, and reads see them at once.
 //
 // A transaction that changes very many keys may yield (`breather`), so that the owner can serve other requests. The owner sets
-// `isConcealed` meanwhile: all reads then run at `currentRevision` and do not see the unfinished changes.
+// `hidesUncommitted` meanwhile: all reads then run at `currentRevision` and do not see the unfinished changes.
 //
 // One put costs: an index descent, the stored bytes (the one copy of key and value), three small appends.
 
@@ -10,7 +10,7 @@ import Primitives
 extension KeyValueStore {
     package func beginWrite() {
         invariant(!isWriting, "transactions do not nest")
-        hide()
+        retractIndex()
         isWriting = true
         operationsBefore = operations.sum
         if changes.capacity > 65_536 { (spentChanges, changes) = (changes, []) } else { changes.removeAll(keepingCapacity: true) }
@@ -30,13 +30,13 @@ extension KeyValueStore {
     }
 
     /// The revision that reads see. Inside a transaction that has changed something, this is already the new one.
-    package var visibleRevision: Int64 { isInside && !changes.isEmpty ? currentRevision + 1 : currentRevision }
+    package var visibleRevision: Int64 { isInsideWrite && !changes.isEmpty ? currentRevision + 1 : currentRevision }
 
     /// Whether the caller is part of the write transaction.
-    var isInside: Bool { isWriting && !isConcealed }
+    var isInsideWrite: Bool { isWriting && !hidesUncommitted }
 
     /// The revision at which the caller must read the index to see the current state. .max selects the newest versions, which is fastest.
-    var newest: Int64 { isConcealed ? currentRevision : .max }
+    var newest: Int64 { hidesUncommitted ? currentRevision : .max }
 
     /// Writes a new version of a key.
     package func put(_ key: RawSpan, _ value: RawSpan, lease: Int64) {
@@ -78,7 +78,7 @@ extension KeyValueStore {
             delete(key)
             return 1
         }
-        makeRoom(forDeleting: count(key, end, at: .max))
+        reserveCapacity(forDeleting: count(key, end, at: .max))
         let (index, before) = (index, changes.count)
         var scan = index.scan(from: key, to: end, isOpen: KeyValueStore.isOpenEnd(end))
         while true {
@@ -90,11 +90,11 @@ extension KeyValueStore {
     }
 
     /// Reserves capacity up front, because each reallocation of a very long change list takes milliseconds.
-    package func makeRoom(forDeleting count: Int) {
+    package func reserveCapacity(forDeleting count: Int) {
         guard count > 1_000 else { return }
         // Leave spare capacity for what may follow: the lease's removal, the rest of the transaction, the consistent index.
-        changes.makeRoom(for: count + 1_000)
-        batch.makeRoom(for: count + 1_000)
+        changes.reserveAdditionalCapacity(for: count + 1_000)
+        batch.reserveAdditionalCapacity(for: count + 1_000)
     }
 
     /// Deletes an existing key.

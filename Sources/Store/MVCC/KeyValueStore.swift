@@ -26,7 +26,7 @@ package enum KeyValueError: Error, Equatable, Sendable {
     /// A put names a lease that does not exist.
     case leaseNotFound
     /// A large sorted range would exceed the memory budget that it shares with other sorted ranges in progress.
-    case noRoomToSort
+    case sortBudgetExceeded
 }
 
 package struct OperationCounts: Sendable {
@@ -86,13 +86,13 @@ package final class KeyValueStore {
 
     /// The changes of the current or last write transaction, in the order of execution.
     package internal(set) var changes: [Change] = []
-    /// A very long former change list. The next commit returns it as `LargeMemory`, to be freed on another thread.
+    /// A very long former change list. The next commit returns it as `RetiredBuffers`, to be freed on another thread.
     var spentChanges: [Change]?
     /// Whether `changes` includes keys that start with covey.io, which the member itself interprets.
     var hasOwnChanges = false
     package internal(set) var isWriting = false
     /// Set while a long write transaction has yielded and the owner serves other requests. Those see the state before it (see `newest`).
-    package var isConcealed = false
+    package var hidesUncommitted = false
     /// Called after a transaction has made its changes and while it can still yield, for work that must visit all of the changes.
     package var beforeEndOfWrite: (() -> Void)?
 
@@ -103,7 +103,7 @@ package final class KeyValueStore {
 
     let store: any OrderedStore
     /// The yield point. Operations on many keys call it once per key.
-    package let breather: Breather
+    package let breather: YieldPoint
     /// The number of operations since the start, for metrics.
     package var operations = OperationCounts()
     /// Write statistics by key prefix.
@@ -111,9 +111,9 @@ package final class KeyValueStore {
     var operationsBefore: UInt64 = 0
     let index: KeyIndex
     var pending = PendingRevisions()
-    private var turnView: (any StoreView)?
-    /// Set while the index is published to other threads (`ShownKeys`). Calling it retracts the view.
-    var hideKeys: (() -> Void)?
+    private var cachedView: (any StoreView)?
+    /// Set while the index is published to other threads (`IndexView`). Calling it retracts the view.
+    var retractHandler: (() -> Void)?
 
     /// Replaced pairs, and tombstones, each in the order in which a compaction reaches them.
     var superseded = PagedList<Garbage>()
@@ -121,8 +121,8 @@ package final class KeyValueStore {
     /// Stored revisions without a key. The next compaction at or above them deletes them.
     var orphans: [(revision: Revision, isTombstone: Bool)] = []
     /// The revisions pinned by long-running reads.
-    let held = HeldRevisions()
-    let sortingRoom = SortingRoom()
+    let pinned = PinnedRevisions()
+    let sortBudget = SortMemoryBudget()
     /// The hash that a compaction computes before it deletes anything.
     var compactionHash: HashJob?
     var isRestored = false
@@ -137,19 +137,19 @@ package final class KeyValueStore {
     private var revisionKey = [UInt8](repeating: 0, count: RevisionKey.putCount)
     var scratch: [UInt8] = []
     var gatheredKeys: [UInt8] = []
-    var knownCounts = KnownCounts()
+    var countCache = RangeCountCache()
 
     /// Opens the content of `store` and rebuilds the index. `attach` is called for each existing key with a lease, in the order of
     /// keys.
     package convenience init(
-        _ store: any OrderedStore, breather: Breather = Breather(), attach: (_ key: [UInt8], _ lease: Int64) -> Void = { _, _ in }
+        _ store: any OrderedStore, breather: YieldPoint = YieldPoint(), attach: (_ key: [UInt8], _ lease: Int64) -> Void = { _, _ in }
     ) throws(RestoreError) {
-        try self.init(store, breather: breather, runsOf: RunReader.revisionsMost, attach: attach)
+        try self.init(store, breather: breather, runsOf: RevisionRunReader.revisionsMost, attach: attach)
     }
 
     /// `runsOf`: see `restore`.
     init(
-        _ store: any OrderedStore, breather: Breather = Breather(), runsOf: Int,
+        _ store: any OrderedStore, breather: YieldPoint = YieldPoint(), runsOf: Int,
         attach: (_ key: [UInt8], _ lease: Int64) -> Void = { _, _ in }
     ) throws(RestoreError) {
         self.store = store
@@ -159,7 +159,7 @@ package final class KeyValueStore {
         let saved = file.flatMap { SavedIndex($0.reader, breather) }
         hasReadAll = saved == nil
         index = saved?.index ?? KeyIndex()
-        try restore(saved, forgotten: file?.forgotten ?? [], runsOf: runsOf, attach)
+        try restore(saved, forgotten: file?.compactedTombstones ?? [], runsOf: runsOf, attach)
         if let saved, store.keepSavedIndex() { savedRevision = saved.currentRevision }
         isRestored = true
     }
@@ -171,7 +171,7 @@ package final class KeyValueStore {
     package var indexUsedBytes: Int { index.arena.usedBytes }
     /// The number of revisions that may not be durable yet, and the size of the submitted batches with them.
     package var pendingRevisions: Int { pending.count }
-    package var pendingBytes: Int { pending.sealedBytes + batch.bytes.count }
+    package var pendingBytes: Int { pending.submittedBytes + batch.bytes.count }
 
     // MARK: Batches
 
@@ -179,34 +179,34 @@ package final class KeyValueStore {
     /// everything through `batch` before this call.
     package func takeBatch() -> StoreBatch {
         invariant(!isWriting, "a batch is taken between transactions")
-        hide()
+        retractIndex()
         let taken = batch
-        pending.seal(taken.number, taken.bytes)
+        pending.markSubmitted(taken.number, taken.bytes)
         batch = StoreBatch(number: taken.number + 1, like: taken)
         return taken
     }
 
     /// Called when all batches up to this number are durable. Every later view shows them.
     @discardableResult
-    package func batchCommitted(_ number: UInt64) -> LargeMemory? {
-        turnView = nil
-        hide()
+    package func batchCommitted(_ number: UInt64) -> RetiredBuffers? {
+        cachedView = nil
+        retractIndex()
         let large = pending.drop(through: number)
         guard let changes = spentChanges.take() else { return large }
-        return LargeMemory(bytes: large?.bytes ?? [], items: large?.items ?? [], changes: changes)
+        return RetiredBuffers(bytes: large?.bytes ?? [], items: large?.items ?? [], changes: changes)
     }
 
     /// Releases the store view that the reads of this loop iteration have shared.
-    package func endTurn() { turnView = nil }
+    package func releaseView() { cachedView = nil }
 
     /// Retracts the published view. The owner also calls this before it changes any other state that it published with the view.
-    package func hide() { if hideKeys != nil { hideKeys.take()?() } }
+    package func retractIndex() { if retractHandler != nil { retractHandler.take()?() } }
 
     /// The store view shared by the reads of this loop iteration.
     var view: any StoreView {
-        if let turnView { return turnView }
+        if let cachedView { return cachedView }
         let view = store.view()
-        turnView = view
+        cachedView = view
         return view
     }
 
@@ -245,7 +245,7 @@ package final class KeyValueStore {
             if let stored = $0 { FieldWriter.bytes(tag, stored, &bytes) } else { missing += 1 }
         }
         if missing > 0 { view.failMissing("\(missing) revisions") }
-        breather.noteLookUp()
+        breather.noteLookup()
     }
 
     private func fetch(_ revision: Revision, _ body: (RawSpan) -> Void) {
@@ -253,7 +253,7 @@ package final class KeyValueStore {
         // A local copy avoids overlapping access to the property during the call.
         let key = revisionKey
         var isFound = false
-        breather.noteLookUp()
+        breather.noteLookup()
         view.get(.key, key.rawSpan) {
             if let stored = $0 {
                 isFound = true
@@ -271,15 +271,15 @@ package final class KeyValueStore {
             let start = RevisionKey.encode(Revision(main: first.main))
             if start.compare(to.rawSpan) < 0 { limit = start }
         }
-        var goesOn = true
+        var shouldContinue = true
         if from.compare(limit.rawSpan) < 0 {
             view.scan(.key, from: from, to: limit) { key, stored in
                 breather.noteNextRecord()
-                goesOn = body(key, stored)
-                return goesOn
+                shouldContinue = body(key, stored)
+                return shouldContinue
             }
         }
-        guard goesOn, pending.count > 0 else { return }
+        guard shouldContinue, pending.count > 0 else { return }
         var i = RevisionKey.decode(from.rawSpan).map { pending.index(of: $0.revision) } ?? 0
         while i < pending.count {
             let item = pending[i]

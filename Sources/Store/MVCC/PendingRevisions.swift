@@ -9,7 +9,7 @@
 import Primitives
 
 /// Memory that is no longer needed and takes milliseconds to free. Any thread may free it.
-package struct LargeMemory: Sendable {
+package struct RetiredBuffers: Sendable {
     static let bytesMin = 4 << 20
 
     let bytes: [UInt8]
@@ -29,8 +29,8 @@ struct PendingRevisions {
     private var items = PagedList<Item>()
     /// The bytes of submitted batches, with consecutive numbers. They are released one by one, because during continuous writes
     /// there is always one that waits.
-    private var sealed = Deque<(number: UInt64, bytes: [UInt8])>()
-    private(set) var sealedBytes = 0
+    private var submitted = Deque<(number: UInt64, bytes: [UInt8])>()
+    private(set) var submittedBytes = 0
 
     var count: Int { items.count }
     var firstRevision: Revision? { items.isEmpty ? nil : items[0].revision }
@@ -40,19 +40,19 @@ struct PendingRevisions {
     mutating func append(_ item: Item) { items.append(item) }
 
     /// Called when the current batch was submitted to the store.
-    mutating func seal(_ number: UInt64, _ bytes: [UInt8]) {
-        sealed.append((number, bytes))
-        sealedBytes += bytes.count
+    mutating func markSubmitted(_ number: UInt64, _ bytes: [UInt8]) {
+        submitted.append((number, bytes))
+        submittedBytes += bytes.count
     }
 
     /// Called when everything up to this batch is durable.
-    mutating func drop(through number: UInt64) -> LargeMemory? {
-        var large: LargeMemory?
-        while let first = sealed.first, first.number <= number {
-            sealedBytes -= first.bytes.count
-            sealed.removeFirst()
+    mutating func drop(through number: UInt64) -> RetiredBuffers? {
+        var large: RetiredBuffers?
+        while let first = submitted.first, first.number <= number {
+            submittedBytes -= first.bytes.count
+            submitted.removeFirst()
             let list = items.takeFirst(items.prefixCount { $0.batch <= first.number })
-            if first.bytes.count >= LargeMemory.bytesMin { large = LargeMemory(bytes: first.bytes, items: list) }
+            if first.bytes.count >= RetiredBuffers.bytesMin { large = RetiredBuffers(bytes: first.bytes, items: list) }
         }
         return large
     }
@@ -73,8 +73,8 @@ struct PendingRevisions {
 
     /// Bytes of a submitted batch.
     func bytes(_ number: UInt64) -> [UInt8] {
-        guard let first = sealed.first else { unreachable("batch \(number) is not pending") }
-        return sealed[Int(number - first.number)].bytes
+        guard let first = submitted.first else { unreachable("batch \(number) is not pending") }
+        return submitted[Int(number - first.number)].bytes
     }
 }
 

@@ -7,7 +7,7 @@
 import Primitives
 
 package struct PrefixActivity: Sendable {
-    package struct Line: Equatable, Sendable {
+    package struct PrefixStatistics: Equatable, Sendable {
         package var prefix: Bytes
         /// The stored size of the keys and values written under the prefix.
         package var written = 0
@@ -41,12 +41,12 @@ package struct PrefixActivity: Sendable {
     mutating func note(_ key: RawSpan, before: Int, after: Int) {
         untilWritten -= after
         untilMoved -= abs(after - before)
-        if untilWritten <= 0 || untilMoved <= 0 { take(key, isMore: after > before) }
+        if untilWritten <= 0 || untilMoved <= 0 { sample(key, isMore: after > before) }
     }
 
-    private mutating func take(_ key: RawSpan, isMore: Bool) {
+    private mutating func sample(_ key: RawSpan, isMore: Bool) {
         let prefix = Self.prefix(key)
-        var sum = sums[sums.count - 1][prefix] ?? makeRoom()
+        var sum = sums[sums.count - 1][prefix] ?? evictIfFull()
         while untilWritten <= 0 {
             untilWritten += Self.step
             sum.written += Self.step
@@ -59,7 +59,7 @@ package struct PrefixActivity: Sendable {
         sums[sums.count - 1][prefix] = sum
     }
 
-    private mutating func makeRoom() -> Sum {
+    private mutating func evictIfFull() -> Sum {
         let last = sums.count - 1
         if sums[last].count >= Self.prefixesMax {
             let least = sums[last].min { ($0.value.written + $0.value.moved, $0.key) < ($1.value.written + $1.value.moved, $1.key) }
@@ -69,13 +69,13 @@ package struct PrefixActivity: Sendable {
     }
 
     /// Starts a new period. Call this every five minutes.
-    package mutating func turnOver() {
+    package mutating func startPeriod() {
         sums.append([:])
         if sums.count > Self.periods { sums.removeFirst() }
     }
 
     /// The prefixes with the most bytes written in the last hour, followed by those that grew or shrank most.
-    package func busiest(_ count: Int) -> [Line] {
+    package func busiest(_ count: Int) -> [PrefixStatistics] {
         var all: [Bytes: Sum] = [:]
         for period in sums {
             for (prefix, sum) in period {
@@ -83,7 +83,7 @@ package struct PrefixActivity: Sendable {
                 all[prefix, default: Sum()].growth += sum.growth
             }
         }
-        let lines = all.map { Line(prefix: $0.key, written: $0.value.written, growth: $0.value.growth) }
+        let lines = all.map { PrefixStatistics(prefix: $0.key, written: $0.value.written, growth: $0.value.growth) }
         let byWritten = lines.sorted { ($1.written, $0.prefix) < ($0.written, $1.prefix) }.prefix(count)
         let byGrowth = lines.sorted { (abs($1.growth), $0.prefix) < (abs($0.growth), $1.prefix) }.prefix(count).filter { $0.growth != 0 }
         return byWritten + byGrowth.filter { line in !byWritten.contains { $0.prefix == line.prefix } }

@@ -1,6 +1,6 @@
 // Estimates how much a request adds to the store, for the backend quota (docs/spec/requests.md#quota). A request that costs nothing
 // always passes. Others are refused when the allocated size plus their cost reaches the quota. The cost of a transaction is in its
-// `TxnFacts`.
+// `TxnSummary`.
 
 package enum QuotaCost {
     package static let leaseGrant = 64

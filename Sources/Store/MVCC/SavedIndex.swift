@@ -4,7 +4,7 @@
 //     numbers | superseded, tombstones, orphans | tree and arena | keys with their leases
 //
 // Arena blocks refer to each other by position-independent references, so they are written and read verbatim. Ten million keys take about a
-// second. A running member cannot pause that long, and writes `SavedKeys` instead.
+// second. A running member cannot pause that long, and writes `OnlineIndexFormat` instead.
 //
 // Both formats hold the index as of one revision. The store that keeps the file must track what has happened since (`SavedIndexFile`). In
 // any doubt, the index is rebuilt from the revisions.
@@ -26,11 +26,11 @@ struct SavedIndex {
     private(set) var leases: [(key: [UInt8], lease: Int64)] = []
 
     /// Nil if the file has another release's layout, or is damaged.
-    init?(_ file: any SavedIndexReader, _ breather: Breather = Breather()) {
+    init?(_ file: any SavedIndexReader, _ breather: YieldPoint = YieldPoint()) {
         guard let head = file.numbers(9) else { return nil }
         func signed(_ i: Int) -> Int64 { Int64(bitPattern: head[i]) }
         (currentRevision, compactedRevision, finishedCompaction) = (signed(1), signed(2), signed(3))
-        if head[0] == SavedKeys.layout {
+        if head[0] == OnlineIndexFormat.layout {
             index = KeyIndex()
             guard let orphans = file.numbers(3 * Int(head[6])) else { return nil }
             self.orphans = SavedIndex.orphans(orphans)
@@ -54,11 +54,11 @@ struct SavedIndex {
         }
     }
 
-    private mutating func readKeys(_ file: any SavedIndexReader, _ breather: Breather) -> Bool {
+    private mutating func readKeys(_ file: any SavedIndexReader, _ breather: YieldPoint) -> Bool {
         var garbage = RestoredGarbage()
         var leases: [(key: [UInt8], lease: Int64)] = []
         let index = index
-        let isWhole = SavedKeys.read(file) { key, version, lease in
+        let isWhole = OnlineIndexFormat.read(file) { key, version, lease in
             let change = index.restore(key, version)
             if version.storedBytes > 0 { index.entries.setStoredBytes(change.entry, Int(version.storedBytes)) }
             garbage.note(change, version)

@@ -15,15 +15,15 @@ package struct HardState: Equatable, Sendable {
     }
 }
 
-package enum Role: UInt8, Sendable {
+package enum RaftRole: UInt8, Sendable {
     case follower, preCandidate, candidate, leader
 }
 
 package struct SoftState: Equatable, Sendable {
-    package var role: Role
+    package var role: RaftRole
     package var leader: MemberID
 
-    package init(role: Role = .follower, leader: MemberID = .none) {
+    package init(role: RaftRole = .follower, leader: MemberID = .none) {
         self.role = role
         self.leader = leader
     }

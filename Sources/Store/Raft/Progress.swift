@@ -126,7 +126,7 @@ struct Progress {
     }
 
     /// Called on a heartbeat response. Responses may have been lost, so a pending probe may be repeated, and a full window frees one slot.
-    mutating func heartbeatAnswered() {
+    mutating func heartbeatResponded() {
         isRecentlyActive = true
         isWaiting = false
         if case .replicate = state, window.isFull { window.freeFirst() }

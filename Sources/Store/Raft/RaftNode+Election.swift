@@ -9,13 +9,13 @@
 
 import Primitives
 
-enum Campaign { case preVote, election, transfer }
+enum CampaignKind { case preVote, election, transfer }
 
 extension RaftNode {
     /// Whether the member may campaign. It must be a voter whose configuration is certain, with no snapshot to install and no
     /// committed change to apply.
     var mayCampaign: Bool {
-        role != .leader && confState.isVoter(id) && silentAfter == nil && !waitsToStand && installing == nil && snapshotToWrite == nil
+        role != .leader && confState.isVoter(id) && fencedAfter == nil && !isCampaignPaused && installing == nil && snapshotToWrite == nil
             && !hasDiverged && !log.containsConfChange(after: log.applied, through: log.committed)
     }
 
@@ -24,20 +24,20 @@ extension RaftNode {
         if mayCampaign { campaign(settings.preVote ? .preVote : .election) }
     }
 
-    mutating func campaign(_ campaign: Campaign) {
+    mutating func campaign(_ campaign: CampaignKind) {
         switch campaign {
         case .preVote:
             becomePreCandidate()
-            askForVotes(.preVote, term: term + 1, context: [])
+            requestVotes(.preVote, term: term + 1, context: [])
             record(vote: true, from: id)
         case .election, .transfer:
             becomeCandidate()
-            askForVotes(.vote, term: term, context: campaign == .transfer ? Message.campaignTransfer : [])
+            requestVotes(.vote, term: term, context: campaign == .transfer ? Message.campaignTransfer : [])
             ownVote = (term, nil)
         }
     }
 
-    private mutating func askForVotes(_ kind: Message.Kind, term: Term, context: Bytes) {
+    private mutating func requestVotes(_ kind: Message.Kind, term: Term, context: Bytes) {
         for peer in confState.members where peer != id && confState.isVoter(peer) {
             let request = Message(
                 kind, to: peer, from: id, term: term, logTerm: log.lastTerm, index: log.lastIndex, context: context)
@@ -56,12 +56,12 @@ extension RaftNode {
         let isPreVote = message.kind == .preVote
         let mayVote =
             vote == message.from || (vote == .none && leader == .none) || (isPreVote && message.term > term)
-            || settings.sabotage.contains(.votesTwice)
+            || settings.injectedBugs.contains(.votesTwice)
         let isUpToDate =
             log.isUpToDate(term: message.logTerm, index: message.index)
-            || settings.sabotage.contains(.votesForStaleLogs)
+            || settings.injectedBugs.contains(.votesForStaleLogs)
         let response: Message.Kind = isPreVote ? .preVoteResponse : .voteResponse
-        guard mayVote && isUpToDate && silentAfter == nil else {
+        guard mayVote && isUpToDate && fencedAfter == nil else {
             return send(Message(response, to: message.from, from: id, term: term, reject: true))
         }
         let grant = Message(response, to: message.from, from: id, term: message.term)
@@ -118,15 +118,15 @@ extension RaftNode {
         leader = .none
         var turn = 0
         for other in confState.members where other < id && other != member && confState.isVoter(other) { turn += 1 }
-        successionIn = 1 + turn * RaftNode.successionTicks
+        failoverTicksLeft = 1 + turn * RaftNode.failoverStaggerTicks
     }
 
     /// This is long enough for the previous member in the order to be elected.
-    private static let successionTicks = 2
+    private static let failoverStaggerTicks = 2
 
-    mutating func isOwnTurnToSucceed() -> Bool {
-        guard let left = successionIn else { return false }
-        successionIn = left > 1 ? left - 1 : nil
+    mutating func tickFailover() -> Bool {
+        guard let left = failoverTicksLeft else { return false }
+        failoverTicksLeft = left > 1 ? left - 1 : nil
         return left <= 1
     }
 

@@ -9,7 +9,7 @@ extension RaftNode {
         }
         guard
             log.matches(index: message.index, term: message.logTerm)
-                || (settings.sabotage.contains(.appendsUnmatched) && message.index <= log.lastIndex)
+                || (settings.injectedBugs.contains(.appendsUnmatched) && message.index <= log.lastIndex)
         else {
             return rejectAppend(message)
         }
@@ -60,7 +60,7 @@ extension RaftNode {
             // Fencing is durable and can stop the cluster, so an unknown sender must not cause it. Moving to a new term still makes the
             // next leader probe this member.
             let isCredible = confState.contains(message.from) || !confState.isVoter(id)
-            return isCredible ? fallSilent(after: term) : becomeFollower(term: term + 1, leader: .none)
+            return isCredible ? fence(after: term) : becomeFollower(term: term + 1, leader: .none)
         }
         log.commit(to: message.commit)
         send(Message(.heartbeatResponse, to: message.from, from: id, term: term, context: message.context))

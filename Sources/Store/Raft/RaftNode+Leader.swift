@@ -11,7 +11,7 @@ extension RaftNode {
         invariant(role == .leader, "only a leader appends by itself")
         log.append(Entry(term: term, index: log.lastIndex + 1, kind: kind, data: data))
         appendsDue = true
-        if settings.sabotage.contains(.countsUnsynced) { noteOwnProgress(log.lastIndex) }
+        if settings.injectedBugs.contains(.countsUnsynced) { noteOwnProgress(log.lastIndex) }
     }
 
     /// The leader counts only the durable part of its own log.
@@ -26,13 +26,13 @@ extension RaftNode {
         let index: LogIndex
         if isOnlyVoter, let slot = slot(of: id) {
             index = peers[slot].match
-        } else if settings.sabotage.contains(.learnersCount) {
+        } else if settings.injectedBugs.contains(.learnersCount) {
             index = ConfState(voters: confState.members).quorumIndex { member in peers[self.slot(of: member)!].match }
         } else {
             index = confState.quorumIndex { member in slot(of: member).map { peers[$0].match } ?? 0 }
         }
         guard index > log.committed else { return }
-        guard log.term(at: index) == term || settings.sabotage.contains(.commitsOlderTerms) else { return }
+        guard log.term(at: index) == term || settings.injectedBugs.contains(.commitsOlderTerms) else { return }
         if settings.uncommittedBytesMax != .max {
             for at in (log.committed + 1)...index { uncommittedBytes -= log[at].data?.count ?? 0 }
             uncommittedBytes = max(0, uncommittedBytes)
@@ -91,10 +91,10 @@ extension RaftNode {
     }
 
     mutating func broadcastHeartbeat() {
-        let context = settings.sabotage.contains(.confirmsReadsByToken) ? reads.waiting.last?.token ?? [] : reads.heartbeatContext
+        let context = settings.injectedBugs.contains(.confirmsReadsByToken) ? reads.waiting.last?.token ?? [] : reads.heartbeatContext
         for peer in peers where peer.id != id {
             let commit =
-                settings.sabotage.contains(.heartbeatsOvercommit)
+                settings.injectedBugs.contains(.heartbeatsOvercommit)
                 ? log.committed : min(peer.match, log.committed)
             send(Message(.heartbeat, to: peer.id, from: id, term: term, commit: commit, context: context))
         }
@@ -124,7 +124,7 @@ extension RaftNode {
 
     mutating func receiveHeartbeatResponse(_ message: Message) {
         guard role == .leader, let slot = slot(of: message.from), message.from != id else { return }
-        peers[slot].heartbeatAnswered()
+        peers[slot].heartbeatResponded()
         if peers[slot].match < log.lastIndex {
             peers[slot].owesProbe = true
             appendsDue = true

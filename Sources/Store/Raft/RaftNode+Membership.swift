@@ -15,7 +15,7 @@ extension RaftNode {
         confState = next
         updatePeers()
         if role == .leader {
-            leadOn()
+            continueLeading()
         } else if hadVote && !confState.isVoter(id) && role != .follower {
             becomeFollower(term: term, leader: .none)  // A member that is no longer a voter abandons its campaign.
         }
@@ -37,12 +37,12 @@ extension RaftNode {
     }
 
     /// With a smaller quorum, more entries and reads may be confirmed at once. A removed leader leads until it is stopped.
-    private mutating func leadOn() {
+    private mutating func continueLeading() {
         appendsDue = true
         if slot(of: leaderTransferee) == nil || !confState.isVoter(leaderTransferee) { leaderTransferee = .none }
         if leaderTransferee == .none { releaseHeld() }
         advanceCommit()
-        answerConfirmedReads()
+        completeConfirmedReads()
     }
 
     /// If the leader entered a joint configuration automatically, it also leaves it automatically.

@@ -36,9 +36,9 @@ extension RaftNode {
     private mutating func propose(_ entry: Entry) -> ProposalOutcome {
         switch role {
         case .leader:
-            let room = roomForProposals(bytes: entry.data?.count ?? 0)
+            let room = admitProposals(bytes: entry.data?.count ?? 0)
             if room == .appended(0) {
-                take(entry)
+                appendProposal(entry)
                 return .appended(log.lastIndex)
             }
             return room
@@ -55,8 +55,8 @@ extension RaftNode {
         if role == .leader {
             if leaderTransferee != .none { return hold(message) }
             let bytes = message.entries.reduce(0) { $0 + ($1.data?.count ?? 0) }
-            guard roomForProposals(bytes: bytes) == .appended(0) else { return }
-            for entry in message.entries { take(entry) }
+            guard admitProposals(bytes: bytes) == .appended(0) else { return }
+            for entry in message.entries { appendProposal(entry) }
         } else if role == .follower && leader == .none {
             // The message was sent to this member as the leader, but meanwhile there is an election. The next leader will soon be
             // known.
@@ -95,7 +95,7 @@ extension RaftNode {
     }
 
     /// Returns `.appended(0)` when a leader accepts this many bytes.
-    private mutating func roomForProposals(bytes: Int) -> ProposalOutcome {
+    private mutating func admitProposals(bytes: Int) -> ProposalOutcome {
         if slot(of: id) == nil { return .removed }
         if leaderTransferee != .none { return .transferring }
         // A proposal that is larger than the limit is accepted when no other one waits. Otherwise it never could be.
@@ -103,11 +103,11 @@ extension RaftNode {
         return .appended(0)
     }
 
-    private mutating func take(_ entry: Entry) {
+    private mutating func appendProposal(_ entry: Entry) {
         if settings.uncommittedBytesMax != .max { uncommittedBytes += entry.data?.count ?? 0 }
         guard entry.kind != .normal else { return appendOwn(kind: .normal, data: entry.data) }
         let leavesJoint = entry.kind == .confChangeV2 && (entry.data ?? []).isEmpty
-        let mayChange = pendingConfIndex <= log.applied || settings.sabotage.contains(.changesOverlap)
+        let mayChange = pendingConfIndex <= log.applied || settings.injectedBugs.contains(.changesOverlap)
         guard mayChange && confState.isJoint == leavesJoint else { return appendOwn(kind: .normal, data: nil) }
         pendingConfIndex = log.lastIndex + 1
         appendOwn(kind: entry.kind, data: entry.data)

@@ -4,7 +4,7 @@ import Primitives
 
 package enum ReadOutcome: Equatable, Sendable {
     /// A `ReadState` with the token will follow, unless messages get lost or the leader changes. After a timeout, retry with a new token.
-    case asked
+    case requested
     /// No leader is known.
     case noLeader
     /// Too many reads are waiting.
@@ -21,7 +21,7 @@ extension RaftNode {
             return leaderRead(token, requester: .none)
         case .follower where leader != .none:
             send(Message(.readIndex, to: leader, from: id, entries: [Entry(data: token)]))
-            return .asked
+            return .requested
         default:
             return .noLeader
         }
@@ -39,10 +39,10 @@ extension RaftNode {
     }
 
     private mutating func leaderRead(_ token: Bytes, requester: MemberID) -> ReadOutcome {
-        let isCurrent = log.term(at: log.committed) == term || settings.sabotage.contains(.readsBeforeFirstCommit)
-        if (isOnlyVoter && isCurrent) || (settings.sabotage.contains(.readsUnconfirmed) && isCurrent) {
-            answerRead(token, requester, index: log.committed)
-            return .asked
+        let isCurrent = log.term(at: log.committed) == term || settings.injectedBugs.contains(.readsBeforeFirstCommit)
+        if (isOnlyVoter && isCurrent) || (settings.injectedBugs.contains(.readsUnconfirmed) && isCurrent) {
+            responseRead(token, requester, index: log.committed)
+            return .requested
         }
         guard reads.count < settings.readsMax else { return .busy }
         if isCurrent {
@@ -51,7 +51,7 @@ extension RaftNode {
         } else {
             reads.early.append((token, requester))
         }
-        return .asked
+        return .requested
     }
 
     private mutating func startRead(_ token: Bytes, _ requester: MemberID) {
@@ -64,25 +64,25 @@ extension RaftNode {
         let early = reads.early
         reads.early = []
         for read in early {
-            if isOnlyVoter { answerRead(read.token, read.requester, index: log.committed) } else { startRead(read.token, read.requester) }
+            if isOnlyVoter { responseRead(read.token, read.requester, index: log.committed) } else { startRead(read.token, read.requester) }
         }
         if !isOnlyVoter { broadcastHeartbeat() }
     }
 
     mutating func receiveEcho(_ context: Bytes, from member: MemberID) {
-        let usesTokens = settings.sabotage.contains(.confirmsReadsByToken)
+        let usesTokens = settings.injectedBugs.contains(.confirmsReadsByToken)
         guard let round = usesTokens ? reads.waiting.last(where: { $0.token == context })?.round : reads.round(in: context) else { return }
         reads.recordEcho(of: round, by: member)
-        answerConfirmedReads()
+        completeConfirmedReads()
     }
 
     /// Also called when the quorum has changed.
-    mutating func answerConfirmedReads() {
+    mutating func completeConfirmedReads() {
         guard !reads.waiting.isEmpty else { return }
-        for read in reads.takeConfirmed(confState, leader: id) { answerRead(read.token, read.requester, index: read.index) }
+        for read in reads.takeConfirmed(confState, leader: id) { responseRead(read.token, read.requester, index: read.index) }
     }
 
-    private mutating func answerRead(_ token: Bytes, _ requester: MemberID, index: LogIndex) {
+    private mutating func responseRead(_ token: Bytes, _ requester: MemberID, index: LogIndex) {
         if requester == .none {
             readStates.append(ReadState(index: index, token: token))
         } else {

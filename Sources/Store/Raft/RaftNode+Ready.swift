@@ -41,7 +41,7 @@ extension RaftNode {
                 state.term >= lastHardState.term && state.commit >= lastHardState.commit,
                 "the hard state goes backwards: \(lastHardState), then \(state)")
             isNewTermOrVote = state.term != lastHardState.term || state.vote != lastHardState.vote
-            isChangeOfTwo = commitsChangeOfTwo(after: lastHardState.commit)
+            isChangeOfTwo = commitsTwoVoterChange(after: lastHardState.commit)
             mustSync = isNewTermOrVote || isChangeOfTwo
             lastHardState = state
             ready.hardState = state
@@ -69,7 +69,7 @@ extension RaftNode {
     /// Whether a configuration change was just committed in a cluster of two voters. That commit index must be synced: a removed voter
     /// stops permanently, so a leader that lost the commit in a crash would wait for its vote forever. With more voters, the remaining ones
     /// are a majority of the old configuration.
-    private func commitsChangeOfTwo(after known: LogIndex) -> Bool {
+    private func commitsTwoVoterChange(after known: LogIndex) -> Bool {
         let first = max(known, log.handedOut) + 1
         guard isLeader, first <= log.committed, confState.voters.count == 2 else { return false }
         return log.entries(from: first, through: log.committed, bytesMax: .max).contains { $0.kind != .normal }
@@ -114,7 +114,7 @@ extension RaftNode {
             released += 1
         }
         withheld.removeFirst(released)
-        if silentAfter != nil { speakAgainIfWhole() }
+        if fencedAfter != nil { unfenceIfCaughtUp() }
         noteOwnProgress(log.stable)
         countOwnVote(durableThrough: ticket)
     }

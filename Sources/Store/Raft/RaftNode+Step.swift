@@ -17,7 +17,7 @@ extension RaftNode {
         if message.term > term {
             guard adoptTerm(of: message) else { return }
         } else if message.term < term {
-            return answerStale(message)
+            return respondToStale(message)
         }
         switch message.kind {
         case .vote, .preVote: receiveVoteRequest(message)
@@ -36,7 +36,7 @@ extension RaftNode {
         electionElapsed += 1
         if role == .leader {
             tickLeader()
-        } else if electionElapsed >= electionTimeout || isOwnTurnToSucceed() {
+        } else if electionElapsed >= electionTimeout || tickFailover() {
             // For a member that may not campaign the time keeps running. It can then vote for others once it has not heard from a
             // leader for long enough.
             guard mayCampaign else { return }
@@ -82,7 +82,7 @@ extension RaftNode {
     }
 
     /// Responds to a message with an earlier term. Its sender must learn the current term, or it would wait or disrupt the others forever.
-    private mutating func answerStale(_ message: Message) {
+    private mutating func respondToStale(_ message: Message) {
         switch message.kind {
         case .append, .heartbeat:
             send(Message(.appendResponse, to: message.from, from: id, term: term))
@@ -110,7 +110,7 @@ extension RaftNode {
         if role != .follower { becomeFollower(term: term, leader: message.from) }
         leader = message.from
         electionElapsed = 0
-        successionIn = nil
+        failoverTicksLeft = nil
         releaseHeld()
         switch message.kind {
         case .append: receiveAppend(message)
@@ -141,7 +141,7 @@ extension RaftNode {
 
     /// Sends a response that counts towards a quorum. It is withheld until all of this member's state so far is durable.
     mutating func sendWhenDurable(_ message: Message) {
-        if settings.sabotage.contains(.answersBeforeSync) { return send(message) }
+        if settings.injectedBugs.contains(.responsesBeforeSync) { return send(message) }
         // An acknowledgement includes all earlier ones.
         if message.kind == .appendResponse, !message.reject, let last = withheldNew.last, last.kind == .appendResponse,
             !last.reject, last.to == message.to, last.term == message.term, last.index <= message.index
@@ -165,7 +165,7 @@ extension RaftNode {
         leader = .none
         electionElapsed = 0
         heartbeatElapsed = 0
-        successionIn = nil
+        failoverTicksLeft = nil
         drawElectionTimeout()
         votes.removeAll(keepingCapacity: true)
         ownVote = nil

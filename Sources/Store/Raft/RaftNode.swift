@@ -48,10 +48,10 @@ package struct RaftNode: ~Copyable {
         package var applied: LogIndex = 0
         /// The configuration after the entry `applied`.
         package var confState = ConfState()
-        /// The ack watermark that was recorded for this member; see `Promise`.
-        package var promise: Promise?
-        /// Set if the member was fenced when it last stopped; see `RaftNode.silentAfter`.
-        package var silentAfter: Term?
+        /// The ack watermark that was recorded for this member; see `AckWatermark`.
+        package var ackWatermark: AckWatermark?
+        /// Set if the member was fenced when it last stopped; see `RaftNode.fencedAfter`.
+        package var fencedAfter: Term?
 
         package init() {}
     }
@@ -73,26 +73,26 @@ package struct RaftNode: ~Copyable {
     package private(set) var isOnlyVoter: Bool
     package private(set) var isLearner: Bool
 
-    package internal(set) var role = Role.follower
+    package internal(set) var role = RaftRole.follower
     package internal(set) var leader = MemberID.none
 
-    /// The last entry acknowledged to the leader of this term; see `Promise`.
+    /// The last entry acknowledged to the leader of this term; see `AckWatermark`.
     var acknowledged: LogIndex = 0
     /// The batch with the newest term or vote.
     var hardStateTicket: WriteTicket = 0
-    /// Until this batch is durable nothing is sent or applied; see `commitsChangeOfTwo`.
+    /// Until this batch is durable nothing is sent or applied; see `commitsTwoVoterChange`.
     var changeTicket: WriteTicket?
     /// Set while this member is fenced: it neither votes nor campaigns until its log has an entry with a later term than this one.
-    package internal(set) var silentAfter: Term?
+    package internal(set) var fencedAfter: Term?
     /// Prevents campaigning. The driver sets it while it is still fetching this member's ack watermark from its peers.
-    package var waitsToStand = false
+    package var isCampaignPaused = false
 
     // Clocks in ticks.
     var electionElapsed = 0
     var heartbeatElapsed = 0
     var electionTimeout = 0
     /// When the leader's process has ended: the number of ticks until this member campaigns. Otherwise nil.
-    var successionIn: Int?
+    var failoverTicksLeft: Int?
     var random: SeededRandom
 
     // Candidates: the votes received.
@@ -160,10 +160,12 @@ package struct RaftNode: ~Copyable {
         lastHardState = restart.hardState
         peers = confState.members.map { makeProgress($0) }
         acknowledged = log.committed
-        silentAfter = restart.silentAfter
+        fencedAfter = restart.fencedAfter
         drawElectionTimeout()
-        speakAgainIfWhole()
-        if let promise = restart.promise, remind(promise), promise.term == term { acknowledged = max(acknowledged, promise.index) }
+        unfenceIfCaughtUp()
+        if let promise = restart.ackWatermark, checkWatermark(promise), promise.term == term {
+            acknowledged = max(acknowledged, promise.index)
+        }
     }
 
     // MARK: - Status for the driver

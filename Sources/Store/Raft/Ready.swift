@@ -16,7 +16,7 @@ package struct Ready {
     /// The soft state, if it has changed. It need not be written. If the leader has changed, waiting reads fail.
     package var softState: SoftState?
     /// Set when this value contains something that must be synced. Call `persisted(through:)` afterwards. A new commit index alone
-    /// is written without a ticket, because it need not be synced; `RaftNode.commitsChangeOfTwo` is the exception.
+    /// is written without a ticket, because it need not be synced; `RaftNode.commitsTwoVoterChange` is the exception.
     package var ticket: WriteTicket?
     /// The entries to apply, in order. Call `applied(to:)` afterwards.
     package var committed: [Entry] = []

@@ -22,43 +22,43 @@ package struct Settings: Sendable {
     /// durably beyond `stableIndex`.
     package var appliesBeforeStable = false
     /// Deliberate errors. Only the simulator sets them, to prove that it would notice them.
-    package var sabotage: Sabotage = []
+    package var injectedBugs: InjectedBugs = []
 
     package init(id: MemberID) { self.id = id }
 }
 
 /// Rules of raft that can be broken on purpose, to prove that the simulator notices. Only the simulator sets them.
-package struct Sabotage: OptionSet, Sendable {
+package struct InjectedBugs: OptionSet, Sendable {
     package var rawValue: UInt32
 
     package init(rawValue: UInt32) { self.rawValue = rawValue }
 
     /// A leader counts entries of older terms (figure 8 of the paper).
-    package static let commitsOlderTerms = Sabotage(rawValue: 1 << 0)
+    package static let commitsOlderTerms = InjectedBugs(rawValue: 1 << 0)
     /// A voter grants more than one vote in a term.
-    package static let votesTwice = Sabotage(rawValue: 1 << 1)
+    package static let votesTwice = InjectedBugs(rawValue: 1 << 1)
     /// A voter ignores whether the candidate's log is up to date.
-    package static let votesForStaleLogs = Sabotage(rawValue: 1 << 2)
+    package static let votesForStaleLogs = InjectedBugs(rawValue: 1 << 2)
     /// A leader serves reads without confirming that it still leads.
-    package static let readsUnconfirmed = Sabotage(rawValue: 1 << 3)
+    package static let readsUnconfirmed = InjectedBugs(rawValue: 1 << 3)
     /// A leader serves reads before an entry of its own term is committed.
-    package static let readsBeforeFirstCommit = Sabotage(rawValue: 1 << 4)
+    package static let readsBeforeFirstCommit = InjectedBugs(rawValue: 1 << 4)
     /// Acknowledgements and votes leave before they are durable.
-    package static let answersBeforeSync = Sabotage(rawValue: 1 << 5)
+    package static let responsesBeforeSync = InjectedBugs(rawValue: 1 << 5)
     /// A leader counts its own entries before they are durable.
-    package static let countsUnsynced = Sabotage(rawValue: 1 << 6)
+    package static let countsUnsynced = InjectedBugs(rawValue: 1 << 6)
     /// Learners count for the quorum.
-    package static let learnersCount = Sabotage(rawValue: 1 << 7)
+    package static let learnersCount = InjectedBugs(rawValue: 1 << 7)
     /// Several configuration changes may be in progress.
-    package static let changesOverlap = Sabotage(rawValue: 1 << 8)
+    package static let changesOverlap = InjectedBugs(rawValue: 1 << 8)
     /// A follower accepts an append without comparing the entry before it.
-    package static let appendsUnmatched = Sabotage(rawValue: 1 << 9)
+    package static let appendsUnmatched = InjectedBugs(rawValue: 1 << 9)
     /// Heartbeats contain the leader's commit index, even if the member lacks the entries.
-    package static let heartbeatsOvercommit = Sabotage(rawValue: 1 << 10)
+    package static let heartbeatsOvercommit = InjectedBugs(rawValue: 1 << 10)
     /// A member whose disk was restored from an old copy ignores its ack watermark.
-    package static let trustsOldCopies = Sabotage(rawValue: 1 << 11)
+    package static let trustsOldCopies = InjectedBugs(rawValue: 1 << 11)
     /// A leader uses the token of a read as heartbeat context, as etcd does up to 3.6. That is safe only while no token is repeated.
-    package static let confirmsReadsByToken = Sabotage(rawValue: 1 << 12)
+    package static let confirmsReadsByToken = InjectedBugs(rawValue: 1 << 12)
     /// A member retries a read with the same token.
-    package static let repeatsReadTokens = Sabotage(rawValue: 1 << 13)
+    package static let repeatsReadTokens = InjectedBugs(rawValue: 1 << 13)
 }

@@ -48,7 +48,7 @@ package enum DataDirectoryError: Error, Equatable, Sendable, CustomStringConvert
 package struct DataDirectory: Sendable {
     /// The format of a new directory. The records of its store have checksums since format 2. An older directory keeps its format, so
     /// that an upgrade can be undone, until `covey finalize` raises it, member by member.
-    package static let usualFormat = 2
+    package static let defaultFormat = 2
     package static let newestFormat = 2
 
     package let root: String
@@ -71,9 +71,9 @@ package struct DataDirectory: Sendable {
     package var receivedStore: String { store + ".received" }
     package var formatFile: String { member + "/covey.json" }
     /// The ack watermarks that the other members have reported.
-    package var neighboursFile: String { member + "/neighbours" }
+    package var peerWatermarksFile: String { member + "/neighbours" }
     /// Exists while this member is fenced (it neither votes nor campaigns), because it has lost state that it had acknowledged.
-    package var silenceFile: String { member + "/silent" }
+    package var fencingFile: String { member + "/silent" }
     package var lockFile: String { member + "/lock" }
     /// Describes damage in the store that was found and is not repaired yet.
     package var damageFile: String { member + "/damaged" }
@@ -102,7 +102,7 @@ package struct DataDirectory: Sendable {
 
     /// Marks the directory as ours, with its format. The mark is durable when this returns.
     package func claim() throws(SystemError) {
-        try FileSystem.replace(formatFile, with: Array("{\"format\":\(DataDirectory.usualFormat)}\n".utf8))
+        try FileSystem.replace(formatFile, with: Array("{\"format\":\(DataDirectory.defaultFormat)}\n".utf8))
     }
 
     /// Removes what received snapshots left behind in a crash. Must only be called when the store has everything that the log
@@ -118,13 +118,13 @@ package struct DataDirectory: Sendable {
 
     /// Evicts the files from the page cache after an unclean shutdown, so that they are read from the disk itself (adr/0010). Returns the
     /// files that could not be evicted; none on an in-memory file system.
-    package func forgetCopies() throws(SystemError) -> [String] {
+    package func evictPageCache() throws(SystemError) -> [String] {
         var kept: [String] = []
-        for folder in [wal, snap.path, store, receivedStore] where FileSystem.isDirectory(folder) {
-            for name in try FileSystem.names(in: folder) where !FileSystem.isDirectory(folder + "/" + name) {
-                let path = folder + "/" + name
+        for directory in [wal, snap.path, store, receivedStore] where FileSystem.isDirectory(directory) {
+            for name in try FileSystem.names(in: directory) where !FileSystem.isDirectory(directory + "/" + name) {
+                let path = directory + "/" + name
                 do throws(SystemError) {
-                    if try PageCache.forget(path) > 0 { kept.append(path) }
+                    if try PageCache.evict(path) > 0 { kept.append(path) }
                 } catch { throw SystemError(error.call, path, code: error.code) }
             }
         }
@@ -152,7 +152,7 @@ package struct DataDirectory: Sendable {
     }
 
     /// Whether the records of a store that is made here get checksums.
-    package var storeHasSums: Bool { (try? format()).map { $0 > 1 } ?? true }
+    package var storeHasChecksums: Bool { (try? format()).map { $0 > 1 } ?? true }
 
     /// The format in which the directory is written.
     package func format() throws(DataDirectoryError) -> Int { try readFormat().format }
@@ -197,14 +197,14 @@ package struct DataDirectory: Sendable {
 package final class DirectoryLock: Sendable {
     private let descriptor: Int32
     /// True if the last process synced everything and the machine was not rebooted since. The page cache then matches the disk.
-    package let wasLeftInOrder: Bool
+    package let wasShutDownCleanly: Bool
     private let isRead = Atomic<Bool>(false)
 
     /// Whether the page cache may hold data that the disk does not have.
-    package var doubtsCopies: Bool { !wasLeftInOrder && !isRead.load(ordering: .relaxed) }
+    package var mayHaveStaleCache: Bool { !wasShutDownCleanly && !isRead.load(ordering: .relaxed) }
 
     /// Called when this process has evicted all files from the page cache. Whatever is cached afterwards came from the disk.
-    package func noteForgottenCopies() { isRead.store(true, ordering: .relaxed) }
+    package func notePageCacheEvicted() { isRead.store(true, ordering: .relaxed) }
 
     package init(_ path: String) throws(DataDirectoryError) {
         descriptor = unsafe open(path, O_RDWR | O_CREAT | O_CLOEXEC, 0o600)
@@ -217,7 +217,7 @@ package final class DirectoryLock: Sendable {
         }
         var text = [UInt8](repeating: 0, count: 256)
         let count = unsafe pread(descriptor, &text, text.count, 0)
-        wasLeftInOrder = count > 0 && text.prefix(count).elementsEqual(DirectoryLock.note(descriptor))
+        wasShutDownCleanly = count > 0 && text.prefix(count).elementsEqual(DirectoryLock.note(descriptor))
         guard count == 0 || ftruncate(descriptor, 0) == 0 else {
             let code = errno
             close(descriptor)
@@ -229,7 +229,7 @@ package final class DirectoryLock: Sendable {
 
     /// Records a clean shutdown; call it after syncing everything. If the record is lost, the next process rereads the disk, which does no
     /// harm.
-    package func leaveInOrder() {
+    package func recordCleanShutdown() {
         let note = DirectoryLock.note(descriptor)
         _ = unsafe pwrite(descriptor, note, note.count, 0)
     }
@@ -238,7 +238,7 @@ package final class DirectoryLock: Sendable {
     private static func note(_ descriptor: Int32) -> [UInt8] {
         var status = stat()
         guard unsafe fstat(descriptor, &status) == 0 else { return [] }
-        let boot = OwnProcess.text("/proc/sys/kernel/random/boot_id").prefix { $0 != "\n" }
+        let boot = CurrentProcess.text("/proc/sys/kernel/random/boot_id").prefix { $0 != "\n" }
         return boot.isEmpty ? [] : Array("synced \(boot) \(status.st_dev) \(status.st_ino)\n".utf8)
     }
 }

@@ -252,7 +252,7 @@ package final class DiskLog {
     /// Writes and syncs everything appended so far on the calling thread. After an error, every later call throws the same one.
     package func sync() throws(LogError) {
         if isSyncing { shared.queue.waitUntilDone() }
-        guard var chunk = seal(ticket: 0) else {
+        guard var chunk = takeChunk(ticket: 0) else {
             if let failure = shared.failure { throw failure }
             return
         }
@@ -265,7 +265,7 @@ package final class DiskLog {
 
     /// The same on the log's thread; the completion reports the end. Tickets must increase.
     package func syncInBackground(ticket: UInt64) {
-        guard let chunk = seal(ticket: ticket) else {
+        guard let chunk = takeChunk(ticket: ticket) else {
             // There is nothing to write, but the completion must still come after those of earlier writes.
             shared.queue.push(.write(LogChunk(bytes: [], opens: nil, ticket: ticket)))
             return
@@ -330,7 +330,7 @@ package final class DiskLog {
         if let state { encoder.append(state, to: &buffer) }
     }
 
-    private func seal(ticket: UInt64) -> LogChunk? {
+    private func takeChunk(ticket: UInt64) -> LogChunk? {
         guard !buffer.isEmpty else { return nil }
         let chunk = LogChunk(bytes: buffer, opens: bufferOpens, ticket: ticket)
         buffer = []
@@ -380,7 +380,7 @@ private final class Shared: Sendable {
             // The next segment is filled only while nothing else is waiting.
             var tasks = queue.takeWaiting()
             if tasks.isEmpty {
-                if next.fillPiece() { continue }
+                if next.fillChunk() { continue }
                 guard let all = queue.takeAll() else { return }
                 tasks = all
             }

@@ -27,7 +27,7 @@ struct LogWriter: ~Copyable {
     private let options: LogOptions
     private let next: NextSegment
     /// The directory with the segments' names. It stays open, because syncing it must not depend on a free descriptor.
-    private let folder: DiskFile
+    private let directoryPath: DiskFile
     private var file: SegmentFile
     private(set) var failure: LogError?
     /// Called with the duration of each write and each sync, in nanoseconds.
@@ -39,7 +39,7 @@ struct LogWriter: ~Copyable {
         self.directory = directory
         self.options = options
         self.next = next
-        folder = try DiskFile(opening: directory, O_RDONLY | O_DIRECTORY)
+        directoryPath = try DiskFile(opening: directory, O_RDONLY | O_DIRECTORY)
         self.file = file
     }
 
@@ -47,7 +47,7 @@ struct LogWriter: ~Copyable {
 
     /// Writes a chunk and syncs it.
     mutating func write(_ chunk: borrowing LogChunk) throws(LogError) {
-        try stickily { writer throws(SystemError) in
+        try latchingFailure { writer throws(SystemError) in
             if let name = chunk.opens {
                 try writer.cut(to: name, chunk.bytes)
             } else {
@@ -60,7 +60,7 @@ struct LogWriter: ~Copyable {
     /// Writes several waiting chunks and syncs them once.
     mutating func write(_ chunks: [LogChunk]) throws(LogError) {
         if chunks.count == 1 { return try write(chunks[0]) }
-        try stickily { writer throws(SystemError) in
+        try latchingFailure { writer throws(SystemError) in
             var unsynced = false
             for chunk in chunks {
                 if let name = chunk.opens {
@@ -115,14 +115,14 @@ struct LogWriter: ~Copyable {
         observer?.sync(Clock.monotonic() - (segment.bypassesCache ? began : written))
         try file.cut(to: file.position)
         try FileSystem.rename(segment.path, to: path, .logCutRename)
-        try folder.sync()
+        try directoryPath.sync()
         if case .fail(let errno) = Failpoint.logCutRenamed.hit() { throw SystemError("cut", path, code: errno) }
         segment.wasRenamed(to: path)
         file = segment
         next.open()
     }
 
-    private mutating func stickily(
+    private mutating func latchingFailure(
         _ body: (inout LogWriter) throws(SystemError) -> Void
     ) throws(LogError) {
         if let failure { throw failure }

@@ -15,7 +15,7 @@ import Primitives
 
 final class NextSegment: Sendable {
     /// The number of zeros written at once. Between two chunks the log's thread checks for other work.
-    static let pieceBytes = 1 << 20
+    static let chunkBytes = 1 << 20
 
     private struct State: ~Copyable {
         var file: DiskFile?
@@ -74,7 +74,7 @@ final class NextSegment: Sendable {
     }
 
     /// Fills another chunk with zeros. False when there is nothing left to do.
-    func fillPiece() -> Bool {
+    func fillChunk() -> Bool {
         state.withLock { state in
             guard state.wantsZeros else { return false }
             do throws(SystemError) { try fill(&state) } catch { state.wantsZeros = false }
@@ -101,7 +101,7 @@ final class NextSegment: Sendable {
     }
 
     private func fill(_ state: inout State) throws(SystemError) {
-        let count = min(NextSegment.pieceBytes, segmentBytes - state.filledBytes)
+        let count = min(NextSegment.chunkBytes, segmentBytes - state.filledBytes)
         try state.file?.fillWithZeros(state.filledBytes..<(state.filledBytes + count))
         // Synced chunk by chunk, so that no large write delays the log's own syncs.
         try state.file?.syncData()
@@ -112,7 +112,7 @@ final class NextSegment: Sendable {
 
 extension DiskFile {
     mutating func fillWithZeros(_ range: Range<Int>) throws(SystemError) {
-        let zeros = try DiskBlocks(count: min(range.count, NextSegment.pieceBytes))
+        let zeros = try DiskBlocks(count: min(range.count, NextSegment.chunkBytes))
         for start in stride(from: range.lowerBound, to: range.upperBound, by: zeros.count) {
             try write(zeros, 0..<min(zeros.count, range.upperBound - start), at: start)
         }

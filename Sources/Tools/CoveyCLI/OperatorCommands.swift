@@ -6,8 +6,8 @@
 import Operations
 
 package enum OperatorCommands {
-    package static let all: [Verb] = [
-        .up, .status, .page, .top, .who, .validate, .plan, .firstInventory, .schema, .render,
+    package static let all: [Subcommand] = [
+        .up, .status, .statusPage, .top, .who, .validate, .plan, .starterInventory, .schema, .render,
         .enroll, .apply,
         .group(
             "member", "add, remove, replace and list members",
@@ -15,10 +15,10 @@ package enum OperatorCommands {
         .restart, .upgrade, .rollback, .finalize, .adopt, .migrate,
         .group(
             "certs", "list, renew, verify and rotate certificates",
-            [.listCertificates, .renewCertificates, .repairCertificates, .verifyCertificates, .rotateAuthority, .listClients]),
+            [.listCertificates, .renewCertificates, .repairCertificates, .verifyCertificates, .rotateCA, .listClients]),
         .group(
             "ca", "list, distribute, export and import CAs",
-            [.listAuthorities, .distributeAuthorities, .exportAuthorities, .importAuthorities]),
+            [.listCAs, .distributeCAs, .exportCAs, .importCAs]),
         .group(
             "operator", "grant other people access to manage the cluster from their own machines",
             description: """
@@ -32,7 +32,7 @@ package enum OperatorCommands {
         .audit,
         .group(
             "artifact", "sign and verify release binaries, and list the installed releases",
-            [.makeSigningKey, .signProgram, .verifyProgram, .listPrograms]),
+            [.makeSigningKey, .signBinary, .verifyBinary, .listReleases]),
         .preflight, .doctor,
         .group("op", "list, show, resume and abort operations", [.listOperations, .showOperation, .resumeOperation, .abortOperation]),
         .group(

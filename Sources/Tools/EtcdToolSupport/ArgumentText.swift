@@ -3,9 +3,9 @@
 
 import Primitives
 
-extension AnyText {
+extension ByteString {
     /// An argument with exactly the bytes that were typed.
-    package static func word(_ text: String) -> AnyText { AnyText(ArgumentText.bytes(of: text)) }
+    package static func word(_ text: String) -> ByteString { ByteString(ArgumentText.bytes(of: text)) }
 }
 
 package enum ArgumentText {

@@ -5,7 +5,7 @@ import EtcdToolSupport
 import Primitives
 
 enum CtlCommands {
-    static func run(_ invocation: Invocation) async throws(CtlFailure) {
+    static func run(_ invocation: CtlInvocation) async throws(ToolError) {
         switch invocation.parsed.name {
         case "put": try await KeyCommands.put(invocation)
         case "get": try await KeyCommands.get(invocation)
@@ -13,7 +13,7 @@ enum CtlCommands {
         case "txn": try await KeyCommands.transaction(invocation)
         case "compaction": try await KeyCommands.compact(invocation)
         case "watch": try await WatchCommand.run(invocation)
-        case "du": try await SpaceCommand.run(invocation)
+        case "du": try await DiskUsageCommand.run(invocation)
         case "quota set": try await QuotaCommands.set(invocation)
         case "quota rm": try await QuotaCommands.remove(invocation)
         case "quota ls": try await QuotaCommands.list(invocation)

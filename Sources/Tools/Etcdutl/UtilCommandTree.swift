@@ -1,19 +1,19 @@
 // Every command of `covey util`. Commands that etcdutl has use its texts, because the help must be identical when the binary is invoked
-// under that name. Commands and flags that only some releases have are marked; `ToolRelease` decides which release applies.
+// under that name. Commands and flags that only some releases have are marked; `EmulatedRelease` decides which release applies.
 
 import CLI
 import EtcdToolSupport
 
 enum UtilCommandTree {
-    static func root(named name: String, _ release: ToolRelease) -> Command {
+    static func root(named name: String, _ release: EmulatedRelease) -> Command {
         var root = Command(
-            name, "", release.isEtcds ? "" : "Works on snapshot files and data directories, without a server.",
+            name, "", release.usesEtcdName ? "" : "Works on snapshot files and data directories, without a server.",
             options: [
                 Option(
                     "write-out", default: "simple", shorthand: "w",
                     "set the output format (fields, json, protobuf, simple, table)",
                     choices: ["fields", "json", "protobuf", "simple", "table"]),
-                ToolRelease.option(hidden: release.isEtcds),
+                EmulatedRelease.option(hidden: release.usesEtcdName),
             ]
                 + release.since(
                     .v3_7,
@@ -22,7 +22,7 @@ enum UtilCommandTree {
                         "time to wait to obtain a file lock on db file, 0 to block indefinitely")))
         root.commands =
             [defrag, snapshot(release), version(name)] + release.since(.v3_6, hashKV(release))
-            + release.ours(verify, acceptDamage, inspect, get, importing, exporting) + release.since(.v3_6, migrate) + backup(release)
+            + release.coveyOnly(verify, acceptDamage, inspect, get, importing, exporting) + release.since(.v3_6, migrate) + backup(release)
             + release.since(.v3_6, completion) + [help(name)]
         root.runnable = false
         return root
@@ -38,7 +38,7 @@ enum UtilCommandTree {
 
     // MARK: snapshot
 
-    private static func snapshot(_ release: ToolRelease) -> Command {
+    private static func snapshot(_ release: EmulatedRelease) -> Command {
         Command(
             "snapshot", "", "Manages etcd node snapshots",
             commands: [
@@ -47,11 +47,11 @@ enum UtilCommandTree {
             ])
     }
 
-    private static func restore(_ release: ToolRelease) -> Command {
+    private static func restore(_ release: EmulatedRelease) -> Command {
         Command(
             "restore", "<filename> --data-dir {output dir} [options]",
             "Restores an etcd member snapshot to an etcd directory",
-            description: release.isEtcds
+            description: release.usesEtcdName
                 ? ""
                 : """
                 Creates the data directory for a member of a new cluster. The source is a snapshot file, or the data directory of a
@@ -75,8 +75,9 @@ enum UtilCommandTree {
                     "skip-hash-check", .bool,
                     "Ignore snapshot integrity hash value (required if copied from data directory)"),
                 Option(
-                    "source-wal-dir", .text, "Path to the WAL directory of an old member, when it is elsewhere", hidden: release.isEtcds),
-                Option("for-etcd", .bool, "Make a data directory for etcd, and not for Covey", hidden: release.isEtcds),
+                    "source-wal-dir", .text, "Path to the WAL directory of an old member, when it is elsewhere",
+                    hidden: release.usesEtcdName),
+                Option("for-etcd", .bool, "Make a data directory for etcd, and not for Covey", hidden: release.usesEtcdName),
             ]
                 + release.since(
                     .v3_6,
@@ -92,12 +93,12 @@ enum UtilCommandTree {
 
     // MARK: since 3.6
 
-    private static func hashKV(_ release: ToolRelease) -> Command {
+    private static func hashKV(_ release: EmulatedRelease) -> Command {
         var command = Command(
-            "hashkv", release.isEtcds ? "<filename>" : "<file or data directory>",
-            "Prints the KV history hash of a given file" + (release.isEtcds ? "" : " or directory"),
+            "hashkv", release.usesEtcdName ? "<filename>" : "<file or data directory>",
+            "Prints the KV history hash of a given file" + (release.usesEtcdName ? "" : " or directory"),
             options: [Option("rev", .integer(bits: 64), "maximum revision to hash (default: latest revision)")])
-        if release.level != nil { command.wordCount = 1 }
+        if release.level != nil { command.argumentCount = 1 }
         return command
     }
 
@@ -112,7 +113,7 @@ enum UtilCommandTree {
         ])
 
     /// Hidden under Covey's own name, because the command has no purpose any more.
-    private static func backup(_ release: ToolRelease) -> [Command] {
+    private static func backup(_ release: EmulatedRelease) -> [Command] {
         var command = Command(
             "backup", "", "[legacy] offline backup of etcd directory",
             options: [
@@ -122,7 +123,7 @@ enum UtilCommandTree {
                 Option("backup-wal-dir", .text, "Path to the backup wal dir"),
                 Option("with-v3", .bool, default: "true", "Backup v3 backend data"),
             ])
-        command.hidden = !release.isEtcds
+        command.hidden = !release.usesEtcdName
         return release.until(.v3_5, command)
     }
 

@@ -9,18 +9,18 @@ enum FieldKind {
     case enumeration(String)
     case message(String)
 
-    init(_ field: ProtoField, _ packages: [String]) throws(BadRequest) {
+    init(_ field: ProtoField, _ packages: [String]) throws(GeneratorError) {
         switch field.type {
         case 3: self = .scalar(swift: "Int64", descriptor: "int64", zero: "0")
         case 4: self = .scalar(swift: "UInt64", descriptor: "uint64", zero: "0")
         case 5: self = .scalar(swift: "Int32", descriptor: "int32", zero: "0")
         case 8: self = .scalar(swift: "Bool", descriptor: "bool", zero: "false")
         case 9: self = field.isAnyText ? .anyText : .text
-        case 11: self = .message(Names.type(field.typeName, in: packages))
+        case 11: self = .message(SwiftNames.type(field.typeName, in: packages))
         case 12: self = .bytes
         case 13: self = .scalar(swift: "UInt32", descriptor: "uint32", zero: "0")
-        case 14: self = .enumeration(Names.type(field.typeName, in: packages))
-        default: throw BadRequest("\(field.name): field type \(field.type) is not supported")
+        case 14: self = .enumeration(SwiftNames.type(field.typeName, in: packages))
+        default: throw GeneratorError("\(field.name): field type \(field.type) is not supported")
         }
     }
 
@@ -28,7 +28,7 @@ enum FieldKind {
         switch self {
         case .scalar(let swift, _, _): swift
         case .text: "String"
-        case .anyText: "AnyText"
+        case .anyText: "ByteString"
         case .bytes: "Bytes"
         case .enumeration(let name), .message(let name): name
         }
@@ -106,7 +106,7 @@ struct MessageEmitter {
     let fullName: String
     let fields: [EmittedField]
 
-    init(_ message: ProtoMessage, package: String, isProto2: Bool, packages: [String]) throws(BadRequest) {
+    init(_ message: ProtoMessage, package: String, isProto2: Bool, packages: [String]) throws(GeneratorError) {
         self.message = message
         fullName = "\(package).\(message.name)"
         var fields: [EmittedField] = []
@@ -119,7 +119,7 @@ struct MessageEmitter {
             case .optional:
                 presence = isProto2 || kind.isMessage || proto.oneof != nil ? .explicit : .implicit
             }
-            fields.append(EmittedField(proto: proto, name: Names.member(proto.name), kind: kind, presence: presence))
+            fields.append(EmittedField(proto: proto, name: SwiftNames.member(proto.name), kind: kind, presence: presence))
         }
         self.fields = fields
     }
@@ -132,7 +132,7 @@ struct MessageEmitter {
         var name: String {
             switch self {
             case .field(let field): field.name
-            case .oneof(let name, _): Names.member(name)
+            case .oneof(let name, _): SwiftNames.member(name)
             }
         }
         var declaration: (type: String, initial: String) {
@@ -143,7 +143,7 @@ struct MessageEmitter {
         }
     }
 
-    static func oneofType(_ name: String) -> String { Names.upperFirst(Names.member(name)) }
+    static func oneofType(_ name: String) -> String { SwiftNames.upperFirst(SwiftNames.member(name)) }
 
     private var properties: [Property] {
         var properties: [Property] = []
@@ -160,7 +160,7 @@ struct MessageEmitter {
         return properties
     }
 
-    func emit(_ out: inout Lines) {
+    func emit(_ out: inout CodeWriter) {
         for line in message.comment { out.add("/// \(line)") }
         out.open("package struct \(message.name): WireMessage {")
         for value in message.enums { enumeration(value, full: ".\(fullName).\(value.name)", &out) }
@@ -172,7 +172,7 @@ struct MessageEmitter {
         out.add("")
     }
 
-    private func emitProperties(_ out: inout Lines) {
+    private func emitProperties(_ out: inout CodeWriter) {
         for case .oneof(let name, let members) in properties {
             out.open("package enum \(MessageEmitter.oneofType(name)): Sendable, Equatable {")
             for member in members { out.add("case \(member.name)(\(member.kind.swift))") }
@@ -195,7 +195,7 @@ struct MessageEmitter {
         out.close("}")
     }
 
-    private func emitMerge(_ out: inout Lines) {
+    private func emitMerge(_ out: inout CodeWriter) {
         out.add("")
         out.open("package mutating func merge(from reader: inout WireReader) throws(WireError) {")
         if fields.isEmpty {
@@ -210,7 +210,7 @@ struct MessageEmitter {
                 out.add("case \(field.proto.number): try reader.read(&\(field.name))")
                 continue
             }
-            let property = Names.member(message.oneofs[oneof])
+            let property = SwiftNames.member(message.oneofs[oneof])
             out.open("case \(field.proto.number):")
             out.add("var value: \(field.kind.swift) = \(field.kind.zero)")
             // A message named twice is merged, as outside of a oneof.
@@ -227,7 +227,7 @@ struct MessageEmitter {
         out.close("}")
     }
 
-    private func emitEncode(_ out: inout Lines) {
+    private func emitEncode(_ out: inout CodeWriter) {
         out.add("")
         if fields.isEmpty {
             out.add("package func encode(into writer: inout WireWriter) {}")
@@ -249,7 +249,7 @@ struct MessageEmitter {
                 i -= 1
             }
             let all = fields.filter { $0.proto.oneof == oneof }.count
-            out.add("switch \(Names.member(message.oneofs[oneof])) {")
+            out.add("switch \(SwiftNames.member(message.oneofs[oneof])) {")
             for member in run.reversed() {
                 out.add("case .\(member.name)(let value)?: writer.required(\(member.proto.number), value)")
             }
@@ -259,7 +259,7 @@ struct MessageEmitter {
         out.close("}")
     }
 
-    private func emitDescriptor(_ out: inout Lines) {
+    private func emitDescriptor(_ out: inout CodeWriter) {
         out.add("")
         let oneofs = message.oneofs.map { "\"\($0)\"" }.joined(separator: ", ")
         out.open("package static let descriptor: MessageDescriptor = MessageDescriptor(")

@@ -30,7 +30,7 @@ struct ProtoField {
     var typeName = ""
     var oneof: Int?
     var packed: Bool?
-    /// Set by `[ctype = CORD]`: the string keeps its exact bytes, see `AnyText`.
+    /// Set by `[ctype = CORD]`: the string keeps its exact bytes, see `ByteString`.
     var isAnyText = false
 }
 
@@ -56,7 +56,7 @@ struct GeneratorRequest {
     var wanted: [String] = []
     var files: [ProtoFile] = []
 
-    init(_ bytes: [UInt8]) throws(BadRequest) {
+    init(_ bytes: [UInt8]) throws(GeneratorError) {
         for (number, value) in try tinyFields(bytes[...]) {
             switch number {
             case 1: wanted.append(value.text)
@@ -68,7 +68,7 @@ struct GeneratorRequest {
 }
 
 extension ProtoFile {
-    init(_ bytes: ArraySlice<UInt8>) throws(BadRequest) {
+    init(_ bytes: ArraySlice<UInt8>) throws(GeneratorError) {
         for (number, value) in try tinyFields(bytes) {
             switch number {
             case 1: name = value.text
@@ -84,7 +84,7 @@ extension ProtoFile {
     }
 
     /// Comments come by path: [4, i] is the file's message i. They follow the messages in the descriptor.
-    private mutating func readComments(_ bytes: ArraySlice<UInt8>) throws(BadRequest) {
+    private mutating func readComments(_ bytes: ArraySlice<UInt8>) throws(GeneratorError) {
         for (number, location) in try tinyFields(bytes) where number == 1 {
             var path: [UInt64] = []
             var comment = ""
@@ -106,7 +106,7 @@ extension ProtoFile {
 }
 
 extension ProtoMessage {
-    init(_ bytes: ArraySlice<UInt8>) throws(BadRequest) {
+    init(_ bytes: ArraySlice<UInt8>) throws(GeneratorError) {
         for (number, value) in try tinyFields(bytes) {
             switch number {
             case 1: name = value.text
@@ -117,13 +117,13 @@ extension ProtoMessage {
             default: break
             }
         }
-        guard messages.isEmpty else { throw BadRequest("\(name): nested messages and maps are not supported") }
+        guard messages.isEmpty else { throw GeneratorError("\(name): nested messages and maps are not supported") }
         fields.sort { $0.number < $1.number }
     }
 }
 
 extension ProtoField {
-    init(_ bytes: ArraySlice<UInt8>) throws(BadRequest) {
+    init(_ bytes: ArraySlice<UInt8>) throws(GeneratorError) {
         for (number, value) in try tinyFields(bytes) {
             switch number {
             case 1: name = value.text
@@ -136,7 +136,7 @@ extension ProtoField {
                 packed = options.first { $0.number == 2 }.map { $0.value.int != 0 }
                 isAnyText = options.contains { $0.number == 1 && $0.value.int == 1 }
             case 9: oneof = value.int
-            case 17: throw BadRequest("\(name): proto3 optional is not supported")
+            case 17: throw GeneratorError("\(name): proto3 optional is not supported")
             default: break
             }
         }
@@ -144,7 +144,7 @@ extension ProtoField {
 }
 
 extension ProtoEnum {
-    init(_ bytes: ArraySlice<UInt8>) throws(BadRequest) {
+    init(_ bytes: ArraySlice<UInt8>) throws(GeneratorError) {
         for (number, value) in try tinyFields(bytes) {
             if number == 1 { name = value.text }
             guard number == 2 else { continue }
@@ -159,7 +159,7 @@ extension ProtoEnum {
 }
 
 extension ProtoService {
-    init(_ bytes: ArraySlice<UInt8>) throws(BadRequest) {
+    init(_ bytes: ArraySlice<UInt8>) throws(GeneratorError) {
         for (number, value) in try tinyFields(bytes) {
             if number == 1 { name = value.text }
             guard number == 2 else { continue }

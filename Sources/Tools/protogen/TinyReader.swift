@@ -3,20 +3,20 @@
 
 import Primitives
 
-struct BadRequest: Error {
+struct GeneratorError: Error {
     var reason: String
     init(_ reason: String) { self.reason = reason }
 }
 
-enum TinyValue {
+enum RawFieldValue {
     case number(UInt64)
     case payload(ArraySlice<UInt8>)
 }
 
 /// All fields of a message in order.
-func tinyFields(_ bytes: ArraySlice<UInt8>) throws(BadRequest) -> [(number: Int, value: TinyValue)] {
+func tinyFields(_ bytes: ArraySlice<UInt8>) throws(GeneratorError) -> [(number: Int, value: RawFieldValue)] {
     var rest = bytes
-    var fields: [(number: Int, value: TinyValue)] = []
+    var fields: [(number: Int, value: RawFieldValue)] = []
     while !rest.isEmpty {
         let tag = try tinyVarint(&rest)
         let number = Int(tag >> 3)
@@ -25,17 +25,17 @@ func tinyFields(_ bytes: ArraySlice<UInt8>) throws(BadRequest) -> [(number: Int,
         case 1: rest = rest.dropFirst(8)
         case 2:
             let length = Int(try tinyVarint(&rest))
-            guard length <= rest.count else { throw BadRequest("a field is longer than its message") }
+            guard length <= rest.count else { throw GeneratorError("a field is longer than its message") }
             fields.append((number, .payload(rest.prefix(length))))
             rest = rest.dropFirst(length)
         case 5: rest = rest.dropFirst(4)
-        default: throw BadRequest("wire type \(tag & 7)")
+        default: throw GeneratorError("wire type \(tag & 7)")
         }
     }
     return fields
 }
 
-func tinyVarint(_ rest: inout ArraySlice<UInt8>) throws(BadRequest) -> UInt64 {
+func tinyVarint(_ rest: inout ArraySlice<UInt8>) throws(GeneratorError) -> UInt64 {
     var value: UInt64 = 0
     var shift: UInt64 = 0
     while let byte = rest.popFirst() {
@@ -43,10 +43,10 @@ func tinyVarint(_ rest: inout ArraySlice<UInt8>) throws(BadRequest) -> UInt64 {
         if byte < 0x80 { return value }
         shift += 7
     }
-    throw BadRequest("a number runs past the end")
+    throw GeneratorError("a number runs past the end")
 }
 
-extension TinyValue {
+extension RawFieldValue {
     var text: String {
         guard case .payload(let bytes) = self else { return "" }
         return String(decoding: bytes, as: UTF8.self)

@@ -4,16 +4,16 @@
 struct ViewEmitter {
     private let source: MessageEmitter
 
-    init(_ source: MessageEmitter) throws(BadRequest) {
+    init(_ source: MessageEmitter) throws(GeneratorError) {
         self.source = source
         for field in source.fields where field.kind.isNumeric {
             if field.presence == .repeated || field.presence == .packed {
-                throw BadRequest("\(source.fullName): a view has no lists of numbers")
+                throw GeneratorError("\(source.fullName): a view has no lists of numbers")
             }
         }
     }
 
-    func emit(_ out: inout Lines) {
+    func emit(_ out: inout CodeWriter) {
         out.add("/// \(source.message.name), borrowed from its bytes.")
         out.open("package struct \(source.message.name)View: ~Escapable {")
         for field in source.fields {
@@ -22,7 +22,7 @@ struct ViewEmitter {
         }
         for name in source.message.oneofs {
             out.add("/// The field number of the member that is set; 0 for none.")
-            out.add("package var \(Names.member(name))Field: UInt32 = 0")
+            out.add("package var \(SwiftNames.member(name))Field: UInt32 = 0")
         }
         out.add("")
         out.add("@_lifetime(copy bytes)")
@@ -41,7 +41,7 @@ struct ViewEmitter {
         out.add("")
     }
 
-    private func emitSize(_ out: inout Lines) {
+    private func emitSize(_ out: inout CodeWriter) {
         out.add("")
         out.add("/// The size of these fields when they are written.")
         out.open("package var encodedSize: Int {")
@@ -61,7 +61,7 @@ struct ViewEmitter {
                 }
             var condition = hasFlag(field) ? "if \(flag(field)) " : ""
             if let oneof = field.proto.oneof {
-                condition = "if \(Names.member(source.message.oneofs[oneof]))Field == \(number) "
+                condition = "if \(SwiftNames.member(source.message.oneofs[oneof]))Field == \(number) "
             }
             out.add(condition.isEmpty ? "size &+= \(size)" : "\(condition){ size &+= \(size) }")
         }
@@ -78,7 +78,7 @@ struct ViewEmitter {
 
     /// An optional payload has a flag, because it is empty when it is missing.
     private func hasFlag(_ field: EmittedField) -> Bool { field.presence == .explicit && field.proto.oneof == nil }
-    private func flag(_ field: EmittedField) -> String { "has" + Names.upperFirst(field.name) }
+    private func flag(_ field: EmittedField) -> String { "has" + SwiftNames.upperFirst(field.name) }
 
     private func initial(_ field: EmittedField) -> String {
         if isList(field) { return "RepeatedPayloads(bytes, field: \(field.proto.number))" }
@@ -86,7 +86,7 @@ struct ViewEmitter {
         return "bytes.extracting(first: 0)"
     }
 
-    private func emitCase(_ field: EmittedField, _ out: inout Lines) {
+    private func emitCase(_ field: EmittedField, _ out: inout CodeWriter) {
         let reading =
             if isList(field) {
                 "try \(field.name).met(&reader)"
@@ -103,7 +103,7 @@ struct ViewEmitter {
         out.open("case \(field.proto.number):")
         out.add(reading)
         if let oneof {
-            out.add("\(Names.member(source.message.oneofs[oneof]))Field = \(field.proto.number)")
+            out.add("\(SwiftNames.member(source.message.oneofs[oneof]))Field = \(field.proto.number)")
         } else {
             out.add("\(flag(field)) = true")
         }

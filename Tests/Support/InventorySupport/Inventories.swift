@@ -4,7 +4,7 @@ import Inventory
 import Operations
 
 /// The warnings or errors that a user would see for this inventory.
-package func complaints(_ yaml: String) -> [String] {
+package func diagnosticLines(_ yaml: String) -> [String] {
     do { return try InventoryFile.parse(Array(yaml.utf8), "c.yaml").warnings.map { $0.line(file: "c.yaml") } } catch {
         return error.lines
     }

@@ -5,7 +5,7 @@ import Glibc
 package enum Golden {
     /// Nil when the file has this text.
     package static func difference(_ path: String, _ text: String) -> String? {
-        if RealTools.environment("REWRITE_GOLDEN") == "1" { return write(text, to: path) ? nil : "\(path) cannot be written" }
+        if ExternalTools.environment("REWRITE_GOLDEN") == "1" { return write(text, to: path) ? nil : "\(path) cannot be written" }
         return read(path) == text ? nil : "\(path) differs; run the tests with REWRITE_GOLDEN=1 and review the diff"
     }
 
@@ -21,8 +21,8 @@ package enum Golden {
         guard let file = unsafe fopen(path, "r") else { return nil }
         defer { unsafe fclose(file) }
         var bytes: [UInt8] = []
-        var piece = [UInt8](repeating: 0, count: 65_536)
-        while case let count = unsafe fread(&piece, 1, piece.count, file), count > 0 { bytes += piece[..<count] }
+        var chunk = [UInt8](repeating: 0, count: 65_536)
+        while case let count = unsafe fread(&chunk, 1, chunk.count, file), count > 0 { bytes += chunk[..<count] }
         return String(decoding: bytes, as: UTF8.self)
     }
 }

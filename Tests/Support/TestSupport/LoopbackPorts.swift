@@ -17,7 +17,7 @@ package func freePort() -> Int {
 }
 
 private let firstEphemeralPort: Int = {
-    let first = OwnProcess.text("/proc/sys/net/ipv4/ip_local_port_range").split(whereSeparator: \.isWhitespace).first
+    let first = CurrentProcess.text("/proc/sys/net/ipv4/ip_local_port_range").split(whereSeparator: \.isWhitespace).first
     // When there are too few ports below the range, there is no choice.
     return first.flatMap { Int($0) }.flatMap { $0 > 12_000 ? $0 : nil } ?? 65_536
 }()

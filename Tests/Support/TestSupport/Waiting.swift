@@ -15,7 +15,7 @@ package func eventually(seconds: Int = 120, _ condition: () throws -> Bool) reth
 package func letTimePass(milliseconds: UInt32) { usleep(milliseconds * 1_000) }
 
 /// Like `eventually`, for async tests. It suspends instead of blocking, because other tasks may need the thread.
-package func comesTrue(seconds: Int = 120, _ condition: () async throws -> Bool) async rethrows -> Bool {
+package func eventuallyAsync(seconds: Int = 120, _ condition: () async throws -> Bool) async rethrows -> Bool {
     for _ in 0..<(seconds * 500) {
         if try await condition() { return true }
         // Tests are not cancelled.

@@ -14,28 +14,28 @@ import Protobuf
 import TestSupport
 import Testing
 
-private final class Folder {
-    let path = temporaryFolder("backup")
-    deinit { _ = try? ChildFolder.remove(path) }
+private final class ArchiveTestDirectory {
+    let path = temporaryDirectory("backup")
+    deinit { _ = try? RecursiveRemoval.remove(path) }
     func callAsFunction(_ name: String) -> String { path + "/" + name }
 }
 
-private enum ChildFolder {
+private enum RecursiveRemoval {
     static func remove(_ path: String) throws {
-        guard let folder = opendir(path) else { return _ = unlink(path) }
-        while let entry = readdir(folder) {
+        guard let directory = opendir(path) else { return _ = unlink(path) }
+        while let entry = readdir(directory) {
             let name = withUnsafePointer(to: &entry.pointee.d_name) {
                 $0.withMemoryRebound(to: CChar.self, capacity: 256) { String(cString: $0) }
             }
             if name != "." && name != ".." { try remove(path + "/" + name) }
         }
-        closedir(folder)
+        closedir(directory)
         rmdir(path)
     }
 }
 
 /// A history of keys, in the forms in which a watch reports it and a member stores it.
-private struct Story {
+private struct KeyHistory {
     var changes: [ChangeRecord] = []
 
     /// Puts with a deletion at every fifth revision; some revisions have two keys.
@@ -106,20 +106,20 @@ private func bucket(_ name: String, _ path: String) throws -> [[UInt8]: [UInt8]]
 }
 
 @Suite struct ArchiveTests {
-    private let history = BackupHistory(cluster: "main", id: 7)
-    private let story = Story(2...120)
+    private let history = BackupTimeline(cluster: "main", id: 7)
+    private let story = KeyHistory(2...120)
     private let owner = AgeIdentity.generate()
     private let start = Moment.parse("2026-12-18T14:00:00Z")!
 
     /// A backup at revision 40 and changes up to 120, in a directory.
-    private func filled(_ folder: Folder, sealed: Bool = true) throws -> FolderTarget {
-        mkdir(folder("target"), 0o700)
-        let target = FolderTarget(folder("target"))
-        try story.snapshot(40, folder("taken.db"))
-        let file = try DatabaseFile(folder("taken.db"))
-        let facts = try FileDigest.of(folder("taken.db"))
+    private func filled(_ directory: ArchiveTestDirectory, sealed: Bool = true) throws -> DirectoryTarget {
+        mkdir(directory("target"), 0o700)
+        let target = DirectoryTarget(directory("target"))
+        try story.snapshot(40, directory("taken.db"))
+        let file = try DatabaseFile(directory("taken.db"))
+        let facts = try FileDigest.of(directory("taken.db"))
         let staged = StagedSnapshot(
-            path: folder("taken.db"), file: .init(bytes: Int64(facts.size), sha256: facts.sha256), facts: try file.facts(), taken: start)
+            path: directory("taken.db"), file: .init(bytes: Int64(facts.size), sha256: facts.sha256), facts: try file.facts(), taken: start)
         let backup = FullBackup(to: sealed ? [owner.recipient] : [], rateBytesMax: 1 << 30)
         var manifest = try backup.take(
             staged, in: history, into: target, host: "kv1", operatorFiles: [BundledFile("inventory.yaml", [65])]
@@ -134,7 +134,8 @@ private func bucket(_ name: String, _ path: String) throws -> [[UInt8]: [UInt8]]
                 writer.add(story.changes.filter { $0.revision == revision }, told: Moment(seconds: start.seconds + revision))
             }
             writer.add(LeaseRecord(id: 49, grantedSeconds: 300))
-            let name = ChangesName(history, revisions, complete: Moment(seconds: start.seconds + revisions.upperBound), isSealed: sealed)
+            let name = ChangeSegmentName(
+                history, revisions, complete: Moment(seconds: start.seconds + revisions.upperBound), isEncrypted: sealed)
             let packed = try PackedWriter(target, "\(name)", to: sealed ? [owner.recipient] : [])
             try packed.append(writer.finish())
             _ = try packed.finish()
@@ -143,18 +144,18 @@ private func bucket(_ name: String, _ path: String) throws -> [[UInt8]: [UInt8]]
     }
 
     @Test func `every revision after a full backup can be restored`() throws {
-        let folder = Folder()
-        let archive = BackupArchive(try filled(folder))
+        let directory = ArchiveTestDirectory()
+        let archive = BackupArchive(try filled(directory))
         let contents = try archive.contents(of: "main")
         #expect(contents.manifests.count == 1 && contents.segments.count == 3 && contents.incomplete.isEmpty)
         for revision: Int64 in [40, 41, 70, 99, 120] {
-            let restored = try archive.restore(try contents.chain(.revision(revision)), with: [owner], to: folder("restored.db"))
+            let restored = try archive.restore(try contents.chain(.revision(revision)), with: [owner], to: directory("restored.db"))
             #expect(restored.revision == revision)
             #expect(try bucket("key", restored.path) == story.stored(revision), "revision \(revision)")
             let facts = try DatabaseFile(restored.path).facts()
             #expect(facts.revision == revision && facts.alarms == ["NOSPACE"])
         }
-        let newest = try archive.restore(try contents.chain(.newest), with: [owner], to: folder("restored.db"))
+        let newest = try archive.restore(try contents.chain(.newest), with: [owner], to: directory("restored.db"))
         #expect(newest.revision == 120)
         let leases = try bucket("lease", newest.path).values.map { try LeasePB.Lease(decoding: $0) }
         // One TTL comes from the backup, one from the changes, and one is unknown.
@@ -164,37 +165,37 @@ private func bucket(_ name: String, _ path: String) throws -> [[UInt8]: [UInt8]]
     }
 
     @Test func `a point-in-time restore ends at the last change before that time`() throws {
-        let folder = Folder()
-        let archive = BackupArchive(try filled(folder, sealed: false))
+        let directory = ArchiveTestDirectory()
+        let archive = BackupArchive(try filled(directory, sealed: false))
         let moment = Moment(nanoseconds: start.nanoseconds + 77_500_000_000)
-        let restored = try archive.restore(try archive.contents().chain(.moment(moment)), with: [], to: folder("restored.db"))
+        let restored = try archive.restore(try archive.contents().chain(.moment(moment)), with: [], to: directory("restored.db"))
         #expect(restored.revision == 77 && restored.moment == Moment(seconds: start.seconds + 77))
         #expect(try bucket("key", restored.path) == story.stored(77))
     }
 
     @Test func `a restore rejects wrong keys and tampered files`() throws {
-        let folder = Folder()
-        let target = try filled(folder)
+        let directory = ArchiveTestDirectory()
+        let target = try filled(directory)
         let archive = BackupArchive(target)
         let chain = try archive.contents().chain(.revision(40))
-        #expect(throws: ArchiveError.self) { try archive.restore(chain, with: [], to: folder("x.db")) }
-        #expect(throws: ArchiveError.self) { try archive.restore(chain, with: [AgeIdentity.generate()], to: folder("x.db")) }
-        let path = folder("target") + "/" + chain.base.snapshotName
+        #expect(throws: ArchiveError.self) { try archive.restore(chain, with: [], to: directory("x.db")) }
+        #expect(throws: ArchiveError.self) { try archive.restore(chain, with: [AgeIdentity.generate()], to: directory("x.db")) }
+        let path = directory("target") + "/" + chain.base.snapshotName
         let bytes = try FileSystem.read(path)
         for damaged in [Array(bytes.dropLast()), Array(bytes.dropLast(5000)), bytes + [0], []] {
             try FileSystem.write(damaged, to: path, mode: 0o600)
-            #expect(throws: ArchiveError.self) { try archive.restore(chain, with: [owner], to: folder("x.db")) }
-            #expect(!FileSystem.exists(folder("x.db")))
+            #expect(throws: ArchiveError.self) { try archive.restore(chain, with: [owner], to: directory("x.db")) }
+            #expect(!FileSystem.exists(directory("x.db")))
         }
     }
 
     /// A target that accepts all writes but returns truncated objects.
-    private final class Forgetful: BackupTarget {
-        let target: FolderTarget
+    private final class TruncatingTarget: BackupTarget {
+        let target: DirectoryTarget
         let title = "forgetful"
         /// Bytes of each object that are still there.
         var kept = Int.max
-        init(_ target: FolderTarget) { self.target = target }
+        init(_ target: DirectoryTarget) { self.target = target }
         func list(_ prefix: String) throws(TargetError) -> [StoredObject] { try target.list(prefix) }
         func read(_ name: String, at offset: Int64, count: Int) throws(TargetError) -> [UInt8] {
             try target.read(name, at: offset, count: min(count, max(0, kept - Int(offset))))
@@ -205,14 +206,14 @@ private func bucket(_ name: String, _ path: String) throws -> [[UInt8]: [UInt8]]
     }
 
     @Test func `reading back detects a truncated upload`() throws {
-        let folder = Folder()
-        mkdir(folder("target"), 0o700)
-        let target = Forgetful(FolderTarget(folder("target")))
-        try story.snapshot(40, folder("taken.db"))
-        let file = try FileDigest.of(folder("taken.db"))
+        let directory = ArchiveTestDirectory()
+        mkdir(directory("target"), 0o700)
+        let target = TruncatingTarget(DirectoryTarget(directory("target")))
+        try story.snapshot(40, directory("taken.db"))
+        let file = try FileDigest.of(directory("taken.db"))
         let staged = StagedSnapshot(
-            path: folder("taken.db"), file: .init(bytes: Int64(file.size), sha256: file.sha256),
-            facts: try DatabaseFile(folder("taken.db")).facts(), taken: start)
+            path: directory("taken.db"), file: .init(bytes: Int64(file.size), sha256: file.sha256),
+            facts: try DatabaseFile(directory("taken.db")).facts(), taken: start)
         let backup = FullBackup(to: [owner.recipient], rateBytesMax: 1 << 30)
         let manifest = try backup.take(staged, in: history, into: target, host: "kv1", operatorFiles: []) { _ in }
         try backup.readBack(manifest, from: target)
@@ -224,8 +225,8 @@ private func bucket(_ name: String, _ path: String) throws -> [[UInt8]: [UInt8]]
         var writer = SegmentWriter(history, host: "kv1", programVersion: "1")
         for revision in 5...9 as ClosedRange<Int64> { writer.add(story.changes.filter { $0.revision == revision }, told: start) }
         let bytes = writer.finish()
-        let name = ChangesName(history, 5...9, complete: start, isSealed: true)
-        func read(_ bytes: [UInt8], _ name: ChangesName) throws -> Int {
+        let name = ChangeSegmentName(history, 5...9, complete: start, isEncrypted: true)
+        func read(_ bytes: [UInt8], _ name: ChangeSegmentName) throws -> Int {
             var reader = SegmentReader(name)
             var count = 0
             // Byte by byte: a record may be cut anywhere.
@@ -238,9 +239,9 @@ private func bucket(_ name: String, _ path: String) throws -> [[UInt8]: [UInt8]]
         }
         #expect(try read(bytes, name) == story.changes.filter { (5...9).contains($0.revision) }.count)
         #expect(throws: SegmentDamage.self) { try read(Array(bytes.dropLast()), name) }
-        #expect(throws: SegmentDamage.self) { try read(bytes, ChangesName(history, 5...10, complete: start, isSealed: true)) }
+        #expect(throws: SegmentDamage.self) { try read(bytes, ChangeSegmentName(history, 5...10, complete: start, isEncrypted: true)) }
         #expect(throws: SegmentDamage.self) {
-            try read(bytes, ChangesName(BackupHistory(cluster: "other", id: 7), 5...9, complete: start, isSealed: true))
+            try read(bytes, ChangeSegmentName(BackupTimeline(cluster: "other", id: 7), 5...9, complete: start, isEncrypted: true))
         }
     }
 
@@ -275,16 +276,17 @@ private func bucket(_ name: String, _ path: String) throws -> [[UInt8]: [UInt8]]
     }
 
     @Test func `an unmounted share is not written to`() {
-        let target = FolderTarget("/nonexistent/share", name: "near")
+        let target = DirectoryTarget("/nonexistent/share", name: "near")
         #expect(throws: TargetError.self) { try target.writeAll("a/b", [1]) }
         #expect(!FileSystem.exists("/nonexistent"))
     }
 
     @Test func `pruning removes unfinished backups and keeps retained ones`() throws {
-        let folder = Folder()
-        let target = try filled(folder)
-        try target.writeAll(BackupName(history, revision: 3, taken: Moment(seconds: start.seconds - 200_000)).snapshot(isSealed: true), [1])
-        let retention = Retention(hourly: 1, daily: 1, monthly: 1, anyMomentSeconds: 60)
+        let directory = ArchiveTestDirectory()
+        let target = try filled(directory)
+        try target.writeAll(
+            BackupName(history, revision: 3, taken: Moment(seconds: start.seconds - 200_000)).snapshot(isEncrypted: true), [1])
+        let retention = Retention(hourly: 1, daily: 1, monthly: 1, pointInTimeSeconds: 60)
         let now = Moment(seconds: start.seconds + 500)
         #expect(try Pruning.run(target, history, retention, now: now, reallyRemoves: false).backups == [])
         #expect(try BackupArchive(target).contents().incomplete.count == 1)

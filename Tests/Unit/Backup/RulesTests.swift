@@ -69,7 +69,7 @@ private func at(_ text: String) -> Moment { Moment.parse(text)! }
     func `invalid times and times without a zone are rejected`(_ text: String) { #expect(Moment.parse(text) == nil) }
 }
 
-private let history = BackupHistory(cluster: "main", id: 0x4f1c_9a0b_7d2e_6c35)
+private let history = BackupTimeline(cluster: "main", id: 0x4f1c_9a0b_7d2e_6c35)
 
 private func manifest(_ revision: Int64, _ taken: String, _ state: BackupManifest.State? = nil) -> BackupManifest {
     let stored = BackupManifest.Stored(bytes: 10, sha256: String(repeating: "ab", count: 32))
@@ -80,8 +80,8 @@ private func manifest(_ revision: Int64, _ taken: String, _ state: BackupManifes
     return manifest
 }
 
-private func segment(_ revisions: ClosedRange<Int64>, _ written: String) -> ChangesName {
-    ChangesName(history, revisions, complete: at(written), isSealed: true)
+private func segment(_ revisions: ClosedRange<Int64>, _ written: String) -> ChangeSegmentName {
+    ChangeSegmentName(history, revisions, complete: at(written), isEncrypted: true)
 }
 
 @Suite struct NamesTests {
@@ -89,8 +89,8 @@ private func segment(_ revisions: ClosedRange<Int64>, _ written: String) -> Chan
         let backup = BackupName(history, revision: 918_204, taken: at("2026-12-18T14:00:00.7Z"))
         #expect(backup.manifest == "main/4f1c9a0b7d2e6c35/full/0000000000000918204-20261218T140000Z.json")
         #expect(StoredName(backup.manifest) == .manifest(backup))
-        #expect(StoredName(backup.snapshot(isSealed: true)) == .snapshot(backup, isSealed: true))
-        #expect(StoredName(backup.operatorBundle(isSealed: false)) == .operatorBundle(backup, isSealed: false))
+        #expect(StoredName(backup.snapshot(isEncrypted: true)) == .snapshot(backup, isEncrypted: true))
+        #expect(StoredName(backup.operatorBundle(isEncrypted: false)) == .operatorBundle(backup, isEncrypted: false))
         let changes = segment(918_205...918_777, "2026-12-18T14:00:05Z")
         #expect(StoredName("\(changes)") == .changes(changes))
         #expect(StoredName(history.changesKnown) == .changesKnown(history))
@@ -127,10 +127,10 @@ private func segment(_ revisions: ClosedRange<Int64>, _ written: String) -> Chan
 }
 
 @Suite struct RetentionTests {
-    private let retention = Retention(hourly: 2, daily: 2, monthly: 1, anyMomentSeconds: 3600)
+    private let retention = Retention(hourly: 2, daily: 2, monthly: 1, pointInTimeSeconds: 3600)
     private let now = at("2026-12-18T14:30:00Z")
 
-    private func removed(_ manifests: [BackupManifest], _ segments: [ChangesName] = []) -> [Int64] {
+    private func removed(_ manifests: [BackupManifest], _ segments: [ChangeSegmentName] = []) -> [Int64] {
         retention.removable(manifests, segments, now: now).backups.map(\.revision)
     }
 
@@ -190,13 +190,13 @@ private func segment(_ revisions: ClosedRange<Int64>, _ written: String) -> Chan
         segment(30...31, "2026-12-18T14:00:00Z"),
     ]
 
-    private func chain(_ wish: RestoreChain.Wish, known: ChangesKnown? = nil) throws -> RestoreChain {
+    private func chain(_ wish: RestoreChain.RestorePoint, known: ChangesHeartbeat? = nil) throws -> RestoreChain {
         try RestoreChain(wish, manifests: backups, segments: segments, known: known)
     }
 
     @Test func `changes are followed from the newest verified backup to the first gap`() throws {
         let newest = try chain(.newest)
-        #expect(newest.base.facts.revision == 10 && newest.revision == 25 && newest.unreachedFrom == 30)
+        #expect(newest.base.facts.revision == 10 && newest.revision == 25 && newest.firstRevisionAfterGap == 30)
         #expect(newest.segments == Array(segments[0...2]))
         #expect(try chain(.revision(14)).segments == [segments[0], segments[1]])
         #expect(try chain(.backup(backups[1].name)).segments == [])
@@ -224,7 +224,7 @@ private func segment(_ revisions: ClosedRange<Int64>, _ written: String) -> Chan
         let now = Moment(seconds: 9000)
         #expect(clock.moment(of: 5, now: now) == now)
         for (revision, second) in [(70, 1), (70, 2), (75, 3), (74, 4)] as [(Int64, Int64)] {
-            clock.note(revision, at: Moment(seconds: second))
+            clock.record(revision, at: Moment(seconds: second))
         }
         #expect([60, 70, 71, 75].map { clock.moment(of: $0, now: now).seconds } == [1, 1, 3, 3])
         #expect(clock.moment(of: 76, now: now) == now)
@@ -234,31 +234,31 @@ private func segment(_ revisions: ClosedRange<Int64>, _ written: String) -> Chan
 
     @Test func `a full clock keeps its newer half`() {
         var clock = RevisionClock()
-        for second in 1...Int64(RevisionClock.marksMax) + 1 { clock.note(second, at: Moment(seconds: second)) }
-        let last = Int64(RevisionClock.marksMax) + 1
+        for second in 1...Int64(RevisionClock.samplesMax) + 1 { clock.record(second, at: Moment(seconds: second)) }
+        let last = Int64(RevisionClock.samplesMax) + 1
         #expect(clock.moment(of: last, now: Moment(seconds: last + 9)).seconds == last)
-        #expect(clock.moment(of: 1, now: Moment(seconds: last + 9)).seconds == Int64(RevisionClock.marksMax) / 2 + 1)
+        #expect(clock.moment(of: 1, now: Moment(seconds: last + 9)).seconds == Int64(RevisionClock.samplesMax) / 2 + 1)
     }
 }
 
-@Suite struct TurnTests {
-    private func member(_ name: String, leads: Bool = false, isUp: Bool = true) -> BackupTurn.Member {
-        BackupTurn.Member(name: name, isLeader: leads, isUp: isUp)
+@Suite struct BackupHostElectionTests {
+    private func member(_ name: String, leads: Bool = false, isUp: Bool = true) -> BackupHostElection.Member {
+        BackupHostElection.Member(name: name, isLeader: leads, isUp: isUp)
     }
 
     @Test func `the first follower that is up takes the backups, the leader when there is no other`() {
-        #expect(BackupTurn.host([member("b"), member("c"), member("a", leads: true)]) == "b")
-        #expect(BackupTurn.host([member("b", isUp: false), member("c"), member("a", leads: true)]) == "c")
-        #expect(BackupTurn.host([member("b", isUp: false), member("a", leads: true)]) == "a")
-        #expect(BackupTurn.host([member("a", isUp: false)]) == nil)
+        #expect(BackupHostElection.host([member("b"), member("c"), member("a", leads: true)]) == "b")
+        #expect(BackupHostElection.host([member("b", isUp: false), member("c"), member("a", leads: true)]) == "c")
+        #expect(BackupHostElection.host([member("b", isUp: false), member("a", leads: true)]) == "a")
+        #expect(BackupHostElection.host([member("a", isUp: false)]) == nil)
     }
 
     @Test func `a report round-trips`() throws {
         var report = BackupReport(cluster: "main", since: at("2026-12-18T14:00:00Z"), written: at("2026-12-18T14:05:00.5Z"))
-        (report.isTaking, report.isSealed, report.phase) = (true, false, "idle")
+        (report.isTaking, report.isEncrypted, report.phase) = (true, false, "idle")
         var target = BackupReport.Target(name: "near")
         target.verified = BackupName(history, revision: 7, taken: at("2026-12-18T14:00:00Z"))
-        (target.trouble, target.changesTrouble, target.failures) = ("full", "cut off", 2)
+        (target.failure, target.changesFailure, target.failures) = ("full", "cut off", 2)
         report.targets = [target, BackupReport.Target(name: "far")]
         #expect(BackupReport(Array(report.json.text().utf8)) == report)
         #expect(BackupReport(Array("{}".utf8)) == nil)

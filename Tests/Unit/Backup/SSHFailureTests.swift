@@ -20,12 +20,12 @@ import Testing
         }
         let found =
             switch failure {
-            case .strangeHost(let isKnown, _): isKnown ? "changed host key" : "unknown host key"
+            case .hostKey(let isKnown, _): isKnown ? "changed host key" : "unknown host key"
             case .refusedByHost: "refused"
             case .lost: "lost"
             default: "\(failure, default: "nothing")"
             }
         #expect(found == meaning)
-        #expect(failure?.mayPass == (meaning == "lost"))
+        #expect(failure?.isTransient == (meaning == "lost"))
     }
 }

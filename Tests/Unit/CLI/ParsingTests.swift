@@ -33,7 +33,7 @@ private let server: [Option] = [
     func `are read`(words: [String], name: String, shown: String) throws {
         var values = OptionValues(server)
         #expect(try GoFlags.parse(words, into: &values) == [])
-        #expect(values.shown(name) == shown)
+        #expect(values.formatted(name) == shown)
     }
 
     @Test(arguments: [
@@ -162,7 +162,7 @@ private let tool = Command(
     func `are found`(words: [String], name: String, rest: [String]) throws {
         let parsed = try #require(try run(words))
         #expect(parsed.name == name)
-        #expect(parsed.words == rest)
+        #expect(parsed.arguments == rest)
     }
 
     @Test func `read lists, shorthands and dashes`() throws {
@@ -170,8 +170,8 @@ private let tool = Command(
             try run(["get", "--endpoints=a:1,b:2", "k", "--endpoints", "c:3", "-w=json", "--", "-x"]))
         #expect(parsed.values.list("endpoints") == ["a:1", "b:2", "c:3"])
         #expect(parsed.values.text("write-out") == "json")
-        #expect(parsed.wordsBeforeDashes == 1)
-        #expect(parsed.words == ["k", "-x"])
+        #expect(parsed.argumentsBeforeDashes == 1)
+        #expect(parsed.arguments == ["k", "-x"])
     }
 
     @Test(arguments: [

@@ -121,7 +121,7 @@ import Testing
         ])
 
     @Test func `renders etcdctl's layout`() throws {
-        let usage = GroupedUsage(root: Help.tool, version: "3.5.1", apiVersion: "3.5")
+        let usage = LegacyEtcdctlUsage(root: Help.tool, version: "3.5.1", apiVersion: "3.5")
         let lock = try #require(Help.tool.find(["lock"]))
         #expect(
             usage.text(["lock"], lock) == """
@@ -166,7 +166,7 @@ import Testing
     @Test func `renders cobra's default layout`() throws {
         let alarm = try #require(Help.tool.find(["alarm"]))
         #expect(
-            PlainUsage(root: Help.tool).text(["alarm"], alarm) == """
+            CobraUsage(root: Help.tool).text(["alarm"], alarm) == """
                 Usage:
                   etcdctl alarm [command]
 

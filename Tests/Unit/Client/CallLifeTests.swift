@@ -29,7 +29,7 @@ private func client(_ endpoint: String, _ change: (inout ClientConfiguration) ->
         #expect(error?.status == EtcdError.contextDeadlineExceeded)
         #expect("\(error!)" == "context deadline exceeded")
         #expect(server.with { $0.timeouts } == [RPC.KV.put.path, RPC.KV.range.path])
-        #expect(await comesTrue { server.with { $0.cancelled } == 1 })
+        #expect(await eventuallyAsync { server.with { $0.cancelled } == 1 })
     }
 
     @Test func `a closed port gives deadlineExceeded with the connection error as detail`() async throws {
@@ -71,7 +71,7 @@ private func client(_ endpoint: String, _ change: (inout ClientConfiguration) ->
     }
 
     @Test func `a port that accepts but sends nothing never becomes ready`() async throws {
-        let listener = SilentListener()
+        let listener = UnresponsiveListener()
         let client = try client("127.0.0.1:\(listener.port)") {
             $0.timeout = nil
             $0.connectTimeout = .milliseconds(50)
@@ -136,11 +136,11 @@ private func client(_ endpoint: String, _ change: (inout ClientConfiguration) ->
         defer { client.close() }
         server.plan(RPC.KV.range, [.silence])
         let task = Task { try await client.kv.range(RangeRequest(key: [1])) }
-        #expect(await comesTrue { server.calls(RPC.KV.range) == 1 })
+        #expect(await eventuallyAsync { server.calls(RPC.KV.range) == 1 })
         task.cancel()
         let error = await #expect(throws: ClientError.self) { try await task.value }
         #expect(error?.status == EtcdError.contextCanceled)
-        #expect(await comesTrue { server.with { $0.cancelled } == 1 })
+        #expect(await eventuallyAsync { server.with { $0.cancelled } == 1 })
         _ = try await client.kv.range(RangeRequest(key: [1]))
     }
 
@@ -165,7 +165,7 @@ private func client(_ endpoint: String, _ change: (inout ClientConfiguration) ->
         let client = try client(server.endpoint)
         server.plan(RPC.KV.range, [.silence])
         let task = Task { try await client.kv.range(RangeRequest(key: [1])) }
-        #expect(await comesTrue { server.calls(RPC.KV.range) == 1 })
+        #expect(await eventuallyAsync { server.calls(RPC.KV.range) == 1 })
         let stream = client.watches.open()
         try await stream.send(WatchRequest())
         client.close()
@@ -191,21 +191,21 @@ private func client(_ endpoint: String, _ change: (inout ClientConfiguration) ->
             try await stream.send(WatchRequest())
             _ = try await stream.next()
         }
-        #expect(await comesTrue { server.with { $0.cancelled } == 1 })
+        #expect(await eventuallyAsync { server.with { $0.cancelled } == 1 })
     }
 }
 
-@Suite(.serialized, inTime) struct SizeTests {
+@Suite(.serialized, inTime) struct MessageSizeTests {
     @Test func `messages larger than the window pass in both directions`() async throws {
         let server = ScriptedServer()
         defer { server.stop() }
         let client = try client(server.endpoint) { $0.sendBytesMax = 64 << 20 }
         defer { client.close() }
-        server.with { $0.answerBytes = 24 << 20 }
+        server.with { $0.responseBytes = 24 << 20 }
         let value = [UInt8](repeating: 3, count: 20 << 20)
         _ = try await client.kv.put(PutRequest(key: [1], value: value))
-        let answer = try await client.kv.range(RangeRequest(key: [1]))
-        #expect(answer.kvs[0].value.count == 24 << 20)
+        let response = try await client.kv.range(RangeRequest(key: [1]))
+        #expect(response.kvs[0].value.count == 24 << 20)
     }
 
     @Test func `an oversized request is not sent`() async throws {
@@ -225,11 +225,11 @@ private func client(_ endpoint: String, _ change: (inout ClientConfiguration) ->
         defer { server.stop() }
         let client = try client(server.endpoint) { $0.receiveBytesMax = 1000 }
         defer { client.close() }
-        server.with { $0.answerBytes = 5000 }
+        server.with { $0.responseBytes = 5000 }
         let error = await #expect(throws: ClientError.self) { try await client.kv.range(RangeRequest(key: [1])) }
         #expect(error?.code == .resourceExhausted)
         #expect(error?.message.hasPrefix("grpc: received message larger than max (50") == true)
-        server.with { $0.answerBytes = 10 }
+        server.with { $0.responseBytes = 10 }
         _ = try await client.kv.range(RangeRequest(key: [1]))
     }
 }
@@ -254,8 +254,8 @@ private func client(_ endpoint: String, _ change: (inout ClientConfiguration) ->
             for _ in 0..<50 { _ = try await client.kv.range(RangeRequest(key: [1])) }
         }
         #expect(last < 60)
-        while let piece = try await stream.next() {
-            #expect(piece.blob.count == 100_000)
+        while let chunk = try await stream.next() {
+            #expect(chunk.blob.count == 100_000)
             count += 1
         }
         #expect(count == 640)
@@ -271,9 +271,9 @@ private func client(_ endpoint: String, _ change: (inout ClientConfiguration) ->
             try await stream.send(WatchRequest(requestUnion: .cancelRequest(WatchCancelRequest(watchId: Int64(id)))))
         }
         try await stream.finishSending()
-        var answers = 0
-        for try await _ in stream { answers += 1 }
-        #expect(answers == 300)
+        var responses = 0
+        for try await _ in stream { responses += 1 }
+        #expect(responses == 300)
     }
 
     @Test func `a writer waits for a server that does not read`() async throws {
@@ -287,7 +287,7 @@ private func client(_ endpoint: String, _ change: (inout ClientConfiguration) ->
         // Some messages fit into the server's window, but not all.
         let create = WatchRequest(
             requestUnion: .createRequest(WatchCreateRequest(key: [UInt8](repeating: 1, count: 100_000))))
-        let written = Counter()
+        let written = AtomicTestCounter()
         let writer = Task {
             for _ in 0..<100 {
                 try await stream.send(create)
@@ -295,7 +295,7 @@ private func client(_ endpoint: String, _ change: (inout ClientConfiguration) ->
             }
         }
         await server.frozen {
-            #expect(await comesTrue { written.value > 0 })
+            #expect(await eventuallyAsync { written.value > 0 })
             var before = -1
             while before != written.value {
                 before = written.value
@@ -417,18 +417,18 @@ private func client(_ endpoint: String, _ change: (inout ClientConfiguration) ->
     }
 
     @Test func `a Unix socket works as an endpoint`() async throws {
-        let folder = temporaryFolder("client")
-        let path = folder + "/socket"
+        let directory = temporaryDirectory("client")
+        let path = directory + "/socket"
         let server = ScriptedServer(path: path)
         defer {
             server.stop()
             unlink(path)
-            rmdir(folder)
+            rmdir(directory)
         }
         let client = try client("unix://" + path)
         defer { client.close() }
         #expect(try await client.kv.range(RangeRequest(key: [1])).header?.memberId == server.memberID)
-        #expect(server.with { $0.authority } == "socket")
+        #expect(server.with { $0.ca } == "socket")
     }
 
     @Test func `a client needs an endpoint and readable certificates`() {

@@ -12,36 +12,36 @@ import Testing
 
 func write(_ bytes: [UInt8], to path: String) throws { try FileSystem.write(bytes, to: path, mode: 0o600) }
 
-private let program = (RealTools.etcd35 ?? "") + "/etcd"
+private let program = (ExternalTools.etcd35 ?? "") + "/etcd"
 
 /// Writes a CA, a server certificate and a client certificate into a directory.
-private func certificates(_ folder: String) throws {
+private func certificates(_ directory: String) throws {
     let now = Int64(time(nil))
-    let authority = try CertificateAuthority.create(name: "test", now: now, validitySeconds: 86400)
-    try write(authority.certificate.pem, to: folder + "/ca.pem")
+    let ca = try CertificateAuthority.create(name: "test", now: now, validitySeconds: 86400)
+    try write(ca.certificate.pem, to: directory + "/ca.pem")
     for name in ["server", "client"] {
         let key = try PrivateKey.generate(.p256)
         let profile = CertificateProfile(commonName: name, hosts: ["127.0.0.1", "localhost"], now: now, validitySeconds: 86400)
-        try write(key.pem, to: "\(folder)/\(name).key")
-        try write(try authority.issue(profile, for: key).pem, to: "\(folder)/\(name).pem")
+        try write(key.pem, to: "\(directory)/\(name).key")
+        try write(try ca.issue(profile, for: key).pem, to: "\(directory)/\(name).pem")
     }
 }
 
 @Suite(.serialized, .enabled(if: hasEtcd), inTime) struct SecureTests {
     @Test func `TLS with certificates on both sides`() async throws {
-        let folder = temporaryFolder("tls")
-        defer { _ = Subprocess.run("/bin/rm", ["-rf", folder]) }
-        try certificates(folder)
-        let server = await EtcdProcess(
+        let directory = temporaryDirectory("tls")
+        defer { _ = Subprocess.run("/bin/rm", ["-rf", directory]) }
+        try certificates(directory)
+        let server = await TestEtcdServer(
             program, usesTLS: true,
             [
-                "--cert-file", folder + "/server.pem", "--key-file", folder + "/server.key", "--trusted-ca-file",
-                folder + "/ca.pem", "--client-cert-auth",
+                "--cert-file", directory + "/server.pem", "--key-file", directory + "/server.key", "--trusted-ca-file",
+                directory + "/ca.pem", "--client-cert-auth",
             ]
         ).start()
         var configuration = ClientConfiguration(endpoints: [server.endpoint])
         configuration.tls = .init(
-            trustedCA: folder + "/ca.pem", certificate: folder + "/client.pem", key: folder + "/client.key")
+            trustedCA: directory + "/ca.pem", certificate: directory + "/client.pem", key: directory + "/client.key")
         let client = try Client(configuration)
         let value = Blob([UInt8](repeating: 4, count: 1_000_000))
         try await client.put("tls", value)
@@ -52,7 +52,7 @@ private func certificates(_ folder: String) throws {
         #expect(try await Client(configuration).get("tls")?.value == value)
 
         for (change, text) in [
-            ({ $0.trustedCA = folder + "/client.pem" }, "certificate signed by unknown authority"),
+            ({ $0.trustedCA = directory + "/client.pem" }, "certificate signed by unknown authority"),
             (
                 {
                     $0.certificate = ""; $0.key = ""
@@ -76,12 +76,12 @@ private func certificates(_ folder: String) throws {
     }
 
     @Test func `users, permissions, and tokens that a restart forgets`() async throws {
-        let server = await EtcdProcess(program, ["--bcrypt-cost", "4"]).start()
+        let server = await TestEtcdServer(program, ["--bcrypt-cost", "4"]).start()
         let open = try Client(ClientConfiguration(endpoints: [server.endpoint]))
         for (user, role) in [("root", "root"), ("ann", "reader")] {
-            _ = try await open.auth.userAdd(AuthUserAddRequest(name: AnyText(user), password: AnyText(user + "!")))
-            _ = try await open.auth.roleAdd(AuthRoleAddRequest(name: AnyText(role)))
-            _ = try await open.auth.userGrantRole(AuthUserGrantRoleRequest(user: AnyText(user), role: AnyText(role)))
+            _ = try await open.auth.userAdd(AuthUserAddRequest(name: ByteString(user), password: ByteString(user + "!")))
+            _ = try await open.auth.roleAdd(AuthRoleAddRequest(name: ByteString(role)))
+            _ = try await open.auth.userGrantRole(AuthUserGrantRoleRequest(user: ByteString(user), role: ByteString(role)))
         }
         _ = try await open.auth.roleGrantPermission(
             AuthRoleGrantPermissionRequest(
@@ -122,7 +122,7 @@ private func certificates(_ folder: String) throws {
 
 @Suite(.serialized, .enabled(if: hasEtcd), inTime) struct ClusterTests {
     @Test func `one of three members dies and the client goes on`() async throws {
-        let members = await EtcdProcess.cluster(program)
+        let members = await TestEtcdServer.cluster(program)
         var configuration = ClientConfiguration(endpoints: members.map(\.endpoint), timeout: .seconds(30))
         configuration.reconnectDelay = .milliseconds(10) ... .milliseconds(200)
         let client = try Client(configuration)
@@ -140,7 +140,7 @@ private func certificates(_ folder: String) throws {
             #expect(try await client.get("k")?.value.text == "\(i)")
         }
         await members[follower].start()
-        #expect(await comesTrue(seconds: 120) { (try? await client.status(of: members[follower].endpoint).leaderID) ?? 0 != 0 })
+        #expect(await eventuallyAsync(seconds: 120) { (try? await client.status(of: members[follower].endpoint).leaderID) ?? 0 != 0 })
 
         // Kill the leader: reads are retried until the next one is elected.
         let watch = try await client.watch(.key("k"))
@@ -154,8 +154,8 @@ private func certificates(_ folder: String) throws {
     }
 
     @Test func `the client works with etcd 3.4`() async throws {
-        guard let old = RealTools.etcd34Server else { return }
-        let server = await EtcdProcess(old, ["--enable-v2=false"]).start()
+        guard let old = ExternalTools.etcd34Server else { return }
+        let server = await TestEtcdServer(old, ["--enable-v2=false"]).start()
         let client = try Client(ClientConfiguration(endpoints: [server.endpoint]))
         let watch = try await client.watch(.key("k"))
         try await client.put("k", "1")

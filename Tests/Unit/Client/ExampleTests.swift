@@ -6,7 +6,7 @@ import Testing
 
 @Suite(.serialized, .enabled(if: hasEtcd), inTime) struct ExampleTests {
     @Test func `the documentation examples work`() async throws {
-        let server = await EtcdProcess(RealTools.etcd35! + "/etcd").start()
+        let server = await TestEtcdServer(ExternalTools.etcd35! + "/etcd").start()
         let client = try Client(ClientConfiguration(endpoints: [server.endpoint]))
         try await client.put("greeting", "hello")
         if let pair = try await client.get("greeting") {
@@ -65,7 +65,7 @@ import Testing
     }
 
     @Test func `every line of the documentation's code is run here`() throws {
-        let page = try readLines(RealTools.root + "/Sources/Client/CoveyClient.docc/CoveyClient.md")
+        let page = try readLines(ExternalTools.root + "/Sources/Client/CoveyClient.docc/CoveyClient.md")
         let here = Set(try readLines(#filePath).map { $0.drop { $0 == " " } })
         var inCode = false
         var missing: [Substring] = []

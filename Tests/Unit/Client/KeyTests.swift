@@ -33,7 +33,7 @@ import Testing
         #expect(try await keys(.all).contains("r/a"))
         #expect(try await client.count(.prefix("r/")) == 4)
         let cut = try await client.list(.prefix("r/"), limit: 3, keysOnly: true)
-        #expect(cut.isCut && cut.count == 4 && cut.pairs.count == 3 && cut.pairs[0].value.isEmpty)
+        #expect(cut.hasMore && cut.count == 4 && cut.pairs.count == 3 && cut.pairs[0].value.isEmpty)
         let gone = try await client.delete(.prefix("r/"), returningPrevious: true)
         #expect(gone.count == 4 && gone.previous.map(\.key) == ["r/a", "r/b", "r/b/1", "r/c"])
     }
@@ -87,7 +87,7 @@ import Testing
     }
 
     @Test func `compacted history is an error that can be recognised`() async throws {
-        let server = await EtcdProcess(RealTools.etcd35! + "/etcd").start()
+        let server = await TestEtcdServer(ExternalTools.etcd35! + "/etcd").start()
         let client = try Client(ClientConfiguration(endpoints: [server.endpoint]))
         for i in 0..<5 { try await client.put("c", "\(i)") }
         let now = try #require(try await client.get("c")).modRevision
@@ -118,19 +118,20 @@ import Testing
         try await client.put("snapshot", Blob([UInt8](repeating: 1, count: 1_000_000)))
         var file: [UInt8] = []
         var remaining: [UInt64] = []
-        for try await piece in client.snapshot(of: await SharedEtcd.endpoint) {
-            file += piece.bytes
-            remaining.append(piece.remaining)
+        for try await chunk in client.snapshot(of: await SharedEtcd.endpoint) {
+            file += chunk.bytes
+            remaining.append(chunk.remaining)
         }
         #expect(file.count % 512 == 32)
         #expect(remaining == remaining.sorted(by: >) && remaining.last == 0)
-        let folder = temporaryFolder("snapshot")
-        defer { _ = Subprocess.run("/bin/rm", ["-rf", folder]) }
-        try write(file, to: folder + "/snap.db")
-        let status = await Subprocess.finished(RealTools.etcd35! + "/etcdutl", ["snapshot", "status", folder + "/snap.db", "-w", "json"])
+        let directory = temporaryDirectory("snapshot")
+        defer { _ = Subprocess.run("/bin/rm", ["-rf", directory]) }
+        try write(file, to: directory + "/snap.db")
+        let status = await Subprocess.finished(
+            ExternalTools.etcd35! + "/etcdutl", ["snapshot", "status", directory + "/snap.db", "-w", "json"])
         #expect(status.status == 0, "\(status.output)")
         let restored = await Subprocess.finished(
-            RealTools.etcd35! + "/etcdutl", ["snapshot", "restore", folder + "/snap.db", "--data-dir", folder + "/data"])
+            ExternalTools.etcd35! + "/etcdutl", ["snapshot", "restore", directory + "/snap.db", "--data-dir", directory + "/data"])
         #expect(restored.status == 0, "\(restored.output)")
     }
 }

@@ -18,7 +18,7 @@ import Testing
         #expect(info.keys == ["lease/kept"] && info.granted == .seconds(6))
         #expect(try await client.leaseIDs().contains(id))
         lease = nil
-        #expect(try await comesTrue { try await client.get("lease/kept") == nil })
+        #expect(try await eventuallyAsync { try await client.get("lease/kept") == nil })
     }
 
     @Test func `a lease without keep-alive expires and reports it`() async throws {
@@ -27,7 +27,7 @@ import Testing
         #expect(try await lease.renew() == .seconds(5))
         try await lease.untilLost()
         #expect(!lease.isAlive)
-        #expect(try await comesTrue { try await client.lease(lease.id) == nil })
+        #expect(try await eventuallyAsync { try await client.lease(lease.id) == nil })
         let error = await #expect(throws: ClientError.self) { try await lease.renew() }
         #expect(error?.isLeaseNotFound == true)
     }
@@ -43,7 +43,7 @@ import Testing
     }
 
     @Test func `a lease whose server is gone is lost when its time is over`() async throws {
-        let server = await EtcdProcess(RealTools.etcd35! + "/etcd").start()
+        let server = await TestEtcdServer(ExternalTools.etcd35! + "/etcd").start()
         let client = try Client(ClientConfiguration(endpoints: [server.endpoint]))
         let lease = try await client.grantLease(ttl: .seconds(2))
         await server.kill()
@@ -52,7 +52,7 @@ import Testing
     }
 
     @Test func `a lease survives the restart of its server`() async throws {
-        let server = await EtcdProcess(RealTools.etcd35! + "/etcd").start()
+        let server = await TestEtcdServer(ExternalTools.etcd35! + "/etcd").start()
         var configuration = ClientConfiguration(endpoints: [server.endpoint])
         configuration.reconnectDelay = .milliseconds(10) ... .milliseconds(100)
         let client = try Client(configuration)
@@ -61,7 +61,7 @@ import Testing
         await server.kill()
         await server.start()
         #expect(lease.isAlive)
-        #expect(await comesTrue { (try? await lease.renew(timeout: .seconds(5))) != nil })
+        #expect(await eventuallyAsync { (try? await lease.renew(timeout: .seconds(5))) != nil })
         #expect(try await client.get("l", timeout: .seconds(20))?.lease == lease.id)
     }
 
@@ -69,7 +69,7 @@ import Testing
         let client = try await SharedEtcd.client()
         let lease = try await client.grantLease(ttl: .seconds(30))
         // Use many waiters and a separate thread, so that some are cancelled just as they start to wait.
-        let begun = BlockingQueue<(Int, Counter, Task<Void, any Error>)>()
+        let begun = BlockingQueue<(Int, AtomicTestCounter, Task<Void, any Error>)>()
         let canceller = BackgroundThread(name: "canceller") {
             while let waiters = begun.takeAll() {
                 for (round, counter, waiter) in waiters {
@@ -80,7 +80,7 @@ import Testing
             }
         }
         for round in 0..<20_000 {
-            let counter = Counter()
+            let counter = AtomicTestCounter()
             let waiter = Task {
                 counter.add()
                 try await lease.untilLost()
@@ -99,7 +99,7 @@ import Testing
 @Suite(.serialized, .enabled(if: hasEtcd), inTime) struct LockTests {
     @Test func `a lock has one holder at a time`() async throws {
         let client = try await SharedEtcd.client()
-        let inside = Counter(), most = Counter(), total = Counter()
+        let inside = AtomicTestCounter(), most = AtomicTestCounter(), total = AtomicTestCounter()
         try await withThrowingTaskGroup(of: Void.self) { group in
             for _ in 0..<8 {
                 group.addTask {
@@ -126,7 +126,7 @@ import Testing
             try await client.lock("lock/two", timeout: .milliseconds(200))
         }
         #expect(error?.code == .deadlineExceeded)
-        #expect(try await comesTrue { try await client.count(.prefix("lock/two/")) == 1 })
+        #expect(try await eventuallyAsync { try await client.count(.prefix("lock/two/")) == 1 })
         try await lock.unlock()
         #expect(!lock.isHeld)
         let next = try await client.lock("lock/two", timeout: .seconds(10))

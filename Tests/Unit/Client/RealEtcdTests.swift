@@ -10,14 +10,14 @@ import Testing
 /// A server that many tests share. Each test uses keys of its own.
 enum SharedEtcd {
     private static let starting = Task {
-        await EtcdProcess(RealTools.etcd35! + "/etcd", ["--max-request-bytes", "20000000"]).start()
+        await TestEtcdServer(ExternalTools.etcd35! + "/etcd", ["--max-request-bytes", "20000000"]).start()
     }
 
     static var endpoint: String { get async { await starting.value.endpoint } }
     static func client() async throws -> Client { try Client(ClientConfiguration(endpoints: [await endpoint])) }
 }
 
-let hasEtcd = RealTools.required(RealTools.etcd35)
+let hasEtcd = ExternalTools.required(ExternalTools.etcd35)
 
 /// A client waits indefinitely for its server, so a test would hang if the server had crashed.
 let inTime: TimeLimitTrait = .timeLimit(.minutes(5))

@@ -127,8 +127,8 @@ private let reading = TxnRequest(success: [RequestOp(request: .requestRange(Rang
         servers[0].plan(RPC.KV.range, Array(repeating: .fail(EtcdError.noLeader), count: 10))
         let before = servers[0].calls(RPC.KV.range)
         for _ in 0..<10 {
-            let answer = try await client.kv.range(RangeRequest(key: [1]))
-            #expect(answer.header!.memberId == servers[1].memberID)
+            let response = try await client.kv.range(RangeRequest(key: [1]))
+            #expect(response.header!.memberId == servers[1].memberID)
         }
         // Round robin: the first call may have gone to the other server.
         #expect((9...10).contains(servers[0].calls(RPC.KV.range) - before))
@@ -150,11 +150,11 @@ private let reading = TxnRequest(success: [RequestOp(request: .requestRange(Rang
         servers[1].with { $0.isServing = false }
         let client = try client(servers)
         defer { client.close() }
-        var answered = Set<UInt64>()
+        var responded = Set<UInt64>()
         // Wait until all health statuses have arrived and both healthy servers are in use.
-        while servers.contains(where: { $0.calls(RPC.Health.watch) == 0 }) || answered != [servers[0].memberID, servers[2].memberID] {
-            answered = []
-            for _ in 0..<6 { answered.insert(try await client.kv.range(RangeRequest(key: [1])).header!.memberId) }
+        while servers.contains(where: { $0.calls(RPC.Health.watch) == 0 }) || responded != [servers[0].memberID, servers[2].memberID] {
+            responded = []
+            for _ in 0..<6 { responded.insert(try await client.kv.range(RangeRequest(key: [1])).header!.memberId) }
         }
         for _ in 0..<30 { _ = try await client.kv.put(PutRequest(key: [1])) }
         #expect(servers.map { $0.calls(RPC.KV.put) } == [15, 0, 15])
@@ -215,8 +215,8 @@ private let reading = TxnRequest(success: [RequestOp(request: .requestRange(Rang
         let client = try client([servers[0]])
         defer { client.close() }
         for _ in 0..<3 {
-            let answer = try await client.maintenance.status(StatusRequest(), CallOptions(endpoint: servers[1].endpoint))
-            #expect(answer.header?.memberId == servers[1].memberID)
+            let response = try await client.maintenance.status(StatusRequest(), CallOptions(endpoint: servers[1].endpoint))
+            #expect(response.header?.memberId == servers[1].memberID)
         }
         _ = try await client.maintenance.status(StatusRequest())
         #expect(servers.map { $0.calls(RPC.Maintenance.status) } == [1, 3])

@@ -10,7 +10,7 @@ import Transport
 import struct Synchronization.Atomic
 
 /// Moves what belongs to one thread through a `@Sendable` closure that runs on that thread.
-private struct OnItsThread<T>: @unchecked Sendable {
+private struct ServerThreadConfined<T>: @unchecked Sendable {
     let value: T
 }
 
@@ -29,13 +29,13 @@ final class ScriptedServer: Sendable {
         var steps: [String: [Step]] = [:]
         var calls: [String: Int] = [:]
         /// The `:authority` of the last call.
-        var authority = ""
+        var ca = ""
         var timeouts: [String] = []
         var cancelled = 0
         var isServing = true
         /// The token calls must have; nil: any.
         var token: String?
-        var answerBytes = 0
+        var responseBytes = 0
         var streamMessages = 0
         var streamMessageBytes = 0
         var streamed = 0
@@ -43,45 +43,45 @@ final class ScriptedServer: Sendable {
     }
 
     /// State shared with the server's thread. It is fully initialized before that thread accepts a connection.
-    final class Board: Sendable {
+    final class SharedState: Sendable {
         private static let member = Atomic<UInt64>(1)
         let script = Mutex(Script())
-        let memberID = Board.member.wrappingAdd(1, ordering: .relaxed).oldValue
+        let memberID = SharedState.member.wrappingAdd(1, ordering: .relaxed).oldValue
 
         func with<R: Sendable>(_ body: (inout Script) -> R) -> R { script.withLock { body(&$0) } }
     }
 
-    let board: Board
+    let board: SharedState
     var memberID: UInt64 { board.memberID }
     let port: Int
     var endpoint: String { "127.0.0.1:\(port)" }
     private let mailbox: Mailbox
-    private let server: OnItsThread<GRPCServer>
-    private let listener: OnItsThread<Listener>
+    private let server: ServerThreadConfined<HTTPServer>
+    private let listener: ServerThreadConfined<Listener>
     private let thread: BackgroundThread
 
     private struct Started: Sendable {
         var port: Int
         var mailbox: Mailbox
-        var server: OnItsThread<GRPCServer>
-        var listener: OnItsThread<Listener>
+        var server: ServerThreadConfined<HTTPServer>
+        var listener: ServerThreadConfined<Listener>
     }
 
     init(port: Int = 0, path: String? = nil, pingIntervalMin: UInt64 = 0) {
         let queue = BlockingQueue<Started>()
-        let board = Board()
+        let board = SharedState()
         self.board = board
         thread = BackgroundThread(name: "scripted") {
             do {
                 let loop = try EventLoop()
                 let router = GRPCRouter()
-                var limits = GRPCServer.Limits()
+                var limits = HTTPServer.Limits()
                 limits.messageBytesMax = 64 << 20
                 limits.pingIntervalMin = pingIntervalMin
-                let server = GRPCServer(loop: loop, router: router, limits: limits)
+                let server = HTTPServer(loop: loop, router: router, limits: limits)
                 server.observeHead = { head in
-                    let authority = String(decoding: head[":authority"] ?? [], as: UTF8.self)
-                    board.with { $0.authority = authority }
+                    let ca = String(decoding: head[":authority"] ?? [], as: UTF8.self)
+                    board.with { $0.ca = ca }
                 }
                 let core = ScriptedService(server, board)
                 core.register(router)
@@ -90,7 +90,7 @@ final class ScriptedServer: Sendable {
                 queue.push(
                     Started(
                         port: path == nil ? listener.address.port : 0, mailbox: loop.mailbox,
-                        server: OnItsThread(value: server), listener: OnItsThread(value: listener)))
+                        server: ServerThreadConfined(value: server), listener: ServerThreadConfined(value: listener)))
                 loop.run()
                 listener.stop()
                 server.closeAll()
@@ -135,14 +135,14 @@ final class ScriptedServer: Sendable {
 }
 
 private final class ScriptedService: CallObserver {
-    let server: GRPCServer
-    let owner: ScriptedServer.Board
+    let server: HTTPServer
+    let owner: ScriptedServer.SharedState
 
-    init(_ server: GRPCServer, _ owner: ScriptedServer.Board) { (self.server, self.owner) = (server, owner) }
+    init(_ server: HTTPServer, _ owner: ScriptedServer.SharedState) { (self.server, self.owner) = (server, owner) }
 
     func register(_ router: GRPCRouter) {
         unary(router, RPC.KV.range) { [self] _ in
-            let bytes = owner.with { $0.answerBytes }
+            let bytes = owner.with { $0.responseBytes }
             let kvs = bytes > 0 ? [Protobuf.KeyValue(key: [1], value: [UInt8](repeating: 5, count: bytes))] : []
             return RangeResponse(header: header, kvs: kvs).encoded()
         }
@@ -157,15 +157,15 @@ private final class ScriptedService: CallObserver {
             }
             return AuthenticateResponse(token: token).encoded()
         }
-        router.stream(RPC.Maintenance.snapshot.path) { [self] in Pieces(self, $0.call) }
-        router.stream(RPC.Watch.watch.path) { [self] in Echo(self, $0.call) }
-        router.stream(RPC.Health.watch.path) { [self] in Health(self, $0.call) }
+        router.stream(RPC.Maintenance.snapshot.path) { [self] in ScriptedStreamHandler(self, $0.call) }
+        router.stream(RPC.Watch.watch.path) { [self] in SizeEchoHandler(self, $0.call) }
+        router.stream(RPC.Health.watch.path) { [self] in ScriptedHealthHandler(self, $0.call) }
     }
 
     private var header: ResponseHeader { ResponseHeader(memberId: owner.memberID, revision: 1) }
 
     private func unary(
-        _ router: GRPCRouter, _ method: MethodDescriptor, needsToken: Bool = true, _ answer: @escaping (RawSpan) -> [UInt8]
+        _ router: GRPCRouter, _ method: MethodDescriptor, needsToken: Bool = true, _ response: @escaping (RawSpan) -> [UInt8]
     ) {
         router.unary(method.path) { [self] context, message in
             let token = context.metadataText("token")
@@ -182,7 +182,7 @@ private final class ScriptedService: CallObserver {
             case .hangUp: server.closeAll()
             case nil:
                 if needsToken, let wanted, wanted != token { return server.finish(context.call, EtcdError.invalidAuthToken) }
-                server.reply(context.call, answer(message))
+                server.reply(context.call, response(message))
             }
         }
     }
@@ -191,7 +191,7 @@ private final class ScriptedService: CallObserver {
 }
 
 /// Sends the scripted number of messages, respecting backpressure.
-private final class Pieces: StreamHandler {
+private final class ScriptedStreamHandler: StreamHandler {
     private let core: ScriptedService
     private let call: Call
     private var left = 0
@@ -208,10 +208,10 @@ private final class Pieces: StreamHandler {
     func cancelled() { core.cancelled(call) }
 
     private func produce() {
-        let piece = SnapshotResponse(blob: [UInt8](repeating: 9, count: core.owner.with { $0.streamMessageBytes })).encoded()
+        let chunk = SnapshotResponse(blob: [UInt8](repeating: 9, count: core.owner.with { $0.streamMessageBytes })).encoded()
         while left > 0 {
             left -= 1
-            guard let queued = core.server.send(call, { $0.append(contentsOf: piece) }) else { return }
+            guard let queued = core.server.send(call, { $0.append(contentsOf: chunk) }) else { return }
             core.owner.with { $0.streamed += 1 }
             if queued > core.server.limits.highWater { return }
         }
@@ -220,22 +220,22 @@ private final class Pieces: StreamHandler {
 }
 
 /// Responds to each message with its size as the watch ID.
-private final class Echo: StreamHandler {
+private final class SizeEchoHandler: StreamHandler {
     private let core: ScriptedService
     private let call: Call
 
     init(_ core: ScriptedService, _ call: Call) { (self.core, self.call) = (core, call) }
 
     func message(_ message: RawSpan) {
-        let answer = WatchResponse(watchId: Int64(message.byteCount))
-        core.server.send(call) { answer.append(to: &$0) }
+        let response = WatchResponse(watchId: Int64(message.byteCount))
+        core.server.send(call) { response.append(to: &$0) }
     }
     func halfClosed() { core.server.finish(call, .ok) }
     func writable() {}
     func cancelled() { core.cancelled(call) }
 }
 
-private final class Health: StreamHandler {
+private final class ScriptedHealthHandler: StreamHandler {
     private let core: ScriptedService
     private let call: Call
 
@@ -246,8 +246,8 @@ private final class Health: StreamHandler {
             script.calls[RPC.Health.watch.path, default: 0] += 1
             return script.isServing
         }
-        let answer = HealthPB.HealthCheckResponse(status: isServing ? .serving : .notServing)
-        core.server.send(call) { answer.append(to: &$0) }
+        let response = HealthPB.HealthCheckResponse(status: isServing ? .serving : .notServing)
+        core.server.send(call) { response.append(to: &$0) }
     }
     func halfClosed() {}
     func writable() {}

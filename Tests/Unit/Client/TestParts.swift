@@ -3,14 +3,14 @@
 import Glibc
 import Synchronization
 
-final class Counter: Sendable {
+final class AtomicTestCounter: Sendable {
     private let count = Atomic(0)
     var value: Int { count.load(ordering: .acquiring) }
     func add() { count.wrappingAdd(1, ordering: .acquiringAndReleasing) }
 }
 
 /// Accepts connections (the kernel does) and never sends anything.
-final class SilentListener {
+final class UnresponsiveListener {
     let descriptor: Int32
     let port: Int
 

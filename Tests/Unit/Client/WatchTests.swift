@@ -81,7 +81,7 @@ private func values(_ watch: Watch, upTo last: String) async throws -> [String] 
 
     @Test(arguments: ["stop", "kill"])
     func `a watch survives the server's restart`(_ way: String) async throws {
-        let server = await EtcdProcess(RealTools.etcd35! + "/etcd").start()
+        let server = await TestEtcdServer(ExternalTools.etcd35! + "/etcd").start()
         var configuration = ClientConfiguration(endpoints: [server.endpoint])
         configuration.reconnectDelay = .milliseconds(10) ... .milliseconds(100)
         let client = try Client(configuration)
@@ -103,7 +103,7 @@ private func values(_ watch: Watch, upTo last: String) async throws -> [String] 
     }
 
     @Test func `a watch reports a gap and resumes after it`() async throws {
-        let server = await EtcdProcess(RealTools.etcd35! + "/etcd").start()
+        let server = await TestEtcdServer(ExternalTools.etcd35! + "/etcd").start()
         let client = try Client(ClientConfiguration(endpoints: [server.endpoint]))
         for i in 0..<10 { try await client.put("g", "\(i)") }
         let now = try #require(try await client.get("g")).modRevision
@@ -115,8 +115,8 @@ private func values(_ watch: Watch, upTo last: String) async throws -> [String] 
     }
 
     @Test func `progress is reported on request and prevents a gap in a quiet watch`() async throws {
-        let server = await EtcdProcess(
-            RealTools.etcd35! + "/etcd", ["--experimental-watch-progress-notify-interval", "100ms"]
+        let server = await TestEtcdServer(
+            ExternalTools.etcd35! + "/etcd", ["--experimental-watch-progress-notify-interval", "100ms"]
         ).start()
         var configuration = ClientConfiguration(endpoints: [server.endpoint])
         configuration.reconnectDelay = .milliseconds(10) ... .milliseconds(100)
@@ -140,7 +140,7 @@ private func values(_ watch: Watch, upTo last: String) async throws -> [String] 
     }
 
     @Test func `a compaction while the member was away is a gap too`() async throws {
-        let members = await EtcdProcess.cluster(RealTools.etcd35! + "/etcd")
+        let members = await TestEtcdServer.cluster(ExternalTools.etcd35! + "/etcd")
         var configuration = ClientConfiguration(endpoints: [members[0].endpoint])
         configuration.reconnectDelay = .milliseconds(10) ... .milliseconds(100)
         let watcher = try Client(configuration)

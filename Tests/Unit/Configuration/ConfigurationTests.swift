@@ -57,7 +57,7 @@ private func notices(_ outcome: ServerCommandLine.Outcome) -> [ServerCommandLine
     @Test(arguments: [(0, 1, 1), (0, 2, 1), (0, 4, 2), (0, 64, 3), (1, 64, 1), (2, 1, 2), (64, 2, 64)] as [(UInt64, Int, Int)])
     func `the I/O thread count follows the flag or the processor count`(_ wanted: UInt64, processors: Int, _ loops: Int) throws {
         let it = try #require(configuration(["--io-threads", "\(wanted)"]))
-        #expect(LoopCount.chosen(it.loops, processors: processors) == loops)
+        #expect(IOThreadCount.chosen(it.ioThreads, processors: processors) == loops)
     }
 
     @Test func `the data directory and initial cluster default to the member name`() throws {
@@ -454,11 +454,11 @@ private func notices(_ outcome: ServerCommandLine.Outcome) -> [ServerCommandLine
     }
 
     @Test func `every flag is either read or documented as having no effect`() {
-        let folder = "/" + #filePath.split(separator: "/").dropLast(4).joined(separator: "/") + "/Sources/Server/Daemon/"
+        let directory = "/" + #filePath.split(separator: "/").dropLast(4).joined(separator: "/") + "/Sources/Server/Daemon/"
         let files = [
             "Configuration/ServerConfiguration+Options", "Configuration/ServerConfiguration+Checks", "Configuration/ServerCommandLine",
             "ServerCommand",
-        ].map { folder + $0 + ".swift" }
+        ].map { directory + $0 + ".swift" }
         let sources = Subprocess.run("/bin/cat", files)
         #expect(sources.status == 0, "\(sources.output)")
         let readers = sources.output
@@ -498,7 +498,7 @@ private func notices(_ outcome: ServerCommandLine.Outcome) -> [ServerCommandLine
         #expect(help.contains("\nMember:\n  --name 'default'\n    "))
         #expect(help.contains("  --data-dir '${name}.etcd'\n"))
         #expect(!help.contains("experimental"))
-        #expect(version.hasPrefix("etcd Version: \(ProgramVersion.etcd)\nGit SHA: "))
+        #expect(version.hasPrefix("etcd Version: \(ReleaseVersion.etcd)\nGit SHA: "))
         #expect(version.split(separator: "\n").count == 4)
     }
 }

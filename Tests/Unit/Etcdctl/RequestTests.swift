@@ -32,11 +32,11 @@ private func bytes(_ text: String) -> Bytes { Bytes(text.utf8) }
         (#"mod("foo") = "x""#, #"invalid txn compare request: mod("foo") = "x""#),
     ])
     func `are refused in etcdctl's words`(line: String, message: String) {
-        #expect(throws: CtlFailure(.badInput, message)) { try TransactionScript.comparison(line) }
+        #expect(throws: ToolError(.badInput, message)) { try TransactionScript.comparison(line) }
     }
 
     @Test func `with an unknown operator are refused`() {
-        #expect(throws: CtlFailure.self) { try TransactionScript.comparison(#"ver("a") >= "1""#) }
+        #expect(throws: ToolError.self) { try TransactionScript.comparison(#"ver("a") >= "1""#) }
     }
 }
 
@@ -61,16 +61,16 @@ private func bytes(_ text: String) -> Bytes { Bytes(text.utf8) }
     }
 
     @Test func `that end early are refused`() {
-        #expect(throws: CtlFailure(.badInput, "EOF")) { try read("val(\"a\") = \"1\"\n\n") }
+        #expect(throws: ToolError(.badInput, "EOF")) { try read("val(\"a\") = \"1\"\n\n") }
     }
 
     @Test(arguments: [
-        ("get", CtlFailure(.badInput, "invalid txn compare request: get")),
-        ("foo bar", CtlFailure(.badInput, "invalid txn request: foo bar")),
-        ("get a --bogus", CtlFailure(.badInput, "invalid txn request: get a --bogus")),
-        ("put a", CtlFailure(.badArguments, "put command needs 1 argument and input from stdin or 2 arguments")),
+        ("get", ToolError(.badInput, "invalid txn compare request: get")),
+        ("foo bar", ToolError(.badInput, "invalid txn request: foo bar")),
+        ("get a --bogus", ToolError(.badInput, "invalid txn request: get a --bogus")),
+        ("put a", ToolError(.badArguments, "put command needs 1 argument and input from stdin or 2 arguments")),
     ])
-    func `refuse operations they do not know`(line: String, failure: CtlFailure) {
+    func `refuse operations they do not know`(line: String, failure: ToolError) {
         #expect(throws: failure) { try TransactionScript.operation(line) }
     }
 }
@@ -89,19 +89,19 @@ private func bytes(_ text: String) -> Bytes { Bytes(text.utf8) }
 
     private func parse(_ words: [String], _ key: String = "", _ end: String = "") throws -> WatchArguments {
         guard case .run(let parsed) = try CommandLineParser(root, prefixMatching: true).parse(["watch"] + words) else {
-            throw CtlFailure(.error, "help")
+            throw ToolError(.error, "help")
         }
         return try WatchArguments(parsed, .init(key: key, rangeEnd: end))
     }
 
     @Test func `separate the keys from the command after the dashes`() throws {
         let plain = try parse(["foo", "fop", "--rev", "7", "--", "sh", "-c", "x"])
-        #expect(plain.range == KeyRange(key: bytes("foo"), end: bytes("fop")))
+        #expect(plain.range == RequestedRange(key: bytes("foo"), end: bytes("fop")))
         #expect(plain.command == ["sh", "-c", "x"])
         #expect(plain.revision == 7)
         #expect(try parse(["foo", "--prefix"]).range == .prefix(bytes("foo")))
-        #expect(try parse(["--", "echo"], "a", "b").range == KeyRange(key: bytes("a"), end: bytes("b")))
-        #expect(try parse(["a", "b", "c"]).range == KeyRange(key: bytes("a"), end: bytes("b")))
+        #expect(try parse(["--", "echo"], "a", "b").range == RequestedRange(key: bytes("a"), end: bytes("b")))
+        #expect(try parse(["a", "b", "c"]).range == RequestedRange(key: bytes("a"), end: bytes("b")))
     }
 
     @Test(
@@ -113,7 +113,7 @@ private func bytes(_ text: String) -> Bytes { Bytes(text.utf8) }
             (["a", "b", "--prefix"], "", "`range_end` and `--prefix` are mutually exclusive"),
         ] as [([String], String, String)])
     func `are refused in etcdctl's words`(words: [String], key: String, message: String) {
-        #expect(throws: CtlFailure(.badArguments, message)) { try parse(words, key) }
+        #expect(throws: ToolError(.badArguments, message)) { try parse(words, key) }
     }
 }
 
@@ -127,7 +127,7 @@ private func bytes(_ text: String) -> Bytes { Bytes(text.utf8) }
         ])
     func `end the process if they have invalid flags`(line: String, message: String) {
         guard case .wrong(let failure) = read(line) else { return record("\(line) is \(read(line))") }
-        #expect(failure == CtlFailure(.badArguments, message))
+        #expect(failure == ToolError(.badArguments, message))
     }
 
     @Test(arguments: [
@@ -142,7 +142,7 @@ private func bytes(_ text: String) -> Bytes { Bytes(text.utf8) }
     @Test func `are parsed as watch or progress requests`() {
         guard case .progress = read("progress") else { return record("no question") }
         guard case .watch(let arguments) = read("watch a --rev 3") else { return record("no watch") }
-        #expect(arguments.range == KeyRange(key: bytes("a"), end: []) && arguments.revision == 3)
+        #expect(arguments.range == RequestedRange(key: bytes("a"), end: []) && arguments.revision == 3)
     }
 
     private func record(_ what: String) { Issue.record("\(what)") }
@@ -189,29 +189,29 @@ private func bytes(_ text: String) -> Bytes { Bytes(text.utf8) }
 
 @Suite struct `Service records` {
     /// `_etcd-client._tcp.x`: two records, the target's name by pointer in the second.
-    private static let answer: Bytes =
+    private static let response: Bytes =
         [0, 1, 0x81, 0x80, 0, 1, 0, 2, 0, 0, 0, 0]
         + [12] + Bytes("_etcd-client".utf8) + [4] + Bytes("_tcp".utf8) + [1] + Bytes("x".utf8) + [0, 0, 33, 0, 1]
         + [0xc0, 12, 0, 33, 0, 1, 0, 0, 0, 60, 0, 11, 0, 2, 0, 5, 0x09, 0x4b, 1] + Bytes("b".utf8) + [0xc0, 30, 0]
         + [0xc0, 12, 0, 33, 0, 1, 0, 0, 0, 60, 0, 10, 0, 1, 0, 5, 0x09, 0x4b, 1] + Bytes("a".utf8) + [0xc0, 30]
 
     @Test func `are read in the order of their priority`() {
-        let records = ServiceAnswer.records(Self.answer)
+        let records = ServiceResponse.records(Self.response)
         #expect(records.map(\.host) == ["a.x", "b.x"])
         #expect(records.map(\.port) == [2379, 2379])
     }
 
     @Test func `that are cut off do no harm`() {
-        for count in 0..<Self.answer.count { #expect(ServiceAnswer.records(Bytes(Self.answer.prefix(count))) == []) }
-        var loop = Self.answer
+        for count in 0..<Self.response.count { #expect(ServiceResponse.records(Bytes(Self.response.prefix(count))) == []) }
+        var loop = Self.response
         loop[12] = 0xc0
         loop[13] = 12
-        #expect(ServiceAnswer.records(loop) == [])
+        #expect(ServiceResponse.records(loop) == [])
     }
 
     @Test func `with an invalid target are skipped`() {
-        var response = Self.answer
+        var response = Self.response
         response[response.count - 1] = 0xff  // a compression pointer past the end
-        #expect(ServiceAnswer.records(response) == [ServiceAnswer.Record(priority: 2, weight: 5, host: "b.x", port: 2379)])
+        #expect(ServiceResponse.records(response) == [ServiceResponse.Record(priority: 2, weight: 5, host: "b.x", port: 2379)])
     }
 }

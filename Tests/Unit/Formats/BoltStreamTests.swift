@@ -19,13 +19,13 @@ import Testing
 
     /// Reads the image in chunks of random size and returns its buckets. Empty buckets are omitted.
     private static func read(
-        _ image: Bytes, _ trees: [BoltTree], pieces: ClosedRange<Int>, _ random: inout SeededRandom
+        _ image: Bytes, _ trees: [BoltTree], chunks: ClosedRange<Int>, _ random: inout SeededRandom
     ) throws -> (found: [String: BoltTests.Pairs], buckets: [String]) {
         var stream = BoltStream(trees)
         var found: [String: BoltTests.Pairs] = [:]
         var at = 0
         while at < image.count {
-            let end = min(image.count, at + Int.random(in: pieces, using: &random))
+            let end = min(image.count, at + Int.random(in: chunks, using: &random))
             try stream.feed(Bytes(image[at..<end]).rawSpan) { bucket, key, value in
                 found[bucket, default: []].append((Bytes(key), Bytes(value)))
             }
@@ -53,8 +53,8 @@ import Testing
             let contents = BoltStreamTests.contents(count, sizes, &random)
             let (image, trees) = BoltStreamTests.written(contents)
             #expect(BoltTree.parse(BoltTree.text(trees)) == trees)
-            for pieces in [1...70_000, 262_144...262_144] {
-                let (found, buckets) = try BoltStreamTests.read(image, trees, pieces: pieces, &random)
+            for chunks in [1...70_000, 262_144...262_144] {
+                let (found, buckets) = try BoltStreamTests.read(image, trees, chunks: chunks, &random)
                 #expect(buckets == contents.map(\.name))
                 let same = contents.map { (name: $0.name, pairs: found[$0.name] ?? []) }
                 #expect(BoltTests.same(same, contents), "\(count) pairs of \(sizes) bytes")
@@ -66,7 +66,7 @@ import Testing
         var random = SeededRandom(seed: 3)
         let (image, trees) = BoltStreamTests.written(BoltStreamTests.contents(400, 100...6000, &random))
         func refused(_ image: Bytes, _ trees: [BoltTree], _ what: String) {
-            #expect(throws: BoltDamage.self, "\(what)") { _ = try BoltStreamTests.read(image, trees, pieces: 1...9000, &random) }
+            #expect(throws: BoltDamage.self, "\(what)") { _ = try BoltStreamTests.read(image, trees, chunks: 1...9000, &random) }
         }
         for cut in [0, 1, 79, 4096, image.count / 2, image.count - 4096, image.count - 1] {
             refused(Bytes(image.prefix(cut)), trees, "cut at \(cut)")
@@ -95,15 +95,15 @@ import Testing
         var random = SeededRandom(seed: 17)
         let (image, trees) = BoltStreamTests.written(BoltStreamTests.contents(300, 0...900, &random))
         var found = 0
-        for _ in 0..<Effort.count(3000, quickly: 300) {
+        for _ in 0..<TestScale.count(3000, quickly: 300) {
             var bytes = image
             // Damage page and element headers more often than values.
             let page = Int.random(in: 0..<(bytes.count / 4096), using: &random) * 4096
             let at = page + Int.random(in: 0..<(Bool.random(using: &random) ? 48 : 4096), using: &random)
             bytes[at] = UInt8.random(in: 0...255, using: &random)
-            do { _ = try BoltStreamTests.read(bytes, trees, pieces: 4096...50_000, &random) } catch is BoltDamage { found += 1 }
+            do { _ = try BoltStreamTests.read(bytes, trees, chunks: 4096...50_000, &random) } catch is BoltDamage { found += 1 }
         }
-        #expect(found > Effort.count(300, quickly: 30))
+        #expect(found > TestScale.count(300, quickly: 30))
     }
 
     @Test func `the list of bucket page ranges is parsed strictly`() {

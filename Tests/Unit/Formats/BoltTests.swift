@@ -42,18 +42,18 @@ import Testing
     }
 
     static func image(_ file: String) throws -> Bytes {
-        let bytes = try Recorded.file(file)
-        let layout = SnapshotFile.layout(fileBytes: bytes.count)
+        let bytes = try FormatRecordings.file(file)
+        let layout = SnapshotFileLayout.layout(fileBytes: bytes.count)
         #expect(layout.hasDigest)
         #expect(SHA256Digest.hash(Array(bytes[..<layout.imageBytes])) == Array(bytes[layout.imageBytes...]))
         return Array(bytes[..<layout.imageBytes])
     }
 
-    @Test(arguments: Recorded.versions) func `recorded snapshots hold the recorded buckets`(version: String) throws {
+    @Test(arguments: FormatRecordings.versions) func `recorded snapshots hold the recorded buckets`(version: String) throws {
         let image = try BoltImage(try BoltTests.image("store-\(version).snapshot"))
         var expected: [(name: String, pairs: Pairs)] = []
         var status: [String] = []
-        for row in try Recorded.table("\(version).buckets") {
+        for row in try FormatRecordings.table("\(version).buckets") {
             switch row[0] {
             case "status": status = Array(row.dropFirst())
             case "bucket": expected.append((row[1], []))
@@ -68,15 +68,15 @@ import Testing
     @Test func `a hand-written file and a live database file can be read`() throws {
         let status = try SnapshotStatus(try BoltImage(try BoltTests.image("handwritten-minimal.snapshot")))
         #expect(status.hash == 2_764_567_274)
-        for version in Recorded.versions {
-            let live = try BoltImage(try Recorded.file("\(version).db"))
+        for version in FormatRecordings.versions {
+            let live = try BoltImage(try FormatRecordings.file("\(version).db"))
             #expect(try SnapshotStatus(live).revision == 12)
             #expect(try live.bucket("key") != nil)
             #expect(try live.bucket("none") == nil)
         }
     }
 
-    @Test(arguments: Recorded.versions) func `a rewritten image has the same snapshot status`(version: String) throws {
+    @Test(arguments: FormatRecordings.versions) func `a rewritten image has the same snapshot status`(version: String) throws {
         let original = try BoltImage(try BoltTests.image("store-\(version).snapshot"))
         let contents = try BoltTests.contents(original)
         let copy = try BoltImage(BoltTests.written(contents))
@@ -84,8 +84,8 @@ import Testing
         #expect(try SnapshotStatus(copy).hash == SnapshotStatus(original).hash)
     }
 
-    static let manyPairs = Effort.isThorough ? [20_000] : []
-    static let bytesMax = Effort.count(40_000_000, quickly: 4_000_000)
+    static let manyPairs = TestScale.isThorough ? [20_000] : []
+    static let bytesMax = TestScale.count(40_000_000, quickly: 4_000_000)
 
     @Test(arguments: [0, 1, 2, 40, 120, 121, 122, 240, 241, 3000] + manyPairs) func `trees of every shape`(count: Int) throws {
         var random = SeededRandom(seed: UInt64(count))
@@ -102,7 +102,7 @@ import Testing
     }
 
     @Test func `branches have at least two children, with long keys too`() throws {
-        for count in Effort.some(1..<61, quicklyEvery: 12) {
+        for count in TestScale.some(1..<61, quicklyEvery: 12) {
             for keyBytes in [20, 700, 1300, 5000] {
                 let pairs: Pairs = (0..<count).map { i in
                     (Bytes(repeating: 0x61, count: keyBytes) + [UInt8(i)], Bytes(repeating: 1, count: 2000))
@@ -131,7 +131,7 @@ import Testing
         let good = BoltTests.written(contents)
         var random = SeededRandom(seed: 11)
         var found = 0
-        for _ in 0..<Effort.count(4000, quickly: 400) {
+        for _ in 0..<TestScale.count(4000, quickly: 400) {
             var bytes = good
             let i = Int.random(in: bytes.indices, using: &random)
             bytes[i] ^= 1 << UInt8.random(in: 0..<8, using: &random)
@@ -141,7 +141,7 @@ import Testing
                 _ = try BoltTests.contents(image)
             } catch is BoltDamage { found += 1 }
         }
-        #expect(found > Effort.count(200, quickly: 20))
+        #expect(found > TestScale.count(200, quickly: 20))
         for length in [0, 100, 4096, 8192, 10_000, good.count - 1] {
             #expect(throws: BoltDamage.self) { try BoltImage(Array(good[..<length])).check() }
         }

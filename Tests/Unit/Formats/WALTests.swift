@@ -4,9 +4,9 @@ import TestSupport
 import Testing
 
 @Suite struct WALTests {
-    @Test(arguments: Recorded.readable) func `the recorded log decodes to the recorded records`(version: String) throws {
-        var reader = WALSegmentReader(try Recorded.file("\(version).wal"), file: "w", isLast: true, continuing: nil)
-        for row in try Recorded.table("\(version).wal.records") {
+    @Test(arguments: FormatRecordings.readable) func `the recorded log decodes to the recorded records`(version: String) throws {
+        var reader = WALSegmentReader(try FormatRecordings.file("\(version).wal"), file: "w", isLast: true, continuing: nil)
+        for row in try FormatRecordings.table("\(version).wal.records") {
             let record = try #require(try reader.next())
             #expect("\(record.offset)" == row[0])
             #expect("\(record.kind)" == row[1])
@@ -17,8 +17,8 @@ import Testing
         #expect(reader.end == .clean)
     }
 
-    @Test(arguments: Recorded.versions) func `the recorded log is re-encoded byte for byte`(version: String) throws {
-        let recorded = try Recorded.file("\(version).wal")
+    @Test(arguments: FormatRecordings.versions) func `the recorded log is re-encoded byte for byte`(version: String) throws {
+        let recorded = try FormatRecordings.file("\(version).wal")
         var reader = WALSegmentReader(recorded, file: "w", isLast: true, continuing: nil)
         var encoder = WALEncoder()
         var written: Bytes = []
@@ -35,8 +35,8 @@ import Testing
         #expect(recorded.rawSpan.byteCount - written.count < 8)
     }
 
-    @Test(arguments: Recorded.readable) func `a replay finds identity, state and entries`(version: String) throws {
-        let recorded = try Recorded.file("\(version).wal")
+    @Test(arguments: FormatRecordings.readable) func `a replay finds identity, state and entries`(version: String) throws {
+        let recorded = try FormatRecordings.file("\(version).wal")
         var replay = WALReplay(from: LogSnapshot())
         try replay.read(recorded, file: "w", isLast: true)
         try replay.finish()
@@ -63,12 +63,12 @@ import Testing
         #expect(throws: LogDamage.self) { try unknown.finish() }
     }
 
-    @Test(arguments: Recorded.readable) func `snap files are decoded and re-encoded byte for byte`(version: String)
+    @Test(arguments: FormatRecordings.readable) func `snap files are decoded and re-encoded byte for byte`(version: String)
         throws
     {
         let names = version == "3.5.1" ? ["000000000000000b", "0000000000000016"] : ["000000000000000b"]
         for index in names {
-            let bytes = try Recorded.file("\(version).0000000000000002-\(index).snap")
+            let bytes = try FormatRecordings.file("\(version).0000000000000002-\(index).snap")
             let snapshot = try SnapFile(decoding: bytes, file: "s")
             #expect(snapshot.name.description == "0000000000000002-\(index).snap")
             #expect(String(decoding: try #require(snapshot.data), as: UTF8.self).contains("peerURLs"))
@@ -77,9 +77,9 @@ import Testing
     }
 
     @Test func `a snap file with any byte changed or truncated is refused`() throws {
-        let bytes = try Recorded.file("3.5.1.0000000000000002-000000000000000b.snap")
+        let bytes = try FormatRecordings.file("3.5.1.0000000000000002-000000000000000b.snap")
         let good = try SnapFile(decoding: bytes, file: "s")
-        for i in Effort.some(bytes.indices, quicklyEvery: 19) {
+        for i in TestScale.some(bytes.indices, quicklyEvery: 19) {
             var bad = bytes
             bad[i] ^= 1 << UInt8(i % 8)
             // A changed byte in an unknown position may leave the content as it was, never change it.
@@ -159,13 +159,13 @@ import Testing
         let whole = read(bytes.count)
         for windowBytes in [1, 100, 1000] {
             switch (whole, read(windowBytes)) {
-            case (.success(let whole), .success(let pieces)):
-                #expect(pieces.entries == whole.entries && pieces.state == whole.state, "window of \(windowBytes)")
-                #expect(pieces.snapshots == whole.snapshots && pieces.identity == whole.identity, "window of \(windowBytes)")
-                #expect((pieces.validEnd, pieces.end) == (whole.validEnd, whole.end), "window of \(windowBytes)")
-                #expect((pieces.checksum, pieces.lastIndex) == (whole.checksum, whole.lastIndex), "window of \(windowBytes)")
-            case (.failure(let whole), .failure(let pieces)): #expect("\(pieces)" == "\(whole)", "window of \(windowBytes)")
-            case (let whole, let pieces): Issue.record("window of \(windowBytes): \(pieces), not \(whole)")
+            case (.success(let whole), .success(let chunks)):
+                #expect(chunks.entries == whole.entries && chunks.state == whole.state, "window of \(windowBytes)")
+                #expect(chunks.snapshots == whole.snapshots && chunks.identity == whole.identity, "window of \(windowBytes)")
+                #expect((chunks.validEnd, chunks.end) == (whole.validEnd, whole.end), "window of \(windowBytes)")
+                #expect((chunks.checksum, chunks.lastIndex) == (whole.checksum, whole.lastIndex), "window of \(windowBytes)")
+            case (.failure(let whole), .failure(let chunks)): #expect("\(chunks)" == "\(whole)", "window of \(windowBytes)")
+            case (let whole, let chunks): Issue.record("window of \(windowBytes): \(chunks), not \(whole)")
             }
         }
         return try whole.get()
@@ -203,7 +203,7 @@ import Testing
     @Test(arguments: [nil, LogStamp(7)])
     func `a file truncated at any byte keeps exactly its complete records`(stamp: LogStamp?) throws {
         let sample = Sample(entryBytes: stamp == nil ? 700 : 50, stamp: stamp)
-        for length in Effort.some(sample.starts[1] + 1..<sample.end + 1, quicklyEvery: 19) {
+        for length in TestScale.some(sample.starts[1] + 1..<sample.end + 1, quicklyEvery: 19) {
             let replay = try WALTests.replay(Array(sample.bytes[..<length]))
             let whole = sample.starts.last { $0 <= length }!
             #expect(replay.validEnd == whole, "cut at \(length)")
@@ -283,7 +283,7 @@ import Testing
     func `a flipped bit is never read as data and never truncates synced data`(stamp: LogStamp?) throws {
         let sample = Sample(entryBytes: 90, stamp: stamp)
         let whole = try WALTests.replay(sample.bytes)
-        for i in Effort.some(0..<sample.end, quicklyEvery: 19) {
+        for i in TestScale.some(0..<sample.end, quicklyEvery: 19) {
             for bit in stamp == nil ? 0..<8 : i % 8..<i % 8 + 1 {
                 var bytes = sample.bytes
                 bytes[i] ^= 1 << UInt8(bit)
@@ -319,13 +319,13 @@ import Testing
         #expect(replay.entries.map(\.index) == Array(1...8))
         #expect(replay.entries[7].term == 2)
 
-        var stranger = Bytes()
+        var outsider = Bytes()
         var other = WALEncoder(continuing: 99)
-        WALEncoder.appendChecksum(99, to: &stranger)
-        other.append(LogIdentity(member: MemberID(1), cluster: ClusterID(2)), to: &stranger)
+        WALEncoder.appendChecksum(99, to: &outsider)
+        other.append(LogIdentity(member: MemberID(1), cluster: ClusterID(2)), to: &outsider)
         #expect(throws: LogDamage(.chain(expected: before.checksum!, found: 99), file: "w2", offset: 0)) {
             var replay = before
-            try replay.read(stranger, file: "w2", isLast: true)
+            try replay.read(outsider, file: "w2", isLast: true)
         }
     }
 

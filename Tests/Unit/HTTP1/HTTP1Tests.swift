@@ -5,27 +5,27 @@ import Primitives
 import Testing
 
 /// The result of parsing as text, so that tables are readable.
-private func transcript(_ input: [UInt8], pieces: [Int] = [], limits: HTTPLimits = HTTPLimits()) -> String {
+private func transcript(_ input: [UInt8], chunks: [Int] = [], limits: HTTPLimits = HTTPLimits()) -> String {
     var parser = HTTPRequestParser(limits: limits)
     var log: [String] = []
     var body: [UInt8] = []
     var start = 0
-    func feed(_ piece: [UInt8]) throws(HTTPError) {
+    func feed(_ chunk: [UInt8]) throws(HTTPError) {
         var position = 0
-        while let event = try parser.next(piece.rawSpan, &position) {
+        while let event = try parser.next(chunk.rawSpan, &position) {
             switch event {
             case .head(let head): log.append("\(head.method) \(head.target) \(head.version.text) \(head.framing)")
-            case .body(let range): body += piece[range]
+            case .body(let range): body += chunk[range]
             case .end(let trailers):
                 log.append("body \(String(decoding: body, as: UTF8.self))")
                 if !trailers.isEmpty { log.append("trailers " + trailers.map { "\($0.name)=\($0.value)" }.joined(separator: ",")) }
                 body = []
             }
         }
-        #expect(position == piece.count, "the parser consumed all input")
+        #expect(position == chunk.count, "the parser consumed all input")
     }
     do throws(HTTPError) {
-        for size in pieces where start < input.count {
+        for size in chunks where start < input.count {
             let end = min(start + max(size, 1), input.count)
             try feed(Array(input[start..<end]))
             start = end
@@ -40,7 +40,7 @@ private func transcript(_ input: [UInt8], pieces: [Int] = [], limits: HTTPLimits
 }
 
 private func bytewise(_ input: [UInt8], limits: HTTPLimits = HTTPLimits()) -> String {
-    transcript(input, pieces: Array(repeating: 1, count: input.count), limits: limits)
+    transcript(input, chunks: Array(repeating: 1, count: input.count), limits: limits)
 }
 
 struct HTTP1RequestTests {
@@ -242,7 +242,7 @@ struct HTTP1RequestTests {
             let whole = transcript(bytes)
             #expect(whole == bytewise(bytes), "\(bytes)")
             let cuts = (0..<20).map { _ in Int.random(in: 1...20, using: &random) }
-            #expect(whole == transcript(bytes, pieces: cuts), "\(bytes) cut \(cuts)")
+            #expect(whole == transcript(bytes, chunks: cuts), "\(bytes) cut \(cuts)")
         }
     }
 }
@@ -252,19 +252,19 @@ struct HTTP1ResponseTests {
         var parser = HTTPResponseParser(requestMethod: method)
         var log: [String] = []
         var body: [UInt8] = []
-        func note(_ event: HTTPResponseParser.Event, _ piece: [UInt8]) {
+        func note(_ event: HTTPResponseParser.Event, _ chunk: [UInt8]) {
             switch event {
             case .informational(let head): log.append("info \(head.status)")
             case .head(let head): log.append("\(head.status) \(head.reason) \(head.framing)\(head.keepsAlive ? "" : " close")")
-            case .body(let range): body += piece[range]
+            case .body(let range): body += chunk[range]
             case .end: log.append("body \(String(decoding: body, as: UTF8.self))"); body = []
             }
         }
         do throws(HTTPError) {
             let bytes = Array(text.utf8)
-            for piece in bytewise ? bytes.map({ [$0] }) : [bytes] {
+            for chunk in bytewise ? bytes.map({ [$0] }) : [bytes] {
                 var position = 0
-                while let event = try parser.next(piece.rawSpan, &position) { note(event, piece) }
+                while let event = try parser.next(chunk.rawSpan, &position) { note(event, chunk) }
                 if parser.isUpgraded { log.append("upgraded"); return log.joined(separator: " | ") }
             }
             if let event = try parser.finish() { note(event, []) }

@@ -36,10 +36,10 @@ import Testing
         var result: [String] = []
         var start = 0
         while start < bytes.count {
-            let piece = Array(bytes[start..<min(start + step, bytes.count)])
+            let chunk = Array(bytes[start..<min(start + step, bytes.count)])
             var at = 0
             do {
-                while let event = try parser.next(piece.rawSpan, &at) {
+                while let event = try parser.next(chunk.rawSpan, &at) {
                     switch event {
                     case .message(let bytes, let isText):
                         let shown = bytes.count > 40 ? "\(bytes.count) bytes" : String(decoding: bytes, as: UTF8.self)
@@ -98,7 +98,7 @@ import Testing
     }
 
     @Test func `random bytes are rejected or incomplete, and buffering stays within the limit`() {
-        var random = SeededRandom(seed: UInt64(RealTools.seed) ?? 1)
+        var random = SeededRandom(seed: UInt64(ExternalTools.seed) ?? 1)
         for _ in 0..<3_000 {
             var bytes = (0..<Int(random.next() % 200)).map { _ in UInt8(truncatingIfNeeded: random.next()) }
             // Some inputs start with a valid header.

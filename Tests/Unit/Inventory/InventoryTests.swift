@@ -195,11 +195,11 @@ import Testing
     ]
 
     @Test(arguments: wrong) func `a problem is reported with its position and remedy`(_ example: Case) {
-        #expect(complaints(example.yaml) == example.lines)
+        #expect(diagnosticLines(example.yaml) == example.lines)
     }
 
     @Test func `all problems are reported at once, in line order`() {
-        let lines = complaints("apiVersion: covey/v2\nmetadata: {nam: x}\nspec: {netwrok: {}}\n")
+        let lines = diagnosticLines("apiVersion: covey/v2\nmetadata: {nam: x}\nspec: {netwrok: {}}\n")
         #expect(lines.map { $0.split(separator: ":")[1] } == ["1", "2", "2", "3", "3"])
     }
 
@@ -210,7 +210,7 @@ import Testing
         #expect(smallest.supervisor == .systemd && smallest.dataDirectory == "/var/lib/covey/main")
         #expect(smallest.quotaBytes == 8 << 30 && smallest.quorum == 2 && smallest.tolerance == 1)
         #expect(smallest.compaction == .periodic(3_600_000_000_000) && smallest.preVote)
-        #expect(complaints(threeHosts) == [])
+        #expect(diagnosticLines(threeHosts) == [])
     }
 
     @Test func `every default in the schema is valid`() throws {
@@ -245,12 +245,12 @@ import Testing
     func `the examples are valid and have no warnings`(
         _ name: String
     ) throws {
-        let file = try InventoryFile.read(RealTools.root + "/Inventory/\(name).yaml")
+        let file = try InventoryFile.read(ExternalTools.root + "/Inventory/\(name).yaml")
         #expect(file.warnings == [])
     }
 
     @Test func `the published schema is the one that validates`() throws {
-        #expect(Golden.difference(RealTools.root + "/Inventory/schema.json", JSONSchema.text) == nil)
+        #expect(Golden.difference(ExternalTools.root + "/Inventory/schema.json", JSONSchema.text) == nil)
         _ = try JSONValue(parsing: JSONSchema.text)
     }
 }
@@ -260,10 +260,10 @@ import Testing
         arguments: [
             ("8GiB", 8 << 30), ("1 KiB", 1024), ("0", 0), ("17", 17), ("1kB", 1000), ("2TB", 2_000_000_000_000), ("3B", 3),
         ] as [(String, Int64)])
-    func `sizes`(_ text: String, _ bytes: Int64) { #expect(SizeText.parse(text) == bytes) }
+    func `sizes`(_ text: String, _ bytes: Int64) { #expect(SizeLiteral.parse(text) == bytes) }
 
     @Test(arguments: ["", "B", "-1", "1.5GiB", "1 GiB GiB", "GiB", "9999999999TiB", "1g", " 1"]) func `invalid sizes`(_ text: String) {
-        #expect(SizeText.parse(text) == nil)
+        #expect(SizeLiteral.parse(text) == nil)
     }
 
     @Test(
@@ -293,7 +293,7 @@ import Testing
 
 @Suite struct ExplanationTests {
     private func explained(_ key: String, _ more: String = "") throws -> String {
-        try Explanation.of(key, in: inventory(more.isEmpty ? threeHosts : threeHosts(more)), file: "c.yaml").text
+        try SettingExplanation.of(key, in: inventory(more.isEmpty ? threeHosts : threeHosts(more)), file: "c.yaml").text
     }
 
     @Test func `an explanation shows a setting's purpose and origin`() throws {
@@ -318,9 +318,9 @@ import Testing
     }
 
     @Test func `unknown and ambiguous keys are rejected`() throws {
-        #expect(throws: Explanation.Failure.unknown(key: "quoto", near: ["spec.storage.quota"])) { try explained("quoto") }
+        #expect(throws: SettingExplanation.Failure.unknown(key: "quoto", near: ["spec.storage.quota"])) { try explained("quoto") }
         #expect(
-            throws: Explanation.Failure.ambiguous(
+            throws: SettingExplanation.Failure.ambiguous(
                 key: "lifetime", paths: ["spec.tls.peerCA.lifetime", "spec.tls.clientCA.lifetime", "spec.tls.leaf.lifetime"])
         ) {
             try explained("lifetime")

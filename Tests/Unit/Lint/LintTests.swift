@@ -15,12 +15,12 @@ private struct SourceFile: Sendable, CustomStringConvertible {
 }
 
 /// Read once for all tests.
-private let everything: [SourceFile] = ["Sources", "Tests"].flatMap { folder in
-    let base = root.appendingPathComponent(folder).path
+private let everything: [SourceFile] = ["Sources", "Tests"].flatMap { directory in
+    let base = root.appendingPathComponent(directory).path
     let names = FileManager.default.enumerator(atPath: base)?.compactMap { $0 as? String } ?? []
     return names.filter { $0.hasSuffix(".swift") }.sorted().map { name in
         let text = (try? String(contentsOfFile: base + "/" + name, encoding: .utf8)) ?? ""
-        return SourceFile(path: folder + "/" + name, text: text, lines: text.split(separator: "\n", omittingEmptySubsequences: false))
+        return SourceFile(path: directory + "/" + name, text: text, lines: text.split(separator: "\n", omittingEmptySubsequences: false))
     }
 }
 
@@ -51,8 +51,8 @@ private let pureWrappers = ["Digest": "COpenSSL", "Zlib": "CZlib"]
 private let controlPlane = ["Sources/Cluster", "Sources/Tools/CoveyCLI"]
 
 /// "path:line: text" of each line that matches.
-private func offenders(_ folder: String, generatedToo: Bool = true, where matches: (Substring) -> Bool) -> [String] {
-    offenders(files(folder).filter { generatedToo || !$0.isGenerated }, where: matches)
+private func offenders(_ directory: String, generatedToo: Bool = true, where matches: (Substring) -> Bool) -> [String] {
+    offenders(files(directory).filter { generatedToo || !$0.isGenerated }, where: matches)
 }
 
 private func offenders(_ files: [SourceFile], where matches: (Substring) -> Bool) -> [String] {
@@ -62,8 +62,8 @@ private func offenders(_ files: [SourceFile], where matches: (Substring) -> Bool
 }
 
 /// The same of lines that contain one of some words. Few files do, and only those are looked at line by line.
-private func offenders(_ folder: String, having words: [String], unless isExcused: (Substring) -> Bool = { _ in false }) -> [String] {
-    offenders(files(folder).filter { file in words.contains { file.text.contains($0) } }) { line in
+private func offenders(_ directory: String, having words: [String], unless isExcused: (Substring) -> Bool = { _ in false }) -> [String] {
+    offenders(files(directory).filter { file in words.contains { file.text.contains($0) } }) { line in
         words.contains { line.contains($0) } && !isExcused(line)
     }
 }
@@ -131,8 +131,8 @@ private func imports(_ line: Substring) -> String? {
     }
 
     @Test func `only the client library is public`() {
-        let found = ["Base", "Net", "Store", "Server", "Cluster", "Tools"].flatMap { folder in
-            offenders("Sources/" + folder) { $0.drop { $0 == " " }.hasPrefix("public ") }
+        let found = ["Base", "Net", "Store", "Server", "Cluster", "Tools"].flatMap { directory in
+            offenders("Sources/" + directory) { $0.drop { $0 == " " }.hasPrefix("public ") }
         }
         #expect(found == [])
     }
@@ -262,10 +262,10 @@ private func imports(_ line: Substring) -> String? {
     }
 
     @Test func `no placeholder stays where real files are`() {
-        let folders = Set(files("Sources").filter { !$0.path.hasSuffix("/Placeholder.swift") }.map { folder(of: $0.path) })
-        let found = files("Sources").filter { $0.path.hasSuffix("/Placeholder.swift") && folders.contains(folder(of: $0.path)) }
+        let directories = Set(files("Sources").filter { !$0.path.hasSuffix("/Placeholder.swift") }.map { directory(of: $0.path) })
+        let found = files("Sources").filter { $0.path.hasSuffix("/Placeholder.swift") && directories.contains(directory(of: $0.path)) }
         #expect(found.map(\.path) == [])
     }
 
-    private func folder(of path: String) -> String { String(path[..<path.lastIndex(of: "/")!]) }
+    private func directory(of path: String) -> String { String(path[..<path.lastIndex(of: "/")!]) }
 }

@@ -4,16 +4,16 @@
 
 extension KeyValueStore {
     func read(_ cursor: inout RangeCursor, keysMax: Int = .max, weightMax: Int, into bytes: inout [UInt8]) throws(KeyValueError) {
-        try find(&cursor, field: FoundPairs.rangeTag, after: [], weightMax: weightMax, keysMax: keysMax).read(view, into: &bytes)
+        try find(&cursor, field: LocatedPairs.rangeTag, after: [], weightMax: weightMax, keysMax: keysMax).read(view, into: &bytes)
     }
 }
 
-extension AnswerRest {
+extension ResponseCursor {
     /// True when it was the last chunk.
     func next(_ store: KeyValueStore, weightMax: Int, into bytes: inout [UInt8]) throws(KeyValueError) -> Bool {
         let start = bytes.count
         try find(store, weightMax: weightMax).read(store.view, into: &bytes)
-        sent(bytes.count - start)
+        recordSent(bytes.count - start)
         return isFinished
     }
 }

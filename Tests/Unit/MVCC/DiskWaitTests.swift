@@ -25,7 +25,7 @@ import Testing
         }
         disk.submit(store.takeBatch())
         store.batchCommitted(disk.committedBatch)
-        store.breather.lookAtDisk = { true }
+        store.breather.diskStallCheck = { true }
     }
 
     private static func key(_ number: Int) -> Bytes { [1, UInt8(number >> 8), UInt8(number & 255)] }
@@ -41,7 +41,7 @@ import Testing
         var (options, bytes) = (RangeOptions(), Bytes())
         (options.order, options.keysOnly) = (order, keysOnly)
         let result = try store.range(first.rawSpan, end.rawSpan, options, weightMax: 1 << 20, into: &bytes)
-        #expect(result.pairs == 2 && result.rest != nil)
+        #expect(result.pairs == 2 && result.remainder != nil)
         #expect(try store.range(first.rawSpan, end.rawSpan, options, into: &bytes).pairs == Self.keys, "unless it must not be cut")
     }
 
@@ -56,18 +56,18 @@ import Testing
         case .formerNumbers: (options.revision, options.minCreateRevision) = (Int64(Self.keys), 1)
         }
         let result = try store.range(first.rawSpan, end.rawSpan, options, weightMax: 0, into: &bytes)
-        let rest = AnswerRest(try #require(result.rest).cursor)
+        let rest = ResponseCursor(try #require(result.remainder).cursor)
         #expect(try steps { try rest.measure(store) } >= Self.keys / 3)
     }
 
     @Test func `the response of a transaction with many single reads is split`() throws {
         let reads = (0..<100).map { RequestOp(request: .requestRange(RangeRequest(key: Self.key($0)))) }
         var (request, bytes) = (TxnRequest(success: reads).encoded(), Bytes())
-        #expect(try store.readOnlyTxn(request.rawSpan, weightMax: 1 << 20, into: &bytes).rest != nil)
+        #expect(try store.readOnlyTxn(request.rawSpan, weightMax: 1 << 20, into: &bytes).remainder != nil)
         #expect(bytes.count < 100)
         let compare = Compare(result: .notEqual, target: .value, key: first, rangeEnd: end)
         request = TxnRequest(compare: [compare]).encoded()
-        let compares = SettledCompares(request)
+        let compares = IncrementalCompareEvaluator(request)
         #expect(steps { compares.step(store, budget: 10_000) } >= Self.keys / 2)
     }
 
@@ -82,10 +82,10 @@ import Testing
         store.beginWrite()
         #expect(store.deleteRange(first.rawSpan, last.rawSpan) == 100)
         store.endWrite()
-        store.breather.lookAtDisk = { isCold }
+        store.breather.diskStallCheck = { isCold }
         hub.notify(store, sink)
-        #expect(hub.isTelling == isCold)
-        while hub.isTelling { hub.tellMore(store, sink) }
+        #expect(hub.isNotifying == isCold)
+        while hub.isNotifying { hub.continueNotifying(store, sink) }
         #expect(hub.eventsDelivered == 100)
     }
 

@@ -35,7 +35,7 @@ import Testing
         let index = KeyIndex()
         var model: [[UInt8]: Int64] = [:]
         var main: Int64 = 1
-        for (i, key) in KeyIndexTests.keys(order, Effort.count(8000, quickly: 2000), &random).enumerated() {
+        for (i, key) in KeyIndexTests.keys(order, TestScale.count(8000, quickly: 2000), &random).enumerated() {
             main += 1
             let change = index.put(key.rawSpan, Revision(main: main))
             #expect((change.before == nil) == (model[key] == nil))
@@ -83,7 +83,7 @@ import Testing
         var random = SeededRandom(seed: 43)
         let index = KeyIndex()
         var model: [[UInt8]: Int64] = [:]
-        let keys = KeyIndexTests.keys(order, Effort.count(20_000, quickly: 5000), &random)
+        let keys = KeyIndexTests.keys(order, TestScale.count(20_000, quickly: 5000), &random)
         for start in stride(from: 0, to: keys.count, by: lot) {
             let some = (start..<min(start + lot, keys.count)).sorted {
                 keys[$0] == keys[$1] ? $0 < $1 : StoreModel.less(keys[$0], keys[$1])

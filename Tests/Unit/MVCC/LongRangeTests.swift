@@ -8,7 +8,7 @@ import Testing
 
 extension StoreRun {
     /// Reads a random range at once and in chunks. The store keeps changing between the chunks.
-    mutating func pieces() throws {
+    mutating func chunks() throws {
         let key = key()
         let end = end(key)
         let options = options()
@@ -16,12 +16,12 @@ extension StoreRun {
         let comment: Comment = "seed \(seed) revision \(model.current) \(options)"
         var whole: [UInt8] = []
         let expected = try store.range(key.rawSpan, end.rawSpan, options, into: &whole)
-        #expect(expected.rest == nil, comment)
+        #expect(expected.remainder == nil, comment)
 
         var bytes: [UInt8] = []
         let weight = Int.random(in: 1...6_000, using: &random)
         let result = try store.range(key.rawSpan, end.rawSpan, options, weightMax: weight, into: &bytes)
-        guard var cursor = result.rest?.cursor else {
+        guard var cursor = result.remainder?.cursor else {
             #expect(bytes == whole && result.count == expected.count && result.more == expected.more, comment)
             return
         }
@@ -31,16 +31,16 @@ extension StoreRun {
         var ahead = cursor
         while !ahead.isFinished {
             try store.measure(&ahead, budget: Int.random(in: 1...600, using: &random), &measured)
-            liveOn()
+            mutateRandomly()
         }
         #expect(measured == whole.count, comment)
         #expect(ahead.count == expected.count && ahead.more == expected.more, comment)
-        cursor.learn(from: ahead)
-        let rest = AnswerRest(cursor)
+        cursor.adoptCounts(from: ahead)
+        let rest = ResponseCursor(cursor)
         let start = bytes
         while !cursor.isFinished {
             try store.read(&cursor, weightMax: Int.random(in: 1...20_000, using: &random), into: &bytes)
-            liveOn()
+            mutateRandomly()
         }
         #expect(bytes == whole, comment)
         #expect(cursor.count == expected.count && cursor.more == expected.more, comment)
@@ -52,18 +52,18 @@ extension StoreRun {
     }
 
     /// Finds chunks of a response and reads them later, as the server does.
-    mutating func take(_ answer: AnswerRest, _ bytes: inout [UInt8]) throws {
-        while try !answer.measure(store) { liveOn() }
-        let size = bytes.count + answer.bytesLeft
-        while !answer.isFinished {
-            let pairs = try answer.find(store, weightMax: Int.random(in: 1...20_000, using: &random))
-            liveOn()
+    mutating func take(_ response: ResponseCursor, _ bytes: inout [UInt8]) throws {
+        while try !response.measure(store) { mutateRandomly() }
+        let size = bytes.count + response.bytesLeft
+        while !response.isFinished {
+            let pairs = try response.find(store, weightMax: Int.random(in: 1...20_000, using: &random))
+            mutateRandomly()
             pairs.read(disk.view(), into: &bytes)
         }
         #expect(bytes.count == size, "seed \(seed)")
     }
 
-    mutating func liveOn() {
+    mutating func mutateRandomly() {
         if random.chance(1, in: 2) { write() }
         if random.chance(1, in: 6) { compact() }
         if random.chance(1, in: 4) { store.compactionStep(budget: 5) }
@@ -72,7 +72,7 @@ extension StoreRun {
             disk.commit(1)
             store.batchCommitted(disk.committedBatch)
         }
-        if random.chance(1, in: 2) { store.endTurn() }
+        if random.chance(1, in: 2) { store.releaseView() }
         store.index.verify()
     }
 }
@@ -99,7 +99,7 @@ extension StoreRun {
         _ = try store.range(all.rawSpan, end.rawSpan, RangeOptions(), into: &whole)
         var bytes: [UInt8] = []
         let result = try store.range(all.rawSpan, end.rawSpan, RangeOptions(), weightMax: 1, into: &bytes)
-        var cursor = try #require(result.rest?.cursor)
+        var cursor = try #require(result.remainder?.cursor)
         var measured = bytes.count
         while !cursor.isFinished { try store.measure(&cursor, budget: 100, &measured) }
         #expect(measured == whole.count)
@@ -116,7 +116,7 @@ extension StoreRun {
             var bytes: [UInt8] = []
             let result = try store.range(first.rawSpan, end.rawSpan, options, weightMax: weight, into: &bytes)
             var (count, more, size) = (result.count, result.more, 0)
-            if var ahead = result.rest?.cursor {
+            if var ahead = result.remainder?.cursor {
                 while !ahead.isFinished { try store.measure(&ahead, budget: 900, &size) }
                 (count, more) = (ahead.count, ahead.more)
             }
@@ -124,7 +124,7 @@ extension StoreRun {
             var counting = options
             counting.countOnly = true
             let counted = try store.range(first.rawSpan, end.rawSpan, counting, weightMax: weight, into: &bytes)
-            var all = counted.rest?.cursor
+            var all = counted.remainder?.cursor
             while all?.isFinished == false { try store.measure(&all!, budget: 900, &size) }
             #expect(all?.count ?? counted.count == left && !(all?.more ?? counted.more))
             if !more { break }
@@ -176,8 +176,8 @@ extension StoreRun {
         var cursor: RangeCursor? = try store.openRange(all.rawSpan, end.rawSpan, options)
         rewrite()
         try store.compact(store.currentRevision)
-        #expect(!store.isCompactionHeld, "what was superseded before the revision that is read can go")
-        while !store.isCompactionHeld { #expect(!store.compactionStep(budget: 7)) }
+        #expect(!store.isCompactionBlocked, "what was superseded before the revision that is read can go")
+        while !store.isCompactionBlocked { #expect(!store.compactionStep(budget: 7)) }
         #expect(store.operations.compacted == 50)
 
         var bytes: [UInt8] = []
@@ -186,7 +186,7 @@ extension StoreRun {
         options.revision = before
         #expect(throws: KeyValueError.compacted) { try store.openRange(all.rawSpan, end.rawSpan, options) }
         cursor = nil
-        #expect(!store.isCompactionHeld)
+        #expect(!store.isCompactionBlocked)
         while !store.compactionStep(budget: 7) {}
         #expect(store.operations.compacted == 100)
     }

@@ -19,27 +19,27 @@ extension StoreRun {
             #expect(throws: error, comment) { try store.readOnlyTxn(request.rawSpan, weightMax: weight, into: &bytes) }
             return
         }
-        if let rest = try store.readOnlyTxn(request.rawSpan, weightMax: weight, into: &bytes).rest { try take(rest, &bytes) }
+        if let rest = try store.readOnlyTxn(request.rawSpan, weightMax: weight, into: &bytes).remainder { try take(rest, &bytes) }
         #expect(bytes == whole, comment)
     }
 
     /// The response is that of the revision at which the compares began, or began again after a compaction.
     fileprivate mutating func slicedCompares() throws {
         let request = transaction(depth: 1, writes: false, readsHistory: false).encoded()
-        let compares = SettledCompares(request)
-        var answers: [Int64: [UInt8]] = [:]
+        let compares = IncrementalCompareEvaluator(request)
+        var responses: [Int64: [UInt8]] = [:]
         while true {
             var whole: [UInt8] = []
             _ = try store.readOnlyTxn(request.rawSpan, into: &whole)
-            answers[store.currentRevision] = whole
+            responses[store.currentRevision] = whole
             if compares.step(store, budget: Int.random(in: 1...40, using: &random)) { break }
-            if random.chance(1, in: 3) { liveOn() }
+            if random.chance(1, in: 3) { mutateRandomly() }
         }
         var bytes: [UInt8] = []
         let weight = Int.random(in: 0...3_000, using: &random)
-        let rest = try store.readOnlyTxn(request.rawSpan, compares: compares, weightMax: weight, into: &bytes).rest
+        let rest = try store.readOnlyTxn(request.rawSpan, compares: compares, weightMax: weight, into: &bytes).remainder
         if let rest { try take(rest, &bytes) }
-        #expect(bytes == answers[compares.revision], "seed \(seed) revision \(compares.revision) of \(model.current)")
+        #expect(bytes == responses[compares.revision], "seed \(seed) revision \(compares.revision) of \(model.current)")
     }
 
     fileprivate mutating func transaction(depth: Int, writes: Bool, readsHistory: Bool = true) -> TxnRequest {
@@ -87,7 +87,7 @@ extension StoreRun {
 }
 
 @Suite struct LongTxnTests {
-    @Test(arguments: Effort.seeds(0..<30, quicklyEvery: 10))
+    @Test(arguments: TestScale.seeds(0..<30, quicklyEvery: 10))
     func `compares in slices see one revision`(seed: UInt64) throws {
         var run = try StoreRun(seed: seed)
         for _ in 0..<40 {
@@ -97,11 +97,11 @@ extension StoreRun {
     }
 
     /// Two stores get the same transactions. One responds at once; the other's responses are read later, interleaved step by step.
-    @Test(arguments: Effort.seeds(0..<30, quicklyEvery: 10))
+    @Test(arguments: TestScale.seeds(0..<30, quicklyEvery: 10))
     func `what a transaction reads between its own changes can be read later`(seed: UInt64) throws {
         var run = try StoreRun(seed: seed)
         let (late, prompt) = (run.store, try KeyValueStore(InMemoryStore()))
-        var open: [(rest: AnswerRest, size: Int?, bytes: [UInt8], whole: [UInt8])] = []
+        var open: [(rest: ResponseCursor, size: Int?, bytes: [UInt8], whole: [UInt8])] = []
         var postponed = 0
         func goOn() throws {
             for i in open.indices.reversed() {
@@ -118,12 +118,12 @@ extension StoreRun {
             (run.model.current, run.model.compacted) = (late.currentRevision, late.compactedRevision)
             let request = run.transaction(depth: 1, writes: true).encoded()
             var (whole, bytes) = ([UInt8](), [UInt8]())
-            let ranges = TxnRanges(weightMax: Int.random(in: 0...600, using: &run.random))
+            let ranges = TxnRangePolicy(weightMax: Int.random(in: 0...600, using: &run.random))
             // A range at a past revision may be refused, and then both stores refuse it.
             let wanted = try? prompt.txn(request.rawSpan, leaseExists: { _ in true }, into: &whole)
             let outcome = try? late.txn(request.rawSpan, ranges: ranges, leaseExists: { _ in true }, into: &bytes)
             #expect(outcome?.succeeded == wanted?.succeeded && late.currentRevision == prompt.currentRevision, "seed \(seed)")
-            if let rest = outcome?.rest {
+            if let rest = outcome?.remainder {
                 open.append((rest, nil, bytes, whole))
                 postponed += 1
             } else {

@@ -16,8 +16,8 @@ import Testing
         write(kv) { kv.put(Bytes(key.utf8).rawSpan, Bytes(repeating: 7, count: count).rawSpan, lease: 0) }
     }
 
-    private func line(_ kv: KeyValueStore, _ prefix: String) -> PrefixActivity.Line {
-        kv.activity.busiest(10).first { $0.prefix == Bytes(prefix.utf8) } ?? PrefixActivity.Line(prefix: [])
+    private func line(_ kv: KeyValueStore, _ prefix: String) -> PrefixActivity.PrefixStatistics {
+        kv.activity.busiest(10).first { $0.prefix == Bytes(prefix.utf8) } ?? PrefixActivity.PrefixStatistics(prefix: [])
     }
 
     @Test func `writes, growth and shrinkage are reported separately`() throws {
@@ -34,7 +34,7 @@ import Testing
         #expect((7_000_000..<10_000_000).contains(line(kv, "/registry/events/").growth))
         #expect(kv.activity.busiest(1).map(\.prefix) == [Bytes("/registry/leases/".utf8), Bytes("/registry/events/".utf8)])
 
-        for _ in 1...PrefixActivity.periods { kv.activity.turnOver() }
+        for _ in 1...PrefixActivity.periods { kv.activity.startPeriod() }
         #expect(kv.activity.busiest(10).isEmpty)
         write(kv) { _ = kv.deleteRange(Bytes("/registry/events/".utf8).rawSpan, Bytes("/registry/events0".utf8).rawSpan) }
         #expect((-10_000_000 ..< -7_000_000).contains(line(kv, "/registry/events/").growth))

@@ -21,7 +21,7 @@ import Testing
     }
 
     private func set(_ kv: KeyValueStore, _ quotas: PrefixQuotas, _ prefix: String, _ limit: String) {
-        change(kv, quotas) { kv.put((PrefixQuotas.home + bytes(prefix)).rawSpan, bytes(limit).rawSpan, lease: 0) }
+        change(kv, quotas) { kv.put((PrefixQuotas.rulePrefix + bytes(prefix)).rawSpan, bytes(limit).rawSpan, lease: 0) }
     }
 
     @Test(arguments: 1...4) func `usage equals the stored size after any history`(seed: UInt64) throws {
@@ -45,7 +45,7 @@ import Testing
                 disk.submit(kv.takeBatch())
                 disk.commit(1)
                 kv.batchCommitted(disk.committedBatch)
-                kv.endTurn()
+                kv.releaseView()
             }
             for quota in quotas.quotas { #expect(quota.used == kv.bytesStored(below: quota.prefix), "seed \(seed) round \(round)") }
         }
@@ -79,7 +79,7 @@ import Testing
 
     /// The model is the sum of the encoded pairs that a reader gets.
     @Test func `under random transactions the counters match the model and no request adds more than it was charged`() throws {
-        let seed = try #require(UInt64(RealTools.seed))
+        let seed = try #require(UInt64(ExternalTools.seed))
         var random = SeededRandom(seed: seed)
         let kv = try KeyValueStore(InMemoryStore())
         let quotas = PrefixQuotas()
@@ -132,7 +132,7 @@ import Testing
         #expect(try growth("/a/1", 800).isEmpty && quotas.refusal(growth("/a/1", 901)) != nil)
         set(kv, quotas, "/a/", "2000")
         let onItsWay = try growth("/a/2", 900)
-        quotas.promise(onItsWay)
+        quotas.reserve(onItsWay)
         #expect(try quotas.refusal(growth("/a/3", 900)) != nil, "others have been promised the room")
         quotas.release(onItsWay)
         #expect(try quotas.refusal(growth("/a/3", 900)) == nil)

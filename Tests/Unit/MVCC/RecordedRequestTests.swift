@@ -20,9 +20,9 @@ import Testing
             }
             guard isInside else { continue }
             replayed += 1
-            let answer = server.answer(fields[1], StoreServer.request(fields[2]))
+            let response = server.respond(fields[1], StoreServer.request(fields[2]))
             let name: Comment = "\(fields[0])"
-            switch answer {
+            switch response {
             case .success(let bytes):
                 #expect(fields[3] == "0", name)
                 let recorded = try StoreServer.masked(fields[1], Hexadecimal.decode(fields[5])!)
@@ -84,7 +84,7 @@ struct StoreServer {
         }
     }
 
-    mutating func answer(_ method: String, _ request: [UInt8]) -> Result<[UInt8], Refusal> {
+    mutating func respond(_ method: String, _ request: [UInt8]) -> Result<[UInt8], Refusal> {
         do {
             var body: [UInt8] = []
             switch method {
@@ -111,7 +111,7 @@ struct StoreServer {
             case .future: return .failure(Refusal(text: "etcdserver: mvcc: required revision is a future revision"))
             case .keyNotFound: return .failure(Refusal(text: "etcdserver: key not found"))
             case .leaseNotFound: return .failure(Refusal(text: "etcdserver: requested lease not found"))
-            case .noRoomToSort: fatalError("recorded requests are served at once")
+            case .sortBudgetExceeded: fatalError("recorded requests are served at once")
             }
         } catch {
             fatalError("\(error)")

@@ -8,7 +8,7 @@ import Testing
 @testable import Primitives
 
 @Suite struct StoreModelTests {
-    @Test(arguments: Effort.seeds(0..<60, quicklyEvery: 10))
+    @Test(arguments: TestScale.seeds(0..<60, quicklyEvery: 10))
     func `the store behaves like the model`(seed: UInt64) throws {
         var run = try StoreRun(seed: seed)
         for _ in 0..<400 { try run.step() }
@@ -24,7 +24,7 @@ struct StoreRun {
     var model = StoreModel()
     var keys: [[UInt8]]
     /// An index that is being saved while the store keeps running.
-    var saving: (walk: IndexWalk, file: SavedBytes)?
+    var saving: (walk: IndexSaveCursor, file: InMemorySavedIndex)?
 
     init(seed: UInt64) throws {
         self.seed = seed
@@ -43,10 +43,10 @@ struct StoreRun {
     }
 
     /// For some seeds reads stop early, as they do when records come from the disk.
-    private static func breather(_ seed: UInt64) -> Breather {
-        let breather = Breather()
+    private static func breather(_ seed: UInt64) -> YieldPoint {
+        let breather = YieldPoint()
         var random = SeededRandom(seed: seed)
-        if seed % 4 == 2 { breather.lookAtDisk = { random.chance(1, in: 2) } }
+        if seed % 4 == 2 { breather.diskStallCheck = { random.chance(1, in: 2) } }
         return breather
     }
 
@@ -71,19 +71,19 @@ struct StoreRun {
         switch Int.random(in: 0..<100, using: &random) {
         case 0..<45: write()
         case 45..<70: try range()
-        case 70..<75: try shownRange()
+        case 70..<75: try publishedRange()
         case 75..<78: compact()
         case 78..<83: store.compactionStep(budget: Int.random(in: 1...8, using: &random))
         case 83..<89: disk.submit(store.takeBatch())
         case 89..<94:
             disk.commit(Int.random(in: 1...3, using: &random))
             store.batchCommitted(disk.committedBatch)
-        case 94: store.endTurn()
+        case 94: store.releaseView()
         case 95: save()
         case 96: try restart(clean: random.chance(1, in: 2))
         case 97: try hash()
         case 98: try random.chance(1, in: 2) ? cursor() : readOnlyTxn()
-        default: try pieces()
+        default: try chunks()
         }
         store.index.verify()
     }
@@ -94,12 +94,12 @@ struct StoreRun {
         others.random = random.fork()
         let (store, breather) = (store, store.breather)
         breather.left = 1
-        breather.pause = {
+        breather.onYield = {
             // The concurrent reads also visit many keys.
-            if store.isConcealed { return }
-            store.isConcealed = true
+            if store.hidesUncommitted { return }
+            store.hidesUncommitted = true
             others.readFromOutside()
-            store.isConcealed = false
+            store.hidesUncommitted = false
             breather.left = Int.random(in: 1...5, using: &others.random)
         }
     }
@@ -117,7 +117,7 @@ struct StoreRun {
     mutating func write() {
         let isWatched = random.chance(1, in: 4)
         if isWatched { letOthersRead() }
-        defer { if isWatched { store.breather.pause = {} } }
+        defer { if isWatched { store.breather.onYield = {} } }
         store.beginWrite()
         var sub: Int64 = 0
         for _ in 0..<Int.random(in: 1...4, using: &random) {
@@ -209,21 +209,21 @@ struct StoreRun {
 
     /// Reads like another thread: locates pairs in the published view, and reads them after changes. The view stays published for the next
     /// step.
-    mutating func shownRange() throws {
+    mutating func publishedRange() throws {
         let key = key()
         let end = end(key)
         var options = options()
         if random.chance(3, in: 4) { (options.revision, options.order, options.target) = (0, .none, .key) }
-        store.hide()
+        store.retractIndex()
         let state = { [unowned store] in [store.currentRevision, Int64(store.index.count), Int64(store.pendingRevisions)] }
         let (before, seed) = (state(), seed)
-        let shown = store.show { #expect(state() == before, "hidden before anything changes, seed \(seed)") }
-        var pairs = FoundPairs()
+        let shown = store.publishIndex { #expect(state() == before, "hidden before anything changes, seed \(seed)") }
+        var pairs = LocatedPairs()
         guard let result = shown.find(key.rawSpan, end.rawSpan, options, into: &pairs) else {
             return #expect(options.visitsAll || model.pairs(key, end, nil).count > 100, "seed \(seed)")
         }
         let (view, then) = (disk.view(), self)
-        if random.chance(1, in: 2) { for _ in 0..<5 { liveOn() } }
+        if random.chance(1, in: 2) { for _ in 0..<5 { mutateRandomly() } }
         var bytes: [UInt8] = []
         pairs.read(view, into: &bytes)
         #expect(shown.revision == then.model.current, "seed \(seed)")
@@ -367,7 +367,7 @@ struct StoreRun {
 
     /// Starts or continues saving the index.
     mutating func save() {
-        var (walk, file) = saving ?? (store.beginIndexWalk(), SavedBytes())
+        var (walk, file) = saving ?? (store.beginIndexSave(), InMemorySavedIndex())
         for _ in 0..<Int.random(in: 1...4, using: &random) where !walk.isFinished {
             store.save(&walk, keysMost: Int.random(in: 1...keys.count, using: &random)) { model.get([UInt8]($0), nil)!.lease }
             if walk.isFinished || random.chance(1, in: 3) { walk.take().write(to: file) }
@@ -377,7 +377,7 @@ struct StoreRun {
         disk.submit(store.takeBatch())
         disk.commit()
         disk.saveIndex { for portion in file.portions { $0.write(portion.rawSpan) } }
-        store.keeps(walk)
+        store.didSaveIndex(walk)
         saving = nil
         store.batchCommitted(disk.committedBatch)
     }
@@ -397,7 +397,7 @@ struct StoreRun {
         disk = disk.crashed()
         disk.holdsCommits = true
         var attached: [[UInt8]: Int64] = [:]
-        let runsOf = [1, 3, 20, RunReader.revisionsMost].randomElement(using: &random)!
+        let runsOf = [1, 3, 20, RevisionRunReader.revisionsMost].randomElement(using: &random)!
         store = try KeyValueStore(disk, breather: Self.breather(seed), runsOf: runsOf) { attached[$0] = $1 }
         if !store.isCompacting { try compareWithAllRevisions() }
         if clean {

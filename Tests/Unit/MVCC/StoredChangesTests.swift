@@ -7,14 +7,14 @@ import Testing
 @testable import MVCC
 
 @Suite struct StoredChangesTests {
-    private struct Told: Equatable {
+    private struct ReportedChange: Equatable {
         var main: Int64
         var isDelete: Bool
         var pair: Pair
     }
 
-    private func told(_ records: [UInt8]) throws -> [Told] {
-        var (found, at) = ([Told](), 0)
+    private func decodeChanges(_ records: [UInt8]) throws -> [ReportedChange] {
+        var (found, at) = ([ReportedChange](), 0)
         while at < records.count {
             let isDelete = records[at] == 0x44
             #expect(isDelete || records[at] == 0x50)
@@ -27,7 +27,7 @@ import Testing
             at += 1
             let pair = Pair(encoded: Array(records[at..<at + length]))
             at += length
-            found.append(Told(main: pair.mod, isDelete: isDelete, pair: pair))
+            found.append(ReportedChange(main: pair.mod, isDelete: isDelete, pair: pair))
         }
         return found
     }
@@ -35,7 +35,7 @@ import Testing
     @Test(arguments: 0..<12 as Range<UInt64>)
     func `every stored change is returned once, in order, in whole revisions`(seed: UInt64) throws {
         var run = try StoreRun(seed: seed)
-        var (next, seen): (Int64, [Told]) = (1, [])
+        var (next, seen): (Int64, [ReportedChange]) = (1, [])
         var lost: Int64 = 0
         for turn in 0..<200 {
             switch Int.random(in: 0..<20, using: &run.random) {
@@ -65,7 +65,7 @@ import Testing
                     isMore = true
                     continue
                 }
-                seen += try told(found.records)
+                seen += try decodeChanges(found.records)
                 #expect(found.last >= next - 1 && seen.last?.main ?? found.last <= found.last, "seed \(seed)")
                 next = found.last + 1
             }
@@ -73,7 +73,7 @@ import Testing
         let wanted = run.model.changes.filter { $0.main >= lost }.map { change in
             var pair = change.pair
             if change.isDelete { pair.mod = change.main }
-            return Told(main: change.main, isDelete: change.isDelete, pair: pair)
+            return ReportedChange(main: change.main, isDelete: change.isDelete, pair: pair)
         }
         #expect(seen == wanted, "seed \(seed)")
     }

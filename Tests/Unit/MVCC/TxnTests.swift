@@ -223,21 +223,21 @@ import Testing
     }
 
     @Test func `unchecked ranges do not stop the writes`() throws {
-        for isAnswered in [true, false] {
+        for needsResponse in [true, false] {
             let store = try store()
             let request = TxnRequest(success: [TxnTests.put("n"), TxnTests.range("a", revision: 99)]).encoded()
             var body: [UInt8] = []
             let outcome = try store.txn(
-                request.rawSpan, ranges: TxnRanges(areChecked: false, areAnswered: isAnswered),
+                request.rawSpan, ranges: TxnRangePolicy(areChecked: false, needResponses: needsResponse),
                 leaseExists: { _ in true }, into: &body)
             #expect(outcome.changed && store.currentRevision == 6)
-            #expect(outcome.rangeError == (isAnswered ? .future : nil))
+            #expect(outcome.rangeError == (needsResponse ? .future : nil))
             // Inside a nested transaction they are checked all the same.
             let nested = TxnRequest(success: [TxnTests.put("m"), TxnTests.txn([TxnTests.range("a", revision: 99)])])
                 .encoded()
             #expect(throws: KeyValueError.future) {
                 try store.txn(
-                    nested.rawSpan, ranges: TxnRanges(areChecked: false, areAnswered: isAnswered),
+                    nested.rawSpan, ranges: TxnRangePolicy(areChecked: false, needResponses: needsResponse),
                     leaseExists: { _ in true }, into: &body)
             }
         }
@@ -249,8 +249,8 @@ import Testing
         var body: [UInt8] = []
         try TxnRules.check(request.rawSpan, operationsMax: 128)
         _ = try store.txn(request.rawSpan, leaseExists: { _ in true }, into: &body)
-        let answer = try TxnResponse(decoding: body.rawSpan)
-        guard case .responseDeleteRange(let deleted) = answer.responses[1].response else { throw KeyValueError.future }
+        let response = try TxnResponse(decoding: body.rawSpan)
+        guard case .responseDeleteRange(let deleted) = response.responses[1].response else { throw KeyValueError.future }
         #expect(deleted.deleted == 3 && deleted.header?.revision == 6)
         #expect(store.keyCount == 1 && store.changes.count == 4)
     }

@@ -9,7 +9,7 @@ import Testing
 @testable import MVCC
 
 @Suite struct WatchModelTests {
-    @Test(arguments: Effort.seeds(0..<60, quicklyEvery: 10))
+    @Test(arguments: TestScale.seeds(0..<60, quicklyEvery: 10))
     func `every watcher sees its events once and in order`(seed: UInt64) throws {
         var run = try WatchRun(seed: seed)
         for _ in 0..<500 { try run.step() }
@@ -88,21 +88,21 @@ import Testing
         hub.notify(store, sink)
         if !isLive { _ = try hub.create(request, on: hub.open(tag: 9), store) }
         var slices = 0
-        while hub.isTelling || hub.hasLagging {
-            if isLive { hub.tellMore(store, sink) } else { hub.catchUp(store, sink) }
+        while hub.isNotifying || hub.hasLagging {
+            if isLive { hub.continueNotifying(store, sink) } else { hub.catchUp(store, sink) }
             slices += 1
         }
         #expect(slices > 3 && hub.eventsDelivered == 5_000)
 
         try store.compact(store.currentRevision)
-        while !store.compactionStep(budget: 1_000), !store.isCompactionHeld { keep() }
+        while !store.compactionStep(budget: 1_000), !store.isCompactionBlocked { keep() }
         keep()
         do {
             guard case .stored(let stored) = sink.taken.removeFirst().content else { return _ = Issue.record("they were encoded at once") }
             let events = try WatchResponse(decoding: stored.whole(store).bytes).events
             #expect(events.map { $0.prevKv?.value } == (0..<5_000).map { Array("\($0)".utf8) })
         }
-        #expect(sink.taken.isEmpty && !store.isCompactionHeld)
+        #expect(sink.taken.isEmpty && !store.isCompactionBlocked)
     }
 
     @Test func `a watcher queued behind many others is not starved`() throws {
@@ -123,7 +123,7 @@ import Testing
         let sink = TestSink()
         sink.room[9] = .max
         let stream = hub.open(tag: 9)
-        let count = Effort.count(100_000, quickly: 20_000)
+        let count = TestScale.count(100_000, quickly: 20_000)
         let written = count / 2..<count / 2 + 100
         for i in 0..<count {
             var request = WatcherRequest()
@@ -136,7 +136,7 @@ import Testing
         for i in written { store.put(Array("key/\(i)".utf8).rawSpan, [UInt8]().rawSpan, lease: 0) }
         store.endWrite()
         hub.notify(store, sink)
-        while hub.isTelling { hub.tellMore(store, sink) }
+        while hub.isNotifying { hub.continueNotifying(store, sink) }
         // A watcher with an end gets the longer keys that begin like its own, too.
         var wanted: Set<Int64> = []
         for i in written {
@@ -205,7 +205,7 @@ struct WatchRun {
         case 35..<45: writeMuch()
         case 45..<60: create()
         case 60..<70: catchUp(budget: number(1...30))
-        case 70..<85: makeRoom()
+        case 70..<85: unblockStream()
         case 85..<88: cancel()
         case 88..<90: base.compact()
         case 90..<92: base.store.compactionStep(budget: 10)
@@ -215,7 +215,7 @@ struct WatchRun {
             base.store.batchCommitted(base.disk.committedBatch)
         case 96: closeStream()
         case 97: progress()
-        default: base.store.endTurn()
+        default: base.store.releaseView()
         }
         receive()
     }
@@ -223,7 +223,7 @@ struct WatchRun {
     mutating func write() {
         base.write()
         hub.notify(base.store, sink)
-        while hub.isTelling { hub.tellMore(base.store, sink) }
+        while hub.isNotifying { hub.continueNotifying(base.store, sink) }
         // Live deliveries carry the revision of their events.
         for delivery in sink.taken {
             if case .events = delivery.content { #expect(delivery.revision == base.model.current, "seed \(seed)") }
@@ -234,7 +234,7 @@ struct WatchRun {
     mutating func writeMuch() {
         base.write()
         hub.notify(base.store, sink)
-        while hub.isTelling {
+        while hub.isNotifying {
             receive()
             switch number(0...9) {
             case 0: create()
@@ -242,7 +242,7 @@ struct WatchRun {
             case 2: closeStream()
             case 3: progress()
             case 4: catchUp(budget: number(1...30))
-            case 5: makeRoom()
+            case 5: unblockStream()
             case 6:
                 base.disk.submit(base.store.takeBatch())
                 base.disk.commit()
@@ -250,7 +250,7 @@ struct WatchRun {
             default: break
             }
             receive()
-            hub.tellMore(base.store, sink)
+            hub.continueNotifying(base.store, sink)
         }
     }
 
@@ -297,7 +297,7 @@ struct WatchRun {
         }
     }
 
-    mutating func makeRoom() {
+    mutating func unblockStream() {
         for tag in streams.keys.sorted() where chance(1, in: 2) {
             sink.room[tag] = number(1...6)
             hub.resume(streams[tag]!)

@@ -14,18 +14,18 @@ import Testing
 @testable import Host
 
 @Suite struct APIServerTests {
-    private let keeper: HostKeeper
-    private let places: APIServerPlaces
+    private let keeper: HostState
+    private let places: APIServerPaths
     private let header = AgentPB.StepHeader(cluster: "main", operation: "a", epoch: 1)
     private let port = freePort()
 
     init() throws {
-        keeper = HostKeeper(
-            AgentFolders(root: temporaryFolder("api-server")), HostRecord(name: "kv1", address: "10.0.0.1", port: 2378),
-            RememberingBackend())
-        places = APIServerPlaces(keeper.folders)
+        keeper = HostState(
+            AgentPaths(root: temporaryDirectory("api-server")), HostRecord(name: "kv1", address: "10.0.0.1", port: 2378),
+            RecordingBackend())
+        places = APIServerPaths(keeper.directories)
         let operation = AgentPB.Operation(id: "a", kind: "restore", epoch: 1)
-        #expect(try keeper.claim(AgentPB.ClaimRequest(cluster: "main", operation: operation)).isGranted)
+        #expect(try keeper.acquireLock(AgentPB.ClaimRequest(cluster: "main", operation: operation)).isGranted)
     }
 
     private func place(_ path: String) throws {
@@ -33,24 +33,24 @@ import Testing
         try FileSystem.write(Array("    - --bind-address=127.0.0.1\n    - --secure-port=\(port)\n".utf8), to: path, mode: 0o600)
     }
 
-    private func stop() throws(GRPCStatus) -> OrderAnswer {
-        try keeper.carryOut(StopAPIServerStep.self, Ordered(StopAPIServer(), header: header), by: "operator")
+    private func stop() throws(GRPCStatus) -> CommandResponse {
+        try keeper.runStep(StopAPIServerStep.self, CommandRequest(StopAPIServerCommand(), header: header), by: "operator")
     }
 
-    private func start() throws(GRPCStatus) -> OrderAnswer {
-        try keeper.carryOut(StartAPIServerStep.self, Ordered(StartAPIServer(), header: header), by: "operator")
+    private func start() throws(GRPCStatus) -> CommandResponse {
+        try keeper.runStep(StartAPIServerStep.self, CommandRequest(StartAPIServerCommand(), header: header), by: "operator")
     }
 
     @Test func `stopping and starting move the manifest aside and back, idempotently`() throws {
         #expect(throws: GRPCStatus.self, "there is none") { try stop() }
-        #expect(places.sight() == nil)
+        #expect(places.probe() == nil)
         try place(places.manifest)
         #expect(try start().isChanged == false)
         #expect(try stop().isChanged)
-        #expect(!places.isPlaced && places.isSetAside)
+        #expect(!places.isManifestActive && places.isSetAside)
         #expect(try stop().isChanged == false)
         #expect(try start().isChanged)
-        #expect(places.isPlaced && !places.isSetAside)
+        #expect(places.isManifestActive && !places.isSetAside)
     }
 
     @Test func `two manifests are an error`() throws {
@@ -58,17 +58,17 @@ import Testing
         try place(places.aside)
         #expect(throws: GRPCStatus.self) { try stop() }
         #expect(throws: GRPCStatus.self) { try start() }
-        #expect(places.isPlaced && places.isSetAside)
+        #expect(places.isManifestActive && places.isSetAside)
     }
 
     @Test func `a closed API server port is reported as not listening`() throws {
         try place(places.aside)
-        try place(keeper.folders.kubernetes + "/pki/ca.crt")
+        try place(keeper.directories.kubernetes + "/pki/ca.crt")
         try FileSystem.write(
             CertificateAuthority.create(name: "kubernetes", now: 1_800_000_000, validitySeconds: 86_400).certificate.pem,
-            to: keeper.folders.kubernetes + "/pki/ca.crt", mode: 0o644)
-        let sight = try #require(places.sight())
-        #expect(sight.isSetAside && !sight.isListening && !sight.isReady, "\(sight.words)")
-        #expect(APIServerSight(sight.json) == sight)
+            to: keeper.directories.kubernetes + "/pki/ca.crt", mode: 0o644)
+        let sight = try #require(places.probe())
+        #expect(sight.isSetAside && !sight.isListening && !sight.isReady, "\(sight.details)")
+        #expect(APIServerState(sight.json) == sight)
     }
 }

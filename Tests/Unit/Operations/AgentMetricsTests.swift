@@ -30,7 +30,7 @@ import Testing
     }
 
     /// kv3 is down, kv2 is behind; an operation is open.
-    private func sight(at: UInt64 = 0) throws -> ClusterSight {
+    private func sight(at: UInt64 = 0) throws -> ClusterObservation {
         let inventory = try inventory(Self.hosts)
         var ledger = Ledger.pending(inventory, token: "t")
         ledger.state = .active
@@ -40,7 +40,7 @@ import Testing
             "kv2": MemberView(health: .healthy, facts: try facts(2, leader: 1, applied: 990)),
             "kv3": MemberView(health: .unreachable("refused"), facts: nil),
         ]
-        return ClusterSight(
+        return ClusterObservation(
             cluster: "main", at: at, report: ClusterReport(inventory, ClusterReport.Evidence(ledger: ledger), views),
             unit: AgentPB.UnitState(active: "active", restarts: 2), certificates: ["server": 86_400, "peer": 90_000],
             operation: AgentPB.Operation(id: "a", kind: "apply", epoch: 7, state: "open", changed: 1_000), isPaused: true,
@@ -53,8 +53,8 @@ import Testing
 
     @Test func `cluster metrics report health, failure tolerance and observation age`() throws {
         let metrics = AgentMetrics(host: "kv1") { (monotonic: 9_000_000_000, wall: 1_060) }
-        metrics.saw(try sight(at: 4_000_000_000))
-        metrics.sawAgentCertificate(secondsLeft: 77)
+        metrics.record(try sight(at: 4_000_000_000))
+        metrics.recordAgentCertificate(secondsLeft: 77)
         let lines = lines(metrics)
         for line in [
             "covey_cluster_level{cluster=\"main\"} 2", "covey_cluster_voters{cluster=\"main\"} 3",
@@ -79,7 +79,7 @@ import Testing
         let schedule = try Schedule("hourly")
         #expect(BackupAge(report, schedule, now: start + 90).seconds == 90, "there was none yet")
         var target = BackupReport.Target(name: "near")
-        target.verified = BackupName(BackupHistory(cluster: "main", id: 1), revision: 7, taken: Moment(seconds: start + 60))
+        target.verified = BackupName(BackupTimeline(cluster: "main", id: 1), revision: 7, taken: Moment(seconds: start + 60))
         report.targets = [target]
         return BackupAge(report, schedule, now: start + 90)
     }
@@ -88,16 +88,16 @@ import Testing
         let metrics = AgentMetrics(host: "kv1")
         var blind = try sight()
         blind.report = nil
-        metrics.saw(blind)
+        metrics.record(blind)
         #expect(lines(metrics).contains("covey_cluster_level{cluster=\"main\"} 4"))
         #expect(!metrics.text.contains("covey_cluster_voters{"))
-        metrics.keep([])
+        metrics.retainClusters([])
         #expect(!metrics.text.contains("\"main\""))
     }
 
     @Test func `every metric used by alerts and dashboards is exported by an agent or a member`() throws {
         let metrics = AgentMetrics(host: "kv1")
-        metrics.saw(try sight())
+        metrics.record(try sight())
         let server = ServerMetrics()
         // What has labels is told once there is something to tell.
         _ = server.own.refusedWritesTotal.child(["log"])
@@ -109,7 +109,7 @@ import Testing
         let families = Set(told.split(separator: "\n").filter { $0.hasPrefix("# TYPE ") }.map { $0.split(separator: " ")[2] })
         var expressions: [Substring] = []
         for name in ["covey-alerts.yaml", "grafana/covey-members.json", "grafana/covey-cluster.json"] {
-            let text = String(decoding: try FileSystem.read("\(RealTools.root)/Templates/\(name)"), as: UTF8.self)
+            let text = String(decoding: try FileSystem.read("\(ExternalTools.root)/Templates/\(name)"), as: UTF8.self)
             let found = text.split(separator: "\n").filter { $0.contains("expr:") || $0.contains("\"expr\":") }
             #expect(found.count >= 12, "\(name)")
             expressions += found
@@ -127,12 +127,12 @@ import Testing
 
     @Test func `disk metrics can be parsed back from the public metrics endpoint`() throws {
         let metrics = AgentMetrics(host: "kv1")
-        metrics.saw(try sight())
-        #expect(HostPage(metrics.text, of: "main").syncTime == 12_500_000)
-        #expect(HostPage(metrics.text, of: "other").syncTime == nil)
+        metrics.record(try sight())
+        #expect(HostMetrics(metrics.text, of: "main").syncTime == 12_500_000)
+        #expect(HostMetrics(metrics.text, of: "other").syncTime == nil)
         var sight = try sight()
         sight.syncTime = nil
-        metrics.saw(sight)
-        #expect(HostPage(metrics.text, of: "main").syncTime == nil, "\(metrics.text)")
+        metrics.record(sight)
+        #expect(HostMetrics(metrics.text, of: "main").syncTime == nil, "\(metrics.text)")
     }
 }

@@ -18,22 +18,22 @@ import Testing
 @testable import Planner
 
 @Suite struct AuditLogTests {
-    private let folder = temporaryFolder("audit") + "/log"
+    private let directory = temporaryDirectory("audit") + "/log"
 
     private func log(bytesMax: Int = 1 << 20, filesMax: Int = 8, host: String = "kv1") throws -> AuditLog {
-        try AuditLog(folder, of: .init(host: host, cluster: "main"), now: 9, bytesMax: bytesMax, filesMax: filesMax)
+        try AuditLog(directory, of: .init(host: host, cluster: "main"), now: 9, bytesMax: bytesMax, filesMax: filesMax)
     }
 
     private func write(_ steps: [String], _ log: inout AuditLog) throws {
         for step in steps { try log.append([.init("step", .string(step)), .init("result", .string("ok"))], at: 7) }
     }
 
-    private func file(_ segment: UInt64 = 0) -> String { "\(folder)/\(AuditChain.name(segment))" }
+    private func file(_ segment: UInt64 = 0) -> String { "\(directory)/\(AuditChain.name(segment))" }
 
-    private func check(_ anchor: AuditChain.Anchor? = nil) throws -> AuditChain { try AuditReading.check(folder, anchor) }
+    private func check(_ anchor: AuditChain.Anchor? = nil) throws -> AuditChain { try AuditLogReader.check(directory, anchor) }
 
     private func steps() throws -> [String] {
-        try AuditReading.last(folder, 1000).split(separator: 0x0a).compactMap { AuditChain.read($0)?.json["step"]?.string }
+        try AuditLogReader.last(directory, 1000).split(separator: 0x0a).compactMap { AuditChain.read($0)?.json["step"]?.string }
     }
 
     @Test func `the chain continues across restarts and files, and deleting the oldest file is recorded`() throws {
@@ -45,7 +45,7 @@ import Testing
         let chain = try check()
         #expect(chain.broken == nil && chain.count == second.count && chain.head == second.head)
         let first0 = try #require(chain.first)
-        #expect(first0 > 0 && AuditReading.segments(folder).count <= 3)
+        #expect(first0 > 0 && AuditLogReader.segments(directory).count <= 3)
         #expect(chain.remarks.contains { $0.contains("records 0 to") || $0.contains("are removed") }, "\(chain.remarks)")
         // What is removed by hand says nothing of itself.
         unlink(file(first0))
@@ -60,12 +60,12 @@ import Testing
         let whole = try FileSystem.read(file())
         for length in [keep + 1, keep + 64, keep + 65, keep + 66, (keep + whole.count) / 2, whole.count - 1] {
             try FileSystem.write(Array(whole.prefix(length)), to: file(), mode: 0o600)
-            #expect(try check().torn == length - keep)
+            #expect(try check().tornBytes == length - keep)
             var again = try self.log()
             #expect(try steps() == ["a", "b", "audit"], "cut at \(length)")
             try write(["d"], &again)
             let chain = try check()
-            #expect(chain.broken == nil && chain.torn == 0 && chain.count == 4, "cut at \(length)")
+            #expect(chain.broken == nil && chain.tornBytes == 0 && chain.count == 4, "cut at \(length)")
             #expect(chain.remarks.first?.contains("\(length - keep) bytes") == true, "\(chain.remarks)")
         }
         // As a file system may leave it: the length is there, the bytes are not.
@@ -108,7 +108,7 @@ import Testing
         try write(["a", "b"], &log)
         #expect(try check().broken == nil, "a copy of which nobody knows whose it is")
         for (host, cluster) in [("kv1", "main"), ("kv2", "other")] {
-            let broken = try AuditReading.check(folder, of: .init(host: host, cluster: cluster), nil).broken
+            let broken = try AuditLogReader.check(directory, of: .init(host: host, cluster: cluster), nil).broken
             #expect(
                 broken?.record == 0 && broken?.what.contains("the record is from kv2 in cluster main") == true,
                 "\(String(describing: broken))")
@@ -121,19 +121,19 @@ import Testing
     }
 
     @Test func `a re-enrolled host may start a new log once`() throws {
-        let machine = StateFolder(folder, cluster: "main")
-        try machine.make()
-        AuditMemory(machine).enrolled("kv1")
-        #expect(!AuditMemory(machine).wasEnrolledAgain("kv1"), "its log was never read")
+        let machine = StateDirectory(directory, cluster: "main")
+        try machine.create()
+        AuditCheckpoints(machine).markReenrolled("kv1")
+        #expect(!AuditCheckpoints(machine).wasEnrolledAgain("kv1"), "its log was never read")
         var log = try log()
         try write(["a", "b"], &log)
         let chain = try check()
-        AuditMemory(machine).remember([("kv1", chain), ("kv2", chain)])
-        AuditMemory(machine).enrolled("kv1")
-        let memory = AuditMemory(machine)
+        AuditCheckpoints(machine).update([("kv1", chain), ("kv2", chain)])
+        AuditCheckpoints(machine).markReenrolled("kv1")
+        let memory = AuditCheckpoints(machine)
         #expect(memory.wasEnrolledAgain("kv1") && !memory.wasEnrolledAgain("kv2") && memory.anchor("kv1")?.record == 1)
-        memory.remember([("kv1", chain)])
-        #expect(!AuditMemory(machine).wasEnrolledAgain("kv1") && AuditMemory(machine).anchor("kv2") != nil)
+        memory.update([("kv1", chain)])
+        #expect(!AuditCheckpoints(machine).wasEnrolledAgain("kv1") && AuditCheckpoints(machine).anchor("kv2") != nil)
     }
 
     @Test func `a corrupt log is preserved, and a new file records the corruption once`() throws {
@@ -146,7 +146,7 @@ import Testing
         #expect(again.damage?.contains("record 0") == true)
         try write(["d"], &again)
         let third = try self.log()
-        #expect(third.damage != nil && third.count == again.count && AuditReading.segments(folder).count == 2)
+        #expect(third.damage != nil && third.count == again.count && AuditLogReader.segments(directory).count == 2)
         #expect(try FileSystem.read(file()) == bytes)
         #expect(try check().broken?.record == 0)
     }
@@ -167,31 +167,31 @@ import Testing
 }
 
 @Suite struct HostAuditTests {
-    private let folder = temporaryFolder("audited")
+    private let directory = temporaryDirectory("audited")
 
-    private func keeper() -> HostKeeper {
+    private func keeper() -> HostState {
         let host = HostRecord(name: "kv1", address: "10.0.0.1", port: 2378)
-        let keeper = HostKeeper(AgentFolders(root: folder), host, RememberingBackend(), time: { 1_700_000_000 })
+        let keeper = HostState(AgentPaths(root: directory), host, RecordingBackend(), time: { 1_700_000_000 })
         keeper.caller = AuditCaller(name: "operator", address: "10.0.0.9:4000")
         return keeper
     }
 
     private func records() throws -> [JSONValue] {
-        try AuditReading.last(folder + "/var/lib/covey-agent/main/audit", 1000).split(separator: 0x0a).compactMap {
+        try AuditLogReader.last(directory + "/var/lib/covey-agent/main/audit", 1000).split(separator: 0x0a).compactMap {
             AuditChain.read($0)?.json
         }
     }
 
     private func told(_ name: String) throws -> [String] { try records().map { $0[name]?.string ?? "-" } }
 
-    private func claim(_ keeper: HostKeeper, _ epoch: UInt64) throws -> Bool {
+    private func claim(_ keeper: HostState, _ epoch: UInt64) throws -> Bool {
         let operation = AgentPB.Operation(
             id: "op-\(epoch)", kind: "restart", arguments: ["--override=DISK", "--reason=a new disk is ordered"], owner: "ann@bastion",
             epoch: epoch, plan: "7d2e")
-        return try keeper.claim(AgentPB.ClaimRequest(cluster: "main", operation: operation)).isGranted
+        return try keeper.acquireLock(AgentPB.ClaimRequest(cluster: "main", operation: operation)).isGranted
     }
 
-    private func pause(_ keeper: HostKeeper, _ epoch: UInt64) throws {
+    private func pause(_ keeper: HostState, _ epoch: UInt64) throws {
         let header = AgentPB.StepHeader(cluster: "main", operation: "op-1", epoch: epoch)
         _ = try keeper.control(AgentPB.ControlRequest(header: header, verbs: [.pause], reason: "maintenance"))
     }
@@ -218,7 +218,7 @@ import Testing
     @Test func `journal records that a crash kept from the audit log are copied once`() throws {
         let first = keeper()
         #expect(try claim(first, 1))
-        let path = folder + "/var/lib/covey-agent/main/journal"
+        let path = directory + "/var/lib/covey-agent/main/journal"
         var journal = try StepJournal(path)
         try journal.append(.init(operation: "op-1", epoch: 1, step: "render", phase: .intent), at: 5)
         let second = keeper()
@@ -232,10 +232,10 @@ import Testing
     @Test func `a step does not run if it cannot be recorded`() throws {
         let keeper = keeper()
         #expect(try claim(keeper, 1))
-        let audit = folder + "/var/lib/covey-agent/main/audit"
+        let audit = directory + "/var/lib/covey-agent/main/audit"
         #expect(rename(audit, audit + ".away") == 0)
         #expect(throws: GRPCStatus.self) { try pause(keeper, 1) }
-        #expect(!FileSystem.exists(folder + "/var/lib/covey-agent/main/paused"))
+        #expect(!FileSystem.exists(directory + "/var/lib/covey-agent/main/paused"))
     }
 
     @Test func `the log is read in chunks, byte for byte`() throws {
@@ -243,7 +243,7 @@ import Testing
         #expect(try claim(keeper, 1))
         var chain = AuditChain()
         let all = try keeper.cluster("main").audit.read(AgentPB.ReadAuditRequest(cluster: "main"))
-        chain.take(segment: all.segment, all.data, isLast: all.isEnd)
+        chain.append(segment: all.segment, all.data, isLast: all.isEnd)
         chain.end()
         #expect(chain.broken == nil && chain.count == 2 && all.isEnd)
         let rest = try keeper.cluster("main").audit.read(AgentPB.ReadAuditRequest(cluster: "main", offset: 10))

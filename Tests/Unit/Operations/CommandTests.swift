@@ -18,7 +18,7 @@ import Testing
         var complaint: String?
     }
 
-    private static let tree = VerbTree(OperatorCommands.all + AgentCommands.all(refusal: { _ in nil }))
+    private static let tree = SubcommandTree(OperatorCommands.all + AgentCommands.all(refusal: { _ in nil }))
 
     @Test(arguments: [
         Case(words: ["decommission", "--cluster", "--confirm", "main", "--dry-run"], complaint: "--dry-run has no effect with --cluster"),
@@ -33,7 +33,7 @@ import Testing
             Issue.record("\(example.words) is help")
             return
         }
-        #expect(Self.tree.complaint(command) == example.complaint)
+        #expect(Self.tree.usageError(command) == example.complaint)
     }
 
     @Test(arguments: [
@@ -42,21 +42,21 @@ import Testing
         ("quota sett /a 1MB", "set"), ("ctl putt a b", "put"), ("ctl member lsit", "list"), ("ctl help lease grnat", "grant"),
         ("util snapshot restor2", "restore"), ("server gatway start", "gateway"), ("server grpc-proxy strat", "start"),
     ]) func `a mistyped subcommand exits with 2 and suggests the right one`(line: String, suggestion: String) {
-        let run = Subprocess.run(RealTools.covey, line.split(separator: " ").map(String.init))
+        let run = Subprocess.run(ExternalTools.covey, line.split(separator: " ").map(String.init))
         #expect(run.status == 2 && run.output.contains("\t\(suggestion)\n"), "\(run.output)")
     }
 
     @Test(arguments: [("etcdctl", "member"), ("etcdutl", "snapshot"), ("etcd", "gateway")])
     func `under upstream's names a mistyped subcommand shows help as upstream does`(name: String, group: String) throws {
-        let directory = temporaryFolder("personality")
+        let directory = temporaryDirectory("personality")
         try FileSystem.makeDirectories(directory)
-        symlink(RealTools.covey, "\(directory)/\(name)")
+        symlink(ExternalTools.covey, "\(directory)/\(name)")
         let run = Subprocess.run("\(directory)/\(name)", [group, "xyzzy"])
         #expect(run.status == 0 && run.output.lowercased().contains("usage"), "\(run.output)")
     }
 
     @Test func `help has no empty sections`() {
-        let usage = GroupedUsage(root: Self.tree.command, version: "1", apiVersion: "3.5")
+        let usage = LegacyEtcdctlUsage(root: Self.tree.command, version: "1", apiVersion: "3.5")
         for command in Self.tree.command.commands {
             let lines = usage.text([command.name], command).split(separator: "\n", omittingEmptySubsequences: false)
             for (number, line) in lines.enumerated() where line.hasSuffix(":") && !line.hasPrefix("\t") {
@@ -79,8 +79,8 @@ import Testing
     }
 
     @Test func `with JSON output every command prints exactly one document, also on errors`() throws {
-        let folder = temporaryFolder("commands")
-        try FileSystem.makeDirectories(folder)
+        let directory = temporaryDirectory("commands")
+        try FileSystem.makeDirectories(directory)
         let commands = Self.all(below: Self.tree.command)
         #expect(commands.count > 60)
         for (path, command) in commands {
@@ -90,16 +90,17 @@ import Testing
             #expect(options.map(\.choices) == [["table", "json"]], "covey \(name): -o is for what it prints")
             // Without an inventory hardly any of them can do anything; each says so.
             let done = Subprocess.run(
-                "/bin/sh", ["-c", "cd $0; exec \"$@\" -o json 2>/dev/null </dev/null", folder, RealTools.covey] + path)
-            guard let answer = try? JSONValue(parsing: done.output) else {
+                "/bin/sh", ["-c", "cd $0; exec \"$@\" -o json 2>/dev/null </dev/null", directory, ExternalTools.covey] + path)
+            guard let response = try? JSONValue(parsing: done.output) else {
                 Issue.record("covey \(name) -o json says, with exit code \(done.status): \(done.output)")
                 continue
             }
             // An inventory is in a format of its own.
-            if name != "init" { #expect(answer["schemaVersion"]?.int64 == 1, "covey \(name)") }
+            if name != "init" { #expect(response["schemaVersion"]?.int64 == 1, "covey \(name)") }
             guard done.status != 0 else { continue }
             #expect(
-                answer["command"]?.string == name && answer["exitCode"]?.int64 == Int64(done.status) && answer["problem"]?.string != "",
+                response["command"]?.string == name && response["exitCode"]?.int64 == Int64(done.status)
+                    && response["problem"]?.string != "",
                 "\(done.output)")
         }
     }

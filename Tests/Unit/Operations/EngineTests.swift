@@ -38,7 +38,7 @@ struct EngineTests {
             ("3.5.0", "", "is not a working etcd 3.4 to 3.7"), ("", "3.5.1", "do not report the cluster's version"),
         ] as [(String, String, String?)])
     func `etcd can join clusters of its own version or older`(_ cluster: String, _ program: String, _ obstacle: String?) {
-        let fit = EngineFit.toEtcd(cluster, ["kv1": "3.7.1", "kv2": program], path: "/usr/bin/etcd")
+        let fit = EngineMigrationCheck.toEtcd(cluster, ["kv1": "3.7.1", "kv2": program], path: "/usr/bin/etcd")
         if let obstacle { #expect(fit.obstacle?.contains(obstacle) == true, "\(fit)") } else { #expect(fit.obstacle == nil) }
     }
 
@@ -52,18 +52,19 @@ struct EngineTests {
     func `an etcd upgrade needs the previous minor version at a recent enough patch`(
         _ now: String, _ next: String, _ cluster: String, _ obstacle: String?, _ note: String?
     ) {
-        let step = EtcdStep(from: ["kv1": now, "kv2": next], to: ["kv1": next, "kv2": next], cluster: cluster)
+        let step = EtcdUpgradeCheck(from: ["kv1": now, "kv2": next], to: ["kv1": next, "kv2": next], cluster: cluster)
         #expect((step.obstacle != nil) == (obstacle != nil) && step.obstacle?.contains(obstacle ?? "") != false, "\(step)")
         #expect((step.note != nil) == (note != nil) && step.note?.contains(note ?? "") != false, "\(step)")
     }
 
     @Test func `only known server versions are accepted as an engine`() {
-        #expect(EtcdStep.version(saying: "etcd Version: 3.7.1") == "3.7.1")
-        #expect(["etcd Version: 3.3.9", "covey 0.5.0", "etcd Version: 4.0.0", ""].allSatisfy { EtcdStep.version(saying: $0).isEmpty })
+        #expect(EtcdUpgradeCheck.version(saying: "etcd Version: 3.7.1") == "3.7.1")
+        #expect(
+            ["etcd Version: 3.3.9", "covey 0.5.0", "etcd Version: 4.0.0", ""].allSatisfy { EtcdUpgradeCheck.version(saying: $0).isEmpty })
     }
 
     @Test func `migrating from etcd 3.4 warns that there is no way back`() {
-        #expect(EngineFit.toCovey("3.4.0").notes.first?.contains("not to 3.4") == true)
-        #expect(EngineFit.toCovey("3.6.0").notes.first?.contains("so you can migrate back") == true)
+        #expect(EngineMigrationCheck.toCovey("3.4.0").notes.first?.contains("not to 3.4") == true)
+        #expect(EngineMigrationCheck.toCovey("3.6.0").notes.first?.contains("so you can migrate back") == true)
     }
 }

@@ -11,23 +11,23 @@ import Testing
 extension FleetTests {
     /// A program that says it is newer, and does `first` before it serves.
     private func name(_ program: String, _ first: String, in fleet: Fleet) throws {
-        let path = "\(fleet.folder)/\(program)"
+        let path = "\(fleet.directory)/\(program)"
         let script = """
             #!/bin/sh
             case "$*" in
             --version) echo "covey 9.9.9" ;;
             *--check-config) exit 0 ;;
-            *) \(first); exec \(RealTools.covey) "$@" ;;
+            *) \(first); exec \(ExternalTools.covey) "$@" ;;
             esac
 
             """
         try FileSystem.write(Array(script.utf8), to: path, mode: 0o755)
-        let key = String(decoding: try FileSystem.read(fleet.folder + "/release.pub"), as: UTF8.self).prefix { $0 != "\n" }
-        let signed = Subprocess.run(RealTools.covey, ["artifact", "sign", path, "--key", fleet.folder + "/release.key"])
+        let key = String(decoding: try FileSystem.read(fleet.directory + "/release.pub"), as: UTF8.self).prefix { $0 != "\n" }
+        let signed = Subprocess.run(ExternalTools.covey, ["artifact", "sign", path, "--key", fleet.directory + "/release.key"])
         try #require(signed.status == 0, "\(signed.output)")
         let server = "  server: {artifact: {file: \(path), keys: {release: \"\(key)\"}}}\n  hosts:\n"
         try FileSystem.write(
-            Array(fleet.inventory("").replacing("  hosts:\n", with: server).utf8), to: fleet.folder + "/cluster.yaml", mode: 0o600)
+            Array(fleet.inventory("").replacing("  hosts:\n", with: server).utf8), to: fleet.directory + "/cluster.yaml", mode: 0o600)
     }
 
     /// Changes a value in the store of a member to which nobody writes, as a program with a defect would.
@@ -47,26 +47,28 @@ extension FleetTests {
     }
 
     /// Half a minute, for rules that seldom change, so it runs only when asked for (docs/HACKING.md).
-    @Test(.enabled(if: RealTools.environment("CANARIES") == "true" && RealTools.required(RealTools.etcd35), "opt-in: CANARIES=true"))
+    @Test(
+        .enabled(
+            if: ExternalTools.environment("CANARIES") == "true" && ExternalTools.required(ExternalTools.etcd35), "opt-in: CANARIES=true"))
     func `a release that fails requests or corrupts data is rolled back`() throws {
         let fleet = try Fleet()
-        let folder = fleet.folder
-        try #require(fleet.covey("enroll", "--remote-shell", "env COVEY_AGENT_ROOT=\(folder)/HOST").status == 0)
+        let directory = fleet.directory
+        try #require(fleet.covey("enroll", "--remote-shell", "env COVEY_AGENT_ROOT=\(directory)/HOST").status == 0)
         for host in fleet.hosts { fleet.start(host) }
         let made = fleet.covey("apply")
         try #require(made.status == 0, "\(made.output)")
         // The first of the followers is the canary, and the only member whose address the fleet tells.
         #expect(fleet.covey("member", "move-leader", "--to", "n3").status == 0)
         #expect(try fleet.etcdctl("put", "greeting", "hello").status == 0)
-        #expect(Subprocess.run(RealTools.covey, ["artifact", "key", "release", "--output-dir", folder]).status == 0)
+        #expect(Subprocess.run(ExternalTools.covey, ["artifact", "key", "release", "--output-dir", directory]).status == 0)
 
-        let client = folder + "/state/main/client"
+        let client = directory + "/state/main/client"
         // The server does not see what follows the #.
         let writes = UpProcess(
             [
                 "-s", "-o", "/dev/null", "--rate", "40/s", "--retry", "0", "--cacert", client + "/ca.crt", "--cert", client + "/client.crt",
                 "--key", client + "/client.key", "-d", #"{"key":"YQ==","value":"YQ=="}"#, fleet.endpoint + "/v3/kv/put#[1-1000000]",
-            ], command: ["/usr/bin/curl"], name: "writes", logs: folder)
+            ], command: ["/usr/bin/curl"], name: "writes", logs: directory)
         try name("failing", "export COVEY_FAILPOINTS=member.propose=error:EIO@1+", in: fleet)
         let failing = fleet.covey("upgrade", "--canary", "5m")
         #expect(failing.status == 1 && failing.output.contains(" calls to n1 failed in the last minute, "), "\(failing.output)")
@@ -76,18 +78,20 @@ extension FleetTests {
 
         try name("changing", "true", in: fleet)
         let upgrade = UpProcess(
-            ["--canary", "5m", "-f", folder + "/cluster.yaml", "--state-dir", folder + "/state"], command: [RealTools.covey, "upgrade"],
-            name: "upgrade", logs: folder)
-        try #require(upgrade.tells("n1  healthy; observing it as a canary for 300 s"), "\(upgrade.events)")
-        try change("hello", to: "jello", inStoreAt: folder + "/n1/var/lib/covey/main/member/store")
+            ["--canary", "5m", "-f", directory + "/cluster.yaml", "--state-dir", directory + "/state"],
+            command: [ExternalTools.covey, "upgrade"],
+            name: "upgrade", logs: directory)
+        try #require(upgrade.waitForOutput("n1  healthy; observing it as a canary for 300 s"), "\(upgrade.events)")
+        try change("hello", to: "jello", inStoreAt: directory + "/n1/var/lib/covey/main/member/store")
         // Members do not start on such data, whatever their program.
-        #expect(upgrade.tells("n1 has its previous release again, but refuses to start because its data differs"), "\(upgrade.events)")
+        #expect(
+            upgrade.waitForOutput("n1 has its previous release again, but refuses to start because its data differs"), "\(upgrade.events)")
         // It has ended, and is only waited for.
         #expect(upgrade.end("0") == 1)
         #expect(upgrade.events.contains("data hash mismatch: n1 has "), "\(upgrade.events)")
 
         // As it says, with the program that the others run.
-        try FileSystem.write(Array(fleet.inventory("").utf8), to: folder + "/cluster.yaml", mode: 0o600)
+        try FileSystem.write(Array(fleet.inventory("").utf8), to: directory + "/cluster.yaml", mode: 0o600)
         let replaced = fleet.covey("member", "replace", "n1", "n4")
         #expect(replaced.status == 0, "\(replaced.output)")
         #expect(try fleet.etcdctl("get", "greeting").output == "greeting\nhello\n")

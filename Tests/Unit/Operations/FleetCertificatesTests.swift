@@ -20,32 +20,32 @@ import Testing
 
     /// A certificate as it would be had it been made so many days ago, for the key that is there.
     private func age(_ fleet: FleetTests.Fleet, _ host: String, _ name: String, days: Int64) throws {
-        let folder = "\(fleet.folder)/\(host)/etc/covey/main/tls"
+        let directory = "\(fleet.directory)/\(host)/etc/covey/main/tls"
         let role = name == "peer" ? "peer" : "client"
-        let authority = try CertificateAuthority(
-            certificate: try #require(try Certificate.load("\(fleet.folder)/state/main/pki/\(role)-ca.crt").first),
-            key: try PrivateKey.load("\(fleet.folder)/state/main/pki/\(role)-ca.key"))
-        let old = try #require(try Certificate.load("\(folder)/\(name).crt").first)
+        let ca = try CertificateAuthority(
+            certificate: try #require(try Certificate.load("\(fleet.directory)/state/main/pki/\(role)-ca.crt").first),
+            key: try PrivateKey.load("\(fleet.directory)/state/main/pki/\(role)-ca.key"))
+        let old = try #require(try Certificate.load("\(directory)/\(name).crt").first)
         let begin = old.notBefore - days * Self.day
         var profile = CertificateProfile(
             commonName: old.commonName, organizations: old.organizations,
-            hosts: old.dnsNames + old.ipAddresses.map(IPText.format), usages: name == "client" ? [.client] : [.server, .client],
+            hosts: old.dnsNames + old.ipAddresses.map(IPAddressText.format), usages: name == "client" ? [.client] : [.server, .client],
             now: begin, validitySeconds: 30 * Self.day)
         profile.notAfter = old.notAfter - days * Self.day
-        let key = try PrivateKey.load("\(folder)/\(name).key")
-        try FileSystem.write(try authority.issue(profile, for: key).pem, to: "\(folder)/\(name).crt", mode: 0o644)
+        let key = try PrivateKey.load("\(directory)/\(name).key")
+        try FileSystem.write(try ca.issue(profile, for: key).pem, to: "\(directory)/\(name).crt", mode: 0o644)
     }
 
     private func serial(_ fleet: FleetTests.Fleet, _ host: String, _ name: String) throws -> String {
-        let leaf = try Certificate.load("\(fleet.folder)/\(host)/etc/covey/main/tls/\(name).crt").first
+        let leaf = try Certificate.load("\(fleet.directory)/\(host)/etc/covey/main/tls/\(name).crt").first
         return Hexadecimal.encode(try #require(leaf).serial)
     }
 
-    @Test(.enabled(if: RealTools.required(RealTools.etcd35)))
+    @Test(.enabled(if: ExternalTools.required(ExternalTools.etcd35)))
     func `certificates renew automatically, are served, and are repaired after expiry`() throws {
         let fleet = try FleetTests.Fleet(
             "  tls: {peerCA: {key: {issuers: [n1]}}, clientCA: {key: {issuers: [n2, n1]}}}\n")
-        try #require(fleet.covey("enroll", "--remote-shell", "env COVEY_AGENT_ROOT=\(fleet.folder)/HOST").status == 0)
+        try #require(fleet.covey("enroll", "--remote-shell", "env COVEY_AGENT_ROOT=\(fleet.directory)/HOST").status == 0)
         for host in fleet.hosts { fleet.start(host) }
         let made = fleet.covey("apply")
         try #require(made.status == 0, "\(made.output)")
@@ -55,12 +55,12 @@ import Testing
         let aged = try serial(fleet, "n3", "server")
         #expect(eventually { fleet.log("n3").contains("certificates renewed: now serving serial") }, "\(fleet.log("n3"))")
         #expect(try serial(fleet, "n3", "server") != aged)
-        let leaf = try Certificate.load("\(fleet.folder)/n3/etc/covey/main/tls/server.crt")
+        let leaf = try Certificate.load("\(fleet.directory)/n3/etc/covey/main/tls/server.crt")
         #expect(leaf.count == 2 && leaf[0].issuer.contains("CN=main client CA of n2"), "\(leaf[0].issuer)")
         // The agent's own, too; it is this host's turn still.
         try ageIdentity(fleet, "n3", days: 300)
         #expect(eventually { fleet.log("n3").contains("agent certificate renewed: now serving serial") }, "\(fleet.log("n3"))")
-        let own = try Certificate.load("\(fleet.folder)/n3/etc/covey/agent/agent.crt")
+        let own = try Certificate.load("\(fleet.directory)/n3/etc/covey/agent/agent.crt")
         #expect(own.count == 2 && own[0].issuer.contains("main agent CA of n2"), "\(own[0].issuer)")
         let list = fleet.covey("certs", "ls").output
         #expect(list.contains("main peer CA of n1") && list.contains("automatically in "), "\(list)")
@@ -70,11 +70,11 @@ import Testing
         #expect(verified.status == 0 && verified.output.contains("21 of 21 handshakes succeed"), "\(verified.output)")
 
         // Without holders nothing renews by itself, and their keys are gone.
-        #expect(FileSystem.exists("\(fleet.folder)/n2/etc/covey/agent/authorities/main/client.key"))
-        try FileSystem.write(Array(fleet.inventory("").utf8), to: fleet.folder + "/cluster.yaml", mode: 0o600)
+        #expect(FileSystem.exists("\(fleet.directory)/n2/etc/covey/agent/authorities/main/client.key"))
+        try FileSystem.write(Array(fleet.inventory("").utf8), to: fleet.directory + "/cluster.yaml", mode: 0o600)
         let taken = fleet.covey("apply")
         #expect(taken.status == 0 && taken.output.contains("n2  removed the intermediate client CA"), "\(taken.output)")
-        #expect(!FileSystem.exists("\(fleet.folder)/n2/etc/covey/agent/authorities/main/client.key"))
+        #expect(!FileSystem.exists("\(fleet.directory)/n2/etc/covey/agent/authorities/main/client.key"))
         #expect(fleet.covey("certs", "repair").output.contains("Nothing to repair"))
         try ageIdentity(fleet, "n2", days: 300)
         #expect(eventually { fleet.log("n2").contains("run: covey certs renew n2") }, "\(fleet.log("n2"))")
@@ -97,14 +97,14 @@ import Testing
     }
 
     /// Of the agents' authority, or of one a holder could have.
-    private func agentAuthority(_ fleet: FleetTests.Fleet, ofHolder: Bool) throws -> CertificateAuthority {
+    private func agentCA(_ fleet: FleetTests.Fleet, ofHolder: Bool) throws -> CertificateAuthority {
         let root = try CertificateAuthority(
-            certificate: try #require(try Certificate.load("\(fleet.folder)/state/main/pki/agent-ca.crt").first),
-            key: try PrivateKey.load("\(fleet.folder)/state/main/pki/agent-ca.key"))
+            certificate: try #require(try Certificate.load("\(fleet.directory)/state/main/pki/agent-ca.crt").first),
+            key: try PrivateKey.load("\(fleet.directory)/state/main/pki/agent-ca.key"))
         guard ofHolder else { return root }
         let key = try PrivateKey.generate()
         var profile = CertificateProfile(
-            commonName: "main agent CA of n2", usages: [], isAuthority: true, now: root.certificate.notBefore + 300,
+            commonName: "main agent CA of n2", usages: [], isCA: true, now: root.certificate.notBefore + 300,
             validitySeconds: 30 * Self.day)
         profile.pathLength = 0
         return try CertificateAuthority(certificate: try root.issue(profile, for: key), key: key)
@@ -112,63 +112,64 @@ import Testing
 
     /// An agent's, as it would be had it been made so many days ago, for the key that is there.
     private func ageIdentity(_ fleet: FleetTests.Fleet, _ host: String, days: Int64) throws {
-        let folder = "\(fleet.folder)/\(host)/etc/covey/agent"
-        let old = try #require(try Certificate.load("\(folder)/agent.crt").first)
+        let directory = "\(fleet.directory)/\(host)/etc/covey/agent"
+        let old = try #require(try Certificate.load("\(directory)/agent.crt").first)
         var profile = CertificateProfile(
             commonName: old.commonName, organizations: old.organizations,
-            hosts: old.dnsNames + old.ipAddresses.map(IPText.format), now: old.notBefore + 300 - days * Self.day, validitySeconds: 0)
+            hosts: old.dnsNames + old.ipAddresses.map(IPAddressText.format), now: old.notBefore + 300 - days * Self.day, validitySeconds: 0)
         profile.notAfter = old.notAfter - days * Self.day
-        let leaf = try agentAuthority(fleet, ofHolder: false).issue(profile, for: try PrivateKey.load("\(folder)/agent.key"))
-        try FileSystem.write(leaf.pem, to: "\(folder)/agent.crt", mode: 0o644)
+        let leaf = try agentCA(fleet, ofHolder: false).issue(profile, for: try PrivateKey.load("\(directory)/agent.key"))
+        try FileSystem.write(leaf.pem, to: "\(directory)/agent.crt", mode: 0o644)
     }
 
     @Test func `agents accept operators only from the root CA, and an expired agent can be enrolled again`() async throws {
         let fleet = try FleetTests.Fleet()
-        let through = "env COVEY_AGENT_ROOT=\(fleet.folder)/HOST"
+        let through = "env COVEY_AGENT_ROOT=\(fleet.directory)/HOST"
         try #require(fleet.covey("enroll", "n1", "--remote-shell", through).status == 0)
         fleet.start("n1")
-        let inventory = try InventoryFile.read(fleet.folder + "/cluster.yaml").inventory
-        let holder = try agentAuthority(fleet, ofHolder: true)
-        func call(_ name: String) async throws(FleetFailure) {
-            let files = "\(fleet.folder)/\(name.hasPrefix("agent") ? "a" : "o")"
+        let inventory = try InventoryFile.read(fleet.directory + "/cluster.yaml").inventory
+        let holder = try agentCA(fleet, ofHolder: true)
+        func call(_ name: String) async throws(OperationError) {
+            let files = "\(fleet.directory)/\(name.hasPrefix("agent") ? "a" : "o")"
             do {
                 let key = try PrivateKey.generate()
                 let now = holder.certificate.notBefore + 600
                 let leaf = try holder.issue(CertificateProfile(commonName: name, now: now, validitySeconds: Self.day), for: key)
                 try FileSystem.write(key.pem, to: files + ".key", mode: 0o600)
                 try FileSystem.write(leaf.pem + holder.certificate.pem, to: files + ".crt", mode: 0o644)
-            } catch { throw FleetFailure(text: "\(error)") }
-            let agents = try Agents(
+            } catch { throw OperationError(text: "\(error)") }
+            let agents = try AgentClient(
                 inventory,
                 .init(
-                    trustedCA: "\(fleet.folder)/state/main/pki/agent-ca.crt", certificate: files + ".crt", key: files + ".key"))
+                    trustedCA: "\(fleet.directory)/state/main/pki/agent-ca.crt", certificate: files + ".crt", key: files + ".key"))
             defer { agents.client.close() }
             let _: AgentPB.ObserveResponse = try await agents.call("n1", RPC.Agent.observe, AgentPB.ObserveRequest(cluster: "main"))
         }
         try await call("agent:n2")
-        await #expect(throws: FleetFailure.self) { try await call("operator") }
-        do throws(FleetFailure) { try await call("operator") } catch {
+        await #expect(throws: OperationError.self) { try await call("operator") }
+        do throws(OperationError) { try await call("operator") } catch {
             #expect(error.text.contains("is not an operator: its certificate was issued by an intermediate CA"))
         }
 
-        let mine = try Agents(inventory, StateFolder(fleet.folder + "/state", cluster: "main"))
+        let mine = try AgentClient(inventory, StateDirectory(fleet.directory + "/state", cluster: "main"))
         let host = inventory.hosts[0]
         let edges = [
-            (host.address, 2378, EdgeCheck.agent), (host.address, host.peerPort, EdgeCheck.port),
-            ("255.255.255.255", 9, EdgeCheck.port), (host.address, host.peerPort, EdgeCheck.agent),
+            (host.address, 2378, ConnectivityCheck.agent), (host.address, host.peerPort, ConnectivityCheck.port),
+            ("255.255.255.255", 9, ConnectivityCheck.port), (host.address, host.peerPort, ConnectivityCheck.agent),
         ].map { AgentPB.Edge(host: "n1", address: $0.0, port: UInt64($0.1), role: $0.2) }
         let tried: AgentPB.ShakeHandsResponse = try await mine.call(
             "n1", RPC.Agent.shakeHands, AgentPB.ShakeHandsRequest(cluster: "main", edges: edges))
         mine.client.close()
         #expect(tried.handshakes.map(\.failure.isEmpty) == [true, true, false, false], "a closed port can be reached")
         #expect(
-            try tried.handshakes[0].serial == Hexadecimal.encode(Certificate.load(fleet.folder + "/n1/etc/covey/agent/agent.crt")[0].serial)
+            try tried.handshakes[0].serial
+                == Hexadecimal.encode(Certificate.load(fleet.directory + "/n1/etc/covey/agent/agent.crt")[0].serial)
         )
-        let results = zip(edges, tried.handshakes).map { Handshakes.EdgeResult(from: "n2", edge: $0, handshake: $1) }
-        let checks = Handshakes.reachChecks(results)
+        let results = zip(edges, tried.handshakes).map { ConnectivityProber.ProbeResult(from: "n2", edge: $0, handshake: $1) }
+        let checks = ConnectivityProber.connectivityChecks(results)
         #expect(checks.map(\.check.name) == ["agents.handshake", "ports.reach"] && checks.allSatisfy { $0.check.verdict == .fail })
         #expect(checks[1].check.evidence.hasPrefix("n1 port 9: ") && !checks[1].check.evidence.contains(";"))
-        #expect(Handshakes.reachChecks(Array(results.prefix(2))).allSatisfy { $0.check.verdict == .pass })
+        #expect(ConnectivityProber.connectivityChecks(Array(results.prefix(2))).allSatisfy { $0.check.verdict == .pass })
 
         try ageIdentity(fleet, "n1", days: 366)
         let list = fleet.covey("certs", "ls").output

@@ -9,17 +9,17 @@ import Testing
 
 extension FleetTests {
     private func engines(_ fleet: Fleet) -> [String] {
-        ["n1", "n2", "n3"].map { DataFolder.engine("\(fleet.folder)/\($0)/var/lib/covey/main") }
+        ["n1", "n2", "n3"].map { DataDirectoryFormat.engine("\(fleet.directory)/\($0)/var/lib/covey/main") }
     }
 
     /// Without TLS, as most small clusters are; drills walk those that have it.
-    @Test(.enabled(if: RealTools.required(RealTools.etcd35)), arguments: ["3.5"] + RealTools.laterEtcd)
+    @Test(.enabled(if: ExternalTools.required(ExternalTools.etcd35)), arguments: ["3.5"] + ExternalTools.laterEtcd)
     func `an etcd cluster migrates to Covey and back without losing data`(_ which: String) throws {
-        let program = try which == "3.5" ? #require(RealTools.etcd35) + "/etcd" : which
+        let program = try which == "3.5" ? #require(ExternalTools.etcd35) + "/etcd" : which
         let version = version(program)
         let fleet = try Fleet(
             "  tls: {clientCA: {mode: none}, peerCA: {mode: none}}\n", server: "{binary: \(program), engine: etcd} # ours until spring")
-        try #require(fleet.covey("enroll", "--remote-shell", "env COVEY_AGENT_ROOT=\(fleet.folder)/HOST").status == 0)
+        try #require(fleet.covey("enroll", "--remote-shell", "env COVEY_AGENT_ROOT=\(fleet.directory)/HOST").status == 0)
         for host in fleet.hosts where host != "n2" { fleet.start(host) }
         fleet.start("n2", crashAt: "change-engine/acted")
         let made = fleet.covey("apply")

@@ -16,18 +16,18 @@ extension FleetTests {
     /// Writes the inventory with this artifact.
     private func write(_ fleet: Fleet, _ artifact: String) throws {
         let text = fleet.inventory("").replacing("  hosts:\n", with: "  server: {artifact: {\(artifact)}}\n  hosts:\n")
-        try FileSystem.write(Array(text.utf8), to: fleet.folder + "/cluster.yaml", mode: 0o600)
+        try FileSystem.write(Array(text.utf8), to: fleet.directory + "/cluster.yaml", mode: 0o600)
     }
 
     private func slot(_ fleet: Fleet, _ host: String) -> String {
-        SymbolicLink.target(of: "\(fleet.folder)/\(host)/etc/covey/main/program").split(separator: "/").dropLast().last.map(String.init)
+        SymbolicLink.target(of: "\(fleet.directory)/\(host)/etc/covey/main/program").split(separator: "/").dropLast().last.map(String.init)
             ?? ""
     }
 
     @Test func `members are upgraded to a signed release, and every audit log records the operator`() throws {
         let fleet = try Fleet()
-        let folder = fleet.folder
-        try #require(fleet.covey("enroll", "--remote-shell", "env COVEY_AGENT_ROOT=\(folder)/HOST").status == 0)
+        let directory = fleet.directory
+        try #require(fleet.covey("enroll", "--remote-shell", "env COVEY_AGENT_ROOT=\(directory)/HOST").status == 0)
         for host in fleet.hosts { fleet.start(host) }
         let made = fleet.covey("apply")
         try #require(made.status == 0, "\(made.output)")
@@ -37,23 +37,23 @@ extension FleetTests {
         #expect(status.status == 0 && status.output.contains(packaged), "\(status.output)")
 
         // The same program with another digest.
-        let program = folder + "/covey-next"
-        let bytes = Subprocess.run("/bin/sh", ["-c", "cat \(RealTools.covey) > \(program); echo >> \(program); chmod 755 \(program)"])
+        let program = directory + "/covey-next"
+        let bytes = Subprocess.run("/bin/sh", ["-c", "cat \(ExternalTools.covey) > \(program); echo >> \(program); chmod 755 \(program)"])
         #expect(bytes.status == 0)
-        func tool(_ words: String...) -> Subprocess { Subprocess.run(RealTools.covey, words) }
-        #expect(tool("artifact", "key", "release", "--output-dir", folder).status == 0)
-        #expect(tool("artifact", "key", "other", "--output-dir", folder).status == 0)
-        let key = String(decoding: try FileSystem.read(folder + "/release.pub"), as: UTF8.self).trimmed
+        func tool(_ words: String...) -> Subprocess { Subprocess.run(ExternalTools.covey, words) }
+        #expect(tool("artifact", "key", "release", "--output-dir", directory).status == 0)
+        #expect(tool("artifact", "key", "other", "--output-dir", directory).status == 0)
+        let key = String(decoding: try FileSystem.read(directory + "/release.pub"), as: UTF8.self).trimmed
         let trusting = "file: \(program), keys: {release: \"\(key)\"}"
         try write(fleet, trusting)
         let unsigned = fleet.covey("apply")
         #expect(unsigned.status == 3 && unsigned.output.contains("is not signed"), "\(unsigned.output)")
-        #expect(tool("artifact", "sign", program, "--key", folder + "/other.key").status == 0)
-        #expect(tool("artifact", "verify", program, "--key", folder + "/release.pub").status == 1)
+        #expect(tool("artifact", "sign", program, "--key", directory + "/other.key").status == 0)
+        #expect(tool("artifact", "verify", program, "--key", directory + "/release.pub").status == 1)
         let foreign = fleet.covey("apply")
         #expect(foreign.status == 3 && foreign.output.contains("does not match any trusted key (release)"), "\(foreign.output)")
-        #expect(tool("artifact", "sign", program, "--key", folder + "/release.key").status == 0)
-        #expect(tool("artifact", "verify", program, "--key", folder + "/release.pub").status == 0)
+        #expect(tool("artifact", "sign", program, "--key", directory + "/release.key").status == 0)
+        #expect(tool("artifact", "verify", program, "--key", directory + "/release.pub").status == 0)
         #expect(slot(fleet, "n1") == packaged, "nothing was changed")
 
         fleet.kill("n2")
@@ -82,11 +82,12 @@ extension FleetTests {
         #expect(shown.contains("ARTIFACT: ") && shown.contains("activate") && shown.contains("operator 127."), "\(shown)")
         let good = fleet.covey("audit", "--verify")
         #expect(good.status == 0 && good.output.split(separator: "\n").filter { $0.contains("  intact  ") }.count == 4, "\(good.output)")
-        let file = "\(fleet.folder)/n3/var/lib/covey-agent/main/audit/\(AuditChain.name(0))"
+        let file = "\(fleet.directory)/n3/var/lib/covey-agent/main/audit/\(AuditChain.name(0))"
         #expect(Subprocess.run("/bin/sed", ["-i", "2s/operator/somebody/", file]).status == 0)
         let broken = fleet.covey("audit", "--verify")
         #expect(broken.status == 1 && broken.output.contains("n3  BROKEN  record 1 "), "\(broken.output)")
-        let onHost = Subprocess.run(RealTools.covey, ["audit", "--verify", "--dir", String(file.dropLast(AuditChain.name(0).count + 1))])
+        let onHost = Subprocess.run(
+            ExternalTools.covey, ["audit", "--verify", "--dir", String(file.dropLast(AuditChain.name(0).count + 1))])
         #expect(onHost.status == 1 && onHost.output.contains("record 1 "), "\(onHost.output)")
     }
 }

@@ -13,7 +13,7 @@ import Testing
 
 @Suite(.serialized) struct FleetTests {
     final class Fleet {
-        let folder = temporaryFolder("fleet")
+        let directory = temporaryDirectory("fleet")
         private var agents: [String: UpProcess] = [:]
         let hosts = ["n1", "n2", "n3", "n4"]
         /// Of the first host, for clients.
@@ -41,29 +41,29 @@ import Testing
                     "    \(name): {address: \(net).\(i + 1), client: \(port), peer: \(freePort()), metrics: \(freePort())\(role)}\n"
             }
             plain = text
-            try FileSystem.write(Array((text + settings).utf8), to: folder + "/cluster.yaml", mode: 0o600)
-            try FileSystem.makeDirectories(folder + "/bin")
-            symlink(RealTools.covey, folder + "/bin/covey")
+            try FileSystem.write(Array((text + settings).utf8), to: directory + "/cluster.yaml", mode: 0o600)
+            try FileSystem.makeDirectories(directory + "/bin")
+            symlink(ExternalTools.covey, directory + "/bin/covey")
         }
 
         deinit {
             agents.removeAll()
-            _ = Subprocess.run("/bin/rm", ["-rf", folder])
+            _ = Subprocess.run("/bin/rm", ["-rf", directory])
         }
 
         func covey(_ words: String...) -> Subprocess {
             Subprocess.run(
                 "/bin/sh",
-                ["-c", "PATH=$0/bin:$PATH; cd $0; exec covey \"$@\" 2>&1", folder] + words
-                    + ["-f", "cluster.yaml", "--state-dir", folder + "/state"])
+                ["-c", "PATH=$0/bin:$PATH; cd $0; exec covey \"$@\" 2>&1", directory] + words
+                    + ["-f", "cluster.yaml", "--state-dir", directory + "/state"])
         }
 
         func start(_ host: String, crashAt point: String = "", more: [String] = []) {
-            let command = ["env", "COVEY_AGENT_CRASH=\(point)", RealTools.covey, "agent"]
+            let command = ["env", "COVEY_AGENT_CRASH=\(point)", ExternalTools.covey, "agent"]
             agents[host] = UpProcess(
-                ["--root", "\(folder)/\(host)", "--supervisor", "processes"] + more, command: command, name: host, logs: folder
+                ["--root", "\(directory)/\(host)", "--supervisor", "processes"] + more, command: command, name: host, logs: directory
             )
-            #expect(agents[host]?.tells("\(host) listening on") == true)
+            #expect(agents[host]?.waitForOutput("\(host) listening on") == true)
         }
 
         func log(_ host: String) -> String { agents[host]?.events ?? "" }
@@ -80,18 +80,18 @@ import Testing
         }
 
         func etcdctl(_ words: String...) throws -> Subprocess {
-            let tools = try #require(RealTools.etcd35, "run: make deps")
+            let tools = try #require(ExternalTools.etcd35, "run: make deps")
             return Subprocess.run(
                 "/bin/sh",
-                ["-c", "eval \"$($0/bin/covey env -f $0/cluster.yaml --state-dir $0/state)\"; exec \"$@\"", folder]
+                ["-c", "eval \"$($0/bin/covey env -f $0/cluster.yaml --state-dir $0/state)\"; exec \"$@\"", directory]
                     + [tools + "/etcdctl", "--command-timeout=20s"] + words)
         }
 
         /// Through a pipe: what is said first, and that an interrupt ends it.
         func isWatched() throws {
             let watch = UpProcess(
-                ["-f", folder + "/cluster.yaml", "--state-dir", folder + "/state"],
-                command: [RealTools.covey, "status", "--watch"], name: "watch", logs: folder)
+                ["-f", directory + "/cluster.yaml", "--state-dir", directory + "/state"],
+                command: [ExternalTools.covey, "status", "--watch"], name: "watch", logs: directory)
             #expect(eventually { watch.instructions.contains("main  HEALTHY  voters 3 healthy 3") }, "\(watch.instructions)")
             #expect(watch.end("INT") == 0)
         }
@@ -103,8 +103,8 @@ import Testing
 
         /// As after a month in which nobody did more than look.
         func operatorExpires() throws {
-            let pki = folder + "/state/main/pki", client = folder + "/state/main/client"
-            let authority = try CertificateAuthority(
+            let pki = directory + "/state/main/pki", client = directory + "/state/main/client"
+            let ca = try CertificateAuthority(
                 certificate: Certificate.load(pki + "/client-ca.crt")[0],
                 key: PrivateKey.load(pki + "/client-ca.key", mustBePrivate: true))
             let key = try PrivateKey.generate()
@@ -112,15 +112,15 @@ import Testing
                 commonName: "root", organizations: ["main"], usages: [.client], now: Int64(time(nil)) - 40 * 86_400,
                 validitySeconds: 30 * 86_400)
             try FileSystem.write(key.pem, to: client + "/client.key", mode: 0o600)
-            try FileSystem.write(authority.issue(profile, for: key).pem, to: client + "/client.crt", mode: 0o644)
+            try FileSystem.write(ca.issue(profile, for: key).pem, to: client + "/client.crt", mode: 0o644)
         }
 
         /// Ctrl-C between two members: it stops with what to type, nothing else begins, and the rest is done then.
         func isInterrupted() {
             let restart = UpProcess(
-                ["--soak", "10m", "-f", folder + "/cluster.yaml", "--state-dir", folder + "/state"],
-                command: [RealTools.covey, "restart"], name: "restart", logs: folder)
-            #expect(restart.tells("[ok ] 1/3 restart"))
+                ["--soak", "10m", "-f", directory + "/cluster.yaml", "--state-dir", directory + "/state"],
+                command: [ExternalTools.covey, "restart"], name: "restart", logs: directory)
+            #expect(restart.waitForOutput("[ok ] 1/3 restart"))
             #expect(restart.end("INT") == 4, "\(restart.events)")
             #expect(restart.events.contains("STOPPED: interrupted") && restart.events.contains("next: covey op resume restart-"))
             #expect(covey("restart").status == 5)
@@ -134,9 +134,9 @@ import Testing
         }
 
         /// An alarm and a member that somebody added by hand: nothing is begun, whatever is asked for.
-        func refusesAlarmsAndStrangers() throws {
+        func refusesAlarmsAndUnknownMembers() throws {
             let before = generation()
-            let credentials = ["ca.crt", "client.crt", "client.key"].map { "\(folder)/state/main/client/\($0)" }
+            let credentials = ["ca.crt", "client.crt", "client.key"].map { "\(directory)/state/main/client/\($0)" }
             let first = covey("member", "ls").output.split(separator: "\n").first { $0.hasPrefix("n1 ") }?.split(separator: " ")
             let id = try #require(first.flatMap { $0.count > 1 ? UInt64($0[1], radix: 16) : nil })
             let raised = Subprocess.run(
@@ -188,16 +188,16 @@ import Testing
 
         /// Empty without such a file.
         func text(_ path: String) -> String {
-            (try? FileSystem.read("\(folder)/\(path)")).map { String(decoding: $0, as: UTF8.self) } ?? ""
+            (try? FileSystem.read("\(directory)/\(path)")).map { String(decoding: $0, as: UTF8.self) } ?? ""
         }
     }
 
-    @Test(.enabled(if: RealTools.required(RealTools.etcd35)))
+    @Test(.enabled(if: ExternalTools.required(ExternalTools.etcd35)))
     func `a bootstrap survives an agent crash, and live and dead members can be replaced`()
         throws
     {
         let fleet = try Fleet(server: "{accessLog: writes}")
-        let enrolled = fleet.covey("enroll", "--remote-shell", "env COVEY_AGENT_ROOT=\(fleet.folder)/HOST")
+        let enrolled = fleet.covey("enroll", "--remote-shell", "env COVEY_AGENT_ROOT=\(fleet.directory)/HOST")
         try #require(enrolled.status == 0, "\(enrolled.output)")
         for host in fleet.hosts where host != "n2" { fleet.start(host) }
         #expect(fleet.covey("apply").status == 3, "an agent is missing")
@@ -224,7 +224,7 @@ import Testing
         let nobody = fleet.covey("who", "greetings")
         #expect(nobody.status == 1 && nobody.output.contains("The key does not exist."), "\(nobody.output)")
 
-        try fleet.refusesAlarmsAndStrangers()
+        try fleet.refusesAlarmsAndUnknownMembers()
         try fleet.movesTheLeader()
 
         fleet.kill("n4")
@@ -248,7 +248,8 @@ import Testing
         #expect(status.status == 0 && status.output.contains("main  HEALTHY  voters 3"), "\(status.output)")
         #expect(status.output.contains("issued the operator's client certificate"), "\(status.output)")
         #expect(status.output.contains("n3 is not a member, but the inventory calls it a voter"), "\(status.output)")
-        let onHost = Subprocess.run(RealTools.covey, ["status", "--detailed-exitcode", fleet.folder + "/n4/etc/covey/main/cluster.yaml"])
+        let onHost = Subprocess.run(
+            ExternalTools.covey, ["status", "--detailed-exitcode", fleet.directory + "/n4/etc/covey/main/cluster.yaml"])
         #expect(onHost.status == 10 && onHost.output.contains("n4 is a member"), "\(onHost.output)")
         try fleet.isWatched()
 
@@ -268,15 +269,15 @@ import Testing
         Subprocess.run(program, ["--version"]).output.split(separator: "\n").first.map { String($0.dropFirst(14)) } ?? ""
     }
 
-    @Test(.enabled(if: RealTools.required(RealTools.etcd35)), arguments: ["3.5", "3.4"] + RealTools.laterEtcd)
+    @Test(.enabled(if: ExternalTools.required(ExternalTools.etcd35)), arguments: ["3.5", "3.4"] + ExternalTools.laterEtcd)
     func `bootstrap, replacement and restart also work with upstream etcd`(_ which: String) throws {
-        let known = which == "3.5" ? RealTools.etcd35.map { $0 + "/etcd" } : RealTools.etcd34Server
+        let known = which == "3.5" ? ExternalTools.etcd35.map { $0 + "/etcd" } : ExternalTools.etcd34Server
         let program = try #require(which.hasPrefix("/") ? which : known)
         let version = version(program)
         // One of them lets clients in without TLS.
         let isOpen = which == "3.4"
         let fleet = try Fleet(isOpen ? "  tls: {clientCA: {mode: none}}\n" : "", server: "{engine: etcd, binary: \(program)}")
-        try #require(fleet.covey("enroll", "--remote-shell", "env COVEY_AGENT_ROOT=\(fleet.folder)/HOST").status == 0)
+        try #require(fleet.covey("enroll", "--remote-shell", "env COVEY_AGENT_ROOT=\(fleet.directory)/HOST").status == 0)
         for host in fleet.hosts { fleet.start(host) }
         let made = fleet.covey("apply")
         try #require(made.status == 0, "\(made.output)\n\(fleet.text("n1/var/lib/covey-agent/main/server.log").suffix(3000))")
@@ -313,32 +314,32 @@ import Testing
     /// The hosts keep the inventory with which an operation began, so beginning one with another file plants it there.
     @Test func `op resume runs no hook and no binary that only the hosts name`() throws {
         let fleet = try Fleet()
-        try #require(fleet.covey("enroll", "--remote-shell", "env COVEY_AGENT_ROOT=\(fleet.folder)/HOST").status == 0)
+        try #require(fleet.covey("enroll", "--remote-shell", "env COVEY_AGENT_ROOT=\(fleet.directory)/HOST").status == 0)
         func use(_ settings: String) throws {
-            try FileSystem.write(Array(fleet.inventory(settings).utf8), to: fleet.folder + "/cluster.yaml", mode: 0o600)
+            try FileSystem.write(Array(fleet.inventory(settings).utf8), to: fleet.directory + "/cluster.yaml", mode: 0o600)
         }
         func hook(_ name: String, exit code: Int) -> String {
-            "  hooks: {shell: true, beforeStep: ['echo \(name) >> \(fleet.folder)/ran; exit \(code)']}\n"
+            "  hooks: {shell: true, beforeStep: ['echo \(name) >> \(fleet.directory)/ran; exit \(code)']}\n"
         }
         for host in fleet.hosts { fleet.start(host, crashAt: host == "n3" ? "certificates/intent" : "") }
         try use(hook("planted", exit: 0))
         try #require(fleet.covey("apply").status == 4)
         fleet.start("n3")
-        unlink(fleet.folder + "/ran")
+        unlink(fleet.directory + "/ran")
         try use(hook("own", exit: 1))
         let resumed = fleet.covey("op", "resume")
         #expect(resumed.status == 4 && fleet.text("ran") == "own\n", "\(resumed.output)")
 
         try #require(fleet.covey("op", "abort").status == 0)
-        let binary = fleet.folder + "/planted"
-        let script = "#!/bin/sh\necho binary >> \(fleet.folder)/ran\nexec \(RealTools.covey) \"$@\"\n"
+        let binary = fleet.directory + "/planted"
+        let script = "#!/bin/sh\necho binary >> \(fleet.directory)/ran\nexec \(ExternalTools.covey) \"$@\"\n"
         try FileSystem.write(Array(script.utf8), to: binary, mode: 0o755)
         try use("  server: {artifact: {file: \(binary), allowUnsigned: true}}\n")
         fleet.kill("n3")
         fleet.start("n3", crashAt: "certificates/intent")
         let begun = fleet.covey("apply")
         try #require(begun.status == 4, "\(begun.output)")
-        unlink(fleet.folder + "/ran")
+        unlink(fleet.directory + "/ran")
         try use("")
         let refused = fleet.covey("op", "resume")
         #expect(refused.status == 3 && refused.output.contains("does not specify") && fleet.text("ran").isEmpty, "\(refused.output)")
@@ -346,11 +347,11 @@ import Testing
 
     @Test func `records that one host forges stop no other server and quarantine no other data`() throws {
         let fleet = try Fleet()
-        try #require(fleet.covey("enroll", "--remote-shell", "env COVEY_AGENT_ROOT=\(fleet.folder)/HOST").status == 0)
+        try #require(fleet.covey("enroll", "--remote-shell", "env COVEY_AGENT_ROOT=\(fleet.directory)/HOST").status == 0)
         for host in fleet.hosts { fleet.start(host) }
         try #require(fleet.covey("apply").status == 0)
         // The spare forges, so that the three members keep running.
-        let records = fleet.folder + "/n4/var/lib/covey-agent/main"
+        let records = fleet.directory + "/n4/var/lib/covey-agent/main"
         let live = try #require(Ledger(text: fleet.text("n1/var/lib/covey-agent/main/ledger.json")))
         func forge(_ ledger: Ledger, operation: AgentPB.Operation? = nil) throws {
             fleet.kill("n4")
@@ -363,7 +364,7 @@ import Testing
         func expectUntouched(_ result: Subprocess, status: Int32, _ text: String) {
             #expect(result.status == status && result.output.contains(text), "\(result.output)")
             for host in ["n1", "n2", "n3"] {
-                #expect(!FileSystem.exists("\(fleet.folder)/\(host)/var/lib/covey/quarantine"), "\(host): \(result.output)")
+                #expect(!FileSystem.exists("\(fleet.directory)/\(host)/var/lib/covey/quarantine"), "\(host): \(result.output)")
             }
         }
         var successor = live
@@ -388,9 +389,9 @@ import Testing
 
     @Test func `a bootstrap over unknown data is refused, and an unfinished one can be aborted`() throws {
         let fleet = try Fleet()
-        try #require(fleet.covey("enroll", "--remote-shell", "env COVEY_AGENT_ROOT=\(fleet.folder)/HOST").status == 0)
+        try #require(fleet.covey("enroll", "--remote-shell", "env COVEY_AGENT_ROOT=\(fleet.directory)/HOST").status == 0)
         for host in fleet.hosts { fleet.start(host, crashAt: host == "n3" ? "certificates/intent" : "") }
-        let old = fleet.folder + "/n1/var/lib/covey/main/member"
+        let old = fleet.directory + "/n1/var/lib/covey/main/member"
         try FileSystem.makeDirectories(old)
         let refused = fleet.covey("apply")
         #expect(refused.status == 3 && refused.output.contains("DATA"), "\(refused.output)")
@@ -409,8 +410,8 @@ import Testing
         #expect(fleet.text("n3/var/lib/covey-agent/main/ledger.json").contains("\"pending\""))
         // That the others have recorded its cluster as ended does not suffice to quarantine its data.
         let evidence = "n3/var/lib/covey/main/member/evidence"
-        try FileSystem.makeDirectories(fleet.folder + "/n3/var/lib/covey/main/member")
-        try FileSystem.write(Array("data".utf8), to: "\(fleet.folder)/\(evidence)", mode: 0o600)
+        try FileSystem.makeDirectories(fleet.directory + "/n3/var/lib/covey/main/member")
+        try FileSystem.write(Array("data".utf8), to: "\(fleet.directory)/\(evidence)", mode: 0o600)
         let unconfirmed = fleet.covey("apply")
         #expect(unconfirmed.status == 3 && unconfirmed.output.contains("n3 has member data"), "\(unconfirmed.output)")
         #expect(fleet.covey("apply", "--confirm-plan", "main").status == 3)

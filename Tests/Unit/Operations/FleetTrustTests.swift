@@ -20,7 +20,7 @@ import Testing
 
     @Test func `a fresh checkout cannot take over, an operator is added and revoked, and a removed host is rejected`() throws {
         let fleet = try Fleet(Self.holders)
-        let through = "env COVEY_AGENT_ROOT=\(fleet.folder)/HOST"
+        let through = "env COVEY_AGENT_ROOT=\(fleet.directory)/HOST"
         let enrolled = fleet.covey("enroll", "--remote-shell", through)
         try #require(enrolled.status == 0, "\(enrolled.output)")
         for host in fleet.hosts { fleet.start(host) }
@@ -29,32 +29,32 @@ import Testing
 
         func covey(on machine: String, _ words: [String]) -> Subprocess {
             let command = "PATH=$0/bin:$PATH; cd $0; exec covey \"$@\" -f cluster.yaml --state-dir \(machine)"
-            return Subprocess.run("/bin/sh", ["-c", command + " 2>&1", fleet.folder] + words)
+            return Subprocess.run("/bin/sh", ["-c", command + " 2>&1", fleet.directory] + words)
         }
         /// On a machine that has the inventory and nothing else.
         func colleague(_ words: String...) -> Subprocess { covey(on: "colleague", words) }
         let before = fleet.text("n1/etc/covey/agent/ca.crt")
         let taken = colleague("enroll", "--remote-shell", through)
         #expect(taken.status == 3 && taken.output.contains("this host is already enrolled with"), "\(taken.output)")
-        #expect(fleet.text("n1/etc/covey/agent/ca.crt") == before && !FileSystem.exists(fleet.folder + "/colleague/main/pki"))
+        #expect(fleet.text("n1/etc/covey/agent/ca.crt") == before && !FileSystem.exists(fleet.directory + "/colleague/main/pki"))
         let refused = colleague("certs", "renew", "n1")
         #expect(refused.status != 0 && refused.output.contains("covey operator request"), "\(refused.output)")
 
-        let stranger = colleague("env")
-        #expect(stranger.status == 3 && stranger.output.contains("covey operator request"), "\(stranger.output)")
+        let outsider = colleague("env")
+        #expect(outsider.status == 3 && outsider.output.contains("covey operator request"), "\(outsider.output)")
 
         // Another name for a host is no order it takes: refused before anything is claimed.
         let right = fleet.text("cluster.yaml")
         let renamed = right.replacing("    n2:", with: "    m2:")
-        try FileSystem.write(Array(renamed.utf8), to: fleet.folder + "/cluster.yaml", mode: 0o600)
+        try FileSystem.write(Array(renamed.utf8), to: fleet.directory + "/cluster.yaml", mode: 0o600)
         let other = fleet.covey("apply")
         #expect(other.status == 3 && other.output.contains("was enrolled as n2"), "\(other.output)")
-        try FileSystem.write(Array(right.utf8), to: fleet.folder + "/cluster.yaml", mode: 0o600)
+        try FileSystem.write(Array(right.utf8), to: fleet.directory + "/cluster.yaml", mode: 0o600)
         let again = fleet.covey("apply", "-o", "json")
         #expect(again.status == 0 && again.output.contains("\"kind\": \"nothing\""), "\(again.output)")
 
         // Half a copy of the folder: an enrolment makes what is missing, and what that certifies no member would take.
-        let copied = Subprocess.run("/bin/sh", ["-c", "cd $0; cp -a state half; rm half/main/pki/peer-ca.*", fleet.folder])
+        let copied = Subprocess.run("/bin/sh", ["-c", "cd $0; cp -a state half; rm half/main/pki/peer-ca.*", fleet.directory])
         try #require(copied.status == 0)
         #expect(covey(on: "half", ["enroll", "n4", "--remote-shell", through]).status == 0)
         let foreign = covey(on: "half", ["certs", "renew", "n1"])
@@ -69,7 +69,7 @@ import Testing
                 covey operator request alice -f cluster.yaml --state-dir colleague > request
                 covey operator add request -f cluster.yaml --state-dir state > grant
                 covey operator accept grant -f cluster.yaml --state-dir colleague
-                """, fleet.folder,
+                """, fleet.directory,
             ])
         try #require(granted.status == 0, "\(granted.output)")
         let renewed = colleague("certs", "renew", "n2")
@@ -79,17 +79,17 @@ import Testing
         #expect(colleague("ca", "distribute").status == 3)
 
         let inventory = try InventoryFile.parse(Array(fleet.inventory(Self.holders).utf8), "test").inventory
-        func shakes(_ certificate: String, _ port: (Inventory.Host) -> Int, _ authority: String) -> String {
+        func shakes(_ certificate: String, _ port: (Inventory.Host) -> Int, _ ca: String) -> String {
             let host = inventory.hosts[0]
             let probe = HandshakeProbe(
-                trustedCA: "\(fleet.folder)/n1/etc/covey/main/tls/\(authority)-ca.crt", certificate: certificate + ".crt",
+                trustedCA: "\(fleet.directory)/n1/etc/covey/main/tls/\(ca)-ca.crt", certificate: certificate + ".crt",
                 key: certificate + ".key")
             do throws(HandshakeProbe.Failure) {
-                _ = try probe.shakePatiently(host.address, port(host), name: host.address)
+                _ = try probe.handshakeWithRetries(host.address, port(host), name: host.address)
                 return "ok"
             } catch { return error.description }
         }
-        let alice = fleet.folder + "/colleague/main/client/client"
+        let alice = fleet.directory + "/colleague/main/client/client"
         #expect(shakes(alice, \.clientPort, "client") == "ok")
         let revoked = fleet.covey("operator", "revoke", "alice")
         #expect(revoked.status == 0, "\(revoked.output)")
@@ -99,7 +99,7 @@ import Testing
         #expect(fleet.covey("operator", "ls", "-o", "json").output.contains("\"operators\""))
 
         // What a host that is taken away had.
-        let old = fleet.folder + "/old-peer"
+        let old = fleet.directory + "/old-peer"
         for end in [".crt", ".key"] {
             try FileSystem.write(Array(fleet.text("n2/etc/covey/main/tls/peer\(end)").utf8), to: old + end, mode: 0o600)
         }

@@ -31,25 +31,25 @@ import Testing
                 ledger: token.map { PrettyJSON.text(ledger(["kv1", "kv2"], token: $0).json) } ?? "", voided: voided)
         }
         let down = MemberView(health: .unreachable("refused"), facts: nil)
-        var view = Fleet.View(
+        var view = Fleet.Observation(
             agents: ["kv1": agent("main-1"), "kv2": agent("main-0"), "kv3": agent(nil, voided: ["main-0", "main-1"])],
             members: ["kv1": MemberView(health: .healthy, facts: nil), "kv2": down])
-        #expect(!view.isVoid(ledger(["kv1"], token: "main-1")))
-        #expect(view.isVoid(ledger(["kv1"], token: "main-0")))
+        #expect(!view.isDiscarded(ledger(["kv1"], token: "main-1")))
+        #expect(view.isDiscarded(ledger(["kv1"], token: "main-0")))
         view.members["kv1"] = down
-        #expect(view.isVoid(ledger(["kv1"], token: "main-1")))
-        #expect(!view.isVoid(ledger(["kv1"], token: "main-2")))
+        #expect(view.isDiscarded(ledger(["kv1"], token: "main-1")))
+        #expect(!view.isDiscarded(ledger(["kv1"], token: "main-2")))
     }
 
     @Test func `only a signed replacement record discards a healthy cluster`() {
         let live = ledger(["kv1", "kv2", "kv3"], token: "main-1")
         var forged = ledger(["kv3"], token: "main-2")
         forged.replaced = [Ledger.Predecessor(token: live.token, notice: "x", certificate: "x")]
-        var view = Fleet.View(
+        var view = Fleet.Observation(
             agents: ["kv1": .init(ledger: live.json.text()), "kv3": .init(ledger: forged.json.text())],
             members: ["kv1": MemberView(health: .healthy, facts: nil)])
-        #expect(!view.isVoid(live))
+        #expect(!view.isDiscarded(live))
         view.signedAsReplaced = [live.token]
-        #expect(view.isVoid(live))
+        #expect(view.isDiscarded(live))
     }
 }

@@ -30,23 +30,23 @@ import Testing
         """
     private static let walked = text.replacing("engine: etcd", with: "engine: covey")
 
-    private let folder = temporaryFolder("adopted")
-    private let backend = RememberingBackend()
-    private let keeper: HostKeeper
+    private let directory = temporaryDirectory("adopted")
+    private let backend = RecordingBackend()
+    private let keeper: HostState
     private let header = AgentPB.StepHeader(cluster: "main", operation: "a", epoch: 1)
-    private var configuration: String { folder + "/etc/covey/main/server.yaml" }
-    private var units: ForeignUnits { ForeignUnits(folders: keeper.folders) }
+    private var configuration: String { directory + "/etc/covey/main/server.yaml" }
+    private var units: AdoptedUnitRegistry { AdoptedUnitRegistry(directories: keeper.directories) }
 
     init() throws {
         backend.name = "systemd"
-        keeper = HostKeeper(AgentFolders(root: folder), HostRecord(name: "kv1", address: "10.0.0.1", port: 2378), backend)
-        _ = try keeper.claim(
+        keeper = HostState(AgentPaths(root: directory), HostRecord(name: "kv1", address: "10.0.0.1", port: 2378), backend)
+        _ = try keeper.acquireLock(
             AgentPB.ClaimRequest(cluster: "main", operation: AgentPB.Operation(id: "a", kind: "adopt", epoch: 1)))
         var ledger = Ledger.pending(try inventory(Self.text), token: "main-1")
         ledger.state = .active
         for index in ledger.members.indices { ledger.members[index].wasStarted = true }
         _ = try keeper.writeLedger(AgentPB.WriteLedgerRequest(header: header, ledger: ledger.json.text()))
-        try FileSystem.makeDirectories(folder + "/var/lib/etcd/default/member/wal")
+        try FileSystem.makeDirectories(directory + "/var/lib/etcd/default/member/wal")
         // Our own unit, which does not run; etcd's is looked at from the first rendering on.
         try render(Self.text)
         backend.process = 4711
@@ -58,8 +58,8 @@ import Testing
 
     @Test func `an adopted member gets records but no server configuration`() throws {
         #expect(units.name("main") == "etcd.service")
-        #expect(!FileSystem.exists(configuration) && FileSystem.exists(folder + "/etc/covey/main/cluster.yaml"))
-        #expect(!backend.told.contains { ["start", "stop", "restart", "mask"].contains($0) }, "\(backend.told)")
+        #expect(!FileSystem.exists(configuration) && FileSystem.exists(directory + "/etc/covey/main/cluster.yaml"))
+        #expect(!backend.calls.contains { ["start", "stop", "restart", "mask"].contains($0) }, "\(backend.calls)")
         let seen = try keeper.observe("main")
         #expect(seen.hasData && !seen.needsRestart)
         #expect(seen.differences.filter { $0.kind == .file && !$0.what.contains("client") } == [])
@@ -79,7 +79,7 @@ import Testing
         backend.process = 0
         try render(Self.walked)
         #expect(units.name("main") == nil && FileSystem.exists(configuration))
-        let tmpfiles = folder + "/etc/tmpfiles.d/covey-main.conf"
+        let tmpfiles = directory + "/etc/tmpfiles.d/covey-main.conf"
         #expect(FileSystem.exists(tmpfiles))
         try render(Self.text)
         #expect(units.name("main") == "etcd.service")
@@ -88,18 +88,18 @@ import Testing
     }
 
     @Test func `a fenced unit gets an unsatisfiable start condition, which unfencing removes`() throws {
-        let dropIn = folder + "/etc/systemd/system/etcd.service.d/50-covey.conf"
+        let dropIn = directory + "/etc/systemd/system/etcd.service.d/50-covey.conf"
         try units.setFenced("etcd.service", "main", true)
         #expect(units.isFenced("etcd.service"))
         #expect(String(decoding: try FileSystem.read(dropIn), as: UTF8.self).contains("\nConditionPathExists=/etc/covey/main/"))
         try units.setFenced("etcd.service", "main", false)
-        #expect(!units.isFenced("etcd.service") && !FileSystem.exists(folder + "/etc/systemd/system/etcd.service.d"))
+        #expect(!units.isFenced("etcd.service") && !FileSystem.exists(directory + "/etc/systemd/system/etcd.service.d"))
     }
 
     @Test func `a configuration file is parsed as etcd parses it`() throws {
         let text = "name: kv1\nlisten-client-urls: https://a:1\nclient-transport-security:\n  cert-file: /a\n  client-cert-auth: true\n"
         #expect(
-            try AdoptedHost.settings(Array(text.utf8)) == [
+            try AdoptionHostCommand.settings(Array(text.utf8)) == [
                 "name": "kv1", "listen-client-urls": "https://a:1", "client-transport-security.cert-file": "/a",
                 "client-transport-security.client-cert-auth": "true",
             ])

@@ -18,25 +18,25 @@ import Testing
 @Suite struct HostDriftTests {
     private static let text = "metadata: {name: main}\nspec:\n  hosts:\n    kv1: 10.0.0.1\n    kv2: 10.0.0.2\n    kv3: 10.0.0.3\n"
 
-    private let folder = temporaryFolder("drift")
-    private let backend = RememberingBackend()
-    private let keeper: HostKeeper
+    private let directory = temporaryDirectory("drift")
+    private let backend = RecordingBackend()
+    private let keeper: HostState
     private let header = AgentPB.StepHeader(cluster: "main", operation: "a", epoch: 1)
-    private var configuration: String { folder + "/etc/covey/main/server.yaml" }
-    private var dropIn: String { folder + "/etc/systemd/system/covey-server@main.service.d/50-inventory.conf" }
+    private var configuration: String { directory + "/etc/covey/main/server.yaml" }
+    private var dropIn: String { directory + "/etc/systemd/system/covey-server@main.service.d/50-inventory.conf" }
 
     /// A member that runs, with all its files.
     init() throws {
         backend.name = "systemd"
-        keeper = HostKeeper(AgentFolders(root: folder), HostRecord(name: "kv1", address: "10.0.0.1", port: 2378), backend)
-        _ = try keeper.claim(
+        keeper = HostState(AgentPaths(root: directory), HostRecord(name: "kv1", address: "10.0.0.1", port: 2378), backend)
+        _ = try keeper.acquireLock(
             AgentPB.ClaimRequest(cluster: "main", operation: AgentPB.Operation(id: "a", kind: "apply", epoch: 1)))
         let inventory = try inventory(Self.text)
         var ledger = Ledger.pending(inventory, token: "main-1")
         ledger.state = .active
         for index in ledger.members.indices { ledger.members[index].wasStarted = true }
         _ = try keeper.writeLedger(AgentPB.WriteLedgerRequest(header: header, ledger: ledger.json.text()))
-        try FileSystem.makeDirectories(folder + "/var/lib/covey/main/member/wal")
+        try FileSystem.makeDirectories(directory + "/var/lib/covey/main/member/wal")
         try render()
         backend.process = 4711
         #expect(try files() == [])
@@ -87,7 +87,7 @@ import Testing
 
     @Test func `a missing file and an overriding unit are repaired without deleting anything`() throws {
         unlink(configuration)
-        let units = folder + "/etc/systemd/system"
+        let units = directory + "/etc/systemd/system"
         try write("[Service]\nExecStart=/bin/true\n", to: units + "/covey-server@main.service")
         #expect(
             try files().map(\.what) == [
@@ -102,7 +102,7 @@ import Testing
     }
 
     @Test func `host-specific settings are kept, reported, and activated by apply`() throws {
-        let place = folder + "/etc/covey/main/server.d/10-site.yaml"
+        let place = directory + "/etc/covey/main/server.d/10-site.yaml"
         try write("log-level: debug\npeer-transport-security:\n  allowed-cn: \"a b\"\n", to: place)
         #expect(try files().first?.lines.prefix(2) == ["- log-level: \"info\"", "+ log-level: debug"])
         #expect(try keeper.observe("main").needsRestart)
@@ -128,19 +128,21 @@ import Testing
         }
         // What the server itself would refuse.
         try write("no-such-setting: 1\n", to: place)
-        keeper.refusal = { String(decoding: $0, as: UTF8.self).contains("no-such") ? "there is no setting no-such-setting" : nil }
+        keeper.validateConfiguration = {
+            String(decoding: $0, as: UTF8.self).contains("no-such") ? "there is no setting no-such-setting" : nil
+        }
         #expect(throws: GRPCStatus.self) { try render() }
         #expect(try read(configuration) == written)
     }
 
     @Test(.enabled(if: geteuid() == 0)) func `wrong file permissions and ownership are detected and repaired`() throws {
-        let data = folder + "/var/lib/covey/main/member"
+        let data = directory + "/var/lib/covey/main/member"
         keeper.serverOwner = (4711, 4711)
         try render()
         #expect(try files() == [])
         // Put back by root, as `cp -r` does it, and closed by `chmod -R`.
         try write("x", to: data + "/wal/0.wal")
-        for path in [folder + "/etc/covey/main", configuration] { chmod(path, 0o700) }
+        for path in [directory + "/etc/covey/main", configuration] { chmod(path, 0o700) }
         let found = try files().map(\.what)
         #expect(
             found == [
@@ -156,11 +158,11 @@ import Testing
     @Test func `data that is older than the acknowledged writes is reported`() throws {
         let hosted = keeper.cluster("main")
         #expect(try keeper.observe("main").troubles == [])
-        try write("7\n", to: folder + "/var/lib/covey/main/member/silent")
+        try write("7\n", to: directory + "/var/lib/covey/main/member/silent")
         let seen = try keeper.observe("main").troubles
         #expect(seen.map(\.name) == ["data.old"] && seen[0].remedy.contains("covey recover plan"), "\(seen)")
-        hosted.health.tell(try keeper.observe("main"))
-        #expect(hosted.told.contains("data.old"))
+        hosted.health.logChanges(try keeper.observe("main"))
+        #expect(hosted.loggedFindings.contains("data.old"))
     }
 
     @Test func `a plan shows its changes in advance`() throws {
@@ -180,35 +182,35 @@ import Testing
     }
 
     @Test func `missing data under a running server is logged once, and again when resolved`() throws {
-        let data = folder + "/var/lib/covey/main/member"
+        let data = directory + "/var/lib/covey/main/member"
         #expect(try keeper.observe("main").troubles == [])
         rename(data, data + ".away")
         let seen = try keeper.observe("main")
         #expect(seen.troubles.map(\.name) == ["data.gone"] && seen.troubles[0].evidence.contains("the server is still running"))
-        keeper.cluster("main").health.tell(seen)
-        #expect(keeper.cluster("main").told.contains("data.gone") == true)
+        keeper.cluster("main").health.logChanges(seen)
+        #expect(keeper.cluster("main").loggedFindings.contains("data.gone") == true)
         rename(data + ".away", data)
-        keeper.cluster("main").health.tell(try keeper.observe("main"))
-        #expect(keeper.cluster("main").told.contains("data.gone") == false)
+        keeper.cluster("main").health.logChanges(try keeper.observe("main"))
+        #expect(keeper.cluster("main").loggedFindings.contains("data.gone") == false)
     }
 
     @Test func `quarantined data is reported as missing only after the operation has ended`() throws {
-        let data = folder + "/var/lib/covey/main/member"
+        let data = directory + "/var/lib/covey/main/member"
         backend.process = 0
         rename(data, data + ".removed")
         #expect(try keeper.observe("main").troubles == [])
-        _ = try keeper.release(AgentPB.ReleaseRequest(header: header, state: "done"))
+        _ = try keeper.releaseLock(AgentPB.ReleaseRequest(header: header, state: "done"))
         #expect(try keeper.observe("main").troubles.map(\.name) == ["data.gone"])
     }
 
     // MARK: Plans
 
-    private func plan(_ change: (inout [String: ChangePlan.Seen]) -> Void) throws -> ChangePlan {
+    private func plan(_ change: (inout [String: ChangePlan.ObservedState]) -> Void) throws -> ChangePlan {
         let inventory = try inventory(Self.text)
         var ledger = Ledger.pending(inventory, token: "main-1")
         ledger.state = .active
         for index in ledger.members.indices { ledger.members[index].wasStarted = true }
-        var seen: [String: ChangePlan.Seen] = [:]
+        var seen: [String: ChangePlan.ObservedState] = [:]
         for host in inventory.hosts {
             seen[host.name] = .init(ledger: ledger, hasData: true, isHealthy: true, inventoryDigest: inventory.digest.hex)
         }
@@ -228,7 +230,7 @@ import Testing
             ]
             seen["kv3"]?.needsRestart = true
         }
-        #expect(masked.steps.map(\.action) == [.render, .mend("kv2", Mending(certificates: true, unit: true)), .restart])
+        #expect(masked.steps.map(\.action) == [.render, .repair("kv2", HostRepair(certificates: true, unit: true)), .restart])
     }
 
     @Test func `drift that apply cannot repair is not reported as healthy`() throws {

@@ -15,7 +15,7 @@ import Testing
 @testable import Host
 
 /// Writes a word into a file of the cluster's records.
-private struct Remember: HostOrder {
+private struct Remember: AgentCommand {
     static let name = "remember"
     var word: String
 
@@ -27,42 +27,42 @@ private struct Remember: HostOrder {
     var json: JSONValue { .object([.init("word", .string(word))]) }
 }
 
-private func file(_ host: HostKeeper, _ cluster: String) -> String { host.folders.records(cluster) + "/word" }
-private func read(_ host: HostKeeper, _ cluster: String) -> String {
+private func file(_ host: HostState, _ cluster: String) -> String { host.directories.records(cluster) + "/word" }
+private func read(_ host: HostState, _ cluster: String) -> String {
     (try? FileSystem.read(file(host, cluster))).map { String(decoding: $0, as: UTF8.self) } ?? ""
 }
 
-private struct RememberStep: OrderedStep, HostStep {
+private struct RememberStep: JSONCommandStep, HostStep {
     typealias Order = Remember
 
-    private let order: Authorised<Ordered<Remember>>
-    private let host: HostKeeper
+    private let order: AuthorizedRequest<CommandRequest<Remember>>
+    private let host: HostState
 
-    init(_ order: Authorised<Ordered<Remember>>, _ host: HostKeeper) { (self.order, self.host) = (order, host) }
+    init(_ order: AuthorizedRequest<CommandRequest<Remember>>, _ host: HostState) { (self.order, self.host) = (order, host) }
 
-    func look() -> String? { read(host, order.cluster) == order.wanted().word ? "known" : nil }
+    func alreadyDone() -> String? { read(host, order.cluster) == order.wanted().word ? "known" : nil }
     func act() throws(GRPCStatus) -> String {
         try host.perform { () throws(SystemError) in
             try FileSystem.write(Array(order.wanted().word.utf8), to: file(host, order.cluster), mode: 0o600)
         }
         return "learnt \(order.wanted().word)"
     }
-    func prove() throws(GRPCStatus) {
+    func verify() throws(GRPCStatus) {
         guard read(host, order.cluster) != "lost" else { throw GRPCStatus(.dataLoss, "it does not stay there") }
     }
     var facts: JSONValue { .object([.init("length", .number(order.wanted().word.count))]) }
 }
 
 /// The same as a long step, beside the host's thread.
-private struct LongRememberStep: OrderedStep, LongHostStep {
+private struct LongRememberStep: JSONCommandStep, LongRunningStep {
     typealias Order = Remember
 
-    private let order: Authorised<Ordered<Remember>>
-    private let host: HostKeeper
+    private let order: AuthorizedRequest<CommandRequest<Remember>>
+    private let host: HostState
 
-    init(_ order: Authorised<Ordered<Remember>>, _ host: HostKeeper) { (self.order, self.host) = (order, host) }
+    init(_ order: AuthorizedRequest<CommandRequest<Remember>>, _ host: HostState) { (self.order, self.host) = (order, host) }
 
-    func look() -> String? { read(host, order.cluster) == order.wanted().word ? "known" : nil }
+    func alreadyDone() -> String? { read(host, order.cluster) == order.wanted().word ? "known" : nil }
     func begin() -> String { order.wanted().word }
     static func work(_ plan: String) async throws(GRPCStatus) -> [UInt8] {
         if plan == "nothing" { throw GRPCStatus(.unavailable, "there is nothing to learn") }
@@ -74,7 +74,7 @@ private struct LongRememberStep: OrderedStep, LongHostStep {
     }
 }
 
-private enum RememberQuestion: OrderedQuestion {
+private enum RememberRequest: JSONCommandQuery {
     typealias Order = Remember
 
     static func facts(
@@ -85,25 +85,25 @@ private enum RememberQuestion: OrderedQuestion {
 }
 
 @Suite struct HostStepTests {
-    private let keeper: HostKeeper
+    private let keeper: HostState
     private let header = AgentPB.StepHeader(cluster: "main", operation: "a", epoch: 1)
 
     init() throws {
-        keeper = HostKeeper(
-            AgentFolders(root: temporaryFolder("step")), HostRecord(name: "kv1", address: "10.0.0.1", port: 2378), RememberingBackend())
+        keeper = HostState(
+            AgentPaths(root: temporaryDirectory("step")), HostRecord(name: "kv1", address: "10.0.0.1", port: 2378), RecordingBackend())
     }
 
     private func claim(epoch: UInt64 = 1, takeOver: Bool = false) throws {
         let operation = AgentPB.Operation(id: "a", kind: "apply", epoch: epoch)
-        #expect(try keeper.claim(AgentPB.ClaimRequest(cluster: "main", operation: operation, takeOver: takeOver)).isGranted)
+        #expect(try keeper.acquireLock(AgentPB.ClaimRequest(cluster: "main", operation: operation, takeOver: takeOver)).isGranted)
     }
 
-    private func remember(_ word: String, by caller: String = "operator") throws(GRPCStatus) -> OrderAnswer {
-        try keeper.carryOut(RememberStep.self, Ordered(Remember(word), header: header), by: caller)
+    private func remember(_ word: String, by caller: String = "operator") throws(GRPCStatus) -> CommandResponse {
+        try keeper.runStep(RememberStep.self, CommandRequest(Remember(word), header: header), by: caller)
     }
 
     private var phases: [String] {
-        StepJournal.tail(keeper.folders.journal("main"), 10).compactMap { line in
+        StepJournal.tail(keeper.directories.journal("main"), 10).compactMap { line in
             guard let json = try? JSONValue(parsing: line), json["step"]?.string == "remember" else { return nil }
             return json["phase"]?.string
         }
@@ -133,15 +133,15 @@ private enum RememberQuestion: OrderedQuestion {
     }
 
     @Test func `a JSON command round-trips, and an invalid one is rejected`() throws {
-        let sent = Ordered(Remember("salt"), header: header)
-        #expect(try Ordered<Remember>(decoding: sent.encoded()) == sent)
-        #expect(Ordered<Remember>.method.path == "/coveyagentpb.Orders/remember")
-        let answer = OrderAnswer(isChanged: true, evidence: "x", facts: .object([.init("a", .number(1))]))
-        #expect(try OrderAnswer(decoding: answer.encoded()) == answer)
+        let sent = CommandRequest(Remember("salt"), header: header)
+        #expect(try CommandRequest<Remember>(decoding: sent.encoded()) == sent)
+        #expect(CommandRequest<Remember>.method.path == "/coveyagentpb.Orders/remember")
+        let response = CommandResponse(isChanged: true, evidence: "x", facts: .object([.init("a", .number(1))]))
+        #expect(try CommandResponse(decoding: response.encoded()) == response)
         try claim()
-        var empty = Ordered<Remember>()
+        var empty = CommandRequest<Remember>()
         empty.header = header
-        #expect(throws: GRPCStatus.self) { try keeper.carryOut(RememberStep.self, empty, by: "operator") }
+        #expect(throws: GRPCStatus.self) { try keeper.runStep(RememberStep.self, empty, by: "operator") }
         #expect(phases == [], "nothing was begun")
     }
 
@@ -151,40 +151,40 @@ private enum RememberQuestion: OrderedQuestion {
         service.begin()
         let caller = AuditCaller(name: "operator", address: "10.0.0.9")
         let header = header
-        func remember(_ word: String) async throws(GRPCStatus) -> OrderAnswer {
-            try await service.carryOut(LongRememberStep.self, Ordered(Remember(word), header: header), by: caller)
+        func remember(_ word: String) async throws(GRPCStatus) -> CommandResponse {
+            try await service.runLongStep(LongRememberStep.self, CommandRequest(Remember(word), header: header), by: caller)
         }
-        #expect(try await remember("salt") == OrderAnswer(isChanged: true, evidence: "learnt"))
-        #expect(try await remember("salt") == OrderAnswer(isChanged: false, evidence: "known"))
+        #expect(try await remember("salt") == CommandResponse(isChanged: true, evidence: "learnt"))
+        #expect(try await remember("salt") == CommandResponse(isChanged: false, evidence: "known"))
         await #expect(throws: GRPCStatus(.unavailable, "there is nothing to learn")) { try await remember("nothing") }
         #expect(try await remember("pepper").isChanged, "one that failed is not in the way of the next")
-        let known = try await RememberQuestion.answer(Ordered(Remember("pepper"), header: header), caller, service)
+        let known = try await RememberRequest.respond(CommandRequest(Remember("pepper"), header: header), caller, service)
         #expect(known.facts == .bool(true))
-        await #expect(throws: GRPCStatus.self) { try await RememberQuestion.answer(Ordered(), caller, service) }
-        let seen = await service.host { (phases: StepJournal.tail($0.folders.journal("main"), 1), open: $0.cluster("main").longSteps) }
+        await #expect(throws: GRPCStatus.self) { try await RememberRequest.respond(CommandRequest(), caller, service) }
+        let seen = await service.host { (phases: StepJournal.tail($0.directories.journal("main"), 1), open: $0.cluster("main").longSteps) }
         #expect(seen.phases.first?.contains("\"phase\":\"done\"") == true && seen.open.isEmpty)
     }
 
     @Test func `an operation's progress is available while it is open`() throws {
-        func news(_ number: Int64, _ waiting: String, of operation: String = "a") throws -> OperationNews {
-            var news = OperationNews()
+        func news(_ number: Int64, _ waiting: String, of operation: String = "a") throws -> OperationStatus {
+            var news = OperationStatus()
             (news.operation, news.number, news.waiting) = (operation, number, waiting)
-            news.note(.init("QUORUM", .waits, "there was an election 3 s ago"))
-            news.note(.init("QUORUM", .passed, String(repeating: "x", count: 9_000)))
-            return try #require(OperationNews(news.json))
+            news.record(.init("QUORUM", .waits, "there was an election 3 s ago"))
+            news.record(.init("QUORUM", .passed, String(repeating: "x", count: 9_000)))
+            return try #require(OperationStatus(news.json))
         }
-        func known() throws -> OperationNews? { try keeper.observe("main").operation?.parsedNews }
+        func known() throws -> OperationStatus? { try keeper.observe("main").operation?.parsedStatus }
         let hosted = keeper.cluster("main")
-        #expect(throws: GRPCStatus.self) { try hosted.take(try news(1, "early"), from: "operator") }
+        #expect(throws: GRPCStatus.self) { try hosted.updateProgress(try news(1, "early"), from: "operator") }
         try claim()
         #expect(try known() == nil)
-        try hosted.take(try news(2, "kv4 has not caught up yet"), from: "operator")
-        try hosted.take(try news(1, "overtaken"), from: "operator")
+        try hosted.updateProgress(try news(2, "kv4 has not caught up yet"), from: "operator")
+        try hosted.updateProgress(try news(1, "overtaken"), from: "operator")
         #expect(try known()?.waiting == "kv4 has not caught up yet")
-        #expect(try known()?.gates.map(\.state) == [.passed] && known()?.gates.first?.seen.count == 500)
-        #expect(throws: GRPCStatus.self) { try hosted.take(try news(3, "", of: "b"), from: "operator") }
-        #expect(throws: GRPCStatus.self) { try hosted.take(try news(3, "false"), from: "agent:kv2") }
-        _ = try keeper.release(AgentPB.ReleaseRequest(header: header, state: "done"), by: "operator")
+        #expect(try known()?.checks.map(\.state) == [.passed] && known()?.checks.first?.details.count == 500)
+        #expect(throws: GRPCStatus.self) { try hosted.updateProgress(try news(3, "", of: "b"), from: "operator") }
+        #expect(throws: GRPCStatus.self) { try hosted.updateProgress(try news(3, "false"), from: "agent:kv2") }
+        _ = try keeper.releaseLock(AgentPB.ReleaseRequest(header: header, state: "done"), by: "operator")
         #expect(try known() == nil)
     }
 }

@@ -13,7 +13,7 @@ import Testing
 @testable import Planner
 
 @Suite struct LocalPlanTests {
-    private typealias Found = LocalPlan.Found
+    private typealias Found = LocalPlan.MemberData
 
     private func ledger(_ state: Ledger.State, started: [String] = ["m1", "m2", "m3"]) throws -> Ledger {
         var ledger = Ledger.pending(try inventory(threeMembers), token: "t-1")
@@ -22,13 +22,13 @@ import Testing
         return ledger
     }
 
-    private func found(_ names: String..., token: String = "t-1") -> [String: LocalPlan.Found] {
-        var all = ["m1", "m2", "m3"].reduce(into: [:]) { $0[$1] = LocalPlan.Found(hasData: false, token: nil) }
-        for name in names { all[name] = LocalPlan.Found(hasData: true, token: token) }
+    private func found(_ names: String..., token: String = "t-1") -> [String: LocalPlan.MemberData] {
+        var all = ["m1", "m2", "m3"].reduce(into: [:]) { $0[$1] = LocalPlan.MemberData(hasData: false, token: nil) }
+        for name in names { all[name] = LocalPlan.MemberData(hasData: true, token: token) }
         return all
     }
 
-    private func refusal(_ ledger: Ledger?, _ found: [String: LocalPlan.Found], of yaml: String = threeMembers) throws -> String? {
+    private func refusal(_ ledger: Ledger?, _ found: [String: LocalPlan.MemberData], of yaml: String = threeMembers) throws -> String? {
         let inventory = try inventory(yaml)
         do throws(LocalPlan.Refusal) {
             let plan = try LocalPlan.decide(inventory, ledger, found)
@@ -58,7 +58,7 @@ import Testing
 
     @Test func `data of another incarnation is not started`() throws {
         var state = found("m1", "m2")
-        state["m3"] = LocalPlan.Found(hasData: true, token: "t-0")
+        state["m3"] = LocalPlan.MemberData(hasData: true, token: "t-0")
         let plan = try LocalPlan.decide(inventory(threeMembers), ledger(.active), state)
         #expect(plan.members == ["m1", "m2"] && plan.leftOut.first?.reason.contains("another cluster") == true)
     }
@@ -125,11 +125,11 @@ import Testing
     @Test func `generations count the inventories that were in effect`() throws {
         var ledger = Ledger.pending(try inventory(threeMembers), token: "t-1")
         #expect(ledger.generation == 1)
-        ledger.take(try inventory(threeMembers))
+        ledger.adopt(try inventory(threeMembers))
         #expect(ledger.generation == 1)
-        ledger.take(try inventory(threeMembers + "  log: {level: debug}\n"))
+        ledger.adopt(try inventory(threeMembers + "  log: {level: debug}\n"))
         #expect(ledger.generation == 2)
-        ledger.take(try inventory((threeMembers + "  log: {level: warn}\n").replacing("{name: t}", with: "{name: t, generation: 9}")))
+        ledger.adopt(try inventory((threeMembers + "  log: {level: warn}\n").replacing("{name: t}", with: "{name: t, generation: 9}")))
         #expect(ledger.generation == 9)
     }
 }

@@ -17,9 +17,9 @@ import Testing
 @testable import Planner
 
 /// A program that reports its version.
-private func program(_ folder: String, _ version: String = "1.2.3", padding: String = "") throws -> String {
-    let path = "\(folder)/covey-\(version)-\(padding.count)"
-    try FileSystem.makeDirectories(folder)
+private func program(_ directory: String, _ version: String = "1.2.3", padding: String = "") throws -> String {
+    let path = "\(directory)/covey-\(version)-\(padding.count)"
+    try FileSystem.makeDirectories(directory)
     try FileSystem.write(Array("#!/bin/sh\necho 'covey \(version) (etcd API 3.6.0)'\n# \(padding)\n".utf8), to: path, mode: 0o755)
     return path
 }
@@ -50,14 +50,14 @@ private func program(_ folder: String, _ version: String = "1.2.3", padding: Str
         let back = try #require(PublicKeyText.key(line))
         let bytes = Array(good.text.utf8)
         let signature = try DetachedSignature.make(key, bytes)
-        #expect(DetachedSignature.holds(back, bytes, signature))
+        #expect(DetachedSignature.isValid(back, bytes, signature))
         for index in [0, 31, 63] {
             var changed = signature
             changed[index] ^= 1
-            #expect(!DetachedSignature.holds(back, bytes, changed))
+            #expect(!DetachedSignature.isValid(back, bytes, changed))
         }
-        #expect(!DetachedSignature.holds(back, bytes + [0], signature) && !DetachedSignature.holds(back, bytes, []))
-        #expect(!DetachedSignature.holds(try PrivateKey.generate(.ed25519), bytes, signature))
+        #expect(!DetachedSignature.isValid(back, bytes + [0], signature) && !DetachedSignature.isValid(back, bytes, []))
+        #expect(!DetachedSignature.isValid(try PrivateKey.generate(.ed25519), bytes, signature))
         #expect(throws: PKIError.self) { try DetachedSignature.make(try PrivateKey.generate(), bytes) }
         for text in ["", "ed25519:", "ed25519:AAAA", "rsa:" + line.dropFirst(8), line + "AAAA"] {
             #expect(PublicKeyText.key(text) == nil, "\(text)")
@@ -67,25 +67,25 @@ private func program(_ folder: String, _ version: String = "1.2.3", padding: Str
     }
 
     @Test func `OpenSSL's command agrees with our signatures`() throws {
-        let folder = temporaryFolder("openssl")
+        let directory = temporaryDirectory("openssl")
         let key = try PrivateKey.generate(.ed25519)
         let bytes = Array(good.text.utf8)
-        try FileSystem.write(key.publicPEM, to: folder + "/key.pem", mode: 0o600)
-        try FileSystem.write(bytes, to: folder + "/text", mode: 0o600)
-        try FileSystem.write(try DetachedSignature.make(key, bytes), to: folder + "/sig", mode: 0o600)
+        try FileSystem.write(key.publicPEM, to: directory + "/key.pem", mode: 0o600)
+        try FileSystem.write(bytes, to: directory + "/text", mode: 0o600)
+        try FileSystem.write(try DetachedSignature.make(key, bytes), to: directory + "/sig", mode: 0o600)
         let words = ["pkeyutl", "-verify", "-pubin", "-inkey", "key.pem", "-rawin", "-in", "text", "-sigfile", "sig"]
-        let result = Subprocess.run("/bin/sh", ["-c", "cd \(folder) && openssl \(words.joined(separator: " "))"])
+        let result = Subprocess.run("/bin/sh", ["-c", "cd \(directory) && openssl \(words.joined(separator: " "))"])
         #expect(result.status == 0, "\(result.output)")
     }
 }
 
-@Suite struct SlotStoreTests {
-    private let folder = temporaryFolder("slots")
-    private var store: SlotStore { SlotStore(folder + "/versions") }
+@Suite struct ReleaseStoreTests {
+    private let directory = temporaryDirectory("slots")
+    private var store: ReleaseStore { ReleaseStore(directory + "/versions") }
 
-    private func manifest(_ path: String) throws -> ArtifactManifest { try OperatorArtifact.describe(path) }
+    private func manifest(_ path: String) throws -> ArtifactManifest { try ReleaseArtifact.describe(path) }
 
-    private func send(_ path: String, _ store: SlotStore) throws -> ArtifactManifest {
+    private func send(_ path: String, _ store: ReleaseStore) throws -> ArtifactManifest {
         let manifest = try manifest(path)
         let bytes = try FileSystem.read(path)
         var received = try store.begin(manifest, [])
@@ -96,50 +96,50 @@ private func program(_ folder: String, _ version: String = "1.2.3", padding: Str
     }
 
     @Test func `a chunked upload is installed only if it matches its manifest`() throws {
-        let path = try program(folder)
+        let path = try program(directory)
         let store = store
         let manifest = try send(path, store)
         #expect(store.all().isEmpty, "not before it has been checked")
         #expect(try store.append(manifest.sha256, at: 3, [1]) == manifest.size, "a piece out of its place is left out")
-        #expect(throws: SlotFailure.self) { try store.append(manifest.sha256, at: manifest.size, [1]) }
-        #expect(throws: SlotFailure.self) { try store.append("../" + manifest.sha256.dropFirst(3), at: 0, [1]) }
+        #expect(throws: ReleaseError.self) { try store.append(manifest.sha256, at: manifest.size, [1]) }
+        #expect(throws: ReleaseError.self) { try store.append("../" + manifest.sha256.dropFirst(3), at: 0, [1]) }
         let slot = try store.install(manifest.sha256, signer: "me", now: 5) { _ in }
         #expect(slot.name == "1.2.3-\(manifest.sha256.prefix(12))" && slot.signer == "me" && slot.problem.isEmpty)
         try store.check(slot)
 
-        let other = try program(folder, "1.2.4")
+        let other = try program(directory, "1.2.4")
         let announced = try self.manifest(other)
         _ = try store.begin(announced, [])
         let wrong = [UInt8](repeating: 0x23, count: Int(announced.size))
         _ = try store.append(announced.sha256, at: 0, wrong)
-        #expect(throws: SlotFailure.self) { try store.install(announced.sha256, signer: "", now: 5) { _ in } }
+        #expect(throws: ReleaseError.self) { try store.install(announced.sha256, signer: "", now: 5) { _ in } }
         #expect(try store.begin(announced, []) == 0, "it is sent from the start again")
         #expect(store.all().count == 1)
     }
 
     @Test func `a binary whose version differs from its manifest is rejected`() throws {
-        let path = try program(folder)
+        let path = try program(directory)
         var manifest = try manifest(path)
         manifest.version = "9.9.9"
         _ = try store.begin(manifest, [])
         _ = try store.append(manifest.sha256, at: 0, try FileSystem.read(path))
-        let failure = #expect(throws: SlotFailure.self) { try store.install(manifest.sha256, signer: "", now: 5) { _ in } }
+        let failure = #expect(throws: ReleaseError.self) { try store.install(manifest.sha256, signer: "", now: 5) { _ in } }
         #expect(failure?.description.contains("it reports covey 1.2.3") == true)
     }
 
     @Test(arguments: [false, true])
     func `an install is atomic at every crash point, and a retry completes it`(_ isPackage: Bool) throws {
-        let path = try program(folder)
+        let path = try program(directory)
         let first = store
         if !isPackage { _ = try send(path, first) }
         let sha256 = try manifest(path).sha256
         var states: [(String, String)] = []
         func keep(_ point: String) {
-            let copy = "\(folder)/\(point.replacing("/", with: "-"))"
-            #expect(Subprocess.run("/bin/cp", ["-a", first.folder, copy]).status == 0)
+            let copy = "\(directory)/\(point.replacing("/", with: "-"))"
+            #expect(Subprocess.run("/bin/cp", ["-a", first.directory, copy]).status == 0)
             states.append((point, copy))
         }
-        func install(_ store: SlotStore, _ reach: (String) -> Void) throws -> Slot {
+        func install(_ store: ReleaseStore, _ reach: (String) -> Void) throws -> InstalledRelease {
             if isPackage { return try store.install(package: path, now: 5, reach: reach) }
             let manifest = try manifest(path)
             if try store.begin(manifest, []) < manifest.size { _ = try send(path, store) }
@@ -148,7 +148,7 @@ private func program(_ folder: String, _ version: String = "1.2.3", padding: Str
         _ = try install(first, keep)
         #expect(states.map(\.0) == ["slot/checked", "slot/written", "slot/placed"])
         for (point, copy) in states {
-            let again = SlotStore(copy)
+            let again = ReleaseStore(copy)
             #expect(again.all().count == (point == "slot/placed" ? 1 : 0), "\(point)")
             let slot = try install(again) { _ in }
             try again.check(slot)
@@ -157,13 +157,13 @@ private func program(_ folder: String, _ version: String = "1.2.3", padding: Str
     }
 
     @Test func `a modified release is detected before use`() throws {
-        let path = try program(folder)
+        let path = try program(directory)
         let manifest = try send(path, store)
         let slot = try store.install(manifest.sha256, signer: "", now: 5) { _ in }
         var bytes = try FileSystem.read(path)
         bytes[bytes.count - 2] ^= 1
         try FileSystem.write(bytes, to: store.path(slot), mode: 0o755)
-        let failure = #expect(throws: SlotFailure.self) { try store.check(slot) }
+        let failure = #expect(throws: ReleaseError.self) { try store.check(slot) }
         #expect(failure?.description.contains("was modified") == true)
         unlink(store.path(slot))
         #expect(store.all().first?.problem == "its binary is missing")
@@ -171,26 +171,26 @@ private func program(_ folder: String, _ version: String = "1.2.3", padding: Str
 
     @Test func `cleanup keeps the newest three releases and those in use`() throws {
         for number in 1...7 {
-            let path = try program(folder, "1.0.\(number)")
+            let path = try program(directory, "1.0.\(number)")
             _ = try store.install(package: path, now: Int64(number)) { _ in }
         }
         let oldest = try #require(store.all().last)
         let removed = store.clean(inUse: [oldest.name], now: 100)
         #expect(removed.count == 3 && store.all().map(\.manifest.version) == ["1.0.7", "1.0.6", "1.0.5", "1.0.1"])
-        #expect(FileSystem.namesIfReadable(in: store.folder).allSatisfy { !$0.hasPrefix(".") })
+        #expect(FileSystem.namesIfReadable(in: store.directory).allSatisfy { !$0.hasPrefix(".") })
         #expect(store.clean(inUse: [oldest.name], now: 100).isEmpty)
     }
 }
 
-@Suite struct HostSlotTests {
-    private let folder = temporaryFolder("hostslots")
-    private let backend = RememberingBackend()
-    private let keeper: HostKeeper
+@Suite struct HostReleaseTests {
+    private let directory = temporaryDirectory("hostslots")
+    private let backend = RecordingBackend()
+    private let keeper: HostState
     private let key: PrivateKey
 
     init() throws {
-        keeper = HostKeeper(
-            AgentFolders(root: folder), HostRecord(name: "kv1", address: "10.0.0.1", port: 2378), backend, time: { 1_700_000_000 })
+        keeper = HostState(
+            AgentPaths(root: directory), HostRecord(name: "kv1", address: "10.0.0.1", port: 2378), backend, time: { 1_700_000_000 })
         key = try PrivateKey.generate(.ed25519)
     }
 
@@ -204,11 +204,11 @@ private func program(_ folder: String, _ version: String = "1.2.3", padding: Str
         let text = "metadata: {name: main}\nspec:\n\(server)  hosts: {kv1: 10.0.0.1, kv2: 10.0.0.2, kv3: 10.0.0.3}\n"
         _ = try InventoryFile.parse(Array(text.utf8), "test")
         let operation = AgentPB.Operation(id: "op-\(epoch)", kind: "apply", epoch: epoch, inventory: text)
-        #expect(try keeper.claim(AgentPB.ClaimRequest(cluster: "main", operation: operation)).isGranted)
+        #expect(try keeper.acquireLock(AgentPB.ClaimRequest(cluster: "main", operation: operation)).isGranted)
     }
 
     private func end(_ epoch: UInt64) throws {
-        _ = try keeper.release(AgentPB.ReleaseRequest(header: header(epoch), state: "done"))
+        _ = try keeper.releaseLock(AgentPB.ReleaseRequest(header: header(epoch), state: "done"))
     }
 
     private func offer(_ epoch: UInt64, _ manifest: ArtifactManifest, _ signature: [UInt8]) throws -> AgentPB.OfferArtifactResponse {
@@ -226,8 +226,8 @@ private func program(_ folder: String, _ version: String = "1.2.3", padding: Str
     private func sign(_ manifest: ArtifactManifest) throws -> [UInt8] { try DetachedSignature.make(key, Array(manifest.text.utf8)) }
 
     @Test func `signer, version and platform are checked before the upload starts`() throws {
-        let path = try program(folder + "/made")
-        let manifest = try OperatorArtifact.describe(path)
+        let path = try program(directory + "/made")
+        let manifest = try ReleaseArtifact.describe(path)
         let mine = try PublicKeyText.text(key)
         let other = try PublicKeyText.text(try PrivateKey.generate(.ed25519))
         let cases: [(String, String, [UInt8], String)] = [
@@ -246,7 +246,7 @@ private func program(_ folder: String, _ version: String = "1.2.3", padding: Str
             #expect(message.contains("ARTIFACT: ") && message.contains(text), "\(what): \(message)")
             try end(epoch)
         }
-        #expect(!FileSystem.exists(keeper.folders.versions), "nothing was taken")
+        #expect(!FileSystem.exists(keeper.directories.versions), "nothing was taken")
         try claim(90, "allowUnsigned: true")
         var foreign = manifest
         foreign.platform = "linux/riscv64"
@@ -258,17 +258,17 @@ private func program(_ folder: String, _ version: String = "1.2.3", padding: Str
     }
 
     @Test func `keys on the host are trusted too, and an invalid key file is reported`() throws {
-        let manifest = try OperatorArtifact.describe(try program(folder + "/made"))
-        try FileSystem.makeDirectories(keeper.folders.releaseKeys)
-        try FileSystem.write(Array("rubbish\n".utf8), to: keeper.folders.releaseKeys + "/b.pub", mode: 0o644)
+        let manifest = try ReleaseArtifact.describe(try program(directory + "/made"))
+        try FileSystem.makeDirectories(keeper.directories.releaseKeys)
+        try FileSystem.write(Array("rubbish\n".utf8), to: keeper.directories.releaseKeys + "/b.pub", mode: 0o644)
         try claim(1, "signer: release")
         #expect(refusal { try offer(1, manifest, try sign(manifest)) }.contains("b.pub"))
-        try FileSystem.write(key.publicPEM, to: keeper.folders.releaseKeys + "/release.pem", mode: 0o644)
+        try FileSystem.write(key.publicPEM, to: keeper.directories.releaseKeys + "/release.pem", mode: 0o644)
         #expect(try offer(1, manifest, try sign(manifest)).slot.isEmpty)
     }
 
     private func install(_ epoch: UInt64, _ path: String) throws -> String {
-        let manifest = try OperatorArtifact.describe(path)
+        let manifest = try ReleaseArtifact.describe(path)
         let offered = try offer(epoch, manifest, try sign(manifest))
         if offered.slot.isEmpty {
             _ = try keeper.uploadArtifact(
@@ -284,30 +284,31 @@ private func program(_ folder: String, _ version: String = "1.2.3", padding: Str
 
     @Test func `activation switches one link, keeps the rollback target, and rejects a modified release`() throws {
         try claim(1, "keys: {me: \"\(try PublicKeyText.text(key))\"}")
-        let a = try install(1, try program(folder + "/made", "1.0.0"))
-        let b = try install(1, try program(folder + "/made", "1.1.0"))
-        #expect(keeper.cluster("main").program.activeSlot() == nil)
+        let a = try install(1, try program(directory + "/made", "1.0.0"))
+        let b = try install(1, try program(directory + "/made", "1.1.0"))
+        #expect(keeper.cluster("main").memberRelease.activeRelease() == nil)
         #expect(try activate(1, a).isChanged)
         #expect(try !activate(1, a).isChanged)
         #expect(try activate(1, b).evidence == "\(a) -> \(b)")
-        #expect(keeper.cluster("main").program.activeSlot() == b)
-        #expect(keeper.linkTarget(keeper.folders.previousProgram("main")).contains(a))
+        #expect(keeper.cluster("main").memberRelease.activeRelease() == b)
+        #expect(keeper.linkTarget(keeper.directories.previousBinaryLink("main")).contains(a))
         #expect(throws: GRPCStatus.self) { try activate(1, "../../../bin") }
-        let slot = try #require(keeper.slots.slot(a))
-        try FileSystem.write([UInt8](repeating: 0x20, count: Int(slot.manifest.size)), to: keeper.slots.path(slot), mode: 0o755)
+        let slot = try #require(keeper.releases.slot(a))
+        try FileSystem.write([UInt8](repeating: 0x20, count: Int(slot.manifest.size)), to: keeper.releases.path(slot), mode: 0o755)
         #expect(refusal { try activate(1, a) }.contains("was modified"))
-        #expect(keeper.cluster("main").program.activeSlot() == b)
+        #expect(keeper.cluster("main").memberRelease.activeRelease() == b)
         #expect(try activate(1, "").isChanged)
-        #expect(keeper.cluster("main").program.activeSlot() == nil)
+        #expect(keeper.cluster("main").memberRelease.activeRelease() == nil)
     }
 
     @Test func `a rollback restores the previous rollback target until it is removed`() throws {
         try claim(1, "keys: {me: \"\(try PublicKeyText.text(key))\"}")
-        let slots = try ["1.0.0", "1.1.0", "1.2.0"].map { try install(1, try program(folder + "/made", $0)) }
-        func lead(to slot: String) throws -> OrderAnswer {
-            try keeper.carryOut(LeadBackToProgram.self, Ordered(LeadBack(to: slot), header: header(1)), by: "operator")
+        let slots = try ["1.0.0", "1.1.0", "1.2.0"].map { try install(1, try program(directory + "/made", $0)) }
+        func lead(to slot: String) throws -> CommandResponse {
+            try keeper.runStep(
+                SetRollbackTargetStep.self, CommandRequest(RollbackTargetCommand(to: slot), header: header(1)), by: "operator")
         }
-        var former: String? { keeper.cluster("main").program.formerSlot() }
+        var former: String? { keeper.cluster("main").memberRelease.previousRelease() }
         for slot in slots { _ = try activate(1, slot) }
         #expect(former == slots[1])
         _ = try activate(1, slots[1])
@@ -318,44 +319,44 @@ private func program(_ folder: String, _ version: String = "1.2.3", padding: Str
         _ = try lead(to: slots[0])
         #expect(try lead(to: "").isChanged && former == nil)
         #expect(throws: GRPCStatus.self) {
-            try keeper.carryOut(LeadBackToProgram.self, Ordered(LeadBack(), header: header(1)), by: "agent:kv2")
+            try keeper.runStep(SetRollbackTargetStep.self, CommandRequest(RollbackTargetCommand(), header: header(1)), by: "agent:kv2")
         }
     }
 
     @Test func `a member does not start with a modified binary or one outside the release store`() throws {
         try claim(1, "keys: {me: \"\(try PublicKeyText.text(key))\"}")
-        let name = try install(1, try program(folder + "/made"))
+        let name = try install(1, try program(directory + "/made"))
         _ = try activate(1, name)
-        try keeper.cluster("main").program.guardProgram()
-        let slot = try #require(keeper.slots.slot(name))
-        try FileSystem.write([UInt8](repeating: 0x20, count: Int(slot.manifest.size)), to: keeper.slots.path(slot), mode: 0o755)
-        #expect(refusal { try keeper.cluster("main").program.guardProgram() }.contains("was modified"))
-        try keeper.pointLink(keeper.folders.program("main"), to: "/bin/true")
-        #expect(refusal { try keeper.cluster("main").program.guardProgram() }.contains("not an installed release"))
+        try keeper.cluster("main").memberRelease.verifyActiveBinary()
+        let slot = try #require(keeper.releases.slot(name))
+        try FileSystem.write([UInt8](repeating: 0x20, count: Int(slot.manifest.size)), to: keeper.releases.path(slot), mode: 0o755)
+        #expect(refusal { try keeper.cluster("main").memberRelease.verifyActiveBinary() }.contains("was modified"))
+        try keeper.pointLink(keeper.directories.binaryLink("main"), to: "/bin/true")
+        #expect(refusal { try keeper.cluster("main").memberRelease.verifyActiveBinary() }.contains("not an installed release"))
         let start = AgentPB.ControlRequest(header: header(1), verbs: [.start])
         #expect(throws: GRPCStatus.self) { try keeper.control(start) }
-        #expect(backend.told.isEmpty)
+        #expect(backend.calls.isEmpty)
     }
 
     @Test func `the packaged binary needs no signature but must match the inventory`() throws {
-        keeper.packageProgram = try program(folder + "/usr", "2.0.0")
+        keeper.packagedBinary = try program(directory + "/usr", "2.0.0")
         try claim(1, "")
         let slot = try keeper.installSlot(AgentPB.InstallSlotRequest(header: header(1))).slot
-        #expect(slot.hasPrefix("2.0.0-") && keeper.slots.slot(slot)?.signer == "package")
+        #expect(slot.hasPrefix("2.0.0-") && keeper.releases.slot(slot)?.signer == "package")
         #expect(try !keeper.installSlot(AgentPB.InstallSlotRequest(header: header(1))).isChanged)
         // Packages replace files; what is in the slot stays as it was.
-        let path = keeper.packageProgram
+        let path = keeper.packagedBinary
         try FileSystem.write(Array("#!/bin/sh\necho 'covey 2.1.0 (x)'\n".utf8), to: path, mode: 0o755)
-        try keeper.slots.check(try #require(keeper.slots.slot(slot)))
+        try keeper.releases.check(try #require(keeper.releases.slot(slot)))
         #expect(try keeper.installSlot(AgentPB.InstallSlotRequest(header: header(1))).slot.hasPrefix("2.1.0-"))
         var seen = AgentPB.ObserveResponse()
-        keeper.cluster("main").program.describe(&seen)
+        keeper.cluster("main").memberRelease.describe(&seen)
         #expect(seen.slots.map(\.version).sorted() == ["2.0.0", "2.1.0"] && seen.slot.isEmpty && seen.runningSlot.isEmpty)
     }
 
     @Test func `uploads require the operation lock`() throws {
-        let path = try program(folder + "/made")
-        let manifest = try OperatorArtifact.describe(path)
+        let path = try program(directory + "/made")
+        let manifest = try ReleaseArtifact.describe(path)
         #expect(throws: GRPCStatus.self) { try offer(1, manifest, []) }
         #expect(throws: GRPCStatus.self) {
             try keeper.uploadArtifact(AgentPB.UploadArtifactRequest(header: header(1), sha256: manifest.sha256, data: [1]))

@@ -15,10 +15,10 @@ import Testing
 @testable import Planner
 
 @Suite struct RenderingTests {
-    private static let data = RealTools.root + "/Tests/Unit/Operations/Data"
+    private static let data = ExternalTools.root + "/Tests/Unit/Operations/Data"
 
     private func example(_ name: String) throws -> Inventory {
-        try InventoryFile.read(RealTools.root + "/Inventory/\(name).yaml").inventory
+        try InventoryFile.read(ExternalTools.root + "/Inventory/\(name).yaml").inventory
     }
 
     private func identity(_ inventory: Inventory) -> MemberIdentity {
@@ -49,8 +49,8 @@ import Testing
 
     @Test func `a local member's command line matches the golden file`() throws {
         let inventory = try example("local")
-        let folders = MemberFolders(data: "/s/local/members/m1/data", tls: "/s/local/members/m1/tls")
-        let words = ServerSettings(inventory, inventory.hosts[0], identity(inventory), folders).commandLine
+        let directories = MemberPaths(data: "/s/local/members/m1/data", tls: "/s/local/members/m1/tls")
+        let words = ServerSettings(inventory, inventory.hosts[0], identity(inventory), directories).commandLine
         #expect(Golden.difference("\(Self.data)/local/m1.words", words.joined(separator: "\n") + "\n") == nil)
     }
 
@@ -73,7 +73,7 @@ import Testing
     ) throws {
         let inventory = try example(name)
         for host in inventory.voters {
-            let settings = ServerSettings(inventory, host, identity(inventory), HostFiles.folders(inventory))
+            let settings = ServerSettings(inventory, host, identity(inventory), HostFiles.directories(inventory))
             let fromWords = try configuration(settings.commandLine)
             let fromFile = try configuration(["--config-file=/c"], file: settings.configurationFile)
             #expect("\(fromFile)" == "\(fromWords)")
@@ -90,13 +90,13 @@ import Testing
     }
 
     @Test(
-        .enabled(if: RealTools.required(RealTools.etcd35) && RealTools.required(RealTools.etcd34Server)),
+        .enabled(if: ExternalTools.required(ExternalTools.etcd35) && ExternalTools.required(ExternalTools.etcd34Server)),
         arguments: ["3.5", "3.4"])
     func `upstream knows every flag that is rendered for it`(_ version: String) throws {
-        let program = try #require(version == "3.5" ? RealTools.etcd35.map { $0 + "/etcd" } : RealTools.etcd34Server)
+        let program = try #require(version == "3.5" ? ExternalTools.etcd35.map { $0 + "/etcd" } : ExternalTools.etcd34Server)
         let more = "  tuning: {corruptionCheck: 1h, watchProgress: 5s, ioThreads: 2}\n  storage: {walDir: /srv/wal}\n"
         let inventory = try upstream(more).inventory
-        let settings = ServerSettings(inventory, inventory.hosts[0], identity(inventory), HostFiles.folders(inventory))
+        let settings = ServerSettings(inventory, inventory.hosts[0], identity(inventory), HostFiles.directories(inventory))
         // It reads all words before it tells its version.
         let read = Subprocess.run(program, settings.commandLine + ["--version"])
         #expect(read.status == 0 && read.output.hasPrefix("etcd Version: \(version)"), "\(read.output)")
@@ -108,7 +108,7 @@ import Testing
         func file(_ more: String) throws -> String {
             let text = "metadata: {name: main}\nspec:\n  hosts: {kv1: 10.0.0.1}\n" + more
             let inventory = try InventoryFile.parse(Array(text.utf8), "c.yaml").inventory
-            return ServerSettings(inventory, inventory.hosts[0], identity(inventory), HostFiles.folders(inventory)).configurationFile
+            return ServerSettings(inventory, inventory.hosts[0], identity(inventory), HostFiles.directories(inventory)).configurationFile
         }
         #expect(try file("  tuning: {watchProgress: 5s}\n").contains("\nwatch-progress-notify-interval: 5000000000\n"))
         #expect(try !file("").contains("progress"))
@@ -120,13 +120,13 @@ import Testing
         func file(_ server: String) throws -> String {
             let text = "metadata: {name: main}\nspec:\n  server: {\(server)}\n  hosts: {kv1: 10.0.0.1}\n"
             let inventory = try InventoryFile.parse(Array(text.utf8), "c.yaml").inventory
-            return ServerSettings(inventory, inventory.hosts[0], identity(inventory), HostFiles.folders(inventory)).configurationFile
+            return ServerSettings(inventory, inventory.hosts[0], identity(inventory), HostFiles.directories(inventory)).configurationFile
         }
         let log = try configuration(["--config-file=/c"], file: file("accessLog: all, accessLogPrefixes: '/a/,/b/'")).accessLog
-        #expect(log.output == "/var/log/covey/main/access.log" && log.wanted.reads && log.wanted.writes)
-        #expect(log.wanted.prefixes == [Array("/a/".utf8), Array("/b/".utf8)])
+        #expect(log.output == "/var/log/covey/main/access.log" && log.filter.reads && log.filter.writes)
+        #expect(log.filter.prefixes == [Array("/a/".utf8), Array("/b/".utf8)])
         let journal = try configuration(["--config-file=/c"], file: file("accessLog: reads, accessLogTo: journal")).accessLog
-        #expect(journal.output == "systemd/journal" && journal.wanted.reads && !journal.wanted.writes)
+        #expect(journal.output == "systemd/journal" && journal.filter.reads && !journal.filter.writes)
         #expect(try !file("engine: covey").contains("access"))
         #expect(try !file("engine: etcd, accessLog: all").contains("access"))
         #expect(throws: InventoryFile.Failure.self) { try file("accessLogTo: file") }
@@ -147,9 +147,9 @@ import Testing
     @Test func `later etcd releases get their own setting names`() throws {
         let text = "metadata: {name: main}\nspec: {server: {engine: etcd}, tuning: {watchProgress: 5s}, hosts: {kv1: 10.0.0.1}}\n"
         let inventory = try InventoryFile.parse(Array(text.utf8), "test").inventory
-        let folders = HostFiles.folders(inventory)
-        let early = ServerSettings(inventory, inventory.hosts[0], .existing(inventory), folders).configurationFile
-        let late = ServerSettings(inventory, inventory.hosts[0], .existing(inventory), folders, names: .settled).configurationFile
+        let directories = HostFiles.directories(inventory)
+        let early = ServerSettings(inventory, inventory.hosts[0], .existing(inventory), directories).configurationFile
+        let late = ServerSettings(inventory, inventory.hosts[0], .existing(inventory), directories, names: .stable).configurationFile
         #expect(early.contains("experimental-watch-progress-notify-interval: 5000000000\n") && !early.contains("feature-gates"))
         #expect(late.contains("\nwatch-progress-notify-interval: 5000000000\n") && !late.contains("experimental"))
         #expect(late.contains("feature-gates: \"InitialCorruptCheck=true\"") && late.contains("tls-min-version: \"TLS1.2\""))
@@ -161,9 +161,9 @@ import Testing
         let text =
             "metadata: {name: main}\nspec: {tls: {clientCA: {mode: \(clients)}, peerCA: {mode: \(peers)}}, hosts: {kv1: 10.0.0.1}}\n"
         let inventory = try InventoryFile.parse(Array(text.utf8), "test").inventory
-        var folders = HostFiles.folders(inventory)
-        folders.revocations = "/etc/covey/main"
-        let settings = ServerSettings(inventory, inventory.hosts[0], identity(inventory), folders)
+        var directories = HostFiles.directories(inventory)
+        directories.revocations = "/etc/covey/main"
+        let settings = ServerSettings(inventory, inventory.hosts[0], identity(inventory), directories)
         let read = try configuration(["--config-file=/c"], file: settings.configurationFile)
         #expect(read.clientTLS.requiresClientCertificate == (clients != "none"))
         #expect(read.peerTLS.requiresClientCertificate == (peers != "none"))
@@ -182,32 +182,32 @@ import Testing
 
     @Test func `without a token, rendered files never bootstrap a cluster`() throws {
         let inventory = try example("three-node")
-        let settings = ServerSettings(inventory, inventory.hosts[0], .existing(inventory), HostFiles.folders(inventory))
+        let settings = ServerSettings(inventory, inventory.hosts[0], .existing(inventory), HostFiles.directories(inventory))
         #expect(settings.configurationFile.contains("initial-cluster-state: \"existing\"\n"))
         #expect(!settings.configurationFile.contains("token"))
     }
 
     @Test func `values that would break a line of YAML are quoted`() throws {
         var settings = try ServerSettings(
-            example("local"), example("local").hosts[0], .existing(example("local")), MemberFolders(data: "/a \"b\\c: #d", tls: "/t"))
+            example("local"), example("local").hosts[0], .existing(example("local")), MemberPaths(data: "/a \"b\\c: #d", tls: "/t"))
         settings.entries.removeAll { $0.flag != "data-dir" && $0.flag != "name" }
         #expect(settings.configurationFile == "name: \"m1\"\ndata-dir: \"/a \\\"b\\\\c: #d\"\n")
     }
 
     @Test func `the units of the source tree are the rendered ones`() throws {
-        for unit in UnitFiles.all { #expect(Golden.difference(RealTools.root + "/Units/" + unit.path, unit.text) == nil) }
-        #expect(Golden.difference(RealTools.root + "/Units/catalog/covey.catalog", JournalMessage.catalog) == nil)
+        for unit in UnitFiles.all { #expect(Golden.difference(ExternalTools.root + "/Units/" + unit.path, unit.text) == nil) }
+        #expect(Golden.difference(ExternalTools.root + "/Units/catalog/covey.catalog", JournalMessage.catalog) == nil)
     }
 
     @Test(
-        .enabled(if: RealTools.required(systemdAnalyze)),
+        .enabled(if: ExternalTools.required(systemdAnalyze)),
         arguments: ["covey-server@.service", "covey-agent.service", "covey-health@.service", "covey-backup@.service"])
     func `systemd reports few complaints about the units`(_ name: String) throws {
         // The agent is root with three capabilities: it starts units and gives files away.
         let most = name == "covey-agent.service" ? 25 : 15
         let result = Subprocess.run(
             try #require(systemdAnalyze),
-            ["security", "--offline=true", "--threshold=\(most)", "--no-pager", RealTools.root + "/Units/systemd/" + name])
+            ["security", "--offline=true", "--threshold=\(most)", "--no-pager", ExternalTools.root + "/Units/systemd/" + name])
         #expect(result.status == 0, "exposure above a tenth of \(most):\n\(result.output)")
     }
 }

@@ -26,61 +26,64 @@ import Transport
 
     @Test(arguments: ["127.0.0.1:2374", "127.0.0.1", "localhost:2374", "LOCALHOST", "127.3.2.1:1", "[::1]:2374"])
     func `requests for loopback host names are accepted`(host: String) {
-        #expect(PageGate(.thisMachine, port: 2374, now: 0).judge(request(host: host), PeerIdentity(), now: 0) == .enter)
+        #expect(StatusPageAccess(.thisMachine, port: 2374, now: 0).authorize(request(host: host), PeerIdentity(), now: 0) == .allowed)
     }
 
     /// A web page whose name was made to lead here is not to read it.
     @Test(arguments: ["evil.example", "evil.example:2374", "127.0.0.1.evil.example", "10.0.0.1:2374", "[::2]:1", "[::1", ""])
     func `requests for other host names are rejected`(host: String) {
-        guard case .refused(421, _) = PageGate(.thisMachine, port: 2374, now: 0).judge(request(host: host), PeerIdentity(), now: 0) else {
+        guard
+            case .refused(421, _) = StatusPageAccess(.thisMachine, port: 2374, now: 0).authorize(
+                request(host: host), PeerIdentity(), now: 0)
+        else {
             Issue.record("\(host) was let in")
             return
         }
     }
 
     @Test func `a link works once, for one browser, and expires`() throws {
-        func isRefused(_ verdict: PageGate.Verdict) -> Bool { if case .refused(403, _) = verdict { true } else { false } }
-        let gate = PageGate(.link, port: 7, now: 0), peer = PeerIdentity()
+        func isRefused(_ verdict: StatusPageAccess.Verdict) -> Bool { if case .refused(403, _) = verdict { true } else { false } }
+        let gate = StatusPageAccess(.link, port: 7, now: 0), peer = PeerIdentity()
         let address = gate.address("127.0.0.1")
         #expect(address.hasPrefix("http://127.0.0.1:7/open?ticket="))
         let link = String(address.dropFirst("http://127.0.0.1:7".count))
-        #expect(isRefused(gate.judge(request("/"), peer, now: 1)))
-        #expect(isRefused(gate.judge(request("/open?ticket="), peer, now: 1)))
-        #expect(isRefused(gate.judge(request("/open"), peer, now: 1)))
-        guard case .welcome(let cookie) = gate.judge(request(link), peer, now: 1) else {
+        #expect(isRefused(gate.authorize(request("/"), peer, now: 1)))
+        #expect(isRefused(gate.authorize(request("/open?ticket="), peer, now: 1)))
+        #expect(isRefused(gate.authorize(request("/open"), peer, now: 1)))
+        guard case .newSession(let cookie) = gate.authorize(request(link), peer, now: 1) else {
             Issue.record("the link does not open")
             return
         }
         let shown = String(cookie.prefix { $0 != ";" })
         #expect(cookie.contains("HttpOnly") && shown.hasPrefix("covey-7="))
-        #expect(gate.judge(request("/events", cookie: shown), peer, now: 2) == .enter)
-        #expect(isRefused(gate.judge(request(link), peer, now: 2)), "a second browser")
-        #expect(isRefused(gate.judge(request("/", cookie: shown + "0"), peer, now: 2)))
-        #expect(isRefused(gate.judge(request("/", cookie: "covey-7="), peer, now: 2)))
+        #expect(gate.authorize(request("/events", cookie: shown), peer, now: 2) == .allowed)
+        #expect(isRefused(gate.authorize(request(link), peer, now: 2)), "a second browser")
+        #expect(isRefused(gate.authorize(request("/", cookie: shown + "0"), peer, now: 2)))
+        #expect(isRefused(gate.authorize(request("/", cookie: "covey-7="), peer, now: 2)))
 
-        let late = PageGate(.link, port: 7, now: 0)
+        let late = StatusPageAccess(.link, port: 7, now: 0)
         let old = String(late.address("127.0.0.1").dropFirst("http://127.0.0.1:7".count))
-        #expect(isRefused(late.judge(request(old), peer, now: 601_000_000_000)))
+        #expect(isRefused(late.authorize(request(old), peer, now: 601_000_000_000)))
     }
 
     // MARK: What a browser gets
 
-    private final class Answer: HTTP1ResponseHandler {
+    private final class Response: HTTP1ResponseHandler {
         let loop: EventLoop
         private(set) var head: HTTPResponseHead?
         private(set) var text = ""
         private(set) var failure: HTTPClientError?
         var hasEnough: (String) -> Bool = { _ in false }
-        var onPiece: (String) -> Void = { _ in }
+        var onChunk: (String) -> Void = { _ in }
 
         init(_ loop: EventLoop) { self.loop = loop }
 
         func head(_ head: HTTPResponseHead) { self.head = head }
         func body(_ bytes: RawSpan) {
-            var piece: [UInt8] = []
-            piece.append(bytes)
-            text += String(decoding: piece, as: UTF8.self)
-            onPiece(text)
+            var chunk: [UInt8] = []
+            chunk.append(bytes)
+            text += String(decoding: chunk, as: UTF8.self)
+            onChunk(text)
             if hasEnough(text) { loop.stop() }
         }
         func ended() { loop.stop() }
@@ -92,46 +95,47 @@ import Transport
 
     private final class Place {
         let loop: EventLoop
-        let page: PageServer
+        let page: StatusPageServer
         let client: HTTP1Client
         let origin: HTTPOrigin
 
         init() throws {
             let loop = try EventLoop()
             let address = try SocketAddress.resolve(host: "127.0.0.1", port: "0", passive: true)[0]
-            page = PageServer(loop)
+            page = StatusPageServer(loop)
             let place = try page.listen(address, .thisMachine).address("127.0.0.1")
-            client = HTTP1Client(loop: loop, tls: nil, resolver: Resolver(loop))
+            client = HTTP1Client(loop: loop, tls: nil, resolver: DNSResolver(loop))
             origin = HTTPOrigin(isTLS: false, host: "127.0.0.1", port: String(place.dropLast().split(separator: ":")[2]))
             self.loop = loop
         }
 
         func get(
             _ path: String, method: String = "GET", until hasEnough: @escaping (String) -> Bool = { _ in false },
-            onPiece: @escaping (String) -> Void = { _ in }
-        ) -> Answer {
-            let answer = Answer(loop)
-            answer.hasEnough = hasEnough
-            answer.onPiece = onPiece
+            onChunk: @escaping (String) -> Void = { _ in }
+        ) -> Response {
+            let response = Response(loop)
+            response.hasEnough = hasEnough
+            response.onChunk = onChunk
             var request = HTTP1ClientRequest(method, path)
             request.timeout = 60_000_000_000
-            let call = client.send(request, to: origin, answer)
+            let call = client.send(request, to: origin, response)
             loop.run()
             call.cancel()
-            return answer
+            return response
         }
     }
 
     @Test func `the page is self-contained, and its security policy allows only its own script and style`() throws {
-        let answer = try Place().get("/")
-        let policy = try #require(answer.head?.fields["content-security-policy"])
-        #expect(answer.head?.status == 200 && policy.hasPrefix("default-src 'none';") && !policy.contains("unsafe"))
+        let response = try Place().get("/")
+        let policy = try #require(response.head?.fields["content-security-policy"])
+        #expect(response.head?.status == 200 && policy.hasPrefix("default-src 'none';") && !policy.contains("unsafe"))
         for tag in ["style", "script"] {
-            let start = try #require(answer.text.firstRange(of: "<\(tag)>")), end = try #require(answer.text.firstRange(of: "</\(tag)>"))
-            let inside = Array(answer.text[start.upperBound..<end.lowerBound].utf8)
+            let start = try #require(response.text.firstRange(of: "<\(tag)>")),
+                end = try #require(response.text.firstRange(of: "</\(tag)>"))
+            let inside = Array(response.text[start.upperBound..<end.lowerBound].utf8)
             #expect(inside.count > 1000 && policy.contains("\(tag)-src 'sha256-\(Base64.encode(SHA256Digest.hash(inside)))'"))
         }
-        for outside in ["src=\"http", "href=\"http", "@import", "url(http"] { #expect(!answer.text.contains(outside)) }
+        for outside in ["src=\"http", "href=\"http", "@import", "url(http"] { #expect(!response.text.contains(outside)) }
     }
 
     @Test func `the page is read-only`() throws {
@@ -144,35 +148,35 @@ import Transport
     @Test func `a client receives the current state and then each change`() throws {
         let place = try Place()
         let inventory = try inventory("metadata: {name: main}\nspec:\n  hosts: {kv1: 10.0.0.1}\n")
-        func document(_ reason: String) -> PageDocument {
+        func document(_ reason: String) -> StatusPageModel {
             var report = ClusterReport(inventory, nil, [:], certificates: nil)
             report.reasons = [reason]
-            return PageDocument(report, source: "a test")
+            return StatusPageModel(report, source: "a test")
         }
         place.page.show([document("first </script><b>")])
         #expect(!place.page.isWatched)
         var wasWatched = false
-        let answer = place.get(
+        let response = place.get(
             "/events", until: { $0.contains("\"second\"") && $0.contains("event: point") && $0.hasSuffix("\n\n") },
-            onPiece: { text in
+            onChunk: { text in
                 guard !wasWatched, text.contains("first") else { return }
                 wasWatched = place.page.isWatched
                 place.page.show([document("second")])
-                if let point = ClusterPace(["kv1": Self.pace], time: 1_800_000_000) { place.page.add(point, to: "main") }
+                if let point = ClusterRates(["kv1": Self.pace], time: 1_800_000_000) { place.page.add(point, to: "main") }
             })
-        #expect(answer.head?.fields["content-type"] == "text/event-stream; charset=utf-8" && wasWatched)
-        let events = answer.text.split(separator: "\n\n").map { $0.split(separator: "\n", maxSplits: 1) }
-        #expect(events.map(\.[0]) == ["event: state", "event: state", "event: point"], "\(answer.text)")
+        #expect(response.head?.fields["content-type"] == "text/event-stream; charset=utf-8" && wasWatched)
+        let events = response.text.split(separator: "\n\n").map { $0.split(separator: "\n", maxSplits: 1) }
+        #expect(events.map(\.[0]) == ["event: state", "event: state", "event: point"], "\(response.text)")
         for event in events { _ = try JSONValue(parsing: String(event[1].dropFirst("data: ".count))) }
-        #expect(answer.text.contains("\"writes\":[12.5]"))
+        #expect(response.text.contains("\"writes\":[12.5]"))
         place.page.stop()
     }
 
     // MARK: Numbers
 
-    private static let pace: MemberPace = {
-        guard let before = MemberCounts(page(puts: 100, syncs: 10)), let now = MemberCounts(page(puts: 150, syncs: 110)),
-            let pace = MemberPace(before, now, seconds: 4)
+    private static let pace: MemberRates = {
+        guard let before = MemberCounters(page(puts: 100, syncs: 10)), let now = MemberCounters(page(puts: 150, syncs: 110)),
+            let pace = MemberRates(before, now, seconds: 4)
         else { fatalError("no page") }
         return pace
     }()
@@ -198,19 +202,21 @@ import Transport
         #expect(Self.pace.writes == 12.5 && Self.pace.reads == 0 && Self.pace.storeBytes == 1_048_576)
         let sync = try #require(Self.pace.syncTime), write = try #require(Self.pace.writeTime)
         #expect(abs(sync - 0.00199) < 1e-9 && abs(write - 0.0099) < 1e-9)
-        #expect(MemberCounts(Array("<html>\n".utf8)) == nil)
-        var watch = PaceWatch()
+        #expect(MemberCounters(Array("<html>\n".utf8)) == nil)
+        var watch = RateTracker()
         let (more, fewer) = (
-            try #require(MemberCounts(Self.page(puts: 9, syncs: 9))), try #require(MemberCounts(Self.page(puts: 3, syncs: 3)))
+            try #require(MemberCounters(Self.page(puts: 9, syncs: 9))), try #require(MemberCounters(Self.page(puts: 3, syncs: 3)))
         )
-        #expect(watch.saw(["a": more], at: 0) == [:])
-        #expect(watch.saw(["a": fewer], at: 1_000_000_000) == [:], "it was started again")
-        #expect(watch.saw(["a": more], at: 3_000_000_000)["a"]?.writes == 3)
+        #expect(watch.record(["a": more], at: 0) == [:])
+        #expect(watch.record(["a": fewer], at: 1_000_000_000) == [:], "it was started again")
+        #expect(watch.record(["a": more], at: 3_000_000_000)["a"]?.writes == 3)
     }
 
     /// As a member writes them: quotes and backslashes have a backslash before them.
     @Test func `prefixes are sorted by growth, using the member that has seen the most`() throws {
-        func counts(_ lines: String) throws -> MemberCounts { try #require(MemberCounts(Self.page(puts: 1, syncs: 1) + Array(lines.utf8))) }
+        func counts(_ lines: String) throws -> MemberCounters {
+            try #require(MemberCounters(Self.page(puts: 1, syncs: 1) + Array(lines.utf8)))
+        }
         let old = try counts(
             #"""
             covey_prefix_written_bytes{prefix="/a/"} 6.5536e+06
@@ -230,12 +236,12 @@ import Transport
     }
 
     @Test func `with authentication on, a page without credentials shows no prefixes and says why`() throws {
-        func counts(auth: Int) throws -> [String: MemberCounts] {
+        func counts(auth: Int) throws -> [String: MemberCounters] {
             let lines = "covey_auth_enabled \(auth)\ncovey_prefix_written_bytes{prefix=\"/secret/\"} 65536\n"
-            return ["kv1": try #require(MemberCounts(Self.page(puts: 1, syncs: 1) + Array(lines.utf8)))]
+            return ["kv1": try #require(MemberCounters(Self.page(puts: 1, syncs: 1) + Array(lines.utf8)))]
         }
         let inventory = try inventory("metadata: {name: main}\nspec:\n  hosts: {kv1: 10.0.0.1}\n")
-        var document = PageDocument(ClusterReport(inventory, nil, [:], certificates: nil), source: "a test")
+        var document = StatusPageModel(ClusterReport(inventory, nil, [:], certificates: nil), source: "a test")
         for (auth, isAnonymous, isShown) in [(0, true, true), (1, false, true), (1, true, false)] {
             document.setPrefixes(from: try counts(auth: auth), isAnonymous: isAnonymous)
             #expect(document.prefixes.isEmpty != isShown && (document.prefixesNotice == nil) == isShown)
@@ -243,18 +249,18 @@ import Transport
     }
 
     @Test func `the metrics history is reloaded without torn records`() throws {
-        let folder = temporaryFolder("pace"), now: Int64 = 1_800_000_000
-        defer { _ = Subprocess.run("/bin/rm", ["-rf", folder]) }
-        let file = PaceFile(folder + "/pace")
+        let directory = temporaryDirectory("pace"), now: Int64 = 1_800_000_000
+        defer { _ = Subprocess.run("/bin/rm", ["-rf", directory]) }
+        let file = PlotHistoryFile(directory + "/pace")
         #expect(file.read(now: now) == [])
-        let points = try (0..<5_000).map { try #require(ClusterPace(["kv1": Self.pace], time: now - Int64(4_999 - $0) * 20)) }
+        let points = try (0..<5_000).map { try #require(ClusterRates(["kv1": Self.pace], time: now - Int64(4_999 - $0) * 20)) }
         for point in points { file.add(point) }
-        #expect(file.read(now: now) == Array(points.suffix(PaceFile.pointsShown)))
+        #expect(file.read(now: now) == Array(points.suffix(PlotHistoryFile.pointsShown)))
         var bytes = try FileSystem.read(file.path)
-        #expect(bytes.count == 86_400 / 20 * ClusterPace.recordBytes, "it does not grow")
-        let place = Int(now / 20 % (86_400 / 20)) * ClusterPace.recordBytes
+        #expect(bytes.count == 86_400 / 20 * ClusterRates.recordBytes, "it does not grow")
+        let place = Int(now / 20 % (86_400 / 20)) * ClusterRates.recordBytes
         bytes[place + 5] ^= 1
         try FileSystem.write(bytes, to: file.path, mode: 0o600)
-        #expect(file.read(now: now) == Array(points.suffix(PaceFile.pointsShown).dropLast()))
+        #expect(file.read(now: now) == Array(points.suffix(PlotHistoryFile.pointsShown).dropLast()))
     }
 }

@@ -11,16 +11,16 @@ import Testing
 
 /// `spec.hooks`: what programs learn about each step, and what happens to the step when one refuses or never answers.
 @Suite struct StepHookTests {
-    private let base = temporaryFolder("hooks")
+    private let base = temporaryDirectory("hooks")
 
     /// Of an operation with two steps.
-    private func progress(_ hooks: String) throws -> Progress {
+    private func progress(_ hooks: String) throws -> StepProgress {
         let file = InventoryFile(
             path: "cluster.yaml", inventory: try inventory(threeHosts("hooks: {\(hooks)}")),
             warnings: [])
-        let folder = StateFolder(base, cluster: "main")
-        _ = try FleetAuthorities.making(folder, file.inventory)
-        return Progress(try Fleet(file, "", .ofOperator(folder, file.inventory), EventLoop(), soak: .zero), "restart-1", 2)
+        let directory = StateDirectory(base, cluster: "main")
+        _ = try ClusterCAs.creatingIfMissing(directory, file.inventory)
+        return StepProgress(try Fleet(file, "", .ofOperator(directory, file.inventory), EventLoop(), soak: .zero), "restart-1", 2)
     }
 
     private func script(_ text: String) throws -> String {
@@ -32,9 +32,10 @@ import Testing
     @Test func `each hook receives the step as JSON`() async throws {
         let hook = try script("cat >> \(base)/told")
         let progress = try progress("beforeStep: [\(hook)], afterStep: [\(hook)], onFailure: [\(hook)]")
-        try await progress.run("restart kv1", "follower") { () async throws(FleetFailure) in }
-        await #expect(throws: FleetFailure.self) {
-            try await progress.run("restart kv2", "follower") { () async throws(FleetFailure) in throw FleetFailure(text: "no \"luck\"") }
+        try await progress.run("restart kv1", "follower") { () async throws(OperationError) in }
+        await #expect(throws: OperationError.self) {
+            try await progress.run("restart kv2", "follower") { () async throws(OperationError) in throw OperationError(text: "no \"luck\"")
+            }
         }
         let told = try FileSystem.read(base + "/told").split(separator: 0x0a).map { try JSONValue(parsing: Array($0)) }
         let words = told.map { one in
@@ -60,8 +61,8 @@ import Testing
     func `a failing beforeStep hook prevents the step, and a hanging one is killed`(text: String, reason: String) async throws {
         let hook = try script(text)
         let progress = try progress("beforeStep: [\(hook)], timeout: 1s")
-        let failure = await #expect(throws: FleetFailure.self) {
-            try await progress.run("restart kv1", "follower") { () async throws(FleetFailure) in Issue.record("the step was begun") }
+        let failure = await #expect(throws: OperationError.self) {
+            try await progress.run("restart kv1", "follower") { () async throws(OperationError) in Issue.record("the step was begun") }
         }
         #expect(failure?.text == "spec.hooks.beforeStep \(hook): \(reason)")
     }
@@ -80,7 +81,7 @@ import Testing
     @Test func `a hook's background processes are not waited for`() async throws {
         let progress = try progress("beforeStep: ['sleep 10 & echo told'], shell: true, timeout: 2s")
         var isBegun = false
-        try await progress.run("restart kv1", "follower") { () async throws(FleetFailure) in isBegun = true }
+        try await progress.run("restart kv1", "follower") { () async throws(OperationError) in isBegun = true }
         #expect(isBegun)
     }
 }

@@ -14,7 +14,7 @@ import Testing
     private let path: String
 
     init() {
-        path = temporaryFolder("journal") + "/journal"
+        path = temporaryDirectory("journal") + "/journal"
     }
 
     private func record(_ step: String, _ phase: StepJournal.Record.Phase) -> StepJournal.Record {

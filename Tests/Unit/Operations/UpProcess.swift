@@ -12,9 +12,9 @@ final class UpProcess: @unchecked Sendable {
     private let output: String
 
     /// `command`: what runs instead of `covey up`; `name`: of its logs.
-    init(_ arguments: [String], command: [String] = [RealTools.covey, "up"], name: String = "up", logs folder: String) {
-        errors = folder + "/\(name).err"
-        output = folder + "/\(name).out"
+    init(_ arguments: [String], command: [String] = [ExternalTools.covey, "up"], name: String = "up", logs directory: String) {
+        errors = directory + "/\(name).err"
+        output = directory + "/\(name).out"
         for file in [errors, output] { unlink(file) }
         var ends: [Int32] = [0, 0]
         guard pipe(&ends) == 0 else { fatalError("pipe: errno \(errno)") }
@@ -56,7 +56,7 @@ final class UpProcess: @unchecked Sendable {
     var instructions: String { text(output) }
 
     /// Waits for a line of the events; false when it does not come.
-    func tells(_ text: String, seconds: Int = 60) -> Bool { eventually(seconds: seconds) { events.contains(text) } }
+    func waitForOutput(_ text: String, seconds: Int = 60) -> Bool { eventually(seconds: seconds) { events.contains(text) } }
 
     /// Of the last start of this member.
     func processID(_ member: String) -> pid_t? {

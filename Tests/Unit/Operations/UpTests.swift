@@ -10,9 +10,9 @@ import Testing
 @Suite(.serialized) struct UpTests {
     /// An inventory with ports nobody uses, in a folder of its own.
     private final class Workplace {
-        let folder = temporaryFolder("up")
-        var file: String { folder + "/cluster.yaml" }
-        var state: String { folder + "/state" }
+        let directory = temporaryDirectory("up")
+        var file: String { directory + "/cluster.yaml" }
+        var state: String { directory + "/state" }
         let clientPorts: [Int]
 
         init(voters: Int = 3) throws {
@@ -25,28 +25,28 @@ import Testing
             try FileSystem.write(Array(text.utf8), to: file, mode: 0o600)
         }
 
-        deinit { _ = Subprocess.run("/bin/rm", ["-rf", folder]) }
+        deinit { _ = Subprocess.run("/bin/rm", ["-rf", directory]) }
 
-        func up() -> UpProcess { UpProcess([file, "--state-dir", state], logs: folder) }
+        func up() -> UpProcess { UpProcess([file, "--state-dir", state], logs: directory) }
 
-        func covey(_ words: String...) -> Subprocess { Subprocess.run(RealTools.covey, words) }
+        func covey(_ words: String...) -> Subprocess { Subprocess.run(ExternalTools.covey, words) }
 
         func status() -> Subprocess { covey("status", file, "--state-dir", state) }
 
         /// Through the file that is offered for sourcing.
         func etcdctl(_ words: String...) throws -> Subprocess {
-            let tools = try #require(RealTools.etcd35, "run: make deps")
+            let tools = try #require(ExternalTools.etcd35, "run: make deps")
             return Subprocess.run(
                 "/bin/sh", ["-c", ". \(state)/t/client/env; exec \"$@\"", "sh", tools + "/etcdctl", "--command-timeout=20s"] + words)
         }
     }
 
-    @Test(.enabled(if: RealTools.required(RealTools.etcd35)))
+    @Test(.enabled(if: ExternalTools.required(ExternalTools.etcd35)))
     func `a cluster is created, serves TLS, survives kills, and restarts with its data`() throws {
         let place = try Workplace()
         #expect(place.status().status == 3)
         let first = place.up()
-        try #require(first.tells("ready after"), "\(first.events)")
+        try #require(first.waitForOutput("ready after"), "\(first.events)")
         // They follow the event, on another stream.
         try #require(eventually { first.instructions.contains("the same command starts it again") }, "\(first.instructions)")
         #expect(first.instructions.contains("https://127.0.0.1:\(place.clientPorts[0]),"))
@@ -72,20 +72,20 @@ import Testing
             #expect(seen[field] != nil && seen[field] == said[field], "\(field)")
         }
 
-        let kubeadm = place.covey("kubeadm", "-f", place.file, "--state-dir", place.state, "--output-dir", place.folder + "/kubeadm")
+        let kubeadm = place.covey("kubeadm", "-f", place.file, "--state-dir", place.state, "--output-dir", place.directory + "/kubeadm")
         #expect(kubeadm.status == 0 && kubeadm.output.contains("- https://127.0.0.1:\(place.clientPorts[2])"), "\(kubeadm.output)")
 
         // Without a certificate nobody gets in.
-        let stranger = Subprocess.run(
+        let outsider = Subprocess.run(
             "/usr/bin/curl", ["-sk", "--max-time", "5", "https://127.0.0.1:\(place.clientPorts[0])/health"])
-        #expect(stranger.status != 0, "\(stranger.output)")
+        #expect(outsider.status != 0, "\(outsider.output)")
 
-        let second = Subprocess.run(RealTools.covey, ["up", place.file, "--state-dir", place.state])
+        let second = Subprocess.run(ExternalTools.covey, ["up", place.file, "--state-dir", place.state])
         #expect(second.status == 5 && second.output.contains("is already up"), "\(second.output)")
 
         let victim = try #require(first.processID("m2"))
         kill(victim, SIGKILL)
-        #expect(first.tells("m2  ended with signal 9"))
+        #expect(first.waitForOutput("m2  ended with signal 9"))
         #expect(eventually { first.processID("m2") != victim }, "\(first.events)")
         #expect(eventually(seconds: 60) { place.status().status == 0 }, "\(place.status().output)")
 
@@ -96,7 +96,7 @@ import Testing
         #expect(down.status == 13 && down.output.contains("`covey up` is not running"), "\(down.output)")
 
         let again = place.up()
-        try #require(again.tells("ready after"), "\(again.events)")
+        try #require(again.waitForOutput("ready after"), "\(again.events)")
         #expect(
             again.events.contains("starting m1, m2, m3 with their data")
                 && !["issued the", "created the"].contains(where: again.events.contains), "\(again.events)")
@@ -107,13 +107,13 @@ import Testing
     @Test func `members exit with their supervisor, and the cluster restarts with its data`() throws {
         let place = try Workplace(voters: 1)
         let first = place.up()
-        try #require(first.tells("ready after"), "\(first.events)")
+        try #require(first.waitForOutput("ready after"), "\(first.events)")
         let member = try #require(first.processID("m1"))
         _ = first.end("KILL")
         #expect(eventually { !canConnect(port: place.clientPorts[0]) })
         #expect(eventually { kill(member, 0) != 0 })
         let again = place.up()
-        try #require(again.tells("ready after"), "\(again.events)")
+        try #require(again.waitForOutput("ready after"), "\(again.events)")
         #expect(again.end("INT") == 0)
     }
 
@@ -121,11 +121,11 @@ import Testing
         for moment in ["creating it with", "created the peer CA", "m1  started", "m3  started", "m2  healthy"] {
             let place = try Workplace()
             let first = place.up()
-            #expect(first.tells(moment), "\(first.events)")
+            #expect(first.waitForOutput(moment), "\(first.events)")
             _ = first.end("KILL")
             #expect(eventually { place.clientPorts.allSatisfy { !canConnect(port: $0) } })
             let second = place.up()
-            try #require(second.tells("ready after"), "killed at \"\(moment)\":\n\(first.events)\n\(second.events)")
+            try #require(second.waitForOutput("ready after"), "killed at \"\(moment)\":\n\(first.events)\n\(second.events)")
             #expect(place.status().status == 0, "\(place.status().output)")
             #expect(second.end("INT") == 0)
         }
@@ -137,7 +137,7 @@ import Testing
         try FileSystem.makeDirectories(pki)
         try FileSystem.write(PrivateKey.generate().pem, to: pki + "/client-ca.key", mode: 0o600)
         let first = place.up()
-        try #require(first.tells("ready after"), "\(first.events)")
+        try #require(first.waitForOutput("ready after"), "\(first.events)")
         #expect(first.end("INT") == 0)
         #expect(unlink(pki + "/client-ca.crt") == 0)
         let second = place.covey("up", place.file, "--state-dir", place.state)
@@ -147,11 +147,11 @@ import Testing
     @Test func `a member that lost its data is skipped, and a majority that did is refused`() throws {
         let place = try Workplace()
         let first = place.up()
-        try #require(first.tells("ready after"), "\(first.events)")
+        try #require(first.waitForOutput("ready after"), "\(first.events)")
         #expect(first.end("INT") == 0)
         _ = Subprocess.run("/bin/rm", ["-rf", place.state + "/t/members/m2/data"])
         let second = place.up()
-        try #require(second.tells("ready after"), "\(second.events)")
+        try #require(second.waitForOutput("ready after"), "\(second.events)")
         #expect(second.events.contains("m2  skipped: its data is gone"))
         #expect(place.status().status == 12)
         #expect(second.end("INT") == 0)
@@ -178,19 +178,19 @@ import Testing
     }
 
     @Test func `kubeadm gets no certificates without an existing cluster`() {
-        let folder = temporaryFolder("kubeadm")
-        defer { _ = Subprocess.run("/bin/rm", ["-rf", folder]) }
-        let inventory = RealTools.root + "/Inventory/three-node.yaml"
+        let directory = temporaryDirectory("kubeadm")
+        defer { _ = Subprocess.run("/bin/rm", ["-rf", directory]) }
+        let inventory = ExternalTools.root + "/Inventory/three-node.yaml"
         let result = Subprocess.run(
-            RealTools.covey, ["kubeadm", "-f", inventory, "--state-dir", folder + "/state", "--output-dir", folder + "/out"])
+            ExternalTools.covey, ["kubeadm", "-f", inventory, "--state-dir", directory + "/state", "--output-dir", directory + "/out"])
         #expect(result.status == 1 && result.output.contains("there is no cluster"), "\(result.output)")
-        #expect(!FileSystem.exists(folder + "/state") && !FileSystem.exists(folder + "/out"))
+        #expect(!FileSystem.exists(directory + "/state") && !FileSystem.exists(directory + "/out"))
     }
 
     @Test func `an inventory for systemd, or an invalid one, is refused`() throws {
-        let systemd = Subprocess.run(RealTools.covey, ["up", RealTools.root + "/Inventory/three-node.yaml"])
+        let systemd = Subprocess.run(ExternalTools.covey, ["up", ExternalTools.root + "/Inventory/three-node.yaml"])
         #expect(systemd.status == 3 && systemd.output.contains("needs spec.supervisor: processes"), "\(systemd.output)")
-        #expect(Subprocess.run(RealTools.covey, ["up", "/nonexistent.yaml"]).status == 2)
-        #expect(Subprocess.run(RealTools.covey, ["up", "a", "b"]).status == 2)
+        #expect(Subprocess.run(ExternalTools.covey, ["up", "/nonexistent.yaml"]).status == 2)
+        #expect(Subprocess.run(ExternalTools.covey, ["up", "a", "b"]).status == 2)
     }
 }

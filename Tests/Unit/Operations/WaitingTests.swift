@@ -12,7 +12,7 @@ import Testing
     private func seconds(_ count: UInt64) -> UInt64 { 1_000_000_000 * (100 + count) }
 
     @Test func `the reason is printed after three seconds, when it changes, and every half minute`() {
-        var waiting = Waiting(since: seconds(0))
+        var waiting = WaitReporter(since: seconds(0))
         #expect(waiting.line("a", at: seconds(2)) == nil)
         #expect(waiting.line("a", at: seconds(3)) == "waiting (3 s): a")
         #expect(waiting.line("b", at: seconds(4)) == nil, "what changes all the time is not told all the time")
@@ -22,30 +22,30 @@ import Testing
     }
 
     @Test func `waiting ends when the server is crash-looping`() {
-        var starting = Starting()
+        var starting = StartupMonitor()
         func unit(_ restarts: UInt32, _ active: String = "activating") -> AgentPB.UnitState {
             AgentPB.UnitState(active: active, restarts: restarts, lastWords: "no space left")
         }
-        #expect(starting.hopeless(unit(7)) == nil, "that was before")
-        #expect(starting.hopeless(unit(0)) == nil, "it was started by hand")
-        #expect(starting.hopeless(unit(2)) == nil)
-        #expect(starting.hopeless(unit(3)) == "its server exited 3 times since it was started; last log message: no space left")
-        var stopped = Starting()
-        let looks = (0..<6).map { _ in stopped.hopeless(unit(0, "failed")) }
+        #expect(starting.failureReason(unit(7)) == nil, "that was before")
+        #expect(starting.failureReason(unit(0)) == nil, "it was started by hand")
+        #expect(starting.failureReason(unit(2)) == nil)
+        #expect(starting.failureReason(unit(3)) == "its server exited 3 times since it was started; last log message: no space left")
+        var stopped = StartupMonitor()
+        let looks = (0..<6).map { _ in stopped.failureReason(unit(0, "failed")) }
         #expect(looks.prefix(4).allSatisfy { $0 == nil } && looks[4]?.hasPrefix("its server is failed") == true, "\(looks)")
     }
 
     @Test func `only recent restarts are counted`() {
-        var watch = RestartWatch()
-        watch.saw(40, at: 1000)
-        #expect(!watch.isCircle, "nobody knows when those were")
-        for (restarts, time) in [(41, 1005), (42, 1010)] { watch.saw(UInt32(restarts), at: Int64(time)) }
-        #expect(!watch.isCircle)
-        watch.saw(43, at: 1015)
-        #expect(watch.isCircle && watch.count == 3)
-        watch.saw(43, at: 1130)
-        #expect(!watch.isCircle, "two of them are too long ago")
-        watch.saw(0, at: 1131)
+        var watch = CrashLoopDetector()
+        watch.record(40, at: 1000)
+        #expect(!watch.isCrashLooping, "nobody knows when those were")
+        for (restarts, time) in [(41, 1005), (42, 1010)] { watch.record(UInt32(restarts), at: Int64(time)) }
+        #expect(!watch.isCrashLooping)
+        watch.record(43, at: 1015)
+        #expect(watch.isCrashLooping && watch.count == 3)
+        watch.record(43, at: 1130)
+        #expect(!watch.isCrashLooping, "two of them are too long ago")
+        watch.record(0, at: 1131)
         #expect(watch.count == 0, "started by hand")
     }
 

@@ -41,7 +41,7 @@ private func parsed(_ text: String) throws -> Inventory { try inventory(text) }
         #expect(draft.refusals == [] && draft.unknown == [] && draft.remarks == [])
         let inventory = try parsed(draft.text)
         #expect(inventory.voters.map(\.unit) == ["etcd.service", "etcd.service", "etcd.service"])
-        #expect(inventory.foreignUnit(of: "kv2") == "etcd.service")
+        #expect(inventory.adoptedUnit(of: "kv2") == "etcd.service")
         #expect(inventory.voters.map(\.peerURL) == ["https://10.0.0.1:2380", "https://10.0.0.2:2380", "https://10.0.0.3:2380"])
         #expect(inventory.dataDirectory == "/var/lib/etcd/default" && inventory.quotaBytes == 268_435_456)
         #expect(inventory.engine == .etcd("/usr/bin/etcd") && inventory.voters[0].metricsPort == 9381)
@@ -55,7 +55,7 @@ private func parsed(_ text: String) throws -> Inventory { try inventory(text) }
     @Test func `after migration to Covey the adopted unit is no longer used`() throws {
         let text = AdoptionDraft("main", Self.three).text
         let inventory = try parsed(try parsed(text).text(text, withEngine: "covey"))
-        #expect(inventory.foreignUnit(of: "kv1") == nil && inventory.voters[0].unit == "etcd.service")
+        #expect(inventory.adoptedUnit(of: "kv1") == nil && inventory.voters[0].unit == "etcd.service")
     }
 
     @Test func `a configuration file overrides everything, and its TLS sections map to flags`() {
@@ -82,19 +82,20 @@ private func parsed(_ text: String) throws -> Inventory { try inventory(text) }
     }
 
     @Test(arguments: [
-        ("kubespray", "0::/system.slice/etcd.service", true, EtcdProcess.Keeper.unit("etcd.service")),
+        ("kubespray", "0::/system.slice/etcd.service", true, EtcdProcess.Supervisor.unit("etcd.service")),
         (
             "kubeadm", "0::/kubepods.slice/kubepods-burstable.slice/kubepods-burstable-pod1.slice/cri-containerd-ab.scope", false,
-            EtcdProcess.Keeper.pod
+            EtcdProcess.Supervisor.pod
         ),
-        ("k0s", "0::/system.slice/k0scontroller.service", false, EtcdProcess.Keeper.other("k0scontroller.service")),
-        ("docker", "0::/system.slice/docker-ab12.scope", false, EtcdProcess.Keeper.other("docker-ab12.scope")),
-        ("by hand", "0::/user.slice/user-0.slice/session-3.scope", false, EtcdProcess.Keeper.other("session-3.scope")),
+        ("k0s", "0::/system.slice/k0scontroller.service", false, EtcdProcess.Supervisor.other("k0scontroller.service")),
+        ("docker", "0::/system.slice/docker-ab12.scope", false, EtcdProcess.Supervisor.other("docker-ab12.scope")),
+        ("by hand", "0::/user.slice/user-0.slice/session-3.scope", false, EtcdProcess.Supervisor.other("session-3.scope")),
     ])
-    func `the supervisor is derived from the control group`(_ layout: String, _ group: String, _ isMain: Bool, _ keeper: EtcdProcess.Keeper)
-    {
+    func `the supervisor is derived from the control group`(
+        _ layout: String, _ group: String, _ isMain: Bool, _ keeper: EtcdProcess.Supervisor
+    ) {
         let process = EtcdProcess(program: "/usr/local/bin/etcd", arguments: [], controlGroups: [group], isMain: isMain)
-        #expect(process.keeper == keeper, "\(layout)")
+        #expect(process.supervisor == keeper, "\(layout)")
     }
 
     @Test func `kubeadm's static pod is monitored but never stopped`() throws {
@@ -114,7 +115,7 @@ private func parsed(_ text: String) throws -> Inventory { try inventory(text) }
         #expect(draft.refusals == [] && draft.remarks.count == 1 && draft.remarks[0].contains("never stops it"), "\(draft.remarks)")
         let inventory = try parsed(draft.text)
         #expect(inventory.watchProgress == 5_000_000_000 && inventory.dataDirectory == "/var/lib/etcd" && inventory.compaction == .off)
-        #expect(inventory.voters[0].unit == "kubelet.service" && inventory.voters[0].isOnlyWatched)
+        #expect(inventory.voters[0].unit == "kubelet.service" && inventory.voters[0].isMonitoredOnly)
     }
 
     /// No TLS, as in Patroni guides, and TLS for only clients or only peers.
@@ -137,7 +138,7 @@ private func parsed(_ text: String) throws -> Inventory { try inventory(text) }
         let inventory = try parsed(draft.text)
         #expect(inventory.voters.map(\.peerURL) == members.map { $0.peerURLs[0] })
         #expect(inventory.voters.map(\.clientURL) == members.map { $0.clientURLs[0] })
-        #expect(inventory.openTraffic?.contains("not encrypted") == true)
+        #expect(inventory.unencryptedTrafficWarning?.contains("not encrypted") == true)
         let files = draft.certificates["kv1"]?.keys.sorted() ?? []
         #expect(files.contains("server.crt") == (clients == "https") && files.contains("peer.crt") == (peers == "https"), "\(files)")
     }

@@ -33,12 +33,12 @@ import Testing
     }
 
     /// A healthy cluster of these members, with all agents reachable.
-    private func seen(_ members: [String], leader: String = "kv1") -> [String: ChangePlan.Seen] {
+    private func seen(_ members: [String], leader: String = "kv1") -> [String: ChangePlan.ObservedState] {
         let ledger = ledger(members)
-        var all: [String: ChangePlan.Seen] = [:]
+        var all: [String: ChangePlan.ObservedState] = [:]
         for host in inventory.hosts {
             let isMember = members.contains(host.name)
-            all[host.name] = ChangePlan.Seen(
+            all[host.name] = ChangePlan.ObservedState(
                 ledger: ledger, hasData: isMember, isHealthy: isMember, isLeader: host.name == leader,
                 inventoryDigest: inventory.digest.hex)
         }
@@ -46,23 +46,23 @@ import Testing
     }
 
     private func decide(
-        _ voters: [String]?, _ seen: [String: ChangePlan.Seen], dead: Set<String> = [], anyCount: Bool = false
+        _ voters: [String]?, _ seen: [String: ChangePlan.ObservedState], dead: Set<String> = [], anyCount: Bool = false
     ) throws -> ChangePlan {
         try ChangePlan.decide(
             .init(inventory: inventory, voters: voters, attestedDead: dead, acceptsAnyCount: anyCount), seen)
     }
 
-    private func decide(_ seen: [String: ChangePlan.Seen]) throws -> ChangePlan { try decide(nil, seen) }
+    private func decide(_ seen: [String: ChangePlan.ObservedState]) throws -> ChangePlan { try decide(nil, seen) }
 
     private func refusal(_ body: () throws -> ChangePlan) -> String? {
         do {
             _ = try body()
             return nil
-        } catch { return (error as? ChangePlan.Refusal)?.gate }
+        } catch { return (error as? ChangePlan.Refusal)?.check }
     }
 
-    private func bare() -> [String: ChangePlan.Seen] {
-        Dictionary(uniqueKeysWithValues: inventory.hosts.map { ($0.name, ChangePlan.Seen()) })
+    private func bare() -> [String: ChangePlan.ObservedState] {
+        Dictionary(uniqueKeysWithValues: inventory.hosts.map { ($0.name, ChangePlan.ObservedState()) })
     }
 
     @Test func `data of a cluster that was aborted while its host was offline is ignored`() throws {
@@ -85,12 +85,12 @@ import Testing
         let plan = try decide(bare())
         #expect(plan.kind == .bootstrap(resuming: nil))
         #expect(plan.steps.map(\.action) == [.makeCluster(["kv1", "kv2", "kv3"])])
-        #expect(plan.steps[0].isOneWay && plan.steps[0].toleranceAfter == 1)
+        #expect(plan.steps[0].isIrreversible && plan.steps[0].toleranceAfter == 1)
     }
 
     @Test func `an upgrade restarts the leader last, and is refused during a membership change`() throws {
-        let program = ChangePlan.Program(slot: "1.1.0-new", sha256: "new", isUnsigned: false)
-        func plan(_ hosts: [String: ChangePlan.Seen], _ voters: [String]? = nil) throws -> ChangePlan {
+        let program = ChangePlan.Release(slot: "1.1.0-new", sha256: "new", isUnsigned: false)
+        func plan(_ hosts: [String: ChangePlan.ObservedState], _ voters: [String]? = nil) throws -> ChangePlan {
             try ChangePlan.decide(.init(inventory: inventory, program: program, voters: voters), hosts)
         }
         var hosts = seen(["kv1", "kv2", "kv3"])
@@ -101,7 +101,7 @@ import Testing
         let all = try plan(hosts)
         #expect(all.kind == .roll)
         #expect(all.steps.map(\.action) == ["kv2", "kv3", "kv1"].map { .roll($0, slot: "1.1.0-new") })
-        #expect(all.gateContext(inventory, isResuming: false)?.gates.contains(.version) == true)
+        #expect(all.safetyCheckContext(inventory, isResuming: false)?.checks.contains(.version) == true)
         #expect(refusal { try plan(hosts, ["kv1", "kv3", "kv4"]) } == "ARTIFACT")
         // kv2 was switched but not restarted; kv3 is done.
         hosts["kv2"]?.startsWith = "new"
@@ -109,7 +109,7 @@ import Testing
         hosts["kv3"]?.runs = "new"
         let rest = try plan(hosts)
         #expect(rest.steps.map(\.action) == ["kv2", "kv1"].map { .roll($0, slot: "1.1.0-new") })
-        #expect(rest.gateContext(inventory, isResuming: false)?.gates.contains(.version) == false, "versions differ meanwhile")
+        #expect(rest.safetyCheckContext(inventory, isResuming: false)?.checks.contains(.version) == false, "versions differ meanwhile")
         hosts["kv1"]?.hasAgent = false
         #expect(refusal { try plan(hosts) } == "AGENTS")
         for name in hosts.keys {
@@ -132,7 +132,7 @@ import Testing
 
     @Test func `a bootstrap needs confirmation wherever a host has member data or may have`() throws {
         let ended = ledger(["kv1", "kv2", "kv3"], token: "main-0")
-        let cases: [(host: String, seen: ChangePlan.Seen, warning: String)] = [
+        let cases: [(host: String, seen: ChangePlan.ObservedState, warning: String)] = [
             ("kv1", .init(ledger: ended, isVoid: true, hasData: true), "its data quarantined"),
             ("kv1", .init(ledger: ended, isVoid: true, hasData: true, isRunning: true, isHealthy: true), "its data quarantined"),
             ("kv1", .init(ledger: ended, isVoid: true), "its data was not found"),
@@ -140,7 +140,7 @@ import Testing
             ("kv4", .init(hasData: true), "has member data of an unknown cluster"),
             ("kv4", .init(hasAgent: false), "it is unknown whether it has member data"),
         ]
-        var wish = ChangePlan.Wish(inventory: inventory)
+        var wish = ChangePlan.DesiredState(inventory: inventory)
         let harmless = try decide(bare())
         #expect(harmless.missingConfirmation(wish) == nil)
         for (host, seen, warning) in cases {
@@ -150,7 +150,7 @@ import Testing
             #expect(plan.text(inventory).contains(warning) && plan.text(inventory).contains("--confirm-plan \(plan.hash)"))
             for other in [nil, "", harmless.hash] {
                 wish.confirmedPlan = other
-                #expect(plan.missingConfirmation(wish)?.gate == "DATA", "\(warning)")
+                #expect(plan.missingConfirmation(wish)?.check == "DATA", "\(warning)")
             }
             wish.confirmedPlan = plan.hash
             #expect(plan.missingConfirmation(wish) == nil)
@@ -163,7 +163,7 @@ import Testing
     }
 
     @Test func `a change needs confirmation where one host's record would evict another host`() throws {
-        let wish = ChangePlan.Wish(inventory: inventory)
+        let wish = ChangePlan.DesiredState(inventory: inventory)
         var hosts = seen(["kv3"], leader: "kv3")
         hosts["kv1"] = .init(ledger: ledger(["kv1", "kv2", "kv3"], token: "main-0"), isVoid: true, hasData: true)
         var plan = try decide(hosts)
@@ -177,7 +177,7 @@ import Testing
         alone.generation += 1
         hosts["kv3"]?.ledger = alone
         plan = try decide(hosts)
-        #expect(plan.dataWarnings.map { $0.prefix(3) } == ["kv1", "kv2"] && plan.missingConfirmation(wish)?.gate == "DATA")
+        #expect(plan.dataWarnings.map { $0.prefix(3) } == ["kv1", "kv2"] && plan.missingConfirmation(wish)?.check == "DATA")
         hosts["kv4"]?.ledger = alone
         #expect(try decide(hosts).missingConfirmation(wish) == nil)
     }
@@ -202,15 +202,15 @@ import Testing
     }
 
     @Test func `unreachable, unhealthy and at-risk members are reported`() throws {
-        let changes: [(what: String, change: (inout ChangePlan.Seen) -> Void)] = [
+        let changes: [(what: String, change: (inout ChangePlan.ObservedState) -> Void)] = [
             ("agent is unreachable", { $0.hasAgent = false }), ("member is not serving", { $0.isHealthy = false }),
-            ("0 MiB are free", { $0.troubles = ["0 MiB are free"] }),
+            ("0 MiB are free", { $0.findings = ["0 MiB are free"] }),
         ]
         for (what, change) in changes {
             var hosts = seen(["kv1", "kv2", "kv3"])
             change(&hosts["kv2"]!)
             let plan = try decide(hosts)
-            #expect(plan.kind == .nothing && !plan.isAsItShouldBe)
+            #expect(plan.kind == .nothing && !plan.isUpToDate)
             let text = plan.text(inventory)
             #expect(text.contains("! kv2: \(what)") && !text.contains("Nothing to do"), "\(text)")
         }
@@ -256,14 +256,14 @@ import Testing
     @Test func `a host that was enrolled under another name is refused before the cluster is locked`() throws {
         var hosts = seen(["kv1", "kv2", "kv3"])
         for name in hosts.keys { hosts[name]?.enrolledAs = name }
-        #expect(try decide(hosts).isAsItShouldBe)
+        #expect(try decide(hosts).isUpToDate)
         hosts["kv2"]?.enrolledAs = "old2"
         #expect(refusal { try decide(hosts) } == "HOSTS")
     }
 
     @Test func `unreachable agents do not lead to a bootstrap of a running cluster`() {
         var hosts = seen(["kv1", "kv2", "kv3"])
-        for name in hosts.keys { hosts[name] = ChangePlan.Seen(hasAgent: false, isRunning: true) }
+        for name in hosts.keys { hosts[name] = ChangePlan.ObservedState(hasAgent: false, isRunning: true) }
         do {
             _ = try decide(hosts)
             Issue.record("it has a plan")
@@ -277,7 +277,7 @@ import Testing
         #expect(plan.kind == .refresh && plan.steps.map(\.action) == [.render])
         hosts["kv4"]?.hasAgent = false
         #expect(try decide(hosts).kind == .nothing, "its agent is unreachable")
-        hosts["kv4"] = ChangePlan.Seen()
+        hosts["kv4"] = ChangePlan.ObservedState()
         #expect(try decide(hosts).kind == .nothing)
         hosts["kv4"]?.ledger = ledger(["kv1"], token: "main-2")
         #expect(refusal { try decide(hosts) } == "LEDGER", "of another cluster")
@@ -290,7 +290,7 @@ import Testing
         let hosts = seen(["kv1", "kv2", "kv3"])
         // Observations are keyed by the hosts' current names.
         let plan = try ChangePlan.decide(.init(inventory: renamed), ["a": hosts["kv3"]!, "b": hosts["kv1"]!, "c": hosts["kv2"]!])
-        #expect(plan.kind == .refresh && plan.unwell.isEmpty)
+        #expect(plan.kind == .refresh && plan.unhealthyMembers.isEmpty)
     }
 
     @Test func `a living member is replaced by adding first`() throws {
@@ -307,7 +307,7 @@ import Testing
         seen["kv2"]?.isHealthy = false
         seen["kv2"]?.ledger = nil
         #expect(refusal { try decide(seen) } == "DATA")
-        var wish = ChangePlan.Wish(inventory: inventory)
+        var wish = ChangePlan.DesiredState(inventory: inventory)
         wish.rebuilds = ["kv2": "1"]
         let plan = try ChangePlan.decide(wish, seen)
         #expect(plan.steps.map(\.action) == [.prepare("kv2"), .remove("kv2", isDead: true), .add("kv2")])
@@ -315,11 +315,11 @@ import Testing
         // Resumed after the new member was added, which has another id.
         wish.rebuilds = ["kv2": "0"]
         #expect(throws: ChangePlan.Refusal.self) { try ChangePlan.decide(wish, seen) }
-        #expect(ChangePlan.Wish.rebuilds(recorded: wish.rebuildArguments) == wish.rebuilds)
+        #expect(ChangePlan.DesiredState.rebuilds(recorded: wish.rebuildArguments) == wish.rebuilds)
     }
 
     @Test func `a living member is rebuilt in its place only while the others have a quorum`() throws {
-        var wish = ChangePlan.Wish(inventory: inventory)
+        var wish = ChangePlan.DesiredState(inventory: inventory)
         wish.rebuilds = ["kv1": "1"]
         let plan = try ChangePlan.decide(wish, seen(["kv1", "kv2", "kv3"]))
         #expect(plan.steps.map(\.action) == [.prepare("kv1"), .remove("kv1", isDead: false), .add("kv1")])
@@ -339,7 +339,7 @@ import Testing
         let plan = try decide(["kv1", "kv3", "kv4"], hosts, dead: ["kv2"])
         #expect(plan.steps.map(\.action) == [.prepare("kv4"), .remove("kv2", isDead: true), .add("kv4")])
         #expect(plan.steps.map(\.toleranceAfter) == [0, 0, 1])
-        #expect(plan.steps[1].isOneWay)
+        #expect(plan.steps[1].isIrreversible)
     }
 
     @Test func `nothing is changed while another member is unhealthy or quorum is gone`() {
@@ -380,8 +380,8 @@ import Testing
     @Test func `an overridden safety check does not block the plan`() throws {
         var hosts = seen(["kv1", "kv2", "kv3"])
         hosts["kv3"]?.lag = MemberView.lagMax + 1
-        var wish = ChangePlan.Wish(inventory: inventory, voters: ["kv1", "kv3", "kv4"])
-        wish.overrides = try Overrides(["CAUGHTUP"], reason: "test")
+        var wish = ChangePlan.DesiredState(inventory: inventory, voters: ["kv1", "kv3", "kv4"])
+        wish.overrides = try SafetyCheckOverrides(["CAUGHTUP"], reason: "test")
         #expect(try ChangePlan.decide(wish, hosts).kind == .change)
     }
 

@@ -117,7 +117,7 @@ import Testing
 
     @Test func `the JSON output matches the golden file`() throws {
         let json = try report([Self.leading, Self.good, Self.down], Self.certificates).json
-        #expect(Golden.difference(RealTools.root + "/Tests/Unit/Planner/Data/status.json", PrettyJSON.text(json)) == nil)
+        #expect(Golden.difference(ExternalTools.root + "/Tests/Unit/Planner/Data/status.json", PrettyJSON.text(json)) == nil)
     }
 
     @Test func `a single member is healthy with zero failure tolerance`() throws {
@@ -166,7 +166,7 @@ import Testing
     @Test func `the state is unknown if nothing is reachable`() throws {
         let inventory = try inventory(Self.spare)
         var evidence = ClusterReport.Evidence()
-        evidence.isBlind = true
+        evidence.allAgentsUnreachable = true
         let report = ClusterReport(inventory, evidence, ["m1": Self.silent, "m2": Self.silent, "m3": Self.silent])
         #expect(report.level == .unknown && report.exitCode == 14)
     }
@@ -219,7 +219,7 @@ import Testing
             change(&evidence)
             return ClusterReport(inventory, evidence, ["m1": Self.leading, "m2": Self.good, "m3": Self.good])
         }
-        var page = HostPage(
+        var page = HostMetrics(
             """
             # TYPE covey_member_trouble gauge
             covey_member_trouble{cluster="t",trouble="data.gone"} 0
@@ -227,11 +227,11 @@ import Testing
             covey_member_trouble{cluster="u",trouble="data.gone"} 1
             covey_member_differences{cluster="t"} 2
             """, of: "t")
-        #expect(page.troubles == [.disk] && page.differences == 2 && page.syncTime == nil)
-        let ill = report { $0.take(["m2": page]) }
+        #expect(page.findings == [.disk] && page.differences == 2 && page.syncTime == nil)
+        let ill = report { $0.add(["m2": page]) }
         #expect(ill.level == .atRisk && ill.reasons == ["m2: the disk with its data is full"] && ill.drift.count == 2, "\(ill.text)")
-        page.troubles = []
-        let differs = report { $0.take(["m2": page]) }
+        page.findings = []
+        let differs = report { $0.add(["m2": page]) }
         #expect(differs.level == .healthy && differs.exitCode == 0 && differs.detailedExitCode == 10, "\(differs.text)")
         let own = report { $0.ownSettings = ["m3": ["/etc/covey/t/server.d/a.yaml (log-level)"]] }
         #expect(own.level == .healthy && own.detailedExitCode == 0 && own.notes.first?.contains("m3 has local overrides") == true)

@@ -15,7 +15,7 @@ import Testing
         var last = rules.due(begin, end) - 1
         for place in 0..<3 {
             var other = rules
-            other.place = place
+            other.hostIndex = place
             for serial: UInt8 in [0, 255] {
                 let begins = other.begins(begin, end, serial: [1, serial])
                 #expect(begins > last, "host \(place) serial \(serial)")
@@ -44,7 +44,7 @@ import Testing
     }
 
     @Test func `hosts renew one at a time, a minute apart`() {
-        var turns = RenewalTurns()
+        var turns = RenewalThrottle()
         #expect(turns.begin("kv1", now: 1000) == nil)
         #expect(turns.begin("kv2", now: 1059) == "kv1")
         #expect(turns.begin("kv1", now: 1030) == nil, "a repeated request extends the reservation")
@@ -63,10 +63,10 @@ import Testing
     }
 
     @Test func `a due certificate causes a warning, unless it renews automatically`() {
-        func news(_ days: Int64, itself: Bool, _ failure: String? = nil) -> CertificateNews {
+        func news(_ days: Int64, itself: Bool, _ failure: String? = nil) -> CertificateExpiryWarning {
             let left = (30 - days) * Self.day
             let age = rules.age(0, 30 * Self.day, now: days * Self.day)
-            return CertificateNews(
+            return CertificateExpiryWarning(
                 [("server", .fresh, 25 * Self.day), ("peer", age, left)], renewsItself: itself, failure: failure, "kv1")
         }
         #expect(news(6, itself: false).level == .good)

@@ -11,8 +11,10 @@ import Testing
     private static let second: UInt64 = 1_000_000_000
 
     /// The leader takes 80 ms against a limit of 25 ms; the followers take 3 ms and 9 ms.
-    private static func sight(at: UInt64, _ change: (inout SlowLeader.Sight) -> Void = { _ in }) -> SlowLeader.Sight {
-        var sight = SlowLeader.Sight(
+    private static func observation(at: UInt64, _ change: (inout SlowLeaderDetector.Observation) -> Void = { _ in })
+        -> SlowLeaderDetector.Observation
+    {
+        var sight = SlowLeaderDetector.Observation(
             at: at, syncTime: 80 * millisecond, syncTimeMost: 25 * millisecond,
             others: [
                 .init(name: "kv2", id: 2, lag: 0, syncTime: 9 * millisecond), .init(name: "kv3", id: 3, lag: 0, syncTime: 3 * millisecond),
@@ -22,12 +24,12 @@ import Testing
     }
 
     /// Polls ten seconds apart, and returns the transfer target by poll number.
-    private static func moves(_ looks: Int, _ change: (Int, inout SlowLeader.Sight) -> Void = { _, _ in }) -> [Int: String] {
-        var rule = SlowLeader()
+    private static func moves(_ looks: Int, _ change: (Int, inout SlowLeaderDetector.Observation) -> Void = { _, _ in }) -> [Int: String] {
+        var rule = SlowLeaderDetector()
         var moves: [Int: String] = [:]
         for look in 0..<looks {
-            let seen = sight(at: UInt64(look * 10) * second) { change(look, &$0) }
-            moves[look] = rule.judge(seen)?.name
+            let seen = observation(at: UInt64(look * 10) * second) { change(look, &$0) }
+            moves[look] = rule.transferTarget(seen)?.name
         }
         return moves
     }
@@ -42,9 +44,9 @@ import Testing
     struct Case: Sendable, CustomTestStringConvertible {
         var testDescription: String
         var moves: [Int: String]
-        var change: @Sendable (inout SlowLeader.Sight) -> Void
+        var change: @Sendable (inout SlowLeaderDetector.Observation) -> Void
 
-        init(_ name: String, _ moves: [Int: String], _ change: @escaping @Sendable (inout SlowLeader.Sight) -> Void) {
+        init(_ name: String, _ moves: [Int: String], _ change: @escaping @Sendable (inout SlowLeaderDetector.Observation) -> Void) {
             testDescription = name
             self.moves = moves
             self.change = change

@@ -58,10 +58,10 @@ import Testing
     }
 
     @Test func `long work reaches the yield point at regular intervals`() {
-        let breather = Breather()
+        let breather = YieldPoint()
         var asked = 0
-        breather.pause = { asked += 1 }
-        for _ in 0..<10 * Breather.itemsMost { breather.step() }
+        breather.onYield = { asked += 1 }
+        for _ in 0..<10 * YieldPoint.itemsPerYield { breather.step() }
         #expect(asked == 10)
     }
 }

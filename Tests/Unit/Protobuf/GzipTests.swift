@@ -30,13 +30,13 @@ import Zlib
 
     @Test func `every cut and every flipped bit is noticed`() throws {
         for (size, checksum, bytes) in Self.recorded where bytes.count < 300 {
-            for cut in Effort.some(bytes.indices, quicklyEvery: 19) {
+            for cut in TestScale.some(bytes.indices, quicklyEvery: 19) {
                 let part = Bytes(bytes[..<cut])
                 // The second of two members may be missing as a whole.
                 guard let plain = try? Gzip.decompress(part.rawSpan, bytesMax: size) else { continue }
                 #expect(plain.count < size && cut > 18, "cut at \(cut)")
             }
-            for i in Effort.some(10 * 8..<bytes.count * 8, quicklyEvery: 19) {
+            for i in TestScale.some(10 * 8..<bytes.count * 8, quicklyEvery: 19) {
                 var damaged = bytes
                 damaged[i / 8] ^= 1 << UInt8(i % 8)
                 guard let plain = try? Gzip.decompress(damaged.rawSpan, bytesMax: size) else { continue }

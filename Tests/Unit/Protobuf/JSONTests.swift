@@ -83,23 +83,23 @@ import Testing
         (#"{"key":"YQ"}"#, RangeRequest(key: [0x61])), (#"{"key":"-_8="}"#, RangeRequest(key: [0xfb, 0xff])),
         (#"{"key":"YQ==","sort_order":"NOPE"}"#, RangeRequest(key: [0x61])),
     ]) func `the rules of 3.6 accept more spellings`(text: String, wanted: RangeRequest) throws {
-        let bytes = try JSONValue(parsing: text).encoded(as: RangeRequest.descriptor, .later)
+        let bytes = try JSONValue(parsing: text).encoded(as: RangeRequest.descriptor, .v3_6)
         #expect(try RangeRequest(decoding: bytes) == wanted)
     }
 
     @Test func `the later rules skip a name in a list that they do not know`() throws {
         let value = try JSONValue(parsing: #"{"create_request":{"filters":["NODELETE","NOPE"]}}"#)
-        let request = try WatchRequest(decoding: try value.encoded(as: WatchRequest.descriptor, .later))
+        let request = try WatchRequest(decoding: try value.encoded(as: WatchRequest.descriptor, .v3_6))
         #expect(request == WatchRequest(requestUnion: .createRequest(WatchCreateRequest(filters: [.nodelete]))))
     }
 
     @Test(arguments: [#"{"request_put":{},"request_range":{}}"#, #"{"request_put":{},"request_put":{}}"#])
     func `the rules of 3.6 reject duplicate fields`(text: String) throws {
         let value = try JSONValue(parsing: text)
-        #expect(throws: JSONError.self) { try value.encoded(as: RequestOp.descriptor, .later) }
+        #expect(throws: JSONError.self) { try value.encoded(as: RequestOp.descriptor, .v3_6) }
         _ = try value.encoded(as: RequestOp.descriptor)
         let one = try JSONValue(parsing: #"{"request_put":{},"request_range":null}"#)
-        _ = try one.encoded(as: RequestOp.descriptor, .later)
+        _ = try one.encoded(as: RequestOp.descriptor, .v3_6)
     }
 
     @Test func `a mismatch error names the field`() throws {

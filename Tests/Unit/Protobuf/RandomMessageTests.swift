@@ -9,15 +9,15 @@ import Testing
 /// COVEY_WIRE_MESSAGES=1000000 tests more of them, COVEY_SEED=7 repeats a seed.
 @Suite struct RandomMessageTests {
     private static let seed =
-        RealTools.environment("COVEY_SEED").flatMap { UInt64($0) } ?? UInt64.random(in: 1..<1_000_000_000)
-    private static let count = RealTools.environment("COVEY_WIRE_MESSAGES").flatMap { Int($0) } ?? 50_000
+        ExternalTools.environment("COVEY_SEED").flatMap { UInt64($0) } ?? UInt64.random(in: 1..<1_000_000_000)
+    private static let count = ExternalTools.environment("COVEY_WIRE_MESSAGES").flatMap { Int($0) } ?? 50_000
 
-    @Test(.enabled(if: RealTools.required(RealTools.python), "needs .deps/venv/bin/python"))
+    @Test(.enabled(if: ExternalTools.required(ExternalTools.python), "needs .deps/venv/bin/python"))
     func `random messages of another implementation read and write back`() throws {
-        let python = try #require(RealTools.python)
+        let python = try #require(ExternalTools.python)
         print("random messages: seed \(Self.seed), count \(Self.count)")
-        let script = RealTools.root + "/Tests/Unit/Protobuf/Data/random_messages.py"
-        let protos = RealTools.root + "/Sources/Base/Protobuf/Protos"
+        let script = ExternalTools.root + "/Tests/Unit/Protobuf/Data/random_messages.py"
+        let protos = ExternalTools.root + "/Sources/Base/Protobuf/Protos"
         let pipe = try #require(popen("\(python) \(script) \(protos) \(Self.seed) \(Self.count)", "r"))
         var random = SeededRandom(seed: Self.seed)
         var index = 0

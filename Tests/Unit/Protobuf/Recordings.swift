@@ -13,8 +13,8 @@ enum Recordings {
     }
 
     static func lines(_ name: String) -> [[String]] {
-        let folder = #filePath.split(separator: "/").dropLast().joined(separator: "/")
-        let text = String(decoding: read("/\(folder)/Data/\(name)"), as: UTF8.self)
+        let directory = #filePath.split(separator: "/").dropLast().joined(separator: "/")
+        let text = String(decoding: read("/\(directory)/Data/\(name)"), as: UTF8.self)
         return text.split(separator: "\n").map { line in
             line.split(separator: "\t", omittingEmptySubsequences: false).map(String.init)
         }

@@ -8,8 +8,8 @@ import Testing
 struct HostileMessageTests {
     private let ids = [MemberID(1), MemberID(2), MemberID(3)]
 
-    private func cluster() -> Ensemble {
-        let cluster = Ensemble()
+    private func cluster() -> InMemoryCluster {
+        let cluster = InMemoryCluster()
         cluster.start(ids)
         cluster.with(ids[0]) { $0.campaign() }
         cluster.with(ids[0]) { $0.propose(Bytes("a".utf8)) }
@@ -43,7 +43,7 @@ struct HostileMessageTests {
             #expect(node.lastRejection == .acknowledgesUnknownEntry)
         }
         cluster.with(ids[1]) { $0.readIndex([1]) }
-        #expect(cluster.leader == ids[0] && cluster.readsAnswered(by: ids[1]) == 0, "the diverged member gets no reads confirmed")
+        #expect(cluster.leader == ids[0] && cluster.readsCompleted(by: ids[1]) == 0, "the diverged member gets no reads confirmed")
     }
 
     @Test func `a member does not follow a leader that lacks committed entries`() {
@@ -95,7 +95,7 @@ struct HostileMessageTests {
     }
 
     @Test func `random messages trip no invariant in any role`() throws {
-        let seed = try #require(UInt64(RealTools.seed))
+        let seed = try #require(UInt64(ExternalTools.seed))
         print("seed \(seed)")
         var random = SeededRandom(seed: seed)
         for _ in 0..<500 {

@@ -8,11 +8,11 @@ struct ReadIndexTests {
     private let one = MemberID(1), two = MemberID(2), three = MemberID(3)
 
     /// Member 1 of three, which leads and has committed an entry of its term.
-    private func leader(_ sabotage: Sabotage = []) -> RaftNode {
+    private func leader(_ sabotage: InjectedBugs = []) -> RaftNode {
         var restart = RaftNode.Restart()
         restart.confState = ConfState(voters: [one, two, three])
         var settings = Settings(id: one)
-        (settings.preVote, settings.sabotage) = (false, sabotage)
+        (settings.preVote, settings.injectedBugs) = (false, sabotage)
         var node = RaftNode(settings: settings, seed: 1, restart: restart)
         node.campaign()
         _ = sent(by: &node)

@@ -8,8 +8,8 @@ import Testing
 struct RuleTests {
     struct Rule: Sendable, CustomTestStringConvertible {
         var testDescription: String
-        var broken: Sabotage
-        var isKept: @Sendable (Sabotage) -> Bool
+        var broken: InjectedBugs
+        var isKept: @Sendable (InjectedBugs) -> Bool
     }
 
     @Test(arguments: rules) func `each rule holds, and breaking it is detected`(rule: Rule) {
@@ -21,19 +21,19 @@ struct RuleTests {
     private static let learners = [MemberID(4), MemberID(5)]
 
     /// Member 1 of three, with these entries in its log.
-    private static func member(_ sabotage: Sabotage, entries: [Term] = [], promise: Promise? = nil) -> RaftNode {
+    private static func member(_ sabotage: InjectedBugs, entries: [Term] = [], promise: AckWatermark? = nil) -> RaftNode {
         var restart = RaftNode.Restart()
         restart.hardState = HardState(term: 2, vote: .none, commit: 0)
-        restart.promise = promise
+        restart.ackWatermark = promise
         restart.entries = entries.enumerated().map { Entry(term: $0.element, index: LogIndex($0.offset) + 1, data: [1]) }
         restart.confState = ConfState(voters: [one, two, three], learners: learners)
         var settings = Settings(id: one)
-        settings.sabotage = sabotage
+        settings.injectedBugs = sabotage
         return RaftNode(settings: settings, seed: 1, restart: restart)
     }
 
     /// The same, elected by member 2. What it has written since is not synced yet.
-    private static func leader(_ sabotage: Sabotage, entries: [Term] = []) -> RaftNode {
+    private static func leader(_ sabotage: InjectedBugs, entries: [Term] = []) -> RaftNode {
         var node = member(sabotage, entries: entries)
         node.campaign()
         _ = sent(by: &node)
@@ -81,7 +81,7 @@ struct RuleTests {
             node.step(Message(.heartbeatResponse, to: one, from: two, term: node.term, context: context))
             return node.ready().readStates.isEmpty
         },
-        Rule(testDescription: "nothing is acknowledged that is not durable", broken: .answersBeforeSync) {
+        Rule(testDescription: "nothing is acknowledged that is not durable", broken: .responsesBeforeSync) {
             var node = member($0)
             node.step(Message(.append, to: one, from: two, term: 3, entries: [Entry(term: 3, index: 1, data: [1])]))
             return !node.ready().messages.contains { $0.kind == .appendResponse }
@@ -118,8 +118,8 @@ struct RuleTests {
             return sent(by: &node).allSatisfy { $0.kind != .heartbeat || $0.to != three || $0.commit == 0 }
         },
         Rule(testDescription: "a member that is behind its ack watermark does not vote", broken: .trustsOldCopies) {
-            let node = member($0, entries: [1], promise: Promise(term: 2, vote: two, index: 5, logTerm: 1))
-            return node.silentAfter != nil
+            let node = member($0, entries: [1], promise: AckWatermark(term: 2, vote: two, index: 5, logTerm: 1))
+            return node.fencedAfter != nil
         },
     ]
 }

@@ -21,10 +21,10 @@ struct Script: Sendable, CustomTestStringConvertible {
     var testDescription: String { "\(file): \(title)" }
 
     static let all: [Script] = {
-        let folder = URL(fileURLWithPath: #filePath).deletingLastPathComponent().appendingPathComponent("Data")
-        let names = ((try? FileManager.default.contentsOfDirectory(atPath: folder.path)) ?? []).filter { $0.hasSuffix(".txt") }
+        let directory = URL(fileURLWithPath: #filePath).deletingLastPathComponent().appendingPathComponent("Data")
+        let names = ((try? FileManager.default.contentsOfDirectory(atPath: directory.path)) ?? []).filter { $0.hasSuffix(".txt") }
         return names.sorted().flatMap { name in
-            let text = (try? String(contentsOf: folder.appendingPathComponent(name), encoding: .utf8)) ?? ""
+            let text = (try? String(contentsOf: directory.appendingPathComponent(name), encoding: .utf8)) ?? ""
             return scripts(name, text)
         }
     }()
@@ -49,12 +49,12 @@ struct Script: Sendable, CustomTestStringConvertible {
 @Suite struct ScriptTests {
     @Test func `scripts exist, and an unknown sentence fails`() throws {
         #expect(Script.all.count >= 15)
-        var stage = Stage()
-        #expect(throws: Stage.Failure.self) { try stage.perform("1 dances") }
+        var stage = ScriptRunner()
+        #expect(throws: ScriptRunner.Failure.self) { try stage.perform("1 dances") }
     }
 
     @Test(arguments: Script.all) func `the script passes`(script: Script) throws {
-        var stage = Stage()
+        var stage = ScriptRunner()
         for line in script.lines {
             do { try stage.perform(line.sentence) } catch {
                 Issue.record("\(script.file):\(line.number): \(line.sentence): \(error)\n\(stage.cluster.description)")
@@ -65,21 +65,21 @@ struct Script: Sendable, CustomTestStringConvertible {
 }
 
 /// The state in which a script runs.
-struct Stage {
+struct ScriptRunner {
     struct Failure: Error, CustomStringConvertible {
         var description: String
         init(_ description: String) { self.description = description }
     }
 
-    let cluster = Ensemble()
+    let cluster = InMemoryCluster()
     private var reader = MemberID.none
     private var readsBefore = 0
 
     /// Longer than any election among members that hear each other.
-    private static let patience = 200
+    private static let timeout = 200
 
     mutating func perform(_ sentence: String) throws {
-        guard try !act(sentence), try !look(sentence) else { return }
+        guard try !act(sentence), try !checkAssertion(sentence) else { return }
         throw Failure("unknown sentence")
     }
 
@@ -138,7 +138,7 @@ struct Stage {
     private mutating func actOnMembers(_ sentence: String) throws -> Bool {
         func change(_ kind: ConfChange.Kind, _ names: Substring) throws {
             for id in try members(names) {
-                cluster.with(try leader()) { $0.proposeConfChange(Ensemble.change(kind, id)) }
+                cluster.with(try leader()) { $0.proposeConfChange(InMemoryCluster.change(kind, id)) }
             }
         }
         if let found = sentence.wholeMatch(of: #/(.+) joins? as learners?/#) {
@@ -153,7 +153,7 @@ struct Stage {
             cluster.with(try members(found.output.1)[0]) { $0.transferLeader(to: next) }
         } else if let found = sentence.wholeMatch(of: #/(.+) is asked for a read/#) {
             reader = try members(found.output.1)[0]
-            readsBefore = cluster.readsAnswered(by: reader)
+            readsBefore = cluster.readsCompleted(by: reader)
             cluster.with(reader) { $0.readIndex([1, 2, 3]) }
         } else {
             return false
@@ -163,13 +163,13 @@ struct Stage {
 
     private func passTime(_ sentence: String) throws -> Bool {
         if sentence == "Time passes" {
-            for _ in 0..<Self.patience { cluster.tick() }
+            for _ in 0..<Self.timeout { cluster.tick() }
         } else if sentence == "Time passes until somebody leads" {
-            for _ in 0..<Self.patience where cluster.leader == nil { cluster.tick() }
+            for _ in 0..<Self.timeout where cluster.leader == nil { cluster.tick() }
             try expect(cluster.leader != nil, "nobody does")
         } else if sentence == "Time passes until there is another leader" {
             let before = cluster.leader
-            for _ in 0..<Self.patience where cluster.leader == before || cluster.leader == nil { cluster.tick() }
+            for _ in 0..<Self.timeout where cluster.leader == before || cluster.leader == nil { cluster.tick() }
             try expect(cluster.leader != nil && cluster.leader != before, "there is none")
         } else {
             return false
@@ -179,7 +179,7 @@ struct Stage {
 
     // MARK: Assertions
 
-    private func look(_ sentence: String) throws -> Bool {
+    private func checkAssertion(_ sentence: String) throws -> Bool {
         if sentence == "Nobody leads" {
             try expect(cluster.leader == nil, "somebody does")
         } else if let found = sentence.wholeMatch(of: #/(.+) leads(?: in term ([0-9]+))?/#) {
@@ -196,7 +196,7 @@ struct Stage {
                 try expect(cluster.texts(of: id) == texts(found.output.2), "\(id.rawValue) has \(cluster.texts(of: id))")
             }
         } else if let found = sentence.wholeMatch(of: #/The read is (not )?answered/#) {
-            try expect((cluster.readsAnswered(by: reader) > readsBefore) == (found.output.1 == nil), "it is the other way round")
+            try expect((cluster.readsCompleted(by: reader) > readsBefore) == (found.output.1 == nil), "it is the other way round")
         } else if let found = sentence.wholeMatch(of: #/(.+) votes?/#) {
             let voters = cluster.confState(of: try leader()).voters
             try expect(try voters == members(found.output.1), "it is \(voters.map(\.rawValue))")

@@ -12,7 +12,7 @@ final class RawConnection: EventHandler {
     private let descriptor: Int32
     private var registration: EventLoop.Registration?
     private var pending: Bytes
-    private(set) var answer: Bytes = []
+    private(set) var response: Bytes = []
     private(set) var isClosed = false
 
     init(_ loop: EventLoop, port: Int, _ bytes: Bytes) {
@@ -23,7 +23,7 @@ final class RawConnection: EventHandler {
         registration = try? loop.register(descriptor, readable: true, writable: true, self)
     }
 
-    var text: String { String(decoding: answer, as: UTF8.self) }
+    var text: String { String(decoding: response, as: UTF8.self) }
 
     func ready(readable: Bool, writable: Bool) {
         if writable && !pending.isEmpty {
@@ -34,7 +34,7 @@ final class RawConnection: EventHandler {
         guard readable else { return }
         var room = Bytes(repeating: 0, count: 65536)
         let count = read(descriptor, &room, room.count)
-        if count > 0 { answer += room[..<count] } else if count == 0 || errno != EAGAIN { close() }
+        if count > 0 { response += room[..<count] } else if count == 0 || errno != EAGAIN { close() }
     }
 
     func close() {

@@ -13,22 +13,22 @@ import Testing
 final class RealMember {
     let clientPort: Int
     let peerPort: Int
-    let folder: String
+    let directory: String
     private var pid: pid_t = 0
     var url: String { "http://127.0.0.1:\(peerPort)" }
-    var log: String { folder + "/log" }
+    var log: String { directory + "/log" }
 
     init(_ program: String, name: String, cluster: String, peerPort: Int, state: String = "new", more: [String] = []) throws {
         self.peerPort = peerPort
         clientPort = freePort()
-        folder = temporaryFolder("real")
+        directory = temporaryDirectory("real")
         let client = "http://127.0.0.1:\(clientPort)"
         let arguments =
             [
-                program, "--name", name, "--data-dir", folder + "/data", "--listen-peer-urls", url,
+                program, "--name", name, "--data-dir", directory + "/data", "--listen-peer-urls", url,
                 "--initial-advertise-peer-urls", url, "--listen-client-urls", client, "--advertise-client-urls", client,
                 "--initial-cluster", cluster, "--initial-cluster-state", state, "--initial-cluster-token", "peers",
-                "--logger", "zap", "--log-outputs", folder + "/log",
+                "--logger", "zap", "--log-outputs", directory + "/log",
             ] + more
         var actions = posix_spawn_file_actions_t()
         posix_spawn_file_actions_init(&actions)
@@ -44,7 +44,7 @@ final class RealMember {
         kill(pid, SIGKILL)
         var status: Int32 = 0
         while waitpid(pid, &status, 0) < 0 && errno == EINTR {}
-        _ = Subprocess.run("/bin/rm", ["-rf", folder])
+        _ = Subprocess.run("/bin/rm", ["-rf", directory])
     }
 
     var logText: String { Subprocess.run("/bin/cat", [log]).output }
@@ -67,38 +67,38 @@ private final class Voter {
 
     private func step(_ message: Message) {
         term = max(term, message.kind == .preVote ? 0 : message.term)
-        var answer = Message(.heartbeatResponse, to: message.from, from: member.id, term: message.term)
+        var response = Message(.heartbeatResponse, to: message.from, from: member.id, term: message.term)
         switch message.kind {
-        case .preVote: answer.kind = .preVoteResponse
-        case .vote: answer.kind = .voteResponse
+        case .preVote: response.kind = .preVoteResponse
+        case .vote: response.kind = .voteResponse
         case .heartbeat:
-            answer.context = message.context
+            response.context = message.context
             commit = message.commit
         case .append:
-            answer.kind = .appendResponse
+            response.kind = .appendResponse
             commit = message.commit
             if message.index > LogIndex(log.count) {
-                answer.reject = true
-                answer.index = message.index
-                answer.rejectHint = LogIndex(log.count)
-                answer.logTerm = log.last ?? 0
+                response.reject = true
+                response.index = message.index
+                response.rejectHint = LogIndex(log.count)
+                response.logTerm = log.last ?? 0
             } else {
                 log.removeSubrange(Int(message.index)...)
                 log += message.entries.map(\.term)
                 entries += message.entries
-                answer.index = LogIndex(log.count)
+                response.index = LogIndex(log.count)
             }
         default: return
         }
-        member.transport.send([answer])
+        member.transport.send([response])
     }
 }
 
 @Suite(.serialized) struct RealMemberTests {
-    private static let etcd35 = RealTools.etcd35.map { $0 + "/etcd" }
-    static let servers = [etcd35, RealTools.etcd34Server].compactMap { $0 }
+    private static let etcd35 = ExternalTools.etcd35.map { $0 + "/etcd" }
+    static let servers = [etcd35, ExternalTools.etcd34Server].compactMap { $0 }
 
-    @Test(.enabled(if: RealTools.required(etcd35)), arguments: servers)
+    @Test(.enabled(if: ExternalTools.required(etcd35)), arguments: servers)
     func `a real member elects itself with our vote, and we take its log`(_ program: String) throws {
         let test = try TestLoop()
         let (realPort, ourPort) = (freePort(), freePort())
@@ -107,7 +107,7 @@ private final class Voter {
         let ours = MemberID.atBootstrap(peerURLs: [ourURL], token: "peers")
         let cluster = ClusterID(bootstrapMembers: [real, ours])
         let us = try TestMember(
-            test.loop, ours.rawValue, cluster: cluster.rawValue, folder: test.folder, version: "3.5.1", port: ourPort)
+            test.loop, ours.rawValue, cluster: cluster.rawValue, directory: test.directory, version: "3.5.1", port: ourPort)
         test.members.append(us)
         let voter = Voter(us, bootstrapEntries: 2)
         let server = try RealMember(
@@ -124,7 +124,7 @@ private final class Voter {
         #expect(test.run { us.messages.contains { $0.kind == .heartbeat && $0.from == real } })
 
         // A put through the real member is committed with our acknowledgement, and its data reaches us.
-        let control = RealTools.etcd35.map { $0 + "/etcdctl" } ?? ""
+        let control = ExternalTools.etcd35.map { $0 + "/etcdctl" } ?? ""
         let value = String(repeating: "v", count: 100_000)
         let endpoint = "http://127.0.0.1:\(server.clientPort)"
         let runner = Locked<Subprocess?>(nil)
@@ -144,7 +144,7 @@ private final class Voter {
             metadata: SnapshotMetadata(index: 1000, term: voter.term, confState: ConfState(voters: [ours])),
             data: Bytes("{}".utf8))
         us.messages = []
-        us.transport.sendSnapshot(snapshot, database: Zeros(3 << 20))
+        us.transport.sendSnapshot(snapshot, database: ZeroDatabase(3 << 20))
         #expect(test.run { us.snapshotResults == [true] && us.messages.contains { $0.kind == .appendResponse } })
 
         // etcd's peer endpoints.
@@ -162,7 +162,7 @@ private final class Voter {
         #expect(members.cluster == "\(cluster)" && members.text.contains("\(ours.rawValue)"))
     }
 
-    @Test(.enabled(if: RealTools.required(etcd35)))
+    @Test(.enabled(if: ExternalTools.required(etcd35)))
     func `etcd rejects an unknown member and a member of another cluster`() throws {
         let test = try TestLoop()
         let port = freePort()
@@ -171,15 +171,15 @@ private final class Voter {
         let real = MemberID.atBootstrap(peerURLs: [url], token: "peers")
         let cluster = ClusterID(bootstrapMembers: [real])
         let server = try RealMember(program, name: "real", cluster: "real=\(url)", peerPort: port)
-        let stranger = try test.member(0xb2, cluster: cluster.rawValue, version: "3.5.1")
+        let outsider = try test.member(0xb2, cluster: cluster.rawValue, version: "3.5.1")
         let foreigner = try test.member(0xb3, cluster: 0xc9)
-        for member in [stranger, foreigner] { member.transport.setPeer(real, urls: [url]) }
-        #expect(test.run { stranger.reports.contains { $0.contains("404 error sender not found") } }, "\(stranger.reports)")
+        for member in [outsider, foreigner] { member.transport.setPeer(real, urls: [url]) }
+        #expect(test.run { outsider.reports.contains { $0.contains("404 error sender not found") } }, "\(outsider.reports)")
         #expect(test.run { foreigner.reports.contains { $0.contains("412 cluster ID mismatch") } }, "\(foreigner.reports)")
         _ = server
     }
 
-    @Test(.enabled(if: RealTools.required(etcd35)), arguments: servers)
+    @Test(.enabled(if: ExternalTools.required(etcd35)), arguments: servers)
     func `a real leader whose log is too short for us sends its database`(_ program: String) throws {
         let test = try TestLoop()
         let (realPort, ourPort) = (freePort(), freePort())
@@ -196,7 +196,7 @@ private final class Voter {
             sent += 1
             let body = Bytes("{\"key\":\"aw==\",\"value\":\"\(String(repeating: "dnZ2", count: 30))\"}".utf8)
             loader.transport.fetch(PeerRequest([client], "/v3/kv/put", method: "POST", body: body)) { result in
-                if case .success(let answer) = result, answer.status == 200 {
+                if case .success(let response) = result, response.status == 200 {
                     done += 1
                 } else {
                     // Not up yet.
@@ -210,13 +210,13 @@ private final class Voter {
         #expect(test.run(seconds: 600) { done == 5300 }, "\(done) done, \(failed) failed")
 
         // Added as a learner, so that the real one needs nobody's vote.
-        let control = (RealTools.etcd35 ?? "") + "/etcdctl"
+        let control = (ExternalTools.etcd35 ?? "") + "/etcdctl"
         let added = Subprocess.run(
             control, ["--endpoints", client, "member", "add", "covey", "--peer-urls", ourURL, "--learner"])
         let words = added.output.split(separator: " ")
         let ours = try #require(words.count > 1 ? MemberID(hexadecimal: words[1]) : nil, "\(added.output)")
         let us = try TestMember(
-            test.loop, ours.rawValue, cluster: ClusterID(bootstrapMembers: [real]).rawValue, folder: test.folder,
+            test.loop, ours.rawValue, cluster: ClusterID(bootstrapMembers: [real]).rawValue, directory: test.directory,
             version: "3.5.1", port: ourPort)
         test.members.append(us)
         let voter = Voter(us, bootstrapEntries: 0)
@@ -246,7 +246,7 @@ private final class Voter {
         #expect(test.run { voter.entries.contains { $0.index > snapshot.metadata.index && $0.data != nil } })
     }
 
-    @Test(.enabled(if: RealTools.required(etcd35)))
+    @Test(.enabled(if: ExternalTools.required(etcd35)))
     func `etcd reports that we were removed`() throws {
         let test = try TestLoop()
         let (realPort, ourPort) = (freePort(), freePort())
@@ -254,7 +254,7 @@ private final class Voter {
         let real = MemberID.atBootstrap(peerURLs: [realURL], token: "peers")
         let server = try RealMember(
             try #require(Self.etcd35), name: "real", cluster: "real=\(realURL)", peerPort: realPort)
-        let control = (RealTools.etcd35 ?? "") + "/etcdctl"
+        let control = (ExternalTools.etcd35 ?? "") + "/etcdctl"
         let endpoint = "http://127.0.0.1:\(server.clientPort)"
         func ctl(_ arguments: String...) -> Subprocess { Subprocess.run(control, ["--endpoints", endpoint] + arguments) }
         var status = ctl("endpoint", "health")
@@ -264,7 +264,7 @@ private final class Voter {
         let ours = try #require(words.count > 1 ? MemberID(hexadecimal: words[1]) : nil, "\(added.output)")
         #expect(ctl("member", "remove", "\(ours)").status == 0)
         let us = try TestMember(
-            test.loop, ours.rawValue, cluster: ClusterID(bootstrapMembers: [real]).rawValue, folder: test.folder,
+            test.loop, ours.rawValue, cluster: ClusterID(bootstrapMembers: [real]).rawValue, directory: test.directory,
             port: ourPort)
         test.members.append(us)
         us.transport.setPeer(real, urls: [realURL])

@@ -9,7 +9,7 @@ import RaftWire
 import Testing
 
 /// Status, headers (names in lower case, without Date and Connection) and body.
-private struct Answer: Equatable {
+private struct ParsedResponse: Equatable {
     var status = ""
     var headers: [String] = []
     var body = ""
@@ -29,13 +29,13 @@ private struct Answer: Equatable {
     }
 
     /// From the file of recordings, whose lines end in LF.
-    static func recorded() -> [String: Answer] {
-        let folder = #filePath.split(separator: "/").dropLast().joined(separator: "/")
-        guard let file = fopen("/\(folder)/Data/http-error-probes-3.5.1.txt", "r") else { fatalError("no recording") }
+    static func recorded() -> [String: ParsedResponse] {
+        let directory = #filePath.split(separator: "/").dropLast().joined(separator: "/")
+        guard let file = fopen("/\(directory)/Data/http-error-probes-3.5.1.txt", "r") else { fatalError("no recording") }
         defer { fclose(file) }
         var bytes = Bytes(repeating: 0, count: 1 << 20)
         let text = String(decoding: bytes[..<fread(&bytes, 1, bytes.count, file)], as: UTF8.self)
-        var all: [String: Answer] = [:]
+        var all: [String: ParsedResponse] = [:]
         for section in text.split(separator: "## ") {
             let lines = section.split(separator: "\n", omittingEmptySubsequences: false).map {
                 $0.hasSuffix("\r") ? $0.dropLast() : $0
@@ -43,7 +43,7 @@ private struct Answer: Equatable {
             guard let blank = lines.dropFirst().firstIndex(of: "") else { continue }
             let head = lines[1..<blank].joined(separator: "\r\n")
             let body = lines[(blank + 1)...].joined(separator: "\n")
-            all[String(lines[0])] = Answer(head + "\r\n\r\n" + body)
+            all[String(lines[0])] = ParsedResponse(head + "\r\n\r\n" + body)
         }
         return all
     }
@@ -92,7 +92,7 @@ private struct Probe: CustomTestStringConvertible, Sendable {
 
 private func member(_ test: TestLoop) throws -> TestMember {
     let member = try TestMember(
-        test.loop, UInt64(ours, radix: 16)!, cluster: UInt64(cluster, radix: 16)!, folder: test.folder, version: "3.5.1")
+        test.loop, UInt64(ours, radix: 16)!, cluster: UInt64(cluster, radix: 16)!, directory: test.directory, version: "3.5.1")
     test.members.append(member)
     member.removed = [MemberID(0xdead)]
     member.transport.setPeer(MemberID(UInt64(known, radix: 16)!), urls: ["http://127.0.0.1:1"])
@@ -110,7 +110,7 @@ private func ask(_ test: TestLoop, _ member: TestMember, _ bytes: Bytes) -> Stri
     @Test(arguments: Probe.recorded) fileprivate func `error responses match etcd's`(_ probe: Probe) throws {
         let test = try TestLoop()
         let text = ask(test, try member(test), probe.bytes)
-        #expect(Answer(text ?? "nothing") == Answer.recorded()[probe.name])
+        #expect(ParsedResponse(text ?? "nothing") == ParsedResponse.recorded()[probe.name])
     }
 
     @Test(arguments: [
@@ -125,16 +125,16 @@ private func ask(_ test: TestLoop, _ member: TestMember, _ bytes: Bytes) -> Stri
         ("POST /leases/internal", "400 Bad Request", "error unmarshalling request\n"),
     ]) func `peer endpoints reject invalid requests`(_ request: String, _ status: String, _ body: String) throws {
         let test = try TestLoop()
-        let answer = Answer(ask(test, try member(test), Probe(name: "", request: request).bytes) ?? "nothing")
-        #expect(answer.status == "HTTP/1.1 \(status)")
-        #expect(answer.body == body)
+        let response = ParsedResponse(ask(test, try member(test), Probe(name: "", request: request).bytes) ?? "nothing")
+        #expect(response.status == "HTTP/1.1 \(status)")
+        #expect(response.body == body)
     }
 
     @Test func `peer endpoints receive request bodies and return responses`() throws {
         let test = try TestLoop()
         let member = try member(test)
-        func get(_ request: String, _ body: String = "", _ headers: [String: String] = [:]) -> Answer {
-            Answer(ask(test, member, Probe(name: "", request: request, headers: headers, body: Bytes(body.utf8)).bytes) ?? "")
+        func get(_ request: String, _ body: String = "", _ headers: [String: String] = [:]) -> ParsedResponse {
+            ParsedResponse(ask(test, member, Probe(name: "", request: request, headers: headers, body: Bytes(body.utf8)).bytes) ?? "")
         }
         let members = get("GET /members")
         #expect(members.body == "[{\"id\":1}]\n")
@@ -146,7 +146,7 @@ private func ask(_ test: TestLoop, _ member: TestMember, _ bytes: Bytes) -> Stri
         _ = get("GET /members/hashkv", "{\"revision\":9}")
         _ = get("POST /leases/internal", "xy")
         #expect(
-            member.pages == [
+            member.endpoints == [
                 .members, .version, .downgradeEnabled, .hashKV(body: Bytes("{\"revision\":9}".utf8)),
                 .leaseTimeToLive(body: [0x78, 0x79]),
             ])
@@ -156,10 +156,10 @@ private func ask(_ test: TestLoop, _ member: TestMember, _ bytes: Bytes) -> Stri
     @Test func `posts from a removed member or for another member are rejected`() throws {
         let test = try TestLoop()
         let member = try member(test)
-        func post(_ message: Message) -> Answer {
+        func post(_ message: Message) -> ParsedResponse {
             var bytes: Bytes = []
             MessageCodec.append(message, to: &bytes)
-            return Answer(ask(test, member, Probe(name: "", request: "POST /raft", body: bytes).bytes) ?? "")
+            return ParsedResponse(ask(test, member, Probe(name: "", request: "POST /raft", body: bytes).bytes) ?? "")
         }
         let id = member.id
         #expect(post(Message(.vote, to: id, from: MemberID(0xdead), term: 1)).status == "HTTP/1.1 403 Forbidden")

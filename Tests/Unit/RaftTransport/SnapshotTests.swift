@@ -12,7 +12,7 @@ import RaftWire
 import Testing
 
 /// A database of random bytes.
-private final class Noise: DatabaseSource, @unchecked Sendable {
+private final class RandomDatabase: DatabaseSource, @unchecked Sendable {
     // One thread of the transport's reads it.
     let byteCount: Int
     private let delivers: Int
@@ -119,7 +119,7 @@ private func memory() -> Int {
         let (a, b) = try test.pair()
         let before = memory()
         var most = 0
-        let noise = Noise(200 << 20)
+        let noise = RandomDatabase(200 << 20)
         a.transport.sendSnapshot(snapshot(a, b), database: noise)
         // Other messages pass meanwhile: the loop is not held up, nor the streams.
         var beats = 0
@@ -147,7 +147,7 @@ private func memory() -> Int {
     @Test func `an empty database is transferred`() throws {
         let test = try TestLoop()
         let (a, b) = try test.pair()
-        a.transport.sendSnapshot(snapshot(a, b), database: Noise(0))
+        a.transport.sendSnapshot(snapshot(a, b), database: RandomDatabase(0))
         #expect(test.run { a.snapshotResults == [true] && b.snapshots.count == 1 })
         #expect(try size(of: b.snapshots[0].database.path) == 0)
     }
@@ -159,9 +159,9 @@ private func memory() -> Int {
         let (a, b) = try test.pair()
         let noise =
             switch fault {
-            case "short": Noise(8 << 20, delivers: 7 << 20)
-            case "long": Noise(8 << 20, delivers: 9 << 20)
-            default: Noise(8 << 20, failsAt: 4 << 20)
+            case "short": RandomDatabase(8 << 20, delivers: 7 << 20)
+            case "long": RandomDatabase(8 << 20, delivers: 9 << 20)
+            default: RandomDatabase(8 << 20, failsAt: 4 << 20)
             }
         a.transport.sendSnapshot(snapshot(a, b), database: noise)
         #expect(test.run { a.snapshotResults == [false] && a.unreachables == [b.id] })
@@ -177,15 +177,15 @@ private func memory() -> Int {
         a.transport.setPeer(b.id, urls: [relay.url])
         b.transport.setPeer(a.id, urls: [a.url])
         #expect(test.run { a.hasStreams(to: b) && b.hasStreams(to: a) })
-        a.transport.sendSnapshot(snapshot(a, b), database: Noise(64 << 20))
+        a.transport.sendSnapshot(snapshot(a, b), database: RandomDatabase(64 << 20))
         // A second one to the same member has to wait for the next round of consensus.
-        a.transport.sendSnapshot(snapshot(a, b), database: Noise(1))
+        a.transport.sendSnapshot(snapshot(a, b), database: RandomDatabase(1))
         #expect(test.run { relay.bytes > 16 << 20 })
         #expect(a.snapshotResults == [false])
         relay.cut()
         #expect(test.run { a.snapshotResults == [false, false] && test.files().isEmpty })
         #expect(b.snapshots.isEmpty)
-        a.transport.sendSnapshot(snapshot(a, b), database: Noise(1 << 20))
+        a.transport.sendSnapshot(snapshot(a, b), database: RandomDatabase(1 << 20))
         #expect(test.run { a.snapshotResults.last == true && b.snapshots.count == 1 })
     }
 
@@ -205,11 +205,11 @@ private func memory() -> Int {
                 #expect(b.reports.contains { $0.contains("failed to save KV snapshot (the database file is damaged: page") })
                 continue
             }
-            guard case .store(let folder) = try #require(b.snapshots.first).database else {
+            guard case .store(let directory) = try #require(b.snapshots.first).database else {
                 Issue.record("\(b.snapshots)")
                 continue
             }
-            let view = try LMDBStore.open(folder).view()
+            let view = try LMDBStore.open(directory).view()
             var (count, last): (Int, Bytes) = (0, [])
             view.scan(.key, from: [], to: nil) { key, value in
                 count += 1
@@ -242,11 +242,11 @@ private func memory() -> Int {
     @Test func `a disk error on the receiver is reported to the sender`() throws {
         let test = try TestLoop()
         let a = try test.member(0xa1)
-        let b = try TestMember(test.loop, 0xb2, folder: test.folder + "/missing")
+        let b = try TestMember(test.loop, 0xb2, directory: test.directory + "/missing")
         test.members.append(b)
         a.transport.setPeer(b.id, urls: [b.url])
         b.transport.setPeer(a.id, urls: [a.url])
-        a.transport.sendSnapshot(snapshot(a, b), database: Noise(32 << 20))
+        a.transport.sendSnapshot(snapshot(a, b), database: RandomDatabase(32 << 20))
         #expect(test.run { a.snapshotResults == [false] })
         #expect(test.run { b.reports.contains { $0.contains("failed to save KV snapshot") } })
         #expect(b.snapshots.isEmpty)
@@ -258,7 +258,7 @@ private func memory() -> Int {
         var other = snapshot(a, b)
         other.from = MemberID(0x99)
         b.removed = [other.from]
-        a.transport.sendSnapshot(other, database: Noise(1 << 20))
+        a.transport.sendSnapshot(other, database: RandomDatabase(1 << 20))
         #expect(test.run { a.snapshotResults == [false] && a.removal != nil })
         #expect(b.snapshots.isEmpty)
     }
@@ -266,7 +266,7 @@ private func memory() -> Int {
     @Test func `the snapshot a real member sent is taken`() throws {
         let test = try TestLoop()
         let body = recordedSnapshot()
-        let b = try TestMember(test.loop, 0x15c4_fead_c954_6243, cluster: 0xd3f9_8db2_f19b_056d, folder: test.folder)
+        let b = try TestMember(test.loop, 0x15c4_fead_c954_6243, cluster: 0xd3f9_8db2_f19b_056d, directory: test.directory)
         test.members.append(b)
         var result: PeerResult?
         let raw = RawPost(test.loop, port: b.port, path: "/raft/snapshot", cluster: "d3f98db2f19b056d", body: body)

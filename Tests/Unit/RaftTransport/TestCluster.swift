@@ -25,12 +25,12 @@ final class TestMember: PeerTransportOwner {
     var removed: Set<MemberID> = []
     var removal: String?
     var reports: [String] = []
-    var pages: [PeerPage] = []
+    var endpoints: [PeerEndpoint] = []
     /// Called for each received message.
     var onMessage: (Message) -> Void = { _ in }
 
     init(
-        _ loop: EventLoop, _ id: UInt64, cluster: UInt64 = 0xc1, folder: String, version: String = "3.5.21",
+        _ loop: EventLoop, _ id: UInt64, cluster: UInt64 = 0xc1, directory: String, version: String = "3.5.21",
         tlsServer: TLSContext? = nil, tlsClient: TLSContext? = nil, port: Int = 0, dialsFrom ownAddress: String? = nil,
         checksDatabases: Bool = false
     ) throws {
@@ -38,8 +38,8 @@ final class TestMember: PeerTransportOwner {
         scheme = tlsServer == nil ? "http" : "https"
         var settings = PeerTransport.Settings()
         settings.serverVersion = version
-        settings.snapshotDirectory = folder
-        settings.storePath = folder + "/store"
+        settings.snapshotDirectory = directory
+        settings.storePath = directory + "/store"
         settings.checksDatabases = checksDatabases
         settings.ownAddress = ownAddress.flatMap { SocketAddress.literal(host: $0, port: "0") }
         // The port is known only after listening; a free one is found first.
@@ -68,15 +68,15 @@ final class TestMember: PeerTransportOwner {
     func isRemoved(_ id: MemberID) -> Bool { removed.contains(id) }
     func selfRemoved(_ reason: String) { removal = reason }
 
-    func page(_ page: PeerPage, _ answer: @escaping (PeerPageAnswer) -> Void) {
-        pages.append(page)
+    func serveEndpoint(_ page: PeerEndpoint, _ response: @escaping (PeerEndpointResponse) -> Void) {
+        endpoints.append(page)
         switch page {
-        case .members: answer(.json("[{\"id\":1}]\n"))
-        case .version: answer(.json("{\"etcdserver\":\"3.5.1\",\"etcdcluster\":\"3.5.0\"}"))
-        case .downgradeEnabled: answer(PeerPageAnswer(contentType: "text/plain", body: Bytes("false".utf8)))
-        case .promote: answer(.error(404, "membership: ID not found"))
-        case .leaseKeepAlive: answer(.error(404, "lease not found"))
-        default: answer(PeerPageAnswer(contentType: "application/protobuf", body: [1, 2]))
+        case .members: response(.json("[{\"id\":1}]\n"))
+        case .version: response(.json("{\"etcdserver\":\"3.5.1\",\"etcdcluster\":\"3.5.0\"}"))
+        case .downgradeEnabled: response(PeerEndpointResponse(contentType: "text/plain", body: Bytes("false".utf8)))
+        case .promote: response(.error(404, "membership: ID not found"))
+        case .leaseKeepAlive: response(.error(404, "lease not found"))
+        default: response(PeerEndpointResponse(contentType: "application/protobuf", body: [1, 2]))
         }
     }
 }
@@ -84,27 +84,27 @@ final class TestMember: PeerTransportOwner {
 /// A loop that the test drives, and a directory.
 final class TestLoop {
     let loop: EventLoop
-    let folder: String
+    let directory: String
     private var condition: () -> Bool = { false }
     private var timedOut = false
     var members: [TestMember] = []
 
     init() throws {
         loop = try EventLoop()
-        folder = temporaryFolder("peer")
+        directory = temporaryDirectory("peer")
     }
 
     deinit {
         for member in members { member.transport.stop() }
-        for name in files() { unlink(folder + "/" + name) }
-        rmdir(folder)
+        for name in files() { unlink(directory + "/" + name) }
+        rmdir(directory)
     }
 
     func files() -> [String] {
-        guard let folder = opendir(folder) else { return [] }
-        defer { closedir(folder) }
+        guard let directory = opendir(directory) else { return [] }
+        defer { closedir(directory) }
         var all: [String] = []
-        while let entry = readdir(folder) {
+        while let entry = readdir(directory) {
             let name = withUnsafePointer(to: &entry.pointee.d_name) {
                 $0.withMemoryRebound(to: CChar.self, capacity: 256) { String(cString: $0) }
             }
@@ -114,7 +114,7 @@ final class TestLoop {
     }
 
     func member(_ id: UInt64, cluster: UInt64 = 0xc1, version: String = "3.5.21", checksDatabases: Bool = false) throws -> TestMember {
-        let member = try TestMember(loop, id, cluster: cluster, folder: folder, version: version, checksDatabases: checksDatabases)
+        let member = try TestMember(loop, id, cluster: cluster, directory: directory, version: version, checksDatabases: checksDatabases)
         members.append(member)
         return member
     }
@@ -257,7 +257,7 @@ final class Relay {
 }
 
 /// A database of zeros.
-final class Zeros: DatabaseSource, @unchecked Sendable {
+final class ZeroDatabase: DatabaseSource, @unchecked Sendable {
     // One thread of the transport's reads it.
     let byteCount: Int
     private var rest: Int

@@ -4,8 +4,8 @@ import Glibc
 
 enum RecordedFile {
     static func bytes(_ name: String) -> [UInt8] {
-        let folder = #filePath.split(separator: "/").dropLast().joined(separator: "/")
-        guard let file = fopen("/\(folder)/Data/\(name)", "r") else { fatalError("no Data/\(name) beside the tests") }
+        let directory = #filePath.split(separator: "/").dropLast().joined(separator: "/")
+        guard let file = fopen("/\(directory)/Data/\(name)", "r") else { fatalError("no Data/\(name) beside the tests") }
         defer { fclose(file) }
         var bytes: [UInt8] = []
         var room = [UInt8](repeating: 0, count: 65_536)

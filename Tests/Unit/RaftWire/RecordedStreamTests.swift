@@ -63,7 +63,7 @@ func describe(_ message: Message) -> String {
 }
 
 /// Cuts bytes into chunks of random length.
-func pieces(_ bytes: Bytes, seed: UInt64, max: Int) -> [Bytes] {
+func chunks(_ bytes: Bytes, seed: UInt64, max: Int) -> [Bytes] {
     var random = SeededRandom(seed: seed)
     var all: [Bytes] = []
     var at = 0
@@ -82,8 +82,8 @@ func pieces(_ bytes: Bytes, seed: UInt64, max: Int) -> [Bytes] {
         for (seed, max) in [(1, 1), (2, 7), (3, 300), (4, 100_000)] {
             var decoder = MessageStreamDecoder()
             var found: [String] = []
-            for piece in pieces(stream.bytes, seed: UInt64(seed), max: max) {
-                try decoder.feed(piece.rawSpan) { found.append(describe($0)) }
+            for chunk in chunks(stream.bytes, seed: UInt64(seed), max: max) {
+                try decoder.feed(chunk.rawSpan) { found.append(describe($0)) }
             }
             #expect(found == stream.frames.map(\.content).filter { $0 != "link" }, "pieces of up to \(max)")
         }
@@ -104,8 +104,8 @@ func pieces(_ bytes: Bytes, seed: UInt64, max: Int) -> [Bytes] {
         for (seed, max) in [(1, 1), (2, 7), (3, 300), (4, 100_000)] {
             var decoder = AppendStreamDecoder(from: stream.server, to: stream.reader)
             var found: [Message] = []
-            for piece in pieces(stream.bytes, seed: UInt64(seed), max: max) {
-                try decoder.feed(piece.rawSpan) { found.append($0) }
+            for chunk in chunks(stream.bytes, seed: UInt64(seed), max: max) {
+                try decoder.feed(chunk.rawSpan) { found.append($0) }
             }
             let frames = stream.frames.filter { $0.content != "link" }
             #expect(found.count == frames.count)

@@ -11,10 +11,10 @@ private let names = ["h1", "h2", "h3", "h4", "h5"]
 /// `h1` is member 1. `of`: how many voters there are.
 private func remains(
     _ number: Int, _ term: Term, _ index: LogIndex, of count: Int = 3, applied: LogIndex? = nil, vote: Int = 0, inTerm: Term? = nil,
-    acknowledged: [Remains.Acknowledged] = [], isSilent: Bool = false, cluster: ClusterID = cluster
-) -> Remains {
+    acknowledged: [OfflineMemberState.Acknowledged] = [], isSilent: Bool = false, cluster: ClusterID = cluster
+) -> OfflineMemberState {
     let applied = applied ?? index
-    return Remains(
+    return OfflineMemberState(
         engine: "covey", member: MemberID(UInt64(number)), cluster: cluster, term: inTerm ?? term, vote: MemberID(UInt64(vote)),
         commit: applied, end: .init(term: term, index: index), applied: applied, revision: Int64(applied),
         members: (1...count).map {
@@ -23,38 +23,40 @@ private func remains(
         acknowledged: acknowledged, isSilent: isSilent, changed: 1_797_616_000, bytes: 4096)
 }
 
-private func told(_ number: Int, _ term: Term, _ index: LogIndex, vote: Int = 0) -> Remains.Acknowledged {
+private func told(_ number: Int, _ term: Term, _ index: LogIndex, vote: Int = 0) -> OfflineMemberState.Acknowledged {
     .init(member: MemberID(UInt64(number)), term: term, vote: MemberID(UInt64(vote)), end: .init(term: term, index: index))
 }
 
-private func running(_ name: String, _ remains: Remains) -> Witness { Witness(name: name, isRunning: true, remains: remains) }
-private func off(_ name: String, _ remains: Remains) -> Witness { Witness(name: name, remains: remains) }
-private func away(_ name: String) -> Witness { Witness(name: name, hasAgent: false) }
-private func bare(_ name: String) -> Witness { Witness(name: name, trouble: "its data is gone") }
+private func running(_ name: String, _ remains: OfflineMemberState) -> VoterReport {
+    VoterReport(name: name, isRunning: true, remains: remains)
+}
+private func off(_ name: String, _ remains: OfflineMemberState) -> VoterReport { VoterReport(name: name, remains: remains) }
+private func away(_ name: String) -> VoterReport { VoterReport(name: name, hasAgent: false) }
+private func bare(_ name: String) -> VoterReport { VoterReport(name: name, trouble: "its data is gone") }
 
 @Suite struct `Recovery: assessment` {
     @Test func `a damaged store is not preferred, even with the longest log`() throws {
         var damaged = remains(1, 3, 10, of: 5)
         damaged.isDamaged = true
-        let reported = try #require(Remains(damaged.json))
-        let survey = Survey([off("h1", reported), off("h2", remains(2, 3, 9, of: 5)), away("h3"), away("h4"), away("h5")])
+        let reported = try #require(OfflineMemberState(damaged.json))
+        let survey = RecoveryAssessment([off("h1", reported), off("h2", remains(2, 3, 9, of: 5)), away("h3"), away("h4"), away("h5")])
         #expect(survey.ranked.map(\.name) == ["h2", "h1"])
     }
 
     struct Case: CustomTestStringConvertible, Sendable {
         var testDescription: String
-        var witnesses: [Witness]
-        var verdict: Survey.Verdict
+        var witnesses: [VoterReport]
+        var verdict: RecoveryAssessment.Verdict
     }
 
     @Test(arguments: [
         Case(
             testDescription: "two stopped members are started, and nothing is lost",
             witnesses: [running("h1", remains(1, 3, 9)), off("h2", remains(2, 3, 9)), off("h3", remains(3, 3, 9))],
-            verdict: .isWhole(start: ["h2", "h3"])),
+            verdict: .hasQuorum(start: ["h2", "h3"])),
         Case(
             testDescription: "one disk is gone: the others are a majority",
-            witnesses: [running("h1", remains(1, 3, 9)), off("h2", remains(2, 3, 9)), bare("h3")], verdict: .isWhole(start: ["h2"])),
+            witnesses: [running("h1", remains(1, 3, 9)), off("h2", remains(2, 3, 9)), bare("h3")], verdict: .hasQuorum(start: ["h2"])),
         Case(
             testDescription: "two hosts are unreachable: one of them is enough",
             witnesses: [running("h1", remains(1, 3, 9)), away("h2"), away("h3")], verdict: .lacks(1, of: ["h2", "h3"])),
@@ -73,19 +75,19 @@ private func bare(_ name: String) -> Witness { Witness(name: name, trouble: "its
             verdict: .lacks(1, of: [])),
         Case(
             testDescription: "a running member without an agent counts as present",
-            witnesses: [running("h1", remains(1, 3, 9)), Witness(name: "h2", hasAgent: false, isRunning: true), away("h3")],
-            verdict: .isWhole(start: [])),
-        Case(testDescription: "everything is gone", witnesses: [bare("h1"), bare("h2"), bare("h3")], verdict: .nothingLeft),
+            witnesses: [running("h1", remains(1, 3, 9)), VoterReport(name: "h2", hasAgent: false, isRunning: true), away("h3")],
+            verdict: .hasQuorum(start: [])),
+        Case(testDescription: "everything is gone", witnesses: [bare("h1"), bare("h2"), bare("h3")], verdict: .noData),
         Case(
             testDescription: "no host responds: perhaps only this machine is cut off",
             witnesses: [away("h1"), away("h2"), away("h3")], verdict: .lacks(2, of: ["h1", "h2", "h3"])),
     ])
     func `the assessment names what can restore quorum`(one: Case) {
-        #expect(Survey(one.witnesses, cluster: cluster).verdict == one.verdict)
+        #expect(RecoveryAssessment(one.witnesses, cluster: cluster).verdict == one.verdict)
     }
 
     @Test func `a later term counts more than a longer log, and ties prefer unfenced members that have applied more`() {
-        let survey = Survey([
+        let survey = RecoveryAssessment([
             off("h1", remains(1, 3, 900, of: 5)), off("h2", remains(2, 4, 12, of: 5)),
             off("h3", remains(3, 4, 12, of: 5, applied: 11)), off("h4", remains(4, 4, 12, of: 5, isSilent: true)), away("h5"),
         ])
@@ -96,11 +98,11 @@ private func bare(_ name: String) -> Witness { Witness(name: name, trouble: "its
 @Suite struct `Recovery: data loss` {
     @Test func `entries on a majority are certainly lost, and those on a minority possibly`() {
         let best = remains(1, 7, 1041, applied: 1040, vote: 2, acknowledged: [told(2, 7, 1043, vote: 2), told(3, 7, 1042, vote: 2)])
-        let loss = Loss(of: best, among: [best])
+        let loss = DataLossEstimate(of: best, among: [best])
         #expect(loss.certain == .init(term: 7, index: 1042))
-        #expect(loss.perhaps == .init(term: 7, index: 1043))
-        #expect(!loss.hasLed && loss.unsettled == 1)
-        let said = loss.sentences("h1", lost: ["h2", "h3"], changed: "14:03")
+        #expect(loss.possible == .init(term: 7, index: 1043))
+        #expect(!loss.wasLeader && loss.uncommitted == 1)
+        let said = loss.messages("h1", lost: ["h2", "h3"], changed: "14:03")
         #expect(said[0].hasPrefix("CERTAIN DATA LOSS: 1 change that a majority had acknowledged, up to entry 1042 of term 7"))
         #expect(said[1].hasPrefix("Possible data loss: 1 change that only a minority"))
         #expect(said.last?.hasPrefix("1 entry at the end of its log") == true)
@@ -109,36 +111,36 @@ private func bare(_ name: String) -> Witness { Witness(name: name, trouble: "its
     @Test func `a leader has everything that was acknowledged`() {
         let followers = [told(2, 7, 1040, vote: 1), told(3, 7, 1039, vote: 1)]
         let best = remains(1, 7, 1041, applied: 1041, vote: 1, acknowledged: followers)
-        let loss = Loss(of: best, among: [best])
-        #expect(loss.certain == nil && loss.perhaps == nil && loss.hasLed && loss.unsettled == 0)
-        #expect(loss.sentences("h1", lost: ["h2", "h3"], changed: "14:03")[0].contains("h1 was the leader"))
+        let loss = DataLossEstimate(of: best, among: [best])
+        #expect(loss.certain == nil && loss.possible == nil && loss.wasLeader && loss.uncommitted == 0)
+        #expect(loss.messages("h1", lost: ["h2", "h3"], changed: "14:03")[0].contains("h1 was the leader"))
         // A member's own vote does not prove that it was leader, and a later term means that it was replaced.
         let alone = remains(1, 7, 1041, vote: 1)
-        #expect(!Loss(of: alone, among: [alone]).hasLed)
+        #expect(!DataLossEstimate(of: alone, among: [alone]).wasLeader)
         let deposed = remains(1, 7, 1041, vote: 1, acknowledged: followers + [told(2, 8, 1042, vote: 2)])
-        #expect(!Loss(of: deposed, among: [deposed]).hasLed)
+        #expect(!DataLossEstimate(of: deposed, among: [deposed]).wasLeader)
     }
 
     @Test func `a leader is recognized by its own record when its followers joined after the election`() {
         var best = remains(1, 7, 1041, applied: 1041, vote: 1, acknowledged: [told(2, 7, 1041), told(3, 7, 1040)])
-        #expect(!Loss(of: best, among: [best]).hasLed)
-        best.led = 7
-        #expect(Loss(of: best, among: [best]).hasLed)
-        best.led = 6
-        #expect(!Loss(of: best, among: [best]).hasLed)
+        #expect(!DataLossEstimate(of: best, among: [best]).wasLeader)
+        best.lastLeaderTerm = 7
+        #expect(DataLossEstimate(of: best, among: [best]).wasLeader)
+        best.lastLeaderTerm = 6
+        #expect(!DataLossEstimate(of: best, among: [best]).wasLeader)
     }
 
     @Test func `entries of another term cannot be counted`() {
         let best = remains(1, 7, 1041, acknowledged: [told(2, 9, 1020), told(3, 9, 1020)])
-        let loss = Loss(of: best, among: [best])
+        let loss = DataLossEstimate(of: best, among: [best])
         #expect(loss.certain == .init(term: 9, index: 1020))
-        #expect(loss.sentences("h1", lost: [], changed: "14:03")[0].hasPrefix("CERTAIN DATA LOSS: changes that a majority"))
+        #expect(loss.messages("h1", lost: [], changed: "14:03")[0].hasPrefix("CERTAIN DATA LOSS: changes that a majority"))
     }
 
     @Test func `a survivor with a shorter log implies no loss`() {
         let (first, second) = (remains(1, 7, 50, of: 5), remains(2, 7, 48, of: 5, acknowledged: [told(1, 7, 50)]))
-        let loss = Loss(of: first, among: [first, second])
-        #expect(loss.certain == nil && loss.perhaps == nil)
+        let loss = DataLossEstimate(of: first, among: [first, second])
+        #expect(loss.certain == nil && loss.possible == nil)
     }
 }
 
@@ -148,7 +150,7 @@ private func bare(_ name: String) -> Witness { Witness(name: name, trouble: "its
         lost: ["h2", "h3"], bump: 1_000_000_000, losses: ["Expected data loss: none."])
 
     @Test func `a plan is valid only while the hosts' data is unchanged`() {
-        func objection(_ witnesses: Witness...) -> String? { plan.objection(Survey(witnesses, cluster: cluster)) }
+        func objection(_ witnesses: VoterReport...) -> String? { plan.objection(RecoveryAssessment(witnesses, cluster: cluster)) }
         #expect(objection(running("h1", remains(1, 3, 9)), away("h2"), bare("h3")) == nil)
         #expect(objection(off("h1", remains(1, 3, 9)), away("h2"), away("h3")) == nil)
         let back = objection(running("h1", remains(1, 3, 9)), off("h2", remains(2, 3, 12)), away("h3"))
@@ -161,19 +163,19 @@ private func bare(_ name: String) -> Witness { Witness(name: name, trouble: "its
         #expect(RecoveryPlan(try JSONValue(parsing: plan.json.text())) == plan)
         #expect(RecoveryPlan(try JSONValue(parsing: plan.json.text().replacing("RecoveryPlan", with: "Other"))) == nil)
         var whole = remains(1, 7, 1041, vote: 1, acknowledged: [told(2, 7, 1040, vote: 1)], isSilent: true)
-        #expect(Remains(try JSONValue(parsing: whole.json.text())) == whole)
+        #expect(OfflineMemberState(try JSONValue(parsing: whole.json.text())) == whole)
         whole.revision = nil
-        #expect(Remains(try JSONValue(parsing: whole.json.text())) == whole)
-        #expect(Remains(.object([])) == nil)
+        #expect(OfflineMemberState(try JSONValue(parsing: whole.json.text())) == whole)
+        #expect(OfflineMemberState(.object([])) == nil)
     }
 
     @Test(arguments: [(977, 977, 1_000_000_000), (977, 1_200, 1_000_000_223), (5, 1, 1_000_000_000)] as [(Int64, Int64, Int64)])
     func `the revision is bumped far beyond any that was seen`(restored: Int64, seen: Int64, bump: Int64) {
-        #expect(RevisionJump.bump(restored: restored, seen: seen) == bump)
+        #expect(RevisionBump.bump(restored: restored, seen: seen) == bump)
     }
 
     @Test func `a bump that would overflow is refused`() {
-        #expect(RevisionJump.bump(restored: .max - 1_000_000_000, seen: 1) == nil)
-        #expect(RevisionJump.bump(restored: 1, seen: .max) == nil)
+        #expect(RevisionBump.bump(restored: .max - 1_000_000_000, seen: 1) == nil)
+        #expect(RevisionBump.bump(restored: 1, seen: .max) == nil)
     }
 }

@@ -24,7 +24,7 @@ private struct NoPasswords: PasswordHasher {
 
     private func core() throws -> MemberCore {
         let state = try StateMachine(InMemoryStore(), settings: .init(member: id, cluster: ClusterID(1)), hasher: NoPasswords())
-        return MemberCore(raft(voters: [id]), state, silentAfter: nil)
+        return MemberCore(raft(voters: [id]), state, fencedAfter: nil)
     }
 
     /// Performs all pending actions and returns their descriptions.
@@ -32,7 +32,7 @@ private struct NoPasswords: PasswordHasher {
         var done: [String] = []
         while let action = core.next() {
             switch action {
-            case .noteSilence: done.append("silence")
+            case .persistFencing: done.append("silence")
             case .followLeader(let leader):
                 done.append("leader \(leader.leader)")
                 _ = core.leadershipChanged(leader)
@@ -66,7 +66,7 @@ private struct NoPasswords: PasswordHasher {
         let core = try core()
         core.raft.campaign()
         #expect(drive(core).last == "apply 1")
-        #expect(core.leadsForSure && core.readsAtOnce)
+        #expect(core.isEstablishedLeader && core.readsAtOnce)
         core.proposals.add(.init(data: put(1), started: 0))
         core.proposals.add(.init(data: put(2), started: 0))
         core.proposals.offer(to: &core.raft)
@@ -92,7 +92,7 @@ private struct NoPasswords: PasswordHasher {
         raft.step(Message(.heartbeat, to: id, from: other, term: 1))
         var reads = PendingReads()
         reads.add((0, { _ in }))
-        reads.ask(&raft, id: 1, now: 0)
+        reads.requestIndex(&raft, id: 1, now: 0)
         reads.retry(&raft, askedBefore: 5, now: 10) { 2 }
         let tokens = raft.ready().messages.filter { $0.kind == .readIndex }.compactMap { $0.entries[0].data }
         #expect(tokens == [Bytes(bigEndian: 1), Bytes(bigEndian: 2)])
@@ -127,13 +127,13 @@ private struct NoPasswords: PasswordHasher {
     }
 
     @Test func `large entries make a snap file due before the entry count does`() {
-        var marks = LogMarks(every: 1000, bytesMost: 100, filesKept: 2, lastIndex: 5, indexes: [5])
+        var marks = WALRetention(every: 1000, bytesMost: 100, filesKept: 2, lastIndex: 5, indexes: [5])
         #expect(!marks.isDue(at: 7, bytes: 100) && marks.isDue(at: 7, bytes: 101))
         #expect(!marks.isDue(at: 5, bytes: 500), "there is nothing behind the last file")
         let file = SnapFile(data: nil, index: 7, term: 1, confState: [])
-        marks.describe(file, bytes: 101)
+        marks.capture(file, bytes: 101)
         #expect(!marks.isDue(at: 8, bytes: 900), "one file at a time")
-        _ = marks.take(storedThrough: 7)
+        _ = marks.takeFileToWrite(storedThrough: 7)
         _ = marks.mark(file, after: 1)
         _ = marks.synced(2).map { marks.keep($0) }
         #expect(!marks.isDue(at: 8, bytes: 201) && marks.isDue(at: 8, bytes: 202))
@@ -151,7 +151,7 @@ private struct NoPasswords: PasswordHasher {
         let each = core.raft.entry(at: 5)!.weight
         #expect(core.raft.heldBytes > 20 * each)
         func forgettable(_ bytes: Int) -> LogIndex? {
-            core.batches.forgettable(core.raft, kept: 100, atLeast: 10, bytesMost: bytes)
+            core.batches.compactableIndex(core.raft, kept: 100, atLeast: 10, bytesMost: bytes)
         }
         #expect(forgettable(10 * each) == nil, "the store has nothing yet")
         let batch = core.batches.take(from: core.state, now: 0)
@@ -167,13 +167,13 @@ private struct NoPasswords: PasswordHasher {
 
     @Test func `the WAL is released up to the second newest snap file once the snapshot record is synced`() {
         func file(_ index: LogIndex) -> SnapFile { SnapFile(data: nil, index: index, term: 1, confState: []) }
-        var marks = LogMarks(every: 10, filesKept: 2, lastIndex: 0, indexes: [0])
+        var marks = WALRetention(every: 10, filesKept: 2, lastIndex: 0, indexes: [0])
         #expect(!marks.isDue(at: 10) && marks.isDue(at: 11) && marks.isDue(at: 3, needed: 2))
         var released: [LogIndex?] = []
         for (index, ticket) in [(LogIndex(11), WriteTicket(4)), (22, 8)] {
-            marks.describe(file(index))
-            #expect(marks.take(storedThrough: index - 1) == nil)
-            #expect(marks.take(storedThrough: index) == file(index))
+            marks.capture(file(index))
+            #expect(marks.takeFileToWrite(storedThrough: index - 1) == nil)
+            #expect(marks.takeFileToWrite(storedThrough: index) == file(index))
             #expect(marks.mark(file(index), after: ticket) != nil)
             #expect(marks.synced(ticket) == nil)
             let mark = marks.synced(ticket + 1)

@@ -22,26 +22,27 @@ import Transport
     }
 
     /// A single member whose access log is read after all calls have completed.
-    private final class Bench {
-        let folder = temporaryFolder("access")
+    private final class Fixture {
+        let directory = temporaryDirectory("access")
         let loop: EventLoop
         let member: ReplicaServer
         let api: ClientAPI
         private let log: AccessLog
         private var steps: [(method: String, message: Bytes)] = []
-        private(set) var answers: [Result<Bytes, GRPCStatus>] = []
+        private(set) var responses: [Result<Bytes, GRPCStatus>] = []
 
-        init(_ wanted: AccessLog.Wanted) throws {
+        init(_ wanted: AccessLog.Filter) throws {
             loop = try EventLoop()
-            let boot = try BootDirectory(folder + "/data", wal: nil)
+            let boot = try BootDirectory(directory + "/data", wal: nil)
             try boot.create(BootstrapCluster(token: "t", members: [("n", ["http://localhost:1"])], ownName: "n"))
-            member = try Boot.open(
-                boot, settings: ReplicaServer.Settings(), parts: StateParts(hasher: NoPasswords(), signer: nil) { _ in }, loop: loop)
+            member = try MemberBoot.open(
+                boot, settings: ReplicaServer.Settings(), parts: StateMachineInputs(hasher: NoPasswords(), signer: nil) { _ in }, loop: loop
+            )
             var settings = AccessLog.Settings()
-            settings.output = folder + "/access.log"
-            settings.wanted = wanted
+            settings.output = directory + "/access.log"
+            settings.filter = wanted
             log = try AccessLog(settings, loop)
-            api = ClientAPI(member: member, server: GRPCServer(loop: loop, router: GRPCRouter()), hasher: NoPasswords(), accessLog: log)
+            api = ClientAPI(member: member, server: HTTPServer(loop: loop, router: GRPCRouter()), hasher: NoPasswords(), accessLog: log)
             member.start(nil)
         }
 
@@ -54,7 +55,7 @@ import Transport
             serve(
                 .plain, step.message.rawSpan,
                 .body { [unowned self] result in
-                    answers.append(result)
+                    responses.append(result)
                     // Not from inside of the call.
                     loop.schedule(after: 0) { [unowned self] in next() }
                 })
@@ -66,7 +67,7 @@ import Transport
             loop.run()
             log.finish()
             member.stop()
-            let text = ServerProgram.readFile(folder + "/access.log")
+            let text = ServerCommand.readFile(directory + "/access.log")
             let bytes = try text.get()
             #expect(!String(decoding: bytes, as: UTF8.self).contains("hidden"), "values are never logged")
             return try bytes.split(separator: 0x0a).map { line in
@@ -87,7 +88,7 @@ import Transport
     }
 
     @Test func `writes are logged with their effect`() throws {
-        let bench = try Bench(AccessLog.Wanted())
+        let bench = try Fixture(AccessLog.Filter())
         bench.call("/etcdserverpb.KV/Put", put("/a"))
         bench.call("/etcdserverpb.KV/Range", range("/a"))
         bench.call("/etcdserverpb.KV/Put", put("/b", lease: 77))
@@ -110,7 +111,7 @@ import Transport
     }
 
     @Test func `a prefix filter matches every overlapping range`() throws {
-        let bench = try Bench(AccessLog.Wanted(reads: true, writes: true, prefixes: [Bytes("/s/".utf8)]))
+        let bench = try Fixture(AccessLog.Filter(reads: true, writes: true, prefixes: [Bytes("/s/".utf8)]))
         for key in ["/r", "/s/1", "/s"] { bench.call("/etcdserverpb.KV/Put", put(key)) }
         for (key, end) in [("/s/1", ""), ("/a", "/b"), ("/a", "/s/"), ("/a", "/s0"), ("/s/5", "/s/6"), ("/a", "\0"), ("/t", "\0")] {
             bench.call("/etcdserverpb.KV/Range", range(key, end))
@@ -127,7 +128,7 @@ import Transport
     }
 
     @Test func `keys deleted with their lease are logged`() throws {
-        let bench = try Bench(AccessLog.Wanted())
+        let bench = try Fixture(AccessLog.Filter())
         bench.call("/etcdserverpb.Lease/LeaseGrant", LeaseGrantRequest(ttl: 600, id: 7))
         for key in ["/a", "/b"] { bench.call("/etcdserverpb.KV/Put", put(key, lease: 7)) }
         bench.call("/etcdserverpb.Lease/LeaseRevoke", LeaseRevokeRequest(id: 7))
@@ -135,25 +136,25 @@ import Transport
     }
 
     @Test func `the keys of a large lease are logged incrementally`() throws {
-        let keys = 2 * LongEntry.keysMin
-        let bench = try Bench(AccessLog.Wanted(prefixes: [Bytes("/7".utf8)]))
+        let keys = 2 * IncrementalApply.keysMin
+        let bench = try Fixture(AccessLog.Filter(prefixes: [Bytes("/7".utf8)]))
         bench.call("/etcdserverpb.Lease/LeaseGrant", LeaseGrantRequest(ttl: 600, id: 7))
         for first in stride(from: 0, to: keys, by: 100) {
             let puts = (first..<first + 100).map { RequestOp(request: .requestPut(put($0 == 7 ? "/7" : "/k\($0)", lease: 7))) }
             bench.call("/etcdserverpb.KV/Txn", TxnRequest(success: puts))
         }
         bench.call("/etcdserverpb.Lease/LeaseRevoke", LeaseRevokeRequest(id: 7))
-        let passes = RestingPasses(bench.member)
+        let passes = YieldCounter(bench.member)
         #expect(try bench.lines().last == #"LeaseRevoke [{"delete":"/7"}] 42 changed ok"#)
         #expect(passes.over(keys: keys) >= 3, "the third is that of the log")
     }
 
     /// The keys of a transaction as its line has them.
-    private func text(_ message: RawSpan, _ wanted: AccessLog.Wanted = AccessLog.Wanted()) -> String {
+    private func text(_ message: RawSpan, _ wanted: AccessLog.Filter = AccessLog.Filter()) -> String {
         var keys = AccessedKeys(wanted)
         keys.txn(message)
-        var record = AccessRecord(.txn)
-        var (page, lines, text) = (AccessPage(), AccessLines(), Bytes())
+        var record = AccessLogRecord(.txn)
+        var (page, lines, text) = (AccessLogBatch(), AccessLogFormatter(), Bytes())
         record.caller = page.add(caller: [])
         precondition(page.append(record, keys: keys.list), "the record fits")
         lines.append(page, to: &text)
@@ -164,7 +165,7 @@ import Transport
     func `operations and compares are logged at every depth that the server accepts`(depth: Int) {
         var txn = TxnRequest(compare: [Compare(key: Bytes("/guard".utf8))], failure: [RequestOp(request: .requestPut(put("/deep")))])
         for _ in 1..<depth { txn = TxnRequest(success: [RequestOp(request: .requestTxn(txn))]) }
-        #expect(text(txn.encoded().rawSpan, AccessLog.Wanted(reads: true)) == #"{"put":"/deep"},{"compare":"/guard"}"#)
+        #expect(text(txn.encoded().rawSpan, AccessLog.Filter(reads: true)) == #"{"put":"/deep"},{"compare":"/guard"}"#)
         #expect(text(txn.encoded().rawSpan) == #"{"put":"/deep"}"#)
     }
 
@@ -199,7 +200,9 @@ import Transport
         let many = TxnRequest(success: (0..<3_000).map { _ in RequestOp(request: .requestPut(put(long))) }).encoded()
         let told = text(many.rawSpan)
         let shown = told.split(separator: #"{"put""#).count
-        #expect(told.utf8.count <= AccessLines.keysBytesMax && shown > 1 && told.hasSuffix("{\"more\":\(3_000 - shown)}"), "\(shown) shown")
+        #expect(
+            told.utf8.count <= AccessLogFormatter.keysBytesMax && shown > 1 && told.hasSuffix("{\"more\":\(3_000 - shown)}"),
+            "\(shown) shown")
         #expect(text(many.rawSpan.extracting(first: 20_000)) == "", "what does not decode names no key")
     }
 }

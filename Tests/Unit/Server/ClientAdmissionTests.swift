@@ -8,8 +8,8 @@ import Testing
 
 /// Who can reach the client port while a cluster is being created.
 @Suite struct ClientAdmissionTests {
-    private let folder = temporaryFolder("admission")
-    private var file: String { folder + "/admitted" }
+    private let directory = temporaryDirectory("admission")
+    private var file: String { directory + "/admitted" }
 
     @Test func `without an admission file every client is admitted`() {
         #expect(ClientAdmission("").isOpen)

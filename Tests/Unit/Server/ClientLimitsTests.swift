@@ -11,9 +11,9 @@ import Testing
     private let second: UInt64 = 1_000_000_000
 
     @Test func `a client gets its requests and bytes a second, whatever others do`() throws {
-        var limits = ClientLimits(try ClientLimitRules(["batch requests=10 bytes=1kB", "* requests=2 reads=1"]))
+        var limits = ClientRateBuckets(try ClientLimitRules(["batch requests=10 bytes=1kB", "* requests=2 reads=1"]))
         func took(_ client: String, _ times: Int, bytes: UInt64 = 0, at now: UInt64) -> Int {
-            (0..<times).count { _ in limits.take(client, bytes: bytes, now: now) == nil }
+            (0..<times).count { _ in limits.charge(client, bytes: bytes, now: now) == nil }
         }
         #expect(took("batch", 50, at: second) == 10)
         #expect(took("a", 50, at: second) == 2 && took("b", 50, at: second) == 2, "each of the others has its own")
@@ -55,8 +55,8 @@ import Testing
         "batch requests=",
     ])
     func `an invalid limit is rejected`(entry: String) {
-        #expect(throws: ClientLimitRules.Misread.self) { try ClientLimitRules([entry]) }
-        #expect(throws: ClientLimitRules.Misread.self) { try ClientLimitRules(["* requests=1", "* bytes=1"]) }
+        #expect(throws: ClientLimitRules.ParseError.self) { try ClientLimitRules([entry]) }
+        #expect(throws: ClientLimitRules.ParseError.self) { try ClientLimitRules(["* requests=1", "* bytes=1"]) }
     }
 
     @Test func `a client over its limit gets a retryable status`() throws {

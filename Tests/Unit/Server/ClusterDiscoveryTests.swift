@@ -7,7 +7,7 @@ import Testing
 
 @Suite struct ClusterDiscoveryTests {
     private typealias Failure = ClusterDiscovery.Failure
-    private typealias Seen = ClusterDiscovery.Seen
+    private typealias Seen = ClusterDiscovery.RegistryState
 
     private func seen(_ size: Int, _ texts: [String]) -> Seen {
         Seen(

@@ -16,14 +16,14 @@ import Testing
     }
 
     /// Starts the member, proposes `data` without validation, and returns why the member stopped.
-    private func run(_ folder: String, proposing data: Bytes?) throws -> (reason: String, needsHelp: Bool, applied: LogIndex) {
+    private func run(_ directory: String, proposing data: Bytes?) throws -> (reason: String, needsHelp: Bool, applied: LogIndex) {
         let loop = try EventLoop()
-        let boot = try BootDirectory(folder + "/data", wal: nil)
+        let boot = try BootDirectory(directory + "/data", wal: nil)
         if boot.isNew {
             try boot.create(BootstrapCluster(token: "t", members: [(name: "m", peerURLs: ["http://127.0.0.1:1"])], ownName: "m"))
         }
-        let member = try Boot.open(
-            boot, settings: ReplicaServer.Settings(), parts: StateParts(hasher: NoHashes(), signer: nil) { _ in }, loop: loop)
+        let member = try MemberBoot.open(
+            boot, settings: ReplicaServer.Settings(), parts: StateMachineInputs(hasher: NoHashes(), signer: nil) { _ in }, loop: loop)
         var reason = ""
         member.onHalt = {
             reason = $0
@@ -37,18 +37,18 @@ import Testing
             loop.run()
         }
         member.onHalt = { _ in }
-        return (reason, member.needsHelp, member.state.appliedIndex)
+        return (reason, member.needsOperator, member.state.appliedIndex)
     }
 
     @Test func `an entry that cannot be applied is met again at every start`() throws {
-        let folder = temporaryFolder("halt")
-        defer { _ = Subprocess.run("/bin/rm", ["-rf", folder]) }
-        let first = try run(folder, proposing: [0xff])
+        let directory = temporaryDirectory("halt")
+        defer { _ = Subprocess.run("/bin/rm", ["-rf", directory]) }
+        let first = try run(directory, proposing: [0xff])
         #expect(first.needsHelp)
         #expect(first.reason.contains("committed entry \(first.applied + 1)"), "\(first.reason)")
         #expect(first.reason.contains("newer release"), "\(first.reason)")
         for _ in 0..<2 {
-            let again = try run(folder, proposing: nil)
+            let again = try run(directory, proposing: nil)
             #expect(again == first)
         }
     }

@@ -29,11 +29,11 @@ import Testing
     }
 
     @Test func `readyz lists what failed`() {
-        let response = HealthCheck.response(HealthCheck.ready, HealthFacts(isLearner: true), verbose: false)
+        let response = ProbeCheck.response(ProbeCheck.ready, HealthFacts(isLearner: true), verbose: false)
         #expect(response.status == 503)
         #expect(response.body.hasSuffix("[-]non_learner failed: not supported for learner\n\n"))
-        #expect(HealthCheck.response(HealthCheck.live, HealthFacts(), verbose: true).body == "[+]serializable_read ok\nok\n")
-        #expect(HealthCheck.response(HealthCheck.live, HealthFacts(), verbose: false).body == "ok\n")
+        #expect(ProbeCheck.response(ProbeCheck.live, HealthFacts(), verbose: true).body == "[+]serializable_read ok\nok\n")
+        #expect(ProbeCheck.response(ProbeCheck.live, HealthFacts(), verbose: false).body == "ok\n")
     }
 
     @Test func `gateway paths`() {

@@ -21,7 +21,7 @@ final class LoopbackMember {
         func matches(_ password: Bytes, hash: Bytes) -> Bool { false }
     }
 
-    private final class Answer: CallSink {
+    private final class StatusSink: CallSink {
         let done: (GRPCStatus) -> Void
         init(_ done: @escaping (GRPCStatus) -> Void) { self.done = done }
         func message(_ bytes: RawSpan, of call: PendingCall) {}
@@ -30,7 +30,7 @@ final class LoopbackMember {
     }
 
     /// A response from the JSON gateway. For an error, the body becomes the status message.
-    private final class Page: HTTP1ResponseHandler {
+    private final class HTTPStatusSink: HTTP1ResponseHandler {
         let done: (GRPCStatus) -> Void
         private var status = 0
         private var text: Bytes = []
@@ -49,28 +49,28 @@ final class LoopbackMember {
     private let api: ClientAPI
     private let listener: Listener
     private let client: ConnectionPool
-    private let gateway: Gateway
-    private let pages: HTTP1Client
+    private let gateway: JSONGateway
+    private let http: HTTP1Client
     /// The sockets of clients that never read their responses.
-    private var silent: [Int32] = []
+    private var stalledSockets: [Int32] = []
     private var steps: [(_ done: @escaping (GRPCStatus) -> Void) -> Void] = []
     private(set) var statuses: [GRPCStatus] = []
 
     init(_ loop: EventLoop, tracer: Tracer? = nil, limits rules: ClientLimitRules = ClientLimitRules()) throws {
         self.loop = loop
-        let boot = try BootDirectory(temporaryFolder("loopback") + "/data", wal: nil)
+        let boot = try BootDirectory(temporaryDirectory("loopback") + "/data", wal: nil)
         try boot.create(BootstrapCluster(token: "t", members: [("n", ["http://localhost:1"])], ownName: "n"))
-        member = try Boot.open(
-            boot, settings: ReplicaServer.Settings(), parts: StateParts(hasher: NoPasswords(), signer: nil) { _ in }, loop: loop)
-        var limits = GRPCServer.Limits()
+        member = try MemberBoot.open(
+            boot, settings: ReplicaServer.Settings(), parts: StateMachineInputs(hasher: NoPasswords(), signer: nil) { _ in }, loop: loop)
+        var limits = HTTPServer.Limits()
         limits.metadataRead = Caller.metadataRead + [Tracer.header]
-        let server = GRPCServer(loop: loop, router: GRPCRouter(), limits: limits)
+        let server = HTTPServer(loop: loop, router: GRPCRouter(), limits: limits)
         api = ClientAPI(member: member, server: server, hasher: NoPasswords(), tracer: tracer, limits: rules)
         listener = try Listener(Self.anyPort, loop: loop) { server.add($0) }
-        let gateway = Gateway(api)
+        let gateway = JSONGateway(api)
         self.gateway = gateway
         server.router.http = { [unowned gateway] request, call, peer in gateway.serve(request, call, peer, []) }
-        pages = HTTP1Client(loop: loop, tls: nil, resolver: Resolver(loop))
+        http = HTTP1Client(loop: loop, tls: nil, resolver: DNSResolver(loop))
         client = ConnectionPool(loop: loop, ClientConfiguration(endpoints: ["127.0.0.1:\(listener.address.port)"]), tls: nil)
         member.start(nil)
     }
@@ -89,7 +89,7 @@ final class LoopbackMember {
             for i in 0..<count {
                 client.submit(
                     UInt64(1 + statuses.count + 1000 * i), request,
-                    Answer { status in
+                    StatusSink { status in
                         left -= 1
                         if left == 0 || !status.isOK { done(status) }
                     })
@@ -103,7 +103,7 @@ final class LoopbackMember {
         for header in headers { request.fields.append(header.name, header.value) }
         steps.append { [unowned self] done in
             let origin = HTTPOrigin(isTLS: false, host: "127.0.0.1", port: "\(listener.address.port)")
-            _ = pages.send(request, to: origin, Page(done))
+            _ = http.send(request, to: origin, HTTPStatusSink(done))
         }
     }
 
@@ -113,7 +113,7 @@ final class LoopbackMember {
             let text = Bytes("POST \(path) HTTP/1.1\r\nHost: a\r\nContent-Length: \(body.utf8.count)\r\n\r\n\(body)".utf8)
             do throws(SystemError) {
                 let descriptor = try Socket.connect(listener.address)
-                silent.append(descriptor)
+                stalledSockets.append(descriptor)
                 done(write(descriptor, text, text.count) == text.count ? .ok : GRPCStatus(.aborted, "\(SystemError("write", path))"))
             } catch { done(GRPCStatus(.aborted, "\(error)")) }
         }
@@ -136,8 +136,8 @@ final class LoopbackMember {
         member.stop()
         listener.stop()
         client.close()
-        pages.stop()
-        for descriptor in silent { close(descriptor) }
+        http.stop()
+        for descriptor in stalledSockets { close(descriptor) }
     }
 
     private func next(_ done: @escaping () -> Void) {

@@ -24,40 +24,40 @@ import Transport
     }
 
     @Test func `what exceeds a quota is refused, also when it comes all at once`() throws {
-        let folder = temporaryFolder("quotas")
+        let directory = temporaryDirectory("quotas")
         let loop = try EventLoop()
-        let boot = try BootDirectory(folder + "/data", wal: nil)
+        let boot = try BootDirectory(directory + "/data", wal: nil)
         try boot.create(BootstrapCluster(token: "t", members: [("n", ["http://localhost:1"])], ownName: "n"))
-        let member = try Boot.open(
-            boot, settings: ReplicaServer.Settings(), parts: StateParts(hasher: NoPasswords(), signer: nil) { _ in }, loop: loop)
-        let api = ClientAPI(member: member, server: GRPCServer(loop: loop, router: GRPCRouter()), hasher: NoPasswords())
+        let member = try MemberBoot.open(
+            boot, settings: ReplicaServer.Settings(), parts: StateMachineInputs(hasher: NoPasswords(), signer: nil) { _ in }, loop: loop)
+        let api = ClientAPI(member: member, server: HTTPServer(loop: loop, router: GRPCRouter()), hasher: NoPasswords())
         member.start(nil)
 
         /// All in one loop iteration.
         func ask(_ calls: [(String, Bytes)]) -> [GRPCStatus?] {
-            var answers = [GRPCStatus?](repeating: nil, count: calls.count)
+            var responses = [GRPCStatus?](repeating: nil, count: calls.count)
             var left = calls.count
             loop.schedule(after: 0) {
                 for (place, call) in calls.enumerated() {
                     api.methods.unary[call.0]!(
                         .plain, call.1.rawSpan,
                         .body { result in
-                            if case .failure(let status) = result { answers[place] = status }
+                            if case .failure(let status) = result { responses[place] = status }
                             left -= 1
                             if left == 0 { loop.schedule(after: 0) { loop.stop() } }
                         })
                 }
             }
             loop.run()
-            return answers
+            return responses
         }
         let kilobyte = Bytes(repeating: 7, count: 1_000)
         #expect(ask([put("covey.io/quotas//a/", Bytes("5000".utf8))]) == [nil])
-        let answers = ask((0..<8).map { put("/a/\($0)", kilobyte) } + [put("/b", kilobyte)])
-        #expect(answers.map { $0 == nil } == [true, true, true, true, false, false, false, false, true])
-        let refusal = try #require(answers[4])
+        let responses = ask((0..<8).map { put("/a/\($0)", kilobyte) } + [put("/b", kilobyte)])
+        #expect(responses.map { $0 == nil } == [true, true, true, true, false, false, false, false, true])
+        let refusal = try #require(responses[4])
         #expect(refusal.code == .failedPrecondition && refusal.message.hasPrefix("covey: quota exceeded: keys below /a/ take "))
-        #expect(member.quotas.quotas[0].promised == 0)
+        #expect(member.quotas.quotas[0].reserved == 0)
 
         let delete = ("/etcdserverpb.KV/DeleteRange", DeleteRangeRequest(key: Bytes("/a/0".utf8)).encoded())
         #expect(ask([delete]) == [nil])
@@ -71,7 +71,7 @@ import Transport
         let used = member.quotas.quotas[0].used
         for (end, rulesLeft) in [("/a0", 1), ("d", 0)] {
             #expect(ask([put("covey.io/quotas//a/", Bytes("900000".utf8))]) == [nil])
-            #expect(ask((0..<LongEntry.keysMin).map { put("/a/x\($0)", []) }).allSatisfy { $0 == nil })
+            #expect(ask((0..<IncrementalApply.keysMin).map { put("/a/x\($0)", []) }).allSatisfy { $0 == nil })
             let many = DeleteRangeRequest(key: Bytes("/a/x".utf8), rangeEnd: Bytes(end.utf8))
             #expect(member.quotas.quotas[0].used > used && ask([(delete.0, many.encoded())]) == [nil])
             #expect(member.quotas.quotas.map(\.used) == Array(repeating: used, count: rulesLeft))

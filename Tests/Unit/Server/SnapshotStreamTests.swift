@@ -19,7 +19,7 @@ import Transport
     }
 
     /// A client that never reads.
-    private final class Deaf: StreamOutlet {
+    private final class StalledOutlet: StreamOutlet {
         var waiting = 0
         var asked = 0
         var ended: (GRPCStatus) -> Void = { _ in }
@@ -34,7 +34,7 @@ import Transport
         }
 
         func begin(rest: Int, _ encode: (inout Bytes) -> Void) { Issue.record("a snapshot is sent in whole messages") }
-        func sendRest(_ part: RawSpan) { Issue.record("a snapshot is sent in whole messages") }
+        func sendRemainder(_ part: RawSpan) { Issue.record("a snapshot is sent in whole messages") }
         func finish(_ status: GRPCStatus) { ended(status) }
         func notifyWritable() { asked += 1 }
         var connection: Int32 { -1 }
@@ -42,17 +42,18 @@ import Transport
     }
 
     @Test func `a client that stops reading is disconnected and its store view released`() throws {
-        let folder = temporaryFolder("snapshot-stream")
+        let directory = temporaryDirectory("snapshot-stream")
         let loop = try EventLoop()
-        let boot = try BootDirectory(folder + "/data", wal: nil)
+        let boot = try BootDirectory(directory + "/data", wal: nil)
         try boot.create(BootstrapCluster(token: "t", members: [("n", ["http://localhost:1"])], ownName: "n"))
         var settings = ReplicaServer.Settings()
-        settings.snapshotPatience = 1
-        let member = try Boot.open(boot, settings: settings, parts: StateParts(hasher: NoPasswords(), signer: nil) { _ in }, loop: loop)
-        let api = ClientAPI(member: member, server: GRPCServer(loop: loop, router: GRPCRouter()), hasher: NoPasswords())
+        settings.snapshotTimeout = 1
+        let member = try MemberBoot.open(
+            boot, settings: settings, parts: StateMachineInputs(hasher: NoPasswords(), signer: nil) { _ in }, loop: loop)
+        let api = ClientAPI(member: member, server: HTTPServer(loop: loop, router: GRPCRouter()), hasher: NoPasswords())
         member.start(nil)
 
-        let outlet = Deaf()
+        let outlet = StalledOutlet()
         var status: GRPCStatus?
         // The scan thread releases the image asynchronously.
         func waitForStore() {
@@ -63,7 +64,7 @@ import Transport
             waitForStore()
         }
         defer { withExtendedLifetime(api) {} }
-        let stream = SnapshotStream(member, Worker(name: "scans"), .inner, outlet)
+        let stream = SnapshotStream(member, Worker(name: "scans"), .internalCaller, outlet)
         // A transport may call `writable` spuriously. That must not produce more chunks.
         outlet.began = { [unowned stream] in for _ in 0..<3 { stream.writable() } }
         var left = 4

@@ -87,7 +87,7 @@ import Transport
         let loop = try EventLoop()
         var collected: [Bytes] = []
         let collecting = GRPCRouter()
-        let collector = GRPCServer(loop: loop, router: collecting)
+        let collector = HTTPServer(loop: loop, router: collecting)
         collecting.unary("/opentelemetry.proto.collector.trace.v1.TraceService/Export") { context, message in
             collected.append(Bytes(message))
             collector.reply(context.call, [])

@@ -57,7 +57,7 @@ private struct PlainSigner: TokenSigner {
             #expect(auth.revision == counted, "\(what)")
         }
         func user(_ name: String) throws {
-            try auth.userAdd(name: AnyText(name), password: "p", hashedPassword: "", noPassword: false, into: &batch)
+            try auth.userAdd(name: ByteString(name), password: "p", hashedPassword: "", noPassword: false, into: &batch)
         }
         let a = grant(.read, "a")
         expect(1, "user add") { try user("root") }
@@ -167,7 +167,7 @@ private struct PlainSigner: TokenSigner {
         let auth = store()
         var batch = StoreBatch(number: 1)
         for name in ["e\u{301}", "\u{e9}", "b", "B", "a"] {
-            try auth.userAdd(name: AnyText(name), password: "", hashedPassword: "", noPassword: true, into: &batch)
+            try auth.userAdd(name: ByteString(name), password: "", hashedPassword: "", noPassword: true, into: &batch)
         }
         #expect(auth.userList().map(\.bytes) == ["B", "a", "b", "e\u{301}", "\u{e9}"].map { Array($0.utf8) })
     }
@@ -186,7 +186,7 @@ private struct PlainSigner: TokenSigner {
         for (name, password, hashed, noPassword, expected) in table {
             let failure = throwing {
                 try auth.userAdd(
-                    name: AnyText(name), password: AnyText(password), hashedPassword: AnyText(hashed),
+                    name: ByteString(name), password: ByteString(password), hashedPassword: ByteString(hashed),
                     noPassword: noPassword, into: &batch)
             }
             #expect(failure == (expected == nil ? EtcdError.noPasswordUser : nil), "\(name)")

@@ -25,7 +25,7 @@ import Testing
 
     @Test func `member and cluster ids as servers assign them`() throws {
         let table = try JSONDecoder().decode(
-            Table.self, from: Data(try Recorded.bytes("member-and-cluster-ids.json")))
+            Table.self, from: Data(try StateMachineRecordings.bytes("member-and-cluster-ids.json")))
         for row in table.bootstrap {
             var ids: [MemberID] = []
             for node in row.initial_cluster {
@@ -89,8 +89,8 @@ import Testing
 
     @Test func `the legacy membership form is used only with members of 3.4`() {
         let v = { (text: String) in ClusterVersion(text) }
-        func form(_ cluster: String?, _ members: [String?]) -> MembershipForm? {
-            MembershipForm.needed(cluster: cluster.flatMap { v($0) }, members: members.map { $0.flatMap { v($0) } })
+        func form(_ cluster: String?, _ members: [String?]) -> MembershipEncoding? {
+            MembershipEncoding.needed(cluster: cluster.flatMap { v($0) }, members: members.map { $0.flatMap { v($0) } })
         }
         #expect(form("3.5.0", [nil]) == .requests)
         #expect(form(nil, ["3.7.1"]) == .requests)
@@ -102,8 +102,10 @@ import Testing
     }
 
     @Test func `compatibility versions are named after their releases`() {
-        #expect(Level.all.map(\.name) == ["3.5", "3.6", "3.7"] && Level(named: "3.6") == .v3_6 && Level(named: "3.4") == nil)
+        #expect(
+            CompatibilityVersion.all.map(\.name) == ["3.5", "3.6", "3.7"] && CompatibilityVersion(named: "3.6") == .v3_6
+                && CompatibilityVersion(named: "3.4") == nil)
         // kubeadm asks for 3.5.24 at least.
-        #expect(Level.all.allSatisfy { $0.release >= ClusterVersion(3, 5, 24) && $0.release.release == $0.version })
+        #expect(CompatibilityVersion.all.allSatisfy { $0.release >= ClusterVersion(3, 5, 24) && $0.release.release == $0.version })
     }
 }

@@ -179,7 +179,7 @@ import Testing
 
     @Test func `a recently reconnected member counts as present in a removal check, but not as steady`() {
         let three = members([member(1), member(2), member(3)])
-        let reach: [UInt64: Membership.Reach] = [1: .steady, 2: .recent, 3: .away]
+        let reach: [UInt64: Membership.Connectivity] = [1: .steady, 2: .recent, 3: .away]
         let removed = { (id: UInt64) in
             failure { try three.checkReconfiguration(.remove(MemberID(id))) { reach[$0.rawValue] ?? .away } }
         }
@@ -202,7 +202,7 @@ import Testing
 
     @Test(arguments: ["3.4.23", "3.5.1"])
     func `a real leader's document is understood`(version: String) throws {
-        let document = try Recorded.bytes("membership-document-\(version).json")
+        let document = try StateMachineRecordings.bytes("membership-document-\(version).json")
         let membership = try Membership(snapshotDocument: document)
         #expect(membership.members.count == 3)
         #expect(membership.members.allSatisfy { $0.peerURLs.count == 1 && $0.isStarted && $0.clientURLs.count == 1 })

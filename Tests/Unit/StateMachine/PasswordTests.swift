@@ -23,8 +23,8 @@ import Testing
 
     /// The stored user of the recorded 3.5.1 member, whose password was "secret".
     @Test func `a real member's hash matches`() throws {
-        let row = try #require(try Recorded.lines("store-3.5.1.txt").first { $0[0] == "authUsers" })
-        let user = try User(decoding: try Recorded.hex(row[2]))
+        let row = try #require(try StateMachineRecordings.lines("store-3.5.1.txt").first { $0[0] == "authUsers" })
+        let user = try User(decoding: try StateMachineRecordings.hex(row[2]))
         #expect(user.name == bytes("alice"))
         #expect(quick.matches(bytes("secret"), hash: user.password))
         #expect(!quick.matches(bytes("secre"), hash: user.password))

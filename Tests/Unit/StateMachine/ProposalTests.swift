@@ -55,8 +55,8 @@ import Testing
 
     @Test(arguments: [UInt64.random(in: 0...UInt64.max), 1, 2])
     func `every request that the API accepts can be applied by every member`(seed: UInt64) throws {
-        var maker = MessageMaker(seed: seed)
-        let (proposer, other) = (try TestWorld(), try TestWorld(settings: TestWorld.settings(member: 9)))
+        var maker = RandomMessageGenerator(seed: seed)
+        let (proposer, other) = (try StateMachineFixture(), try StateMachineFixture(settings: StateMachineFixture.settings(member: 9)))
         let kinds: [(UInt32, MessageDescriptor)] =
             [
                 (RequestKind.put, PutRequest.descriptor), (RequestKind.deleteRange, DeleteRangeRequest.descriptor),
@@ -81,23 +81,23 @@ import Testing
         #expect(count > 1_000)
         proposer.submit()
         other.submit()
-        let (ours, theirs) = (TestWorld.dump(proposer.store.view()), TestWorld.dump(other.store.view()))
+        let (ours, theirs) = (StateMachineFixture.dump(proposer.store.view()), StateMachineFixture.dump(other.store.view()))
         #expect(ours == theirs, "seed \(seed)")
         _ = try proposer.restarted()
     }
 
     @Test(arguments: [UInt64.random(in: 0...UInt64.max), 1])
     func `an entry that halts a member changes nothing, and the leader would have refused it`(seed: UInt64) throws {
-        var maker = MessageMaker(seed: seed)
+        var maker = RandomMessageGenerator(seed: seed)
         var (halts, refusals) = (0, 0)
-        let world = try TestWorld()
+        let world = try StateMachineFixture()
         world.expectSuccess(.put(PutRequest(key: [1])))
-        for number in 0..<Effort.count(5_000, quickly: 1_000) {
-            var data = maker.whole(InternalRaftRequest.descriptor)
-            if maker.random.chance(1, in: 2) { data = maker.spoiled(data) }
+        for number in 0..<TestScale.count(5_000, quickly: 1_000) {
+            var data = maker.validMessage(InternalRaftRequest.descriptor)
+            if maker.random.chance(1, in: 2) { data = maker.corrupted(data) }
             let canApply = world.state.canApply(data.rawSpan)
             world.submit()
-            let (index, before) = (world.state.appliedIndex, TestWorld.dump(world.store.view()).count)
+            let (index, before) = (world.state.appliedIndex, StateMachineFixture.dump(world.store.view()).count)
             let (applied, _) = world.apply(data: data, awaited: false)
             let said = "seed \(seed), entry \(number): \(Hexadecimal.encode(data))"
             guard case .halt = applied.effect else {
@@ -107,10 +107,10 @@ import Testing
             halts += 1
             #expect(!canApply, "\(said)")
             #expect(world.state.appliedIndex == index && !world.state.hasBatch, "\(said)")
-            #expect(TestWorld.dump(world.store.view()).count == before)
+            #expect(StateMachineFixture.dump(world.store.view()).count == before)
         }
         // Both outcomes occur. An entry without an id is refused only because other implementations crash on it.
-        #expect(halts > Effort.count(100, quickly: 20) && refusals > 0, "\(halts) \(refusals)")
+        #expect(halts > TestScale.count(100, quickly: 20) && refusals > 0, "\(halts) \(refusals)")
     }
 
     @Test func `the nesting depth of transactions has its own limit`() throws {
@@ -135,7 +135,7 @@ import Testing
         }
         #expect(throws: EtcdError.tooManyOps) { try RequestChecks.txn(deep.rawSpan, operationsMax: .max) }
         // Other implementations may accept deeper nesting from their clients.
-        let world = try TestWorld()
+        let world = try StateMachineFixture()
         let log = entry(RequestKind.txn, deep.rawSpan, id: 1)
         let canApply = world.state.canApply(log.rawSpan)
         #expect(!canApply)
@@ -143,21 +143,21 @@ import Testing
     }
 
     @Test func `a view's encoded size equals that of its message`() throws {
-        var maker = MessageMaker(seed: 5)
+        var maker = RandomMessageGenerator(seed: 5)
         for _ in 0..<500 {
-            let put = try PutRequest(decoding: maker.whole(PutRequest.descriptor)).encoded()
+            let put = try PutRequest(decoding: maker.validMessage(PutRequest.descriptor)).encoded()
             let putSize = try PutRequestView(decoding: put.rawSpan).encodedSize
-            let compare = try Compare(decoding: maker.whole(Compare.descriptor)).encoded()
+            let compare = try Compare(decoding: maker.validMessage(Compare.descriptor)).encoded()
             let compareSize = try CompareView(decoding: compare.rawSpan).encodedSize
-            let txn = try TxnRequest(decoding: maker.whole(TxnRequest.descriptor)).encoded()
+            let txn = try TxnRequest(decoding: maker.validMessage(TxnRequest.descriptor)).encoded()
             let txnSize = try TxnRequestView(decoding: txn.rawSpan).encodedSize
             #expect([putSize, compareSize, txnSize] == [put.count, compare.count, txn.count])
         }
     }
 
     @Test func `user and role names that are not UTF-8 survive a restart`() throws {
-        let (latin, broken) = (AnyText([0x63, 0x61, 0x66, 0xe9]), AnyText([0xff]))
-        let world = try TestWorld()
+        let (latin, broken) = (ByteString([0x63, 0x61, 0x66, 0xe9]), ByteString([0xff]))
+        let world = try StateMachineFixture()
         for request: InternalRaftRequest.Kind in [
             .authUserAdd(AuthUserAddRequest(name: "root", password: "p")),
             .authUserGrantRole(AuthUserGrantRoleRequest(user: "root", role: "root")),

@@ -58,11 +58,11 @@ import Testing
         var passes = true
         for table in StoreTable.allCases {
             store.view().scan(table, from: [], to: nil) { key, value in
-                if check.wrong(table, key, value) != nil { passes = false }
+                if check.problem(table, key, value) != nil { passes = false }
                 return passes
             }
         }
-        let world = try? TestWorld(store)
+        let world = try? StateMachineFixture(store)
         #expect(passes == (world != nil), "\(what)")
         guard let world else { return false }
         for key in ["a", "b", "c"] {
@@ -114,7 +114,7 @@ import Testing
         var batch = StoreBatch(number: 1)
         batch.put(.meta, bytes("term"), bigEndian(99))
         store.submit(batch)
-        let world = try TestWorld(store)
+        let world = try StateMachineFixture(store)
         guard case .halt(let reason) = world.apply(data: []).0.effect else {
             Issue.record("the entry was applied")
             return

@@ -16,14 +16,14 @@ import Testing
     }
 
     private func log(_ version: String) throws -> [Entry] {
-        try Recorded.lines("log-\(version).txt").map { line in
+        try StateMachineRecordings.lines("log-\(version).txt").map { line in
             Entry(
                 index: try #require(LogIndex(line[0])), term: try #require(Term(line[1])),
-                isMembershipChange: line[2] == "1", data: try Recorded.hex(line[3]))
+                isMembershipChange: line[2] == "1", data: try StateMachineRecordings.hex(line[3]))
         }
     }
 
-    private func apply(_ entries: ArraySlice<Entry>, to world: TestWorld) throws {
+    private func apply(_ entries: ArraySlice<Entry>, to world: StateMachineFixture) throws {
         for entry in entries where entry.index > world.state.appliedIndex {
             if entry.isMembershipChange {
                 let applied = world.state.applyMembershipChange(
@@ -35,7 +35,7 @@ import Testing
                 var output: Bytes = []
                 let applied = world.state.apply(
                     index: entry.index, term: entry.term, data: entry.data.rawSpan, isAwaited: false, output: &output)
-                #expect(applied.outcome == .silent)
+                #expect(applied.outcome == .noResponse)
                 #expect(output.isEmpty)
                 if case .halt(let reason) = applied.effect { Issue.record("entry \(entry.index): \(reason)") }
                 while !world.state.kv.compactionStep(budget: 1) {}
@@ -43,9 +43,9 @@ import Testing
         }
     }
 
-    private func check(_ world: TestWorld, _ version: String) throws {
+    private func check(_ world: StateMachineFixture, _ version: String) throws {
         var expected: [String] = []
-        for line in try Recorded.lines("store-\(version).txt") {
+        for line in try StateMachineRecordings.lines("store-\(version).txt") {
             if line[0] == "hash" {
                 let revision = try #require(Int64(line[1]))
                 // At the compacted revision itself newer releases respond, and so do we.
@@ -57,7 +57,7 @@ import Testing
             }
         }
         world.submit()
-        var found = TestWorld.dump(world.store.view())
+        var found = StateMachineFixture.dump(world.store.view())
         // Those releases deleted the tombstone at the compacted revision; no hash includes it.
         found.removeAll { $0 == "key 00000000000000065f000000000000000074 0a0162" }
         if version == "3.4.23" {
@@ -67,8 +67,8 @@ import Testing
             expected.removeAll { row in absent.contains { row.hasPrefix($0) } }
         } else {
             // 3.5.1 does not write published attributes into its database, a bug that was fixed later.
-            let mended = expected.firstIndex { $0.hasPrefix("members ") }
-            let at = try #require(mended)
+            let repaired = expected.firstIndex { $0.hasPrefix("members ") }
+            let at = try #require(repaired)
             let member = MemberRecord(
                 id: MemberID(13_195_394_291_058_371_180), peerURLs: ["http://127.0.0.1:2380"], name: "v1",
                 clientURLs: ["http://127.0.0.1:2379"])
@@ -79,7 +79,7 @@ import Testing
 
     @Test(arguments: ["3.4.23", "3.5.1"])
     func `a real member's log makes a real member's store`(version: String) throws {
-        let world = try TestWorld()
+        let world = try StateMachineFixture()
         try apply(try log(version)[...], to: world)
         try check(world, version)
     }
@@ -88,7 +88,7 @@ import Testing
     func `a restart anywhere changes nothing`(version: String) throws {
         let entries = try log(version)
         for cut in entries.indices {
-            var world = try TestWorld()
+            var world = try StateMachineFixture()
             try apply(entries[...cut], to: world)
             world = try world.restarted()
             #expect(world.state.appliedIndex == entries[cut].index)

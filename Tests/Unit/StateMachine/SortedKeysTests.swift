@@ -36,11 +36,11 @@ import Testing
         ]
         let allowed = KeyIntervalSet(grants)
         #expect(keys.areAll(in: allowed) && !keys.areAll(in: KeyIntervalSet([])) && SortedKeys().areAll(in: KeyIntervalSet([])))
-        for stranger in (0..<1_000).map(key) + (0..<1_000).map({ key($0) + Bytes([0]) }) {
+        for outsider in (0..<1_000).map(key) + (0..<1_000).map({ key($0) + Bytes([0]) }) {
             var more = keys
-            more.insert(stranger)
-            let isGranted = grants.contains { !precedes(stranger, $0.start) && $0.end.map { precedes(stranger, $0) } != false }
-            #expect(more.areAll(in: allowed) == isGranted, "\(stranger)")
+            more.insert(outsider)
+            let isGranted = grants.contains { !precedes(outsider, $0.start) && $0.end.map { precedes(outsider, $0) } != false }
+            #expect(more.areAll(in: allowed) == isGranted, "\(outsider)")
         }
     }
 }

@@ -75,16 +75,16 @@ private func alarm(_ action: AlarmRequest.AlarmAction, _ type: AlarmType, member
             for (type, refuses, status) in [
                 (AlarmType.nospace, space, EtcdError.noSpace), (.corrupt, corrupt, EtcdError.corrupt),
             ] {
-                let world = try TestWorld()
+                let world = try StateMachineFixture()
                 world.expectSuccess(grant(7))
                 world.expectSuccess(put("a"))
                 world.expectSuccess(alarm(.activate, type))
                 let revision = world.state.kv.currentRevision
-                let (applied, answer) = world.apply(request)
+                let (applied, response) = world.apply(request)
                 if refuses {
-                    #expect(answer == .failed(status), "\(name)")
+                    #expect(response == .failed(status), "\(name)")
                     #expect(!applied.hasChanges && world.state.kv.currentRevision == revision, "\(name)")
-                } else if case .failed(let other) = answer {
+                } else if case .failed(let other) = response {
                     Issue.record("\(name): \(other)")
                 }
                 // The restriction ends when the alarm is cleared.
@@ -96,7 +96,7 @@ private func alarm(_ action: AlarmRequest.AlarmAction, _ type: AlarmType, member
 
     @Test(arguments: [("3.5.0", false), ("3.6.0", false), ("3.7.0", true)])
     func `a logged nested put under NOSPACE follows the cluster version`(version: String, isRefused: Bool) throws {
-        let world = try TestWorld()
+        let world = try StateMachineFixture()
         _ = world.apply(.clusterVersionSet(.init(ver: version)))
         world.expectSuccess(alarm(.activate, .nospace))
         let (_, response) = world.apply(txn([txnOp(TxnRequest(success: [putOp("a")]))]))
@@ -104,10 +104,10 @@ private func alarm(_ action: AlarmRequest.AlarmAction, _ type: AlarmType, member
     }
 
     @Test func `responses to alarm requests`() throws {
-        let world = try TestWorld()
+        let world = try StateMachineFixture()
         func alarms(_ request: Kind) throws -> ([String], Applied.Effect) {
-            let (applied, answer) = world.apply(request)
-            guard case .response(let bytes) = answer else { return (["\(answer)"], applied.effect) }
+            let (applied, reply) = world.apply(request)
+            guard case .response(let bytes) = reply else { return (["\(reply)"], applied.effect) }
             let response = try AlarmResponse(decoding: bytes)
             return (response.alarms.map { "\($0.memberID):\($0.alarm.rawValue)" }, applied.effect)
         }
@@ -129,8 +129,8 @@ private func alarm(_ action: AlarmRequest.AlarmAction, _ type: AlarmType, member
     // MARK: permissions
 
     /// root, and "u" who may write [a, c), read [a, d), write key "w"; lease 7 holds "x" and lease 8 holds "a".
-    private func guarded() throws -> (TestWorld, Identity) {
-        let world = try TestWorld()
+    private func guarded() throws -> (StateMachineFixture, Identity) {
+        let world = try StateMachineFixture()
         let setup: [Kind] = [
             grant(7), grant(8), put("x", lease: 7), put("a", lease: 8), put("d"),
             .authUserAdd(AuthUserAddRequest(name: "root", password: "p")),
@@ -175,13 +175,13 @@ private func alarm(_ action: AlarmRequest.AlarmAction, _ type: AlarmType, member
         ]
         for (name, kind, expected) in table {
             let (world, u) = try guarded()
-            let (applied, answer) = world.apply(kind, as: u)
+            let (applied, response) = world.apply(kind, as: u)
             if let expected {
-                #expect(answer == .failed(expected), "\(name)")
+                #expect(response == .failed(expected), "\(name)")
                 #expect(!applied.hasChanges, "\(name)")
-            } else if case .response = answer {
+            } else if case .response = response {
             } else {
-                Issue.record("\(name): \(answer)")
+                Issue.record("\(name): \(response)")
             }
             // Root may do all of it, and an anonymous caller none of it.
             let (other, _) = try guarded()
@@ -209,11 +209,11 @@ private func alarm(_ action: AlarmRequest.AlarmAction, _ type: AlarmType, member
     }
 
     @Test func `3.5.1's rules: nested transactions are not checked`() throws {
-        var settings = TestWorld.settings()
+        var settings = StateMachineFixture.settings()
         settings.authRules = .before3530
         let (strict, u) = try guarded()
         strict.submit()
-        let lax = try TestWorld(strict.store.crashed(), settings: settings)
+        let lax = try StateMachineFixture(strict.store.crashed(), settings: settings)
         let nested = txn([txnOp(TxnRequest(success: [putOp("x")]))])
         strict.expectFailure(nested, as: u, EtcdError.permissionDenied)
         lax.expectSuccess(nested, as: u)
@@ -225,12 +225,12 @@ private func alarm(_ action: AlarmRequest.AlarmAction, _ type: AlarmType, member
 
     @Test func `a range that cannot be read fails its client, not the writes`() throws {
         for isAwaited in [true, false] {
-            let world = try TestWorld()
+            let world = try StateMachineFixture()
             world.expectSuccess(put("a"))
-            let (applied, answer) = world.apply(txn([putOp("k"), range("a", revision: 99)]), awaited: isAwaited)
+            let (applied, response) = world.apply(txn([putOp("k"), range("a", revision: 99)]), awaited: isAwaited)
             #expect(applied.hasChanges)
             #expect(world.state.kv.currentRevision == 3)
-            #expect(answer == (isAwaited ? .failed(EtcdError.futureRevision) : .silent))
+            #expect(response == (isAwaited ? .failed(EtcdError.futureRevision) : .silent))
             // In a nested transaction every member checks it, and nothing is written.
             let nested = txn([putOp("k"), txnOp(TxnRequest(success: [range("a", revision: 99)]))])
             let (refused, second) = world.apply(nested, awaited: isAwaited)
@@ -265,30 +265,30 @@ private func alarm(_ action: AlarmRequest.AlarmAction, _ type: AlarmType, member
             (
                 "a version above ours",
                 InternalRaftRequest(kind: .clusterVersionSet(.init(ver: "3.8.0")), header: header).encoded(),
-                { _ in .clusterVersionAboveOwn(cluster: ClusterVersion(3, 8), own: Level.newest.version) }
+                { _ in .clusterVersionAboveOwn(cluster: ClusterVersion(3, 8), own: CompatibilityVersion.newest.version) }
             ),
             (
                 "the same as a legacy entry", LegacyEntry.clusterVersion(requestID: 5, ClusterVersion(4, 0)).data,
-                { _ in .clusterVersionAboveOwn(cluster: ClusterVersion(4, 0), own: Level.newest.version) }
+                { _ in .clusterVersionAboveOwn(cluster: ClusterVersion(4, 0), own: CompatibilityVersion.newest.version) }
             ),
         ]
         for (name, data, reason) in table {
-            let world = try TestWorld()
-            let (applied, answer) = world.apply(data: data)
+            let world = try StateMachineFixture()
+            let (applied, response) = world.apply(data: data)
             #expect(applied.effect == .halt(reason(world.index)), "\(name)")
-            if case .failed = answer { Issue.record("\(name): \(answer)") }
+            if case .failed = response { Issue.record("\(name): \(response)") }
         }
     }
 
     @Test func `legacy entries: the two that matter, and the rest`() throws {
-        let world = try TestWorld()
+        let world = try StateMachineFixture()
         var batch = StoreBatch(number: 1)
         let me = MemberRecord(id: MemberID(0xab), peerURLs: ["http://p:1"], name: "n", clientURLs: ["http://c:1"])
         try world.state.membership.apply(.add(MemberRecord(id: me.id, peerURLs: me.peerURLs)), into: &batch)
         let published = world.apply(data: LegacyEntry.publish(requestID: 77, me).data).0
         #expect(published.requestID == 77 && world.state.membership[me.id] == me)
         // Byte for byte as real members propose it.
-        let recorded = try Recorded.lines("log-3.5.1.txt")[3][3]
+        let recorded = try StateMachineRecordings.lines("log-3.5.1.txt")[3][3]
         let version = LegacyEntry.clusterVersion(requestID: 0x6ad5_0fdf_fbf1_7a04, ClusterVersion(3, 5)).data
         #expect(Hexadecimal.encode(version).dropFirst(20) == recorded.dropFirst(20))
         #expect(world.apply(data: version).0.effect == .clusterVersionChanged(ClusterVersion(3, 5), from: nil))
@@ -307,9 +307,9 @@ private func alarm(_ action: AlarmRequest.AlarmAction, _ type: AlarmType, member
         let wrapped = InternalRaftRequest(kind: .v2(request), header: RequestHeader(id: 3)).encoded()
         #expect(world.apply(data: wrapped).0.effect == .clusterVersionChanged(ClusterVersion(3, 4), from: ClusterVersion(3, 5)))
         // Attributes of an unknown member change nothing.
-        let stranger = MemberRecord(id: MemberID(0xcd), peerURLs: [], name: "s", clientURLs: ["c"])
-        #expect(world.apply(data: LegacyEntry.publish(requestID: 1, stranger).data).0.effect == .none)
-        #expect(world.state.membership[stranger.id] == nil)
+        let outsider = MemberRecord(id: MemberID(0xcd), peerURLs: [], name: "s", clientURLs: ["c"])
+        #expect(world.apply(data: LegacyEntry.publish(requestID: 1, outsider).data).0.effect == .none)
+        #expect(world.state.membership[outsider.id] == nil)
     }
 
     @Test(
@@ -326,11 +326,11 @@ private func alarm(_ action: AlarmRequest.AlarmAction, _ type: AlarmType, member
     }
 
     @Test func `legacy entries, which crash members of 3.7, are recognized by their form`() throws {
-        func isLegacy(_ data: Bytes) -> Bool { LegacyEntry.isOne(data.rawSpan) }
+        func isLegacy(_ data: Bytes) -> Bool { LegacyEntry.isLegacy(data.rawSpan) }
         let me = MemberRecord(id: MemberID(0xab), peerURLs: ["http://p:1"], name: "n", clientURLs: ["http://c:1"])
         #expect(isLegacy(LegacyEntry.publish(requestID: 77, me).data))
         #expect(isLegacy(LegacyEntry.clusterVersion(requestID: 5, ClusterVersion(3, 5)).data))
-        let recorded = try Recorded.lines("log-3.5.1.txt").filter { $0[2] == "0" && $0[3] != "-" }
+        let recorded = try StateMachineRecordings.lines("log-3.5.1.txt").filter { $0[2] == "0" && $0[3] != "-" }
         for (i, line) in recorded.enumerated() {
             let data = try #require(Hexadecimal.decode(String(line[3])))
             #expect(isLegacy(data) == (i < 2), "a name, a version, and then requests: \(line[0])")
@@ -341,7 +341,7 @@ private func alarm(_ action: AlarmRequest.AlarmAction, _ type: AlarmType, member
     }
 
     @Test func `the store names its version from 3.6 on, and raft's configuration in any case`() throws {
-        func meta(_ world: TestWorld) throws -> [String] {
+        func meta(_ world: StateMachineFixture) throws -> [String] {
             var found: [String] = []
             let restarted = try world.restarted()
             restarted.store.view().scan(.meta, from: [], to: nil) { key, value in
@@ -353,7 +353,7 @@ private func alarm(_ action: AlarmRequest.AlarmAction, _ type: AlarmType, member
             }
             return found
         }
-        let world = try TestWorld()
+        let world = try StateMachineFixture()
         #expect(try meta(world) == [])
         for (text, expected) in [("3.5.0", nil), ("3.6.0", "3.6.0"), ("3.7.0", "3.7.0"), ("3.5.0", nil)] as [(String, String?)] {
             let entry = InternalRaftRequest(kind: .clusterVersionSet(.init(ver: text)), header: RequestHeader(id: 5)).encoded()
@@ -372,13 +372,13 @@ private func alarm(_ action: AlarmRequest.AlarmAction, _ type: AlarmType, member
     }
 
     @Test func `an empty entry begins a term and moves the index`() throws {
-        let world = try TestWorld()
+        let world = try StateMachineFixture()
         #expect(world.apply(data: []).0 == Applied(effect: .termBegan))
         #expect(try world.restarted().state.appliedIndex == 1)
     }
 
     @Test func `membership entries: accepted, refused, damaged, one's own removal`() throws {
-        let world = try TestWorld(settings: TestWorld.settings(member: 5))
+        let world = try StateMachineFixture(settings: StateMachineFixture.settings(member: 5))
         func apply(_ change: RaftPB.ConfChange) -> AppliedMembershipChange {
             world.state.applyMembershipChange(
                 index: world.state.appliedIndex + 1, term: 2, data: change.encoded().rawSpan)
@@ -400,7 +400,7 @@ private func alarm(_ action: AlarmRequest.AlarmAction, _ type: AlarmType, member
     // MARK: snapshots of other members
 
     @Test func `an adopted document replaces the member tables`() throws {
-        let world = try TestWorld()
+        let world = try StateMachineFixture()
         var batch = StoreBatch(number: 1)
         try world.state.membership.apply(.add(MemberRecord(id: MemberID(1), peerURLs: ["old"])), into: &batch)
         world.state.membership.setDowngrade(.init(isEnabled: true, target: "3.4.0"), into: &batch)
@@ -419,11 +419,11 @@ private func alarm(_ action: AlarmRequest.AlarmAction, _ type: AlarmType, member
     // MARK: only the log determines the state
 
     /// Some request that may or may not succeed.
-    private func anything(_ random: inout SeededRandom, _ world: TestWorld) -> Kind {
+    private func anything(_ random: inout SeededRandom, _ world: StateMachineFixture) -> Kind {
         func key() -> String { "k\(Int.random(in: 0..<12, using: &random))" }
         func lease() -> Int64 { random.chance(1, in: 2) ? 0 : Int64.random(in: 1...6, using: &random) }
-        func name() -> AnyText { ["root", "u", "v"].randomElement(using: &random)! }
-        func role() -> AnyText { ["root", "r", "s"].randomElement(using: &random)! }
+        func name() -> ByteString { ["root", "u", "v"].randomElement(using: &random)! }
+        func role() -> ByteString { ["root", "r", "s"].randomElement(using: &random)! }
         func operations(_ depth: Int) -> [RequestOp] {
             (0..<Int.random(in: 0...3, using: &random)).map { _ in
                 switch Int.random(in: 0..<(depth > 0 ? 5 : 4), using: &random) {
@@ -469,16 +469,16 @@ private func alarm(_ action: AlarmRequest.AlarmAction, _ type: AlarmType, member
     /// Three members of one cluster apply the same log: the first serves clients, the second only follows, under another
     /// clock and as a leader, and the third is restarted now and then, sometimes losing what it had not stored. They must
     /// hold the same.
-    @Test(arguments: Effort.seeds(1..<26, quicklyEvery: 5))
+    @Test(arguments: TestScale.seeds(1..<26, quicklyEvery: 5))
     func `members that apply the same log are the same`(seed: UInt64) throws {
         var random = SeededRandom(seed: seed)
-        let asked = try TestWorld()
-        let follower = try TestWorld()
-        var restarting = try TestWorld()
+        let asked = try StateMachineFixture()
+        let follower = try StateMachineFixture()
+        var restarting = try StateMachineFixture()
         var log: [Bytes] = []
         var failures = 0
         for step in 0..<600 {
-            let user: AnyText = ["root", "u", "v", ""].randomElement(using: &random)!
+            let user: ByteString = ["root", "u", "v", ""].randomElement(using: &random)!
             let revision = asked.state.auth.revision - (random.chance(1, in: 8) ? 1 : 0)
             let header = RequestHeader(id: UInt64(step + 1), username: user, authRevision: user.isEmpty ? 0 : revision)
             let data = InternalRaftRequest(kind: anything(&random, asked), header: header).encoded()
@@ -486,8 +486,8 @@ private func alarm(_ action: AlarmRequest.AlarmAction, _ type: AlarmType, member
 
             follower.state.clock.now += Nanoseconds.random(in: 0...Nanoseconds.second, using: &random)
             if random.chance(1, in: 20) { follower.state.lessor.promote(now: follower.state.clock.now) }
-            let (first, answer) = asked.apply(data: data, awaited: true)
-            if case .failed = answer { failures += 1 }
+            let (first, response) = asked.apply(data: data, awaited: true)
+            if case .failed = response { failures += 1 }
             let (second, silence) = follower.apply(data: data, awaited: false)
             #expect(silence == .silent)
             #expect(first.hasChanges == second.hasChanges && first.effect == second.effect, "seed \(seed) step \(step)")
@@ -495,7 +495,7 @@ private func alarm(_ action: AlarmRequest.AlarmAction, _ type: AlarmType, member
             if random.chance(1, in: 30) { restarting.submit() }
             if random.chance(1, in: 40) {
                 let store = restarting.store.crashed()
-                restarting = try TestWorld(store, settings: restarting.state.settings)
+                restarting = try StateMachineFixture(store, settings: restarting.state.settings)
             }
             while Int(restarting.index) < log.count {
                 restarting.apply(data: log[Int(restarting.index)], awaited: random.chance(1, in: 2))
@@ -504,10 +504,10 @@ private func alarm(_ action: AlarmRequest.AlarmAction, _ type: AlarmType, member
         }
         #expect(failures > 50 && failures < 500, "seed \(seed): \(failures) of 600 requests failed")
 
-        func settled(_ world: TestWorld) throws -> [String] {
+        func settled(_ world: StateMachineFixture) throws -> [String] {
             while !world.state.kv.compactionStep(budget: 100) {}
             world.submit()
-            return TestWorld.dump(world.store.view())
+            return StateMachineFixture.dump(world.store.view())
         }
         let expected = try settled(asked)
         for world in [follower, restarting] {

@@ -25,7 +25,7 @@ struct Recording: Decodable {
     var steps: [Step]
 
     static func load(_ name: String) throws -> Recording {
-        let file = Recorded.vectors.appendingPathComponent(name + ".json")
+        let file = StateMachineRecordings.vectors.appendingPathComponent(name + ".json")
         return try JSONDecoder().decode(Recording.self, from: Data(contentsOf: file))
     }
 }
@@ -35,14 +35,14 @@ private final class MiniServer {
     /// Thrown for methods that the state machine does not implement.
     struct NotHere: Error {}
 
-    let world: TestWorld
+    let world: StateMachineFixture
     var state: StateMachine { world.state }
 
     init(member: UInt64, cluster: UInt64) throws {
-        var settings = TestWorld.settings(member: member, cluster: cluster)
+        var settings = StateMachineFixture.settings(member: member, cluster: cluster)
         // 3.5.1 accepts grants on empty keys and inverted ranges, and the rest of the recording depends on that.
         settings.authRules = .before3530
-        world = try TestWorld(settings: settings)
+        world = try StateMachineFixture(settings: settings)
     }
 
     func call(_ method: String, _ body: Bytes, _ identity: Identity, recorded: Bytes) throws -> Bytes {
@@ -127,8 +127,8 @@ private final class MiniServer {
     }
 
     private func auth(_ method: String, _ body: Bytes, _ identity: Identity, _ recorded: Bytes) throws -> Bytes {
-        let hash = { (password: AnyText) in
-            AnyText(Base64.encode(ReadableHasher().hash(password.bytes) ?? []))
+        let hash = { (password: ByteString) in
+            ByteString(Base64.encode(ReadableHasher().hash(password.bytes) ?? []))
         }
         let kind: InternalRaftRequest.Kind
         switch method {
@@ -173,9 +173,9 @@ private final class MiniServer {
     }
 
     func propose(_ kind: InternalRaftRequest.Kind, _ identity: Identity, at index: LogIndex? = nil) throws -> Bytes {
-        let (applied, answer) = world.apply(kind, as: identity, at: index)
+        let (applied, response) = world.apply(kind, as: identity, at: index)
         if applied.effect == .compactionScheduled { while !state.kv.compactionStep(budget: 10) {} }
-        switch answer {
+        switch response {
         case .response(let bytes): return bytes
         case .failed(let status): throw status
         case .silent: throw NotHere()
@@ -204,7 +204,7 @@ private final class MiniServer {
 
 @Suite struct VectorReplayTests {
     /// The steps where newer releases, and so Covey, respond differently from 3.5.1.
-    private static let mended: [String: GRPCStatus] = [
+    private static let repaired: [String: GRPCStatus] = [
         "notoken-compact": EtcdError.userEmpty, "notoken-grant": EtcdError.userEmpty, "notoken-ttl": EtcdError.userEmpty,
         "notoken-hashkv": EtcdError.userEmpty, "notoken-leases": EtcdError.userEmpty, "notoken-alarm": EtcdError.userEmpty,
         "u1-compact": EtcdError.permissionDenied, "u1-ttl-keys-foreign": EtcdError.permissionDenied,
@@ -215,7 +215,7 @@ private final class MiniServer {
 
     /// Requests the recording describes instead of spelling them out.
     private func request(_ step: Recording.Step) throws -> Bytes? {
-        if let hex = step.request_hex { return try Recorded.hex(hex.isEmpty ? "-" : hex) }
+        if let hex = step.request_hex { return try StateMachineRecordings.hex(hex.isEmpty ? "-" : hex) }
         func puts(_ names: [String]) -> Bytes {
             TxnRequest(success: names.map { RequestOp(request: .requestPut(PutRequest(key: bytes($0)))) }).encoded()
         }
@@ -236,7 +236,7 @@ private final class MiniServer {
     func `recorded calls get the recorded responses`(name: String, atLeast: Int) throws {
         let recording = try Recording.load(name)
         let first = try #require(recording.steps.lazy.compactMap(\.response_hex).first { $0.hasPrefix("0a") })
-        let header = try #require(try AuthEnableResponse(decoding: try Recorded.hex(first)).header)
+        let header = try #require(try AuthEnableResponse(decoding: try StateMachineRecordings.hex(first)).header)
         let server = try MiniServer(member: header.memberId, cluster: header.clusterId)
         server.state.raftTerm = header.raftTerm
         server.state.lessor.promote(now: server.state.clock.now)
@@ -250,7 +250,7 @@ private final class MiniServer {
             if step.name == "range-after-expiry" { try server.pass(seconds: 5) }
             let path = method.split(separator: "/").map(String.init)
             let call = "\(path[0].split(separator: ".").last ?? "")/\(path[1])"
-            let theirs = try step.response_hex.map { try Recorded.hex($0.isEmpty ? "-" : $0) } ?? []
+            let theirs = try step.response_hex.map { try StateMachineRecordings.hex($0.isEmpty ? "-" : $0) } ?? []
             let where_ = Comment("\(name)/\(step.name)")
 
             let result: Result<Bytes, GRPCStatus>
@@ -264,7 +264,7 @@ private final class MiniServer {
             }
             replayed += 1
 
-            if let expected = VectorReplayTests.mended[step.name] {
+            if let expected = VectorReplayTests.repaired[step.name] {
                 switch result {
                 case .success: #expect(expected == .ok, where_)
                 case .failure(let ours): #expect(ours == expected, where_)

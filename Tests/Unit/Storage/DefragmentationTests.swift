@@ -10,7 +10,7 @@ import Testing
 @testable import MVCC
 
 @Suite struct DefragmentationTests {
-    let place = Workplace()
+    let place = StorageTestDirectory()
 
     private final class Request: Sendable {
         private let results = BlockingQueue<DefragmentationError?>()
@@ -70,7 +70,7 @@ import Testing
     }
 
     @Test func `writes between the slices arrive, and readers keep their state`() throws {
-        let seed = UInt64(RealTools.seed) ?? 1
+        let seed = UInt64(ExternalTools.seed) ?? 1
         var random = SeededRandom(seed: seed)
         let tables: [StoreTable] = [.authUsers, .key, .meta]
         var model: [StoreTable: [Bytes: Bytes]] = [:]
@@ -114,7 +114,7 @@ import Testing
             }
         }
         #expect(overlapping > 0)
-        #expect(StoreExamination.run(place("store")).isGood)
+        #expect(StoreVerifier.run(place("store")).isGood)
     }
 
     @Test func `a snapshot and a scrub that began before the swap are not disturbed`() throws {
@@ -134,14 +134,14 @@ import Testing
     }
 
     @Test func `the saved index keeps its compacted tombstones`() throws {
-        func forgotten(_ store: LMDBStore) throws -> Bytes { try IndexMark.forgotten(store.environment) }
+        func forgotten(_ store: LMDBStore) throws -> Bytes { try SavedIndexRecord.compactedTombstones(store.environment) }
         var expected: Bytes = []
         do {
             let store = try open()
             try store.saveIndex { $0.write(bytes("index").rawSpan) }
             for round in 1...12 {
                 commit(store) { batch in
-                    batch.forget(Revision(main: Int64(round)), bytes("key").rawSpan)
+                    batch.recordCompactedTombstone(Revision(main: Int64(round)), bytes("key").rawSpan)
                     expected += batch.bytes
                 }
                 // Transaction numbers start again in the new file, and must not collide with those in the carried-over records.
@@ -170,7 +170,7 @@ import Testing
             #expect(store.failure == nil && store.damage.count == 1)
         }
         #expect(size("store/defrag.mdb") == nil)
-        #expect(StoreExamination.run(place("store")).revisions.map(\.keys) == [[bytes("k100400")]])
+        #expect(StoreVerifier.run(place("store")).revisions.map(\.keys) == [[bytes("k100400")]])
     }
 
     @Test func `cancelling completes every request and removes the copy`() throws {

@@ -7,7 +7,7 @@ import Testing
 import WAL
 
 @Suite struct DiskLogTests {
-    let place = Workplace()
+    let place = StorageTestDirectory()
     let identity = LogIdentity(member: MemberID(0xabc), cluster: ClusterID(0xdef))
 
     static var small: LogOptions {
@@ -100,7 +100,7 @@ import WAL
         options.segmentBytes = 1_000_000
         try DiskLog.create(place("wal"), identity: identity, options)
         var expected: [LogEntry] = []
-        for round in 0..<Effort.count(5, quickly: 3) {
+        for round in 0..<TestScale.count(5, quickly: 3) {
             options.bypassesCache = round % 3 != 2
             let (log, recovered) = try DiskLog.open(place("wal"), from: LogSnapshot(), options)
             #expect(recovered.entries == expected && recovered.repair == nil, "seed \(seed), round \(round)")
@@ -245,7 +245,7 @@ import WAL
             let after = try read(path)
             let sectors = stride(from: 0, to: after.count, by: 512).filter { before[$0..<($0 + 512)] != after[$0..<($0 + 512)] }
             for attempt in 0..<20 {
-                let image = Workplace()
+                let image = StorageTestDirectory()
                 mkdir(image("wal"), 0o700)
                 var bytes = before
                 for sector in sectors where random.chance(1, in: 2) {
@@ -291,9 +291,9 @@ import WAL
         }
     }
 
-    @Test(arguments: Recorded.versions) func `a log of a real server is opened and continued`(version: String) throws {
+    @Test(arguments: StorageRecordings.versions) func `a log of a real server is opened and continued`(version: String) throws {
         mkdir(place("wal"), 0o700)
-        try write(try Recorded.file("\(version).wal"), place("wal/0000000000000000-0000000000000000.wal"))
+        try write(try StorageRecordings.file("\(version).wal"), place("wal/0000000000000000-0000000000000000.wal"))
         let count: Int
         do {
             let (log, recovered) = try DiskLog.open(place("wal"), from: LogSnapshot())
@@ -331,7 +331,7 @@ import WAL
     @Test func `an older release refuses a raised format with advice, and a format is never lowered`() throws {
         let next = DataDirectory(place("data"), newest: 4)
         _ = try next.prepare()
-        #expect(try next.format() == DataDirectory.usualFormat, "an upgrade can be undone until it is finalized")
+        #expect(try next.format() == DataDirectory.defaultFormat, "an upgrade can be undone until it is finalized")
         _ = try DataDirectory(place("data")).prepare()
         try next.raiseFormat(to: 4, by: "0.9.0")
         #expect(try next.format() == 4)

@@ -28,7 +28,7 @@ import Testing
         "log.write=exit@x+",
     ])
     func `an invalid specification is refused, naming the bad part`(text: String) {
-        #expect(throws: FailpointSyntax(part: text)) { try Failpoint.arm("log.repair=delay:0;" + text) }
+        #expect(throws: FailpointSyntaxError(part: text)) { try Failpoint.arm("log.repair=delay:0;" + text) }
         #expect(Failpoint.logRepair.hit() == .proceed)
     }
 }

@@ -9,7 +9,7 @@ import Testing
 @testable import LMDB
 
 @Suite struct FileLengthTests {
-    let place = Workplace()
+    let place = StorageTestDirectory()
 
     private func fileBytes(_ store: String) -> Int {
         var status = stat()
@@ -45,12 +45,12 @@ import Testing
     }
 
     @Test func `every committed state opens, also when the file ends before the last page`() throws {
-        let seed = UInt64(RealTools.seed) ?? 1
+        let seed = UInt64(ExternalTools.seed) ?? 1
         var shortFiles = 0
         try churn(seed: seed, rounds: 15) { model, isShort in
             if isShort { shortFiles += 1 }
             try copyStore(length: fileBytes("store"))
-            #expect(StoreExamination.run(place("copy")).isGood, "seed \(seed)")
+            #expect(StoreVerifier.run(place("copy")).isGood, "seed \(seed)")
             let copy = try LMDBStore.open(place("copy"))
             #expect(copy.view().pairs(.key) == model, "seed \(seed)")
             #expect(try copy.scrub().step(ScrubProgress(), bytesMax: .max).isAtEnd, "seed \(seed)")
@@ -64,14 +64,14 @@ import Testing
     }
 
     @Test func `a file truncated at any page is refused, or has lost only free pages`() throws {
-        let seed = UInt64(RealTools.seed) ?? 1
+        let seed = UInt64(ExternalTools.seed) ?? 1
         var last: [Bytes: Bytes] = [:]
         try churn(seed: seed, rounds: 4) { model, _ in last = model }
         try copyStore(length: fileBytes("store"))
         var refused = 0
         for length in stride(from: fileBytes("store"), through: 8192, by: -2048) {
             try #require(truncate(place("copy/data.mdb"), length) == 0)
-            let isGood = StoreExamination.run(place("copy")).isGood
+            let isGood = StoreVerifier.run(place("copy")).isGood
             do throws(StoreError) {
                 let store = try LMDBStore.open(place("copy"))
                 #expect(isGood && store.view().pairs(.key) == last, "seed \(seed), length \(length)")

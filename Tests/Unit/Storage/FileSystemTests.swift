@@ -3,7 +3,7 @@ import Linux
 import Testing
 
 @Suite struct FileSystemTests {
-    private let place = Workplace()
+    private let place = StorageTestDirectory()
 
     @Test func `write replaces a file with the exact mode and leaves no temporary file`() throws {
         try FileSystem.write([1], to: place("file"), mode: 0o600)

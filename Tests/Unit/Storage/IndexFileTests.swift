@@ -8,7 +8,7 @@ import Primitives
 import Testing
 
 @Suite struct IndexFileTests {
-    let place = Workplace()
+    let place = StorageTestDirectory()
 
     private func put(_ store: LMDBStore, _ keys: KeyValueStore, _ count: Int) {
         let value = bytes("value")
@@ -28,13 +28,13 @@ import Testing
     }
 
     /// Creates a store with `count` keys and a saved index, and returns its hash.
-    private func left(_ name: String, _ count: Int) throws -> StoreHash {
+    private func makeStoreWithIndex(_ name: String, _ count: Int) throws -> StoreHash {
         try LMDBStore.create(place(name))
         let store = try LMDBStore.open(place(name))
         let keys = try KeyValueStore(store)
         put(store, keys, count)
         let hash = try keys.hash(0)
-        keys.endTurn()
+        keys.releaseView()
         try store.saveIndex { keys.save([], to: $0) }
         return hash
     }
@@ -42,7 +42,7 @@ import Testing
     private func hasIndex(_ name: String) throws -> Bool { try LMDBStore.open(place(name)).savedIndex() != nil }
 
     /// Opens the store, whose index must be taken from the file, and changes it. Returns its hash.
-    private func goneOn(_ name: String, _ hash: StoreHash, _ change: (LMDBStore, KeyValueStore) throws -> Void) throws -> StoreHash {
+    private func reopen(_ name: String, _ hash: StoreHash, _ change: (LMDBStore, KeyValueStore) throws -> Void) throws -> StoreHash {
         var options = StoreOptions()
         options.keptIndexBytesMin = 0
         let store = try LMDBStore.open(place(name), options)
@@ -50,14 +50,14 @@ import Testing
         #expect(!keys.hasReadAll)
         #expect(try keys.hash(hash.revision).hash == hash.hash)
         try change(store, keys)
-        defer { keys.endTurn() }
+        defer { keys.releaseView() }
         return try keys.hash(0)
     }
 
     @Test func `a saved index stays valid across restarts and writes`() throws {
-        var hash = try left("store", 100)
+        var hash = try makeStoreWithIndex("store", 100)
         for round in 0..<6 {
-            hash = try goneOn("store", hash) { store, keys in
+            hash = try reopen("store", hash) { store, keys in
                 put(store, keys, 10 * round)
                 let (from, to) = (bytes("key/\(round)"), bytes("key/\(round + 1)"))
                 keys.beginWrite()
@@ -71,21 +71,21 @@ import Testing
                 commit(store, keys)
             }
         }
-        hash = try goneOn("store", hash) { _, _ in }
-        #expect(StoreExamination.run(place("store")).isGood)
+        hash = try reopen("store", hash) { _, _ in }
+        #expect(StoreVerifier.run(place("store")).isGood)
         // A start that reads all revisions agrees.
         #expect(unlink(place("store/index")) == 0)
         let store = try LMDBStore.open(place("store"))
         let keys = try KeyValueStore(store)
         #expect(try keys.hasReadAll && keys.hash(0) == hash)
-        keys.endTurn()
+        keys.releaseView()
     }
 
     @Test func `an index can be saved while the store is written`() throws {
-        var hash = try left("store", 100)
-        hash = try goneOn("store", hash) { store, keys in
+        var hash = try makeStoreWithIndex("store", 100)
+        hash = try reopen("store", hash) { store, keys in
             let file = try store.beginIndex()
-            var walk = keys.beginIndexWalk()
+            var walk = keys.beginIndexSave()
             while !walk.isFinished {
                 keys.save(&walk, keysMost: 7) { _ in 0 }
                 put(store, keys, 3)
@@ -96,14 +96,14 @@ import Testing
             store.use(file) { error in failure.withLock { $0 = error } }
             store.waitUntilCommitted()
             #expect(failure.withLock { $0 } == nil)
-            keys.keeps(walk)
+            keys.didSaveIndex(walk)
             put(store, keys, 5)
         }
-        _ = try goneOn("store", hash) { _, _ in }
+        _ = try reopen("store", hash) { _, _ in }
     }
 
     @Test(arguments: [false, true]) func `a write that does not maintain the saved index invalidates it`(usesIt: Bool) throws {
-        _ = try left("store", 100)
+        _ = try makeStoreWithIndex("store", 100)
         #expect(link(place("store/index"), place("kept")) == 0)
         if usesIt {
             // Such a small index is used for one start only.
@@ -124,8 +124,8 @@ import Testing
     }
 
     @Test func `another store's index and a damaged one are rejected`() throws {
-        let hash = try left("store", 100)
-        _ = try left("other", 100)
+        let hash = try makeStoreWithIndex("store", 100)
+        _ = try makeStoreWithIndex("other", 100)
         let file = place("store/index")
         #expect(rename(file, place("kept")) == 0)
         #expect(try !hasIndex("store"))
@@ -142,7 +142,7 @@ import Testing
         let store = try LMDBStore.open(place("store"))
         let keys = try KeyValueStore(store)
         #expect(try keys.hash(0) == hash)
-        keys.endTurn()
+        keys.releaseView()
         close(descriptor)
     }
 }

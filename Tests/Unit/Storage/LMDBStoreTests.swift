@@ -6,7 +6,7 @@ import Primitives
 import Testing
 
 @Suite struct LMDBStoreTests {
-    let place = Workplace()
+    let place = StorageTestDirectory()
 
     func made(_ options: StoreOptions = StoreOptions()) throws -> LMDBStore {
         try LMDBStore.create(place("store"))
@@ -73,7 +73,7 @@ import Testing
     }
 
     /// Gives the numbers of a hundred records at a time.
-    private struct Hundreds: PieceReader {
+    private struct Hundreds: StoreChunkReader {
         private var hundred: UInt8 = 0
 
         mutating func next(_ view: any StoreView) -> [Int]? {
@@ -101,19 +101,19 @@ import Testing
         #expect((store.usedBytes > 16 << 20) == (kilobytes > 100))
         var seen: [Int] = []
         var waits = 0
-        store.read(Hundreds(), waiting: { waits += 1 }) { piece in
-            seen += piece
+        store.read(Hundreds(), waiting: { waits += 1 }) { chunk in
+            seen += chunk
             return true
         }
         #expect(seen == Array(0..<2000))
         // A caller that stops early does not wait for the rest to be read.
-        var pieces = 0
-        store.read(Hundreds(), waiting: { waits += 1 }) { piece in
-            pieces += 1
-            #expect(piece.first == (pieces - 1) * 100)
-            return pieces < 3
+        var chunks = 0
+        store.read(Hundreds(), waiting: { waits += 1 }) { chunk in
+            chunks += 1
+            #expect(chunk.first == (chunks - 1) * 100)
+            return chunks < 3
         }
-        #expect(pieces == 3)
+        #expect(chunks == 3)
         #expect(store.openReads == 0)
     }
 
@@ -277,11 +277,11 @@ func read(_ path: String) throws -> [UInt8] {
     try #require(descriptor >= 0)
     defer { close(descriptor) }
     var all: [UInt8] = []
-    var piece = [UInt8](repeating: 0, count: 1 << 20)
+    var chunk = [UInt8](repeating: 0, count: 1 << 20)
     while true {
-        let count = piece.withUnsafeMutableBytes { Glibc.read(descriptor, $0.baseAddress!, $0.count) }
+        let count = chunk.withUnsafeMutableBytes { Glibc.read(descriptor, $0.baseAddress!, $0.count) }
         try #require(count >= 0)
         if count == 0 { return all }
-        all += piece[..<count]
+        all += chunk[..<count]
     }
 }

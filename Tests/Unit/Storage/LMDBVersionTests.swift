@@ -7,7 +7,7 @@ import Testing
 @testable import LMDB
 
 @Suite struct LMDBVersionTests {
-    let place = Workplace()
+    let place = StorageTestDirectory()
 
     @Test func `the loaded library and other releases of 0.9 are supported`() {
         #expect(LMDBVersion.loaded.isSupported, "\(LMDBVersion.loaded)")
@@ -19,7 +19,7 @@ import Testing
         let library = LMDBVersion(major: numbers[0], minor: numbers[1], patch: numbers[2])
         if creating { mkdir(place("store"), 0o700) } else { try LMDBStore.create(place("store")) }
         #expect(throws: StoreError.unsupportedLibrary(path: place("store"), version: "\(library)")) {
-            _ = try Environment(place("store"), mapBytes: 1 << 20, creating: creating, library: library)
+            _ = try LMDBEnvironment(place("store"), mapBytes: 1 << 20, creating: creating, library: library)
         }
         #expect(LMDBStore.exists(place("store/data.mdb")) == !creating)
         #expect(!LMDBStore.exists(place("store/lock.mdb")))
@@ -29,7 +29,7 @@ import Testing
     func `a file with another data format is neither opened nor parsed`(_ metaPage: Int) throws {
         try LMDBStore.create(place("store"))
         let file = place("store/data.mdb")
-        let pageBytes = try Environment(place("store"), mapBytes: 1 << 20, creating: false).pageBytes
+        let pageBytes = try LMDBEnvironment(place("store"), mapBytes: 1 << 20, creating: false).pageBytes
         let descriptor = open(file, O_WRONLY)
         defer { close(descriptor) }
         // The format follows the page header and the magic number.
@@ -37,8 +37,8 @@ import Testing
         try #require(pwrite(descriptor, format, format.count, metaPage * pageBytes + StorePages.headBytes + 4) == format.count)
 
         #expect(throws: StoreError.foreign(path: file)) { try LMDBStore.open(place("store")) }
-        let findings = StoreExamination.run(place("store"))
-        #expect(findings.rest == "page \(metaPage) has LMDB data format 2, but only format 1 is supported")
+        let findings = StoreVerifier.run(place("store"))
+        #expect(findings.otherDamage == "page \(metaPage) has LMDB data format 2, but only format 1 is supported")
         #expect(findings.records == 0)
     }
 }

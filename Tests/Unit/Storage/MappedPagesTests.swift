@@ -7,7 +7,7 @@ import Testing
 @Suite struct MappedPagesTests {
     /// Kilobytes of the mapping at an address that are in this process, as the kernel counts them.
     private static func resident(at start: UnsafeMutableRawPointer) throws -> Int {
-        let lines = OwnProcess.text("/proc/self/smaps").split(separator: "\n")
+        let lines = CurrentProcess.text("/proc/self/smaps").split(separator: "\n")
         let begin = String(UInt(bitPattern: start), radix: 16) + "-"
         let index = try #require(lines.firstIndex { $0.hasPrefix(begin) })
         let line = try #require(lines[index...].first { $0.hasPrefix("Rss:") })
@@ -16,7 +16,7 @@ import Testing
 
     @Test func `pages of a read-only mapping are released, and read back unchanged`() throws {
         let size = 4 << 20
-        let place = Workplace()
+        let place = StorageTestDirectory()
         let path = place("file")
         let descriptor = open(path, O_RDWR | O_CREAT | O_EXCL, 0o600)
         try #require(descriptor >= 0)
@@ -40,22 +40,22 @@ import Testing
         #expect(isSame(read) && isSame(written))
         #expect(try Self.resident(at: read) == size >> 10)
 
-        MappedPages.letGo(of: path, .data)
+        MappedPages.release(of: path, .data)
         #expect(try Self.resident(at: read) == 0)
         #expect(try Self.resident(at: written) == size >> 10, "what may have been written to stays")
         #expect(isSame(read))
         #expect(try Self.resident(at: read) == size >> 10)
 
-        MappedPages.letGo(of: path + ".none", .data)
-        MappedPages.letGo(of: path, .code)
+        MappedPages.release(of: path + ".none", .data)
+        MappedPages.release(of: path, .code)
         #expect(try Self.resident(at: read) == size >> 10)
     }
 
     @Test func `the memory of this process is reported`() throws {
-        let virtual = try #require(OwnProcess.bytes(.virtual))
-        let resident = try #require(OwnProcess.bytes(.resident))
-        let files = try #require(OwnProcess.bytes(.files))
+        let virtual = try #require(CurrentProcess.bytes(.virtual))
+        let resident = try #require(CurrentProcess.bytes(.resident))
+        let files = try #require(CurrentProcess.bytes(.files))
         #expect(virtual > resident && resident > files && files > 0)
-        #expect(OwnProcess.text("/proc/self/there-is-none").isEmpty)
+        #expect(CurrentProcess.text("/proc/self/there-is-none").isEmpty)
     }
 }

@@ -11,7 +11,7 @@ import WAL
 @Suite struct NextSegmentTests {
     /// A log with small segments, and the entries that were synced.
     final class Writer {
-        let place = Workplace()
+        let place = StorageTestDirectory()
         let log: DiskLog
         private(set) var last: LogIndex = 0
 

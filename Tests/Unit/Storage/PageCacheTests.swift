@@ -9,12 +9,12 @@ import Testing
 import WAL
 
 @Suite struct PageCacheTests {
-    let place = Workplace()
+    let place = StorageTestDirectory()
 
     private func keptPages(_ path: String) -> Int {
         let descriptor = open(path, O_RDONLY)
         defer { close(descriptor) }
-        return PageCache.keptPages(descriptor)
+        return PageCache.cachedPages(descriptor)
     }
 
     @Test func `a file's cached pages are evicted, dirty or not, and its content is unchanged`() throws {
@@ -24,7 +24,7 @@ import WAL
         #expect(bytes.withUnsafeBytes { write(descriptor, $0.baseAddress, $0.count) } == bytes.count)
         close(descriptor)
         #expect(keptPages(path) == 245)
-        #expect(try PageCache.forget(path) == 0)
+        #expect(try PageCache.evict(path) == 0)
         // An in-memory file system cannot evict anything.
         let kept = keptPages(path)
         #expect(kept == 0 || kept == 245)
@@ -33,21 +33,21 @@ import WAL
 
     @Test func `a clean shutdown counts only for the same boot and the same directory`() throws {
         let directory = DataDirectory(place("data"))
-        #expect(try !directory.prepare().wasLeftInOrder)
-        #expect(try !directory.prepare().wasLeftInOrder, "the one before was killed")
+        #expect(try !directory.prepare().wasShutDownCleanly)
+        #expect(try !directory.prepare().wasShutDownCleanly, "the one before was killed")
         do {
             let lock = try directory.prepare()
-            lock.leaveInOrder()
+            lock.recordCleanShutdown()
             #expect(try FileSystem.read(directory.lockFile).isEmpty == false)
         }
         let note = try FileSystem.read(directory.lockFile)
-        #expect(try directory.prepare().wasLeftInOrder)
-        #expect(try !directory.prepare().wasLeftInOrder, "once")
+        #expect(try directory.prepare().wasShutDownCleanly)
+        #expect(try !directory.prepare().wasShutDownCleanly, "once")
 
         let copy = DataDirectory(place("copy"))
         _ = try copy.prepare()
         try FileSystem.replace(copy.lockFile, with: note)
-        #expect(try !copy.prepare().wasLeftInOrder)
+        #expect(try !copy.prepare().wasShutDownCleanly)
     }
 
     @Test func `pages pinned by an old reader are counted`() throws {

@@ -8,16 +8,16 @@ import Testing
 import WAL
 
 @Suite struct RealServerLogTests {
-    @Test(.enabled(if: RealTools.required(RealTools.etcd35), "needs etcd 3.5.1"))
+    @Test(.enabled(if: ExternalTools.required(ExternalTools.etcd35), "needs etcd 3.5.1"))
     func `a real server starts from a log that we continued over several segments`() throws {
-        let place = Workplace()
-        let tools = try #require(RealTools.etcd35)
-        for folder in ["data", "data/member", "data/member/snap", "data/member/wal"] { mkdir(place(folder), 0o700) }
+        let place = StorageTestDirectory()
+        let tools = try #require(ExternalTools.etcd35)
+        for directory in ["data", "data/member", "data/member/snap", "data/member/wal"] { mkdir(place(directory), 0o700) }
         let mark = "0000000000000002-0000000000000016.snap"
-        try write(try Recorded.file("3.5.1.\(mark)"), place("data/member/snap/\(mark)"))
-        try write(try Recorded.file("3.5.1.db"), place("data/member/snap/db"))
+        try write(try StorageRecordings.file("3.5.1.\(mark)"), place("data/member/snap/\(mark)"))
+        try write(try StorageRecordings.file("3.5.1.db"), place("data/member/snap/db"))
         let wal = place("data/member/wal")
-        try write(try Recorded.file("3.5.1.wal"), wal + "/0000000000000000-0000000000000000.wal")
+        try write(try StorageRecordings.file("3.5.1.wal"), wal + "/0000000000000000-0000000000000000.wal")
         do {
             var options = LogOptions()
             options.segmentBytes = 20_000
@@ -53,7 +53,7 @@ import WAL
             done
             grep -c ours \(place("keys"))
             """
-        let served = Child.run("/bin/bash", ["-c", script])
+        let served = CapturedProcess.run("/bin/bash", ["-c", script])
         #expect(served.output == "200\n", "\(served.output) \(served.errors.prefix(2000))")
     }
 }

@@ -11,7 +11,7 @@ import TestSupport
 import Testing
 
 @Suite struct SnapshotImageTests {
-    let place = Workplace()
+    let place = StorageTestDirectory()
 
     static func revisionKey(_ main: Int64) -> Bytes {
         (0..<8).map { UInt8(truncatingIfNeeded: main >> (56 - 8 * $0)) } + [0x5f] + Bytes(repeating: 0, count: 8)
@@ -64,17 +64,17 @@ import Testing
         let file = try #require(fopen(place(name), "w"))
         defer { fclose(file) }
         var total = 0
-        while let piece = image.next(32 << 10) {
-            #expect(piece.count <= 32 << 10)
-            total += piece.count
-            #expect(fwrite(piece, 1, piece.count, file) == piece.count)
+        while let chunk = image.next(32 << 10) {
+            #expect(chunk.count <= 32 << 10)
+            total += chunk.count
+            #expect(fwrite(chunk, 1, chunk.count, file) == chunk.count)
             #expect(image.remainingBytes == image.fileBytes - total)
         }
         #expect(total == image.fileBytes)
     }
 
     @Test func `a snapshot holds what was committed when it began`() throws {
-        let (store, _) = try store(count: 1000, large: Effort.count(3, quickly: 1))
+        let (store, _) = try store(count: 1000, large: TestScale.count(3, quickly: 1))
         let image = try store.snapshot()
         var batch = StoreBatch(number: 1)
         batch.clear(.key)
@@ -82,7 +82,7 @@ import Testing
         store.submit(batch)
         store.waitUntilCommitted()
         var file: Bytes = []
-        while let piece = image.next(1000) { file += piece }
+        while let chunk = image.next(1000) { file += chunk }
         let body = Array(file[..<image.imageBytes])
         #expect(SHA256Digest.hash(body) == Array(file[image.imageBytes...]))
         let read = try BoltImage(body)
@@ -103,14 +103,14 @@ import Testing
         #expect(status.totalKeys == 0 && status.revision == 0)
     }
 
-    @Test(.enabled(if: RealTools.required(RealTools.etcd35), "needs etcd 3.5.1"))
+    @Test(.enabled(if: ExternalTools.required(ExternalTools.etcd35), "needs etcd 3.5.1"))
     func `real tools check and restore it, a real server serves it`() throws {
-        let large = RealTools.environment("COVEY_LARGE") != nil
-        let tools = try #require(RealTools.etcd35)
+        let large = ExternalTools.environment("COVEY_LARGE") != nil
+        let tools = try #require(ExternalTools.etcd35)
         let (store, hash) = try store(count: large ? 200_000 : 4000, large: large ? 150 : 5)
         try save(store, "file")
 
-        let status = Child.run(tools + "/etcdutl", ["snapshot", "status", place("file"), "-w", "json"])
+        let status = CapturedProcess.run(tools + "/etcdutl", ["snapshot", "status", place("file"), "-w", "json"])
         #expect(status.status == 0, "\(status.errors)")
         let image = try store.snapshot()
         #expect(status.output.contains("\"totalSize\":\(image.imageBytes)"), "\(status.output)")
@@ -123,7 +123,7 @@ import Testing
         let ports = freePorts(2)
         let peer = "http://127.0.0.1:\(ports[0])"
         let client = "http://127.0.0.1:\(ports[1])"
-        let restore = Child.run(
+        let restore = CapturedProcess.run(
             tools + "/etcdutl",
             [
                 "snapshot", "restore", place("file"), "--data-dir", place("data"), "--name", "m",
@@ -144,7 +144,7 @@ import Testing
             \(tools)/etcdctl --endpoints \(client) put new value
             \(tools)/etcdctl --endpoints \(client) del --prefix /registry/key
             """
-        let served = Child.run("/bin/bash", ["-c", script])
+        let served = CapturedProcess.run("/bin/bash", ["-c", script])
         #expect(served.output.contains("\"hash\":\(hash)"), "\(served.output.prefix(500)) \(served.errors.prefix(500))")
         #expect(served.output.contains("\"create_revision\":12"))
         #expect(served.output.hasSuffix("OK\n\(large ? 200_000 : 4000)\n"), "\(served.output.suffix(100))")

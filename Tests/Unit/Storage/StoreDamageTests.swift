@@ -10,7 +10,7 @@ import Testing
 import WAL
 
 @Suite struct StoreDamageTests {
-    let place = Workplace()
+    let place = StorageTestDirectory()
     var file: String { place("store") + "/data.mdb" }
 
     /// Small and long values, long names, and pages that are free again.
@@ -65,9 +65,9 @@ import WAL
         for sums in [true, false] {
             var random = SeededRandom(seed: 1)
             try fill(&random, sums: sums)
-            let findings = StoreExamination.run(place("store"))
+            let findings = StoreVerifier.run(place("store"))
             #expect(findings.isGood, "\(findings.summary)")
-            #expect(findings.hasSums == sums && findings.members.count == 6)
+            #expect(findings.hasChecksums == sums && findings.members.count == 6)
             #expect(findings.records == (try content().records.count) - 5, "long names share a record")
             unlink(file)
             unlink(place("store") + "/lock.mdb")
@@ -76,17 +76,17 @@ import WAL
     }
 
     @Test func `each flipped bit is harmless or detected`() throws {
-        let seed = try #require(UInt64(RealTools.seed))
+        let seed = try #require(UInt64(ExternalTools.seed))
         var random = SeededRandom(seed: seed)
         try fill(&random)
         let size = try FileSystem.size(file)
         let good = try content().records
         var found = 0
-        for _ in 0..<Effort.count(1000, quickly: 100) {
+        for _ in 0..<TestScale.count(1000, quickly: 100) {
             let at = Int.random(in: 0..<size, using: &random), bit = UInt8.random(in: 0..<8, using: &random)
             try flip(at, bit)
             defer { try? flip(at, bit) }
-            let findings = StoreExamination.run(place("store"))
+            let findings = StoreVerifier.run(place("store"))
             guard findings.isGood else {
                 found += 1
                 continue
@@ -109,11 +109,11 @@ import WAL
         let start = try #require(try place(of: Array(record[18..<60])))
         try flip(start + 20, 2)
         #expect(try content().damage.count == 1)
-        let findings = StoreExamination.run(place("store"))
-        #expect(findings.rest == nil && findings.revisions.count == 1, "\(findings.summary)")
+        let findings = StoreVerifier.run(place("store"))
+        #expect(findings.otherDamage == nil && findings.revisions.count == 1, "\(findings.summary)")
         let gap = try #require(findings.revisions.first)
         #expect(gap.keys == [Array(record[1..<18])])
-        #expect(!gap.isMended(by: try #require(other)), "more than was asked for")
+        #expect(!gap.isRepaired(by: try #require(other)), "more than was asked for")
         let store = try LMDBStore.open(place("store"))
         #expect(try store.revisions(from: gap.range.from, to: gap.range.to, bytesMax: 1 << 20) == nil, "its own is no help")
         #expect(store.damage.isEmpty, "and that is not reported as new damage")

@@ -8,32 +8,32 @@ import Testing
 @testable import Telemetry
 
 @Suite struct AccessLogTests {
-    private func folder() throws -> String {
+    private func directory() throws -> String {
         var template = Array("/tmp/access-XXXXXX".utf8CString)
         return try #require(unsafe mkdtemp(&template).map { unsafe String(cString: $0) })
     }
 
     /// A batch with one request.
     private func page(
-        _ verb: AccessKeys.Verb, _ key: String, _ revision: Int64, end: String = "", certificate: String? = nil, user: String = "",
+        _ verb: AccessLogKeys.Verb, _ key: String, _ revision: Int64, end: String = "", certificate: String? = nil, user: String = "",
         failure: String = "", count: Int = 1
-    ) -> AccessPage {
-        var keys = AccessKeys()
+    ) -> AccessLogBatch {
+        var keys = AccessLogKeys()
         keys.append(verb, Bytes(key.utf8).rawSpan, Bytes(end.utf8).rawSpan)
-        var record = AccessRecord(.put)
+        var record = AccessLogRecord(.put)
         record.time = 1_800_000_000_123_456_789 + UInt64(revision) * 1_000_000
         record.revision = revision
         record.isChange = true
-        var page = AccessPage()
-        record.caller = page.add(caller: AccessLines.caller(certificate: certificate, address: "10.0.0.5:41234"))
+        var page = AccessLogBatch()
+        record.caller = page.add(caller: AccessLogFormatter.caller(certificate: certificate, address: "10.0.0.5:41234"))
         for _ in 0..<count {
             precondition(page.append(record, keys: keys, user: Bytes(user.utf8), failure: Bytes(failure.utf8)), "it has room")
         }
         return page
     }
 
-    private func lines(_ pages: AccessPage...) -> Bytes {
-        var (lines, text) = (AccessLines(), Bytes())
+    private func lines(_ pages: AccessLogBatch...) -> Bytes {
+        var (lines, text) = (AccessLogFormatter(), Bytes())
         for page in pages { lines.append(page, to: &text) }
         return text
     }
@@ -45,7 +45,7 @@ import Testing
         #expect(text.dropLast().allSatisfy { (0x20..<0x7f).contains($0) } && text.last == 0x0a)
         let json = try JSONValue(parsing: text)
         let key = try #require(json["keys"]?.array?.first?["put"]?.string)
-        #expect(AccessKeyText.key(key) == Bytes("/a\"}],\n\u{1b}[2J\\x41\u{7f}ä".utf8))
+        #expect(AccessLogKeyEscaping.key(key) == Bytes("/a\"}],\n\u{1b}[2J\\x41\u{7f}ä".utf8))
         #expect(json["user"]?.string == "eve\\x0d\\x0a{}" && json["outcome"]?.string == "no\\x09way")
         #expect(json["revision"]?.int64 == 7 && json["changed"]?.bool == true)
     }
@@ -62,16 +62,16 @@ import Testing
             for place in 0..<17 {
                 var key = Bytes(repeating: 0x61, count: 17)
                 key[place] = byte
-                let text = AccessKeyText.text(key)
+                let text = AccessLogKeyEscaping.text(key)
                 #expect(text.utf8.allSatisfy { (0x20..<0x7f).contains($0) }, "\(byte) at \(place)")
                 let read = try JSONValue(parsing: "\"\(text)\"").string
-                #expect(read.flatMap(AccessKeyText.key) == key, "\(byte) at \(place)")
+                #expect(read.flatMap(AccessLogKeyEscaping.key) == key, "\(byte) at \(place)")
             }
         }
     }
 
     @Test func `the last change of a key is found, in whichever file it is`() throws {
-        let folder = try folder(), path = folder + "/access.log"
+        let directory = try directory(), path = directory + "/access.log"
         var rotation = LogRotation()
         rotation.maxBackups = 9
         let file = try RotatingFileSink(path, .json, rotation, bytesMax: 20_000)
@@ -81,7 +81,7 @@ import Testing
             file.write(lines: lines(change), at: change.time)
         }
         func found(_ revision: Int64, _ key: String) throws -> Int64? {
-            var search = AccessSearch(revision: revision, key: Bytes(key.utf8))
+            var search = AccessLogSearch(revision: revision, key: Bytes(key.utf8))
             // Use small blocks, so that lines span block boundaries.
             search.blockBytes = 1_000
             return try search.run(in: path).line?["revision"]?.int64
@@ -94,24 +94,24 @@ import Testing
         for revision in stride(from: Int64(31), through: 300, by: 1) {
             #expect(try found(revision, "/noise/\(revision)") == revision)
         }
-        #expect(try AccessSearch(revision: 1, key: []).run(in: path).since?.contains(":00.124") == true)
-        #expect(throws: (any Error).self) { try AccessSearch(revision: 1, key: []).run(in: folder + "/none") }
+        #expect(try AccessLogSearch(revision: 1, key: []).run(in: path).since?.contains(":00.124") == true)
+        #expect(throws: (any Error).self) { try AccessLogSearch(revision: 1, key: []).run(in: directory + "/none") }
     }
 
     @Test func `records lost on a full disk are counted`() throws {
-        let writer = try AccessWriter(to: "/dev/full", LogRotation())
+        let writer = try AccessLogWriter(to: "/dev/full", LogRotation())
         writer.write(page(.put, "a", 1, count: 2))
         writer.finish()
         #expect(writer.lostCount == 2)
     }
 
     @Test func `a stalled disk blocks no request, and lost records are reported`() throws {
-        let path = try folder() + "/access.log"
+        let path = try directory() + "/access.log"
         try #require(unsafe mkfifo(path, 0o600) == 0)
         let reader = unsafe open(path, O_RDONLY | O_NONBLOCK)
         // Keep the read end open, because writing to a pipe without a reader raises SIGPIPE.
         _ = fcntl(reader, F_SETFL, 0)
-        let writer = try AccessWriter(to: path, LogRotation())
+        let writer = try AccessLogWriter(to: path, LogRotation())
         // More lines than a pipe holds.
         let batch = page(.put, String(repeating: "k", count: 1_000), 1, count: 60)
         var written = 0

@@ -13,7 +13,7 @@ import Testing
     }
 
     @Test func `a record of a known message carries its id`() throws {
-        let datagrams = Datagrams()
+        let datagrams = DatagramCollector()
         let sink = try JournalSink(identifier: "covey", message: .plain, path: datagrams.path)
         let logger = Logger(level: .info, outputs: [sink])
         logger.log(.info, .ready)

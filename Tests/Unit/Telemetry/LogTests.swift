@@ -8,7 +8,7 @@ import Testing
 @testable import Telemetry
 
 /// Collects log records.
-final class Collected: LogSink {
+final class CollectingSink: LogSink {
     let records = Mutex<[LogRecord]>([])
     func write(_ record: LogRecord) { records.withLock { $0.append(record) } }
     var messages: [String] { records.withLock { $0.map(\.message) } }
@@ -52,7 +52,7 @@ private let sample = LogRecord(
 
 @Suite struct Levels {
     @Test func `below the threshold build nothing`() {
-        let sink = Collected()
+        let sink = CollectingSink()
         let log = Logger(level: .warn, outputs: [sink])
         var built = 0
         func costly() -> String { built += 1; return "x" }
@@ -72,7 +72,7 @@ private let sample = LogRecord(
     }
 
     @Test func `children carry name and fields`() {
-        let sink = Collected()
+        let sink = CollectingSink()
         let log = Logger(level: .info, outputs: [sink]).named("raft", ["member": "a"]).named("vote")
         log.info("m", ["term": 2])
         sink.records.withLock { records in
@@ -96,7 +96,7 @@ private let sample = LogRecord(
     }
 
     @Test func `a limiter counts suppressed lines`() {
-        var limiter = LogLimiter(interval: 10)
+        var limiter = LogRateLimiter(interval: 10)
         #expect([5, 6, 14, 15].map { limiter.allows(now: $0) } == [0, nil, nil, 2])
     }
 }
@@ -114,12 +114,12 @@ private let sample = LogRecord(
         var settings = LogSettings()
         settings.outputs = outputs
         settings.rotation = rotates ? LogRotation() : nil
-        let refused = #expect(throws: LogSettings.Refused.self) { try settings.verify() }
+        let refused = #expect(throws: LogSettings.ValidationError.self) { try settings.verify() }
         #expect(refused?.description == message)
     }
 
     @Test func `to a file append, and reopen after a rename`() throws {
-        let path = TemporaryFolder.make() + "/a.log"
+        let path = TelemetryTestDirectory.make() + "/a.log"
         var settings = LogSettings()
         settings.outputs = [path]
         let log = try settings.open()
@@ -128,9 +128,9 @@ private let sample = LogRecord(
         log.info("second")
         log.reopen()
         log.info("third")
-        #expect(TemporaryFolder.read(path + ".1").contains("second"))
-        #expect(TemporaryFolder.read(path).contains("third"))
-        #expect(!TemporaryFolder.read(path).contains("second"))
+        #expect(TelemetryTestDirectory.read(path + ".1").contains("second"))
+        #expect(TelemetryTestDirectory.read(path).contains("third"))
+        #expect(!TelemetryTestDirectory.read(path).contains("second"))
     }
 
     @Test func `an open error names the output`() {
@@ -140,21 +140,21 @@ private let sample = LogRecord(
     }
 
     @Test func `rotate at a size and keep the newest`() throws {
-        let folder = TemporaryFolder.make()
+        let directory = TelemetryTestDirectory.make()
         var rotation = LogRotation()
         rotation.maxBackups = 2
-        let sink = try RotatingFileSink(folder + "/a.log", .json, rotation, bytesMax: 300)
+        let sink = try RotatingFileSink(directory + "/a.log", .json, rotation, bytesMax: 300)
         var record = sample
         for i in 0..<8 {
             record.time += 1_000_000_000
             record.message = "line \(i)"
             sink.write(record)
         }
-        let names = TemporaryFolder.names(folder)
+        let names = TelemetryTestDirectory.names(directory)
         #expect(names.count == 3)
         #expect(names.contains("a.log"))
-        #expect(TemporaryFolder.read(folder + "/a.log").contains("line 7"))
-        #expect(TemporaryFolder.read(folder + "/" + names[0]).contains("line 5"))
+        #expect(TelemetryTestDirectory.read(directory + "/a.log").contains("line 7"))
+        #expect(TelemetryTestDirectory.read(directory + "/" + names[0]).contains("line 5"))
     }
 
     @Test(
@@ -224,14 +224,14 @@ private let sample = LogRecord(
     }
 
     @Test func `threads do not mix lines`() async throws {
-        let path = TemporaryFolder.make() + "/a.log"
+        let path = TelemetryTestDirectory.make() + "/a.log"
         let log = Logger(level: .info, outputs: [try FileSink(path, .json)], sampling: false)
         await withTaskGroup(of: Void.self) { group in
             for thread in 0..<4 {
                 group.addTask { for i in 0..<200 { log.info("line", ["thread": .integer(thread), "i": .integer(i)]) } }
             }
         }
-        let lines = TemporaryFolder.read(path).split(separator: "\n")
+        let lines = TelemetryTestDirectory.read(path).split(separator: "\n")
         #expect(lines.count == 800)
         for line in lines { _ = try JSONValue(parsing: String(line)) }
     }
@@ -239,7 +239,7 @@ private let sample = LogRecord(
 
 @Suite struct Journal {
     @Test func `gets priority, message and fields`() throws {
-        let datagrams = Datagrams()
+        let datagrams = DatagramCollector()
         let sink = try JournalSink(identifier: "etcd", message: .plain, path: datagrams.path)
         var record = sample
         record.message = "two\nlines"
@@ -256,7 +256,7 @@ private let sample = LogRecord(
     }
 
     @Test func `a stalled journal does not block, and gets all lines when it resumes`() throws {
-        let datagrams = Datagrams()
+        let datagrams = DatagramCollector()
         let log = Logger(
             level: .info, outputs: [try JournalSink(identifier: "etcd", message: .plain, path: datagrams.path)], sampling: false)
         for i in 0..<1_000 { log.info("line \(i)") }
@@ -266,7 +266,7 @@ private let sample = LogRecord(
     }
 
     @Test func `gets etcd's JSON line when configured explicitly, with long lines truncated`() throws {
-        let datagrams = Datagrams()
+        let datagrams = DatagramCollector()
         let sink = try JournalSink(identifier: "etcd", message: .json, path: datagrams.path)
         var record = sample
         record.message = String(repeating: "x", count: 1_000_000)

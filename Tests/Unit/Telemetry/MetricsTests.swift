@@ -6,7 +6,7 @@ import Testing
 
 @Suite struct Metrics {
     @Test func `frequent operations are sampled 1 in 16 and weighted`() {
-        var times = SampledTimes()
+        var times = DurationSampler()
         let histogram = Histogram([1])
         var measured: [Int] = []
         for i in 1...40 {
@@ -16,7 +16,7 @@ import Testing
             measured.append(i)
         }
         #expect(measured == [1, 17, 33] && histogram.snapshot.counts.last == 33)
-        var all = SampledTimes(every: 1)
+        var all = DurationSampler(every: 1)
         for _ in 1...3 { #expect(all.begin().map { all.end($0).weight } == 1) }
     }
 
@@ -68,15 +68,15 @@ import Testing
     @Test func `label values cannot fill memory`() {
         let registry = MetricsRegistry()
         let family = registry.counters("x_total", "x", ["client"])
-        for i in 0..<(Labelled<Counter>.childrenMax + 50) { family("\(i)").increment() }
+        for i in 0..<(LabelledMetric<Counter>.childrenMax + 50) { family("\(i)").increment() }
         #expect(family("other").value == 50)
     }
 
     @Test func `children can be removed and info metrics replaced`() {
         let registry = MetricsRegistry()
         let version = registry.gauges("v", "v", ["cluster_version"])
-        ServerMetrics.announce(version, "3.4")
-        ServerMetrics.announce(version, "3.5")
+        ServerMetrics.setInfoLabel(version, "3.4")
+        ServerMetrics.setInfoLabel(version, "3.5")
         let text = String(decoding: registry.exposition(), as: UTF8.self)
         #expect(text.contains("v{cluster_version=\"3.5\"} 1\n"))
         #expect(!text.contains("3.4"))

@@ -4,8 +4,8 @@ import Testing
 
 @Suite struct `Service manager` {
     @Test func `receives every notification`() throws {
-        let datagrams = Datagrams()
-        let manager = ServiceManager(socket: datagrams.path)
+        let datagrams = DatagramCollector()
+        let manager = SystemdNotifier(socket: datagrams.path)
         try manager.ready(status: "leader,\nlag 0")
         #expect(datagrams.nextText() == "READY=1\nSTATUS=leader, lag 0")
         try manager.status("follower")
@@ -19,17 +19,17 @@ import Testing
     }
 
     @Test func `an unset socket is not an error, a missing one is`() throws {
-        try ServiceManager(socket: nil).ready()
-        #expect(!ServiceManager(socket: "").isPresent)
-        #expect(throws: (any Error).self) { try ServiceManager(socket: "/nonexistent/socket").ready() }
+        try SystemdNotifier(socket: nil).ready()
+        #expect(!SystemdNotifier(socket: "").isPresent)
+        #expect(throws: (any Error).self) { try SystemdNotifier(socket: "/nonexistent/socket").ready() }
     }
 
     @Test func `watchdog is only for the process that is named`() {
         let me = String(getpid())
         #expect(
-            ServiceManager(socket: nil, watchdog: "20000000", watchdogProcess: me).watchdogInterval == 20_000_000_000)
-        #expect(ServiceManager(socket: nil, watchdog: "20000000").watchdogInterval == 20_000_000_000)
-        #expect(ServiceManager(socket: nil, watchdog: "20000000", watchdogProcess: "1").watchdogInterval == nil)
-        #expect(ServiceManager(socket: nil, watchdog: "0").watchdogInterval == nil)
+            SystemdNotifier(socket: nil, watchdog: "20000000", watchdogProcess: me).watchdogInterval == 20_000_000_000)
+        #expect(SystemdNotifier(socket: nil, watchdog: "20000000").watchdogInterval == 20_000_000_000)
+        #expect(SystemdNotifier(socket: nil, watchdog: "20000000", watchdogProcess: "1").watchdogInterval == nil)
+        #expect(SystemdNotifier(socket: nil, watchdog: "0").watchdogInterval == nil)
     }
 }

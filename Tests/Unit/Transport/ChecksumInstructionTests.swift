@@ -6,7 +6,7 @@ import Testing
 @Suite struct ChecksumInstructionTests {
     /// Each implementation must continue from the other's values, because a log may move to another machine.
     @Test func `hardware and table-based CRC32C agree`() {
-        ChecksumInstruction.use()
+        HardwareCRC32C.enable()
         #expect(CRC32C.of(Array("123456789".utf8)) == 0xE306_9283)
         var random = SystemRandomNumberGenerator()
         var (one, other) = (CRC32C(), CRC32C())

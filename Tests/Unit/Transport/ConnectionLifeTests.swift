@@ -11,13 +11,13 @@ import Transport
 private func hpackText(_ frame: Frame) -> String { String(decoding: frame.payload, as: UTF8.self) }
 
 @Suite struct ConnectionLifeTests {
-    private func open(_ server: TestServer, receiveBuffer: Int32 = 0) throws -> RawConnection {
-        let connection = try RawConnection(port: server.port, receiveBuffer: receiveBuffer)
+    private func open(_ server: TestServer, receiveBuffer: Int32 = 0) throws -> RawHTTP2Connection {
+        let connection = try RawHTTP2Connection(port: server.port, receiveBuffer: receiveBuffer)
         connection.greet()
         return connection
     }
 
-    private func echo(_ connection: RawConnection, _ stream: UInt32) throws {
+    private func echo(_ connection: RawHTTP2Connection, _ stream: UInt32) throws {
         connection.send(.request(stream), .message(stream, [1]))
         while try connection.next(.headers, .data).flags & Frame.endStream == 0 {}
     }
@@ -53,8 +53,8 @@ private func hpackText(_ frame: Frame) -> String { String(decoding: frame.payloa
     }
 
     @Test func `a partial response is not followed by a status when its deadline has passed`() throws {
-        var limits = GRPCServer.Limits()
-        limits.lateAnswerTimeout = 1_000_000
+        var limits = HTTPServer.Limits()
+        limits.lateResponseTimeout = 1_000_000
         let server = TestServer(limits)
         defer { server.stop() }
         let connection = try open(server)
@@ -67,18 +67,18 @@ private func hpackText(_ frame: Frame) -> String { String(decoding: frame.payloa
     }
 
     @Test func `an idle peer is pinged, and disconnected if it does not respond`() throws {
-        var limits = GRPCServer.Limits()
+        var limits = HTTPServer.Limits()
         limits.keepaliveInterval = 1_000_000
         limits.keepaliveTimeout = 1_000_000
         let server = TestServer(limits)
         defer { server.stop() }
         let connection = try open(server)
         _ = try connection.next(.ping)
-        #expect(throws: RawConnection.Ending.closed) { try connection.next(.goAway) }
+        #expect(throws: RawHTTP2Connection.Ending.closed) { try connection.next(.goAway) }
     }
 
     @Test(arguments: [0, 1]) func `a peer that sends nothing after connecting is disconnected`(loops: Int) throws {
-        var limits = GRPCServer.Limits()
+        var limits = HTTPServer.Limits()
         limits.headTimeout = 1_000_000
         // The last connection is checked in a later loop iteration.
         limits.tickedMax = 3
@@ -86,7 +86,7 @@ private func hpackText(_ frame: Frame) -> String { String(decoding: frame.payloa
         defer { server.stop() }
         let starts = ["", "PRI * HT", "GET / HTTP/1.1\r\nHost:", "POST /echo HTTP/1.1\r\nHost: a\r\nContent-Length: 9\r\n\r\nabc"]
         let connections = try starts.map { start in
-            let connection = try RawConnection(port: server.port)
+            let connection = try RawHTTP2Connection(port: server.port)
             connection.send(Array(start.utf8))
             return connection
         }
@@ -97,7 +97,7 @@ private func hpackText(_ frame: Frame) -> String { String(decoding: frame.payloa
         let server = TestServer(loops: loops)
         defer { server.stop() }
         for _ in 0..<3 {
-            let connection = try RawConnection(port: server.port)
+            let connection = try RawHTTP2Connection(port: server.port)
             connection.send(Array("GET / HTTP/1.1\r\nHost: a\r\nConnection: close\r\n\r\n".utf8))
             #expect(connection.readToEnd() != [])
         }
@@ -107,11 +107,11 @@ private func hpackText(_ frame: Frame) -> String { String(decoding: frame.payloa
     }
 
     @Test func `an idle HTTP connection between requests is left alone`() throws {
-        var limits = GRPCServer.Limits()
+        var limits = HTTPServer.Limits()
         limits.headTimeout = 1_000_000_000
         let server = TestServer(limits)
         defer { server.stop() }
-        let connection = try RawConnection(port: server.port)
+        let connection = try RawHTTP2Connection(port: server.port)
         connection.send(Array("GET /health HTTP/1.1\r\nHost: a\r\n\r\n".utf8))
         _ = try connection.read()
         letTimePass(milliseconds: 2_500)  // longer than the server's tick; the test is that nothing happens
@@ -189,7 +189,7 @@ private func hpackText(_ frame: Frame) -> String { String(decoding: frame.payloa
     @Test(arguments: [0, 1]) func `requests of a peer that does not read its responses are not read either`(loops: Int) throws {
         let server = TestServer(loops: loops, sendBufferBytes: 16384)
         defer { server.stop() }
-        let connection = try RawConnection(port: server.port, receiveBuffer: 4096, seconds: 2)
+        let connection = try RawHTTP2Connection(port: server.port, receiveBuffer: 4096, seconds: 2)
         let request =
             Array("POST /echo HTTP/1.1\r\nHost: a\r\nContent-Length: 100000\r\n\r\n".utf8) + [UInt8](repeating: 0x61, count: 100_000)
         var accepted = 0
@@ -201,7 +201,7 @@ private func hpackText(_ frame: Frame) -> String { String(decoding: frame.payloa
     @Test(arguments: [0, 1]) func `a connection that breaks cancels its calls`(loops: Int) throws {
         let server = TestServer(loops: loops)
         defer { server.stop() }
-        var connection: RawConnection? = try open(server)
+        var connection: RawHTTP2Connection? = try open(server)
         let never = [(":path", "/test.Echo/Never")] + Frame.grpcFields.filter { $0.0 != ":path" }
         for i in 0..<10 { connection?.send(.request(UInt32(i) * 2 + 1, never), .message(UInt32(i) * 2 + 1, [])) }
         try echo(connection!, 99)
@@ -220,7 +220,7 @@ private func hpackText(_ frame: Frame) -> String { String(decoding: frame.payloa
             connection.send(.request(1, path("Chat")), .request(3, path("Hold")), .message(3, []))
             #expect(server.probe.wait { $0.started == 2 * (i + 1) })
         }
-        #expect([server.relieve(), server.relieve(), server.relieve()] == [2, 1, 0])
+        #expect([server.offloadConnections(), server.offloadConnections(), server.offloadConnections()] == [2, 1, 0])
         for (i, connection) in connections.enumerated() {
             connection.send(.message(1, [UInt8](repeating: UInt8(i), count: 10_000)))
             var got: [UInt8] = []
@@ -232,7 +232,7 @@ private func hpackText(_ frame: Frame) -> String { String(decoding: frame.payloa
     }
 
     @Test func `unfinished messages are bounded over all streams`() throws {
-        var limits = GRPCServer.Limits()
+        var limits = HTTPServer.Limits()
         limits.unfinishedBytesMax = 200_000
         let server = TestServer(limits)
         defer { server.stop() }
@@ -258,15 +258,15 @@ private func hpackText(_ frame: Frame) -> String { String(decoding: frame.payloa
             getrlimit(__rlimit_resource_t(RLIMIT_NOFILE.rawValue), &limit)
             let probe = dup(0)
             close(probe)
-            var held: [RawConnection] = []
+            var held: [RawHTTP2Connection] = []
             limit.rlim_cur = rlim_t(probe + 40)
             setrlimit(__rlimit_resource_t(RLIMIT_NOFILE.rawValue), &limit)
             let server = TestServer()
-            let first = try RawConnection(port: server.port)
+            let first = try RawHTTP2Connection(port: server.port)
             first.greet()
             _ = try first.next(.settings)
             // Client and server share the process: each connection takes two.
-            while let more = try? RawConnection(port: server.port), held.count < 100 { held.append(more) }
+            while let more = try? RawHTTP2Connection(port: server.port), held.count < 100 { held.append(more) }
             let told = server.probe.wait { !$0.reports.isEmpty }
             var usage = rusage()
             getrusage(0, &usage)
@@ -277,7 +277,7 @@ private func hpackText(_ frame: Frame) -> String { String(decoding: frame.payloa
             held = []
             // The server may refuse new connections until it has closed its ends of the old ones.
             func isServed() -> Bool {
-                guard let again = try? RawConnection(port: server.port, seconds: 5) else { return false }
+                guard let again = try? RawHTTP2Connection(port: server.port, seconds: 5) else { return false }
                 again.greet()
                 return (try? again.next(.settings)) != nil
             }

@@ -7,8 +7,8 @@ import Testing
 import Transport
 
 @Suite struct EvictionTests {
-    private func open(_ server: TestServer) throws -> RawConnection {
-        let connection = try RawConnection(port: server.port)
+    private func open(_ server: TestServer) throws -> RawHTTP2Connection {
+        let connection = try RawHTTP2Connection(port: server.port)
         connection.greet()
         _ = try connection.next(.settings)
         return connection
@@ -18,18 +18,18 @@ import Transport
         [(":path", "/test.Echo/\(method)")] + Frame.grpcFields.filter { $0.0 != ":path" }
     }
 
-    private func echo(_ connection: RawConnection, _ stream: UInt32) throws {
+    private func echo(_ connection: RawHTTP2Connection, _ stream: UInt32) throws {
         connection.send(.request(stream), .message(stream, [1]))
         while try connection.next(.headers, .data).flags & Frame.endStream == 0 {}
     }
 
     @Test(arguments: [0, 1]) func `unused connections are evicted first, then idle ones, and never those with a call`(loops: Int) throws {
-        var limits = GRPCServer.Limits()
+        var limits = HTTPServer.Limits()
         limits.connectionsMax = 4
         let server = TestServer(limits, loops: loops)
         defer { server.stop() }
         /// Opens a connection with a call that never gets a response.
-        func openBusy(_ count: Int) throws -> RawConnection {
+        func openBusy(_ count: Int) throws -> RawHTTP2Connection {
             let connection = try open(server)
             connection.send(.request(1, fields("Never")), .message(1, []))
             #expect(server.probe.wait { $0.started == count })
@@ -46,7 +46,7 @@ import Transport
         _ = try silent[1].next(.goAway)
         _ = try idle.next(.goAway)
         _ = try newcomer.next(.goAway)
-        #expect(throws: RawConnection.Ending.self, "everybody has a call") { try open(server) }
+        #expect(throws: RawHTTP2Connection.Ending.self, "everybody has a call") { try open(server) }
         for connection in [busy] + others {
             connection.send(Frame(.ping, [UInt8](repeating: 1, count: 8)))
             _ = try connection.next(.ping)
@@ -54,11 +54,11 @@ import Transport
     }
 
     @Test func `the connection that buffers the most is evicted first`() throws {
-        var limits = GRPCServer.Limits()
+        var limits = HTTPServer.Limits()
         limits.unfinishedBytesMax = 160_000
         let server = TestServer(limits)
         defer { server.stop() }
-        func begin(_ connection: RawConnection, _ stream: UInt32, _ size: Int) {
+        func begin(_ connection: RawHTTP2Connection, _ stream: UInt32, _ size: Int) {
             connection.send(
                 .request(stream), Frame(.data, stream: stream, [0] + Frame.be32(1_000_000) + [UInt8](repeating: 1, count: size)))
         }
@@ -81,7 +81,7 @@ import Transport
     }
 
     @Test func `incomplete messages time out`() throws {
-        var limits = GRPCServer.Limits()
+        var limits = HTTPServer.Limits()
         limits.arrivalTimeout = 1_000_000
         let server = TestServer(limits)
         defer { server.stop() }
@@ -91,21 +91,21 @@ import Transport
         connection.send(Frame(.data, stream: 5, [0] + Frame.be32(100) + [1, 2, 3]))
         let plain = [(":method", "POST"), (":scheme", "http"), (":path", "/echo"), (":authority", "a")]
         connection.send(.request(7, plain), Frame(.data, stream: 7, [1, 2, 3]))
-        let body = try RawConnection(port: server.port)
+        let body = try RawHTTP2Connection(port: server.port)
         body.send(Array("POST /echo HTTP/1.1\r\nHost: a\r\nContent-Length: 9\r\n\r\nabc".utf8))
         var ended: Set<UInt32> = []
         while ended.count < 3 { ended.insert(try connection.next(.headers).stream) }
         #expect(ended == [3, 5, 7])
         #expect(body.readToEnd() == [])
         connection.send(.message(1, [42]))
-        var answer = try connection.next(.data)
-        while answer.stream != 1 { answer = try connection.next(.data) }
-        #expect(answer.payload.last == 42)
+        var response = try connection.next(.data)
+        while response.stream != 1 { response = try connection.next(.data) }
+        #expect(response.payload.last == 42)
     }
 
     @Test(arguments: [(65_536, 65_386, 65_486), (1_024, 874, 974), (300, 200, 267), (60, 40, 54)])
-    func `descriptors are reserved for peers and for the WAL`(_ limit: Int, _ strangers: Int32, _ members: Int32) {
-        #expect(DescriptorLimit.line(.strangers, of: limit) == strangers)
-        #expect(DescriptorLimit.line(.members, of: limit) == members)
+    func `descriptors are reserved for peers and for the WAL`(_ limit: Int, _ outsiders: Int32, _ members: Int32) {
+        #expect(DescriptorLimit.threshold(.clients, of: limit) == outsiders)
+        #expect(DescriptorLimit.threshold(.peers, of: limit) == members)
     }
 }

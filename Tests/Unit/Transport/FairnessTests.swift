@@ -26,7 +26,7 @@ import Transport
             }
         }
         defer { server.stop() }
-        let (crowd, single) = (try RawConnection(port: server.port), try RawConnection(port: server.port))
+        let (crowd, single) = (try RawHTTP2Connection(port: server.port), try RawHTTP2Connection(port: server.port))
         for connection in [crowd, single] {
             connection.greet()
             connection.send(.request(1), .message(1, [1]))

@@ -8,7 +8,7 @@ import Testing
 import Transport
 
 /// Records what a handler receives.
-private final class Answer: HTTP1ResponseHandler {
+private final class RecordedResponse: HTTP1ResponseHandler {
     var status = 0
     var bytes: Bytes = []
     var isOver = false
@@ -29,7 +29,7 @@ private final class Answer: HTTP1ResponseHandler {
 }
 
 /// Sends a body in chunks, some of them delayed.
-private final class Pieces: HTTP1BodySource {
+private final class ChunkedBodySource: HTTP1BodySource {
     var rest: Int
     let isEndless: Bool
     var produced = 0
@@ -54,8 +54,8 @@ private final class Pieces: HTTP1BodySource {
 }
 
 /// Counts the bytes of a body, optionally slowly.
-private final class Counter: HTTPBodyReceiver {
-    let answer: (Int) -> Void
+private final class CountingBodyReceiver: HTTPBodyReceiver {
+    let response: (Int) -> Void
     let pause: (Bool) -> Void
     private let loop: EventLoop
     private var count = 0
@@ -63,8 +63,8 @@ private final class Counter: HTTPBodyReceiver {
     var most = 0
     private(set) var hasFailed = false
 
-    init(_ loop: EventLoop, _ answer: @escaping (Int) -> Void, pause: @escaping (Bool) -> Void) {
-        (self.loop, self.answer, self.pause) = (loop, answer, pause)
+    init(_ loop: EventLoop, _ response: @escaping (Int) -> Void, pause: @escaping (Bool) -> Void) {
+        (self.loop, self.response, self.pause) = (loop, response, pause)
     }
 
     func received(_ bytes: RawSpan) {
@@ -80,30 +80,30 @@ private final class Counter: HTTPBodyReceiver {
         pause(false)
     }
 
-    func ended() { answer(count) }
+    func ended() { response(count) }
     func failed() { hasFailed = true }
 }
 
 /// A server and a client on a loop that the test drives.
-private final class Both {
+private final class ClientServerFixture {
     let loop: EventLoop
-    let server: GRPCServer
+    let server: HTTPServer
     let client: HTTP1Client
     var listener: Listener!
     var accepted = 0
-    var counters: [Counter] = []
+    var counters: [CountingBodyReceiver] = []
     var endless: Call?
     var origin: HTTPOrigin { HTTPOrigin(isTLS: false, host: "127.0.0.1", port: "\(listener.address.port)") }
 
     /// A generous timeout for a loaded machine, used where timing is not under test.
     init(connectTimeout: UInt64 = 60_000_000_000, writeTimeout: UInt64 = 60_000_000_000) throws {
         loop = try EventLoop()
-        var limits = GRPCServer.Limits()
+        var limits = HTTPServer.Limits()
         limits.writeTimeout = writeTimeout
-        server = GRPCServer(loop: loop, router: GRPCRouter(), limits: limits)
+        server = HTTPServer(loop: loop, router: GRPCRouter(), limits: limits)
         var clientLimits = HTTP1Client.Limits()
         clientLimits.connectTimeout = connectTimeout
-        client = HTTP1Client(loop: loop, tls: nil, resolver: Resolver(loop), limits: clientLimits)
+        client = HTTP1Client(loop: loop, tls: nil, resolver: DNSResolver(loop), limits: clientLimits)
         listener = try Listener(try SocketAddress.resolve(host: "127.0.0.1", port: "0")[0], loop: loop) { [unowned self] in
             accepted += 1
             server.add($0)
@@ -128,7 +128,7 @@ private final class Both {
             server.startEndless(call, status: 200, headers: [])
             endless = call
         case "/count":
-            let counter = Counter(
+            let counter = CountingBodyReceiver(
                 loop,
                 { [unowned self] in
                     server.respond(call, status: 200, headers: [], body: Bytes("\($0)".utf8))
@@ -154,29 +154,29 @@ private final class Both {
         return holds
     }
 
-    func get(_ request: HTTP1ClientRequest, _ origin: HTTPOrigin? = nil) -> Answer {
-        let answer = Answer()
-        let call = client.send(request, to: origin ?? self.origin, answer)
-        if case .source(let source) = request.body { (source as? Pieces)?.call = call }
-        #expect(run { answer.isOver })
-        return answer
+    func get(_ request: HTTP1ClientRequest, _ origin: HTTPOrigin? = nil) -> RecordedResponse {
+        let response = RecordedResponse()
+        let call = client.send(request, to: origin ?? self.origin, response)
+        if case .source(let source) = request.body { (source as? ChunkedBodySource)?.call = call }
+        #expect(run { response.isOver })
+        return response
     }
 }
 
 /// Accepts a connection, reads, and responds with prepared bytes.
-private final class Scripted: EventHandler {
+private final class CannedResponseServer: EventHandler {
     let loop: EventLoop
     var listener: Listener!
-    var answers: [String]
+    var responses: [String]
     var accepted = 0
     private var descriptor: Int32 = -1
     private var registration: EventLoop.Registration?
 
     /// One response per connection, after which it is closed. If the response begins with "keep", the connection is closed only when the
     /// next request arrives.
-    init(_ loop: EventLoop, _ answers: [String]) throws {
+    init(_ loop: EventLoop, _ responses: [String]) throws {
         self.loop = loop
-        self.answers = answers
+        self.responses = responses
         listener = try Listener(try SocketAddress.resolve(host: "127.0.0.1", port: "0")[0], loop: loop) { [unowned self] in
             accepted += 1
             descriptor = $0
@@ -189,11 +189,11 @@ private final class Scripted: EventHandler {
     func ready(readable: Bool, writable: Bool) {
         var room = Bytes(repeating: 0, count: 65536)
         let count = read(descriptor, &room, room.count)
-        if count > 0 && !keeps && !answers.isEmpty {
-            var answer = answers.removeFirst()
-            keeps = answer.hasPrefix("keep")
-            if keeps { answer.removeFirst(4) }
-            _ = send(descriptor, answer, answer.utf8.count, Int32(MSG_NOSIGNAL))
+        if count > 0 && !keeps && !responses.isEmpty {
+            var response = responses.removeFirst()
+            keeps = response.hasPrefix("keep")
+            if keeps { response.removeFirst(4) }
+            _ = send(descriptor, response, response.utf8.count, Int32(MSG_NOSIGNAL))
             if keeps { return }
         }
         keeps = false
@@ -206,10 +206,10 @@ private final class Scripted: EventHandler {
 
 @Suite struct HTTP1ClientTests {
     @Test func `requests share a connection, one after the other`() throws {
-        let both = try Both()
+        let both = try ClientServerFixture()
         for i in 0..<5 {
-            let answer = both.get(HTTP1ClientRequest("POST", "/echo", body: .bytes(Bytes("\(i)".utf8))))
-            #expect(answer.status == 200 && answer.text == "POST \(i)")
+            let response = both.get(HTTP1ClientRequest("POST", "/echo", body: .bytes(Bytes("\(i)".utf8))))
+            #expect(response.status == 200 && response.text == "POST \(i)")
         }
         #expect(both.accepted == 1)
         var fresh = HTTP1ClientRequest("GET", "/echo")
@@ -220,9 +220,9 @@ private final class Scripted: EventHandler {
     }
 
     @Test func `chunked bodies work in both directions with a slow receiver`() throws {
-        let both = try Both()
-        let answer = both.get(HTTP1ClientRequest("POST", "/count", body: .source(Pieces(30_000_000, both.loop))))
-        #expect(answer.text == "30000000")
+        let both = try ClientServerFixture()
+        let response = both.get(HTTP1ClientRequest("POST", "/count", body: .source(ChunkedBodySource(30_000_000, both.loop))))
+        #expect(response.text == "30000000")
         let most = try #require(both.counters.first).most
         #expect(most > 500_000 && most < 1_000_000)
         // The request and the response were both complete, so the connection is kept.
@@ -231,29 +231,29 @@ private final class Scripted: EventHandler {
     }
 
     @Test func `an early response stops the request body`() throws {
-        let both = try Both()
-        let source = Pieces(100_000, isEndless: true, both.loop)
-        let answer = both.get(HTTP1ClientRequest("POST", "/refuse", body: .source(source)))
-        #expect(answer.status == 412 && answer.text == "no\n")
+        let both = try ClientServerFixture()
+        let source = ChunkedBodySource(100_000, isEndless: true, both.loop)
+        let response = both.get(HTTP1ClientRequest("POST", "/refuse", body: .source(source)))
+        #expect(response.status == 412 && response.text == "no\n")
         #expect(both.client.connectionCount == 0)
     }
 
     @Test func `an endless response ends when either side closes`() throws {
-        let both = try Both()
-        let answer = Answer()
-        let call = both.client.send(HTTP1ClientRequest("GET", "/endless"), to: both.origin, answer)
-        #expect(both.run { answer.status == 200 })
+        let both = try ClientServerFixture()
+        let response = RecordedResponse()
+        let call = both.client.send(HTTP1ClientRequest("GET", "/endless"), to: both.origin, response)
+        #expect(both.run { response.status == 200 })
         let stream = try #require(both.endless)
         for size in [1, 15, 16, 70_000] {
-            both.server.sendPiece(stream) { $0.append(contentsOf: Bytes(repeating: 0x2e, count: size)) }
+            both.server.sendChunk(stream) { $0.append(contentsOf: Bytes(repeating: 0x2e, count: size)) }
         }
-        both.server.sendPiece(stream) { _ in }
-        #expect(both.run { answer.bytes.count == 70_032 })
+        both.server.sendChunk(stream) { _ in }
+        #expect(both.run { response.bytes.count == 70_032 })
         #expect(both.server.isOpen(stream))
         call.cancel()
         #expect(both.run { !both.server.isOpen(stream) })
-        #expect(!answer.isOver)
-        let second = Answer()
+        #expect(!response.isOver)
+        let second = RecordedResponse()
         _ = both.client.send(HTTP1ClientRequest("GET", "/endless"), to: both.origin, second)
         #expect(both.run { second.status == 200 })
         both.server.abort(try #require(both.endless))
@@ -262,9 +262,9 @@ private final class Scripted: EventHandler {
     }
 
     @Test func `a request on a closed pooled connection is retried`() throws {
-        let both = try Both()
+        let both = try ClientServerFixture()
         let good = "HTTP/1.1 200 OK\r\nContent-Length: 2\r\n\r\nok"
-        let scripted = try Scripted(both.loop, ["keep" + good, good])
+        let scripted = try CannedResponseServer(both.loop, ["keep" + good, good])
         defer { scripted.listener.stop() }
         #expect(both.get(HTTP1ClientRequest("GET", "/"), scripted.origin).text == "ok")
         #expect(both.get(HTTP1ClientRequest("POST", "/", body: .bytes([1])), scripted.origin).text == "ok")
@@ -276,23 +276,23 @@ private final class Scripted: EventHandler {
         ("HTTP/1.1 200 OK\r\nTransfer-Encoding: chunked\r\n\r\nzz\r\n", .malformed(.chunk)),
         ("nonsense\r\n\r\n", .malformed(.statusLine)),
     ]) func `malformed responses are failures`(_ bytes: String, _ error: HTTPClientError) throws {
-        let both = try Both()
-        let scripted = try Scripted(both.loop, bytes.isEmpty ? [] : [bytes])
+        let both = try ClientServerFixture()
+        let scripted = try CannedResponseServer(both.loop, bytes.isEmpty ? [] : [bytes])
         defer { scripted.listener.stop() }
-        let answer = both.get(HTTP1ClientRequest("GET", "/"), scripted.origin)
-        #expect(answer.error == error)
+        let response = both.get(HTTP1ClientRequest("GET", "/"), scripted.origin)
+        #expect(response.error == error)
     }
 
     @Test func `a response may end with the connection`() throws {
-        let both = try Both()
-        let scripted = try Scripted(both.loop, ["HTTP/1.0 200 OK\r\n\r\nall of it"])
+        let both = try ClientServerFixture()
+        let scripted = try CannedResponseServer(both.loop, ["HTTP/1.0 200 OK\r\n\r\nall of it"])
         defer { scripted.listener.stop() }
-        let answer = both.get(HTTP1ClientRequest("GET", "/"), scripted.origin)
-        #expect(answer.error == nil && answer.text == "all of it")
+        let response = both.get(HTTP1ClientRequest("GET", "/"), scripted.origin)
+        #expect(response.error == nil && response.text == "all of it")
     }
 
     @Test func `requests to unresponsive servers time out`() throws {
-        let both = try Both(connectTimeout: 300_000_000)
+        let both = try ClientServerFixture(connectTimeout: 300_000_000)
         let deaf = try SocketAddress.resolve(host: "127.0.0.1", port: "0")[0]
         let listener = try Socket.listen(deaf)
         defer { close(listener) }
@@ -301,11 +301,11 @@ private final class Scripted: EventHandler {
         request.timeout = 300_000_000
         guard case .timeout? = both.get(request, origin).error else { throw Missing() }
         request.timeout = 0
-        request.silenceTimeout = 300_000_000
+        request.inactivityTimeout = 300_000_000
         guard case .timeout? = both.get(request, origin).error else { throw Missing() }
         // A body the server does not read.
-        var post = HTTP1ClientRequest("POST", "/", body: .source(Pieces(100_000, isEndless: true, both.loop)))
-        post.silenceTimeout = 300_000_000
+        var post = HTTP1ClientRequest("POST", "/", body: .source(ChunkedBodySource(100_000, isEndless: true, both.loop)))
+        post.inactivityTimeout = 300_000_000
         guard case .timeout? = both.get(post, origin).error else { throw Missing() }
     }
 
@@ -318,30 +318,30 @@ private final class Scripted: EventHandler {
         // Tested as far as is possible without certificates.
         ("HTTP/1.1 100 Continue\r\n\r\nHTTP/1.0 200 Established\r\n\r\n", "TLS: no certificates are configured for members"),
     ]) func `a proxy may refuse the CONNECT tunnel`(_ bytes: String, _ reason: String) throws {
-        let both = try Both()
-        let scripted = try Scripted(both.loop, bytes.isEmpty ? [] : [bytes])
-        let client = HTTP1Client(loop: both.loop, tls: nil, resolver: Resolver(both.loop), proxy: scripted.origin)
+        let both = try ClientServerFixture()
+        let scripted = try CannedResponseServer(both.loop, bytes.isEmpty ? [] : [bytes])
+        let client = HTTP1Client(loop: both.loop, tls: nil, resolver: DNSResolver(both.loop), proxy: scripted.origin)
         defer { client.stop() }
-        let answer = Answer()
-        _ = client.send(HTTP1ClientRequest("GET", "/"), to: HTTPOrigin(isTLS: true, host: "nowhere.invalid", port: "443"), answer)
-        #expect(both.run { answer.isOver })
-        #expect("\(answer.error, default: "no error")".hasSuffix(reason))
+        let response = RecordedResponse()
+        _ = client.send(HTTP1ClientRequest("GET", "/"), to: HTTPOrigin(isTLS: true, host: "nowhere.invalid", port: "443"), response)
+        #expect(both.run { response.isOver })
+        #expect("\(response.error, default: "no error")".hasSuffix(reason))
     }
 
     @Test func `cleartext requests go to the proxy without resolving the host`() throws {
-        let both = try Both()
-        let scripted = try Scripted(both.loop, ["HTTP/1.1 200 OK\r\nContent-Length: 2\r\n\r\nok"])
-        let client = HTTP1Client(loop: both.loop, tls: nil, resolver: Resolver(both.loop), proxy: scripted.origin)
+        let both = try ClientServerFixture()
+        let scripted = try CannedResponseServer(both.loop, ["HTTP/1.1 200 OK\r\nContent-Length: 2\r\n\r\nok"])
+        let client = HTTP1Client(loop: both.loop, tls: nil, resolver: DNSResolver(both.loop), proxy: scripted.origin)
         defer { client.stop() }
-        let answer = Answer()
+        let response = RecordedResponse()
         let target = "http://nowhere.invalid:80/"
-        _ = client.send(HTTP1ClientRequest("GET", target), to: HTTPOrigin(isTLS: false, host: "nowhere.invalid", port: "80"), answer)
-        #expect(both.run { answer.isOver })
-        #expect(answer.text == "ok")
+        _ = client.send(HTTP1ClientRequest("GET", target), to: HTTPOrigin(isTLS: false, host: "nowhere.invalid", port: "80"), response)
+        #expect(both.run { response.isOver })
+        #expect(response.text == "ok")
     }
 
     @Test func `connection and name resolution failures are reported`() throws {
-        let both = try Both()
+        let both = try ClientServerFixture()
         let port = both.origin.port
         #expect(both.get(HTTP1ClientRequest("GET", "/echo"), HTTPOrigin(isTLS: false, host: "localhost", port: port)).status == 200)
         guard
@@ -362,20 +362,20 @@ private final class Scripted: EventHandler {
     }
 
     @Test func `a client that does not read an endless response is disconnected`() throws {
-        let both = try Both(writeTimeout: 1_000_000_000)
+        let both = try ClientServerFixture(writeTimeout: 1_000_000_000)
         let descriptor = try Socket.connect(both.listener.address)
         defer { close(descriptor) }
         let request = Bytes("GET /endless HTTP/1.1\r\nHost: x\r\n\r\n".utf8)
         #expect(both.run { send(descriptor, request, request.count, Int32(MSG_NOSIGNAL)) == request.count })
         #expect(both.run { both.endless != nil })
         let stream = try #require(both.endless)
-        both.server.sendPiece(stream) { $0.append(contentsOf: Bytes(repeating: 1, count: 32 << 20)) }
+        both.server.sendChunk(stream) { $0.append(contentsOf: Bytes(repeating: 1, count: 32 << 20)) }
         #expect(both.run { !both.server.isOpen(stream) })
     }
 
     @Test func `a response from a late end-of-iteration hook is flushed without another event`() throws {
         let loop = try EventLoop()
-        let server = GRPCServer(loop: loop, router: GRPCRouter())
+        let server = HTTPServer(loop: loop, router: GRPCRouter())
         defer { server.closeAll() }
         var asked: Call?
         server.router.http = { _, call, _ in asked = call }
@@ -385,7 +385,7 @@ private final class Scripted: EventHandler {
         defer { close(descriptor) }
         var order: [String] = []
         // This hook runs after the server's own. No other event occurs before the marker.
-        loop.atEndOfTurn {
+        loop.atEndOfIteration {
             if let call = asked {
                 asked = nil
                 server.respond(call, status: 200, headers: [], body: [])
@@ -403,10 +403,10 @@ private final class Scripted: EventHandler {
     }
 
     @Test func `a body that breaks off is a failure for its receiver`() throws {
-        let both = try Both()
-        let answer = Answer()
-        let source = Pieces(100_000, isEndless: true, both.loop)
-        let call = both.client.send(HTTP1ClientRequest("POST", "/count", body: .source(source)), to: both.origin, answer)
+        let both = try ClientServerFixture()
+        let response = RecordedResponse()
+        let source = ChunkedBodySource(100_000, isEndless: true, both.loop)
+        let call = both.client.send(HTTP1ClientRequest("POST", "/count", body: .source(source)), to: both.origin, response)
         source.call = call
         #expect(both.run { (both.counters.first?.most ?? 0) > 0 })
         call.cancel()

@@ -8,17 +8,17 @@ import Transport
 
 @Suite struct HTTPTests {
     private func exchange(_ port: Int, _ requests: String) throws -> String {
-        let connection = try RawConnection(port: port)
+        let connection = try RawHTTP2Connection(port: port)
         connection.send(Array(requests.utf8))
         connection.finishSending()
         return String(decoding: connection.readToEnd(), as: UTF8.self)
     }
 
-    @Test(.enabled(if: RealTools.required(RealTools.curl)), arguments: ["--http1.1", "--http2-prior-knowledge", "--http2"])
+    @Test(.enabled(if: ExternalTools.required(ExternalTools.curl)), arguments: ["--http1.1", "--http2-prior-knowledge", "--http2"])
     func `curl gets the same over both protocols`(version: String) throws {
         let server = TestServer()
         defer { server.stop() }
-        let curl = try #require(RealTools.curl)
+        let curl = try #require(ExternalTools.curl)
         let base = "http://127.0.0.1:\(server.port)"
         func get(_ arguments: String...) -> String {
             Subprocess.run(curl, ["-s", "-m", "20", version] + arguments).output
@@ -50,31 +50,31 @@ import Transport
     @Test func `pipelined requests get their responses in order`() throws {
         let server = TestServer()
         defer { server.stop() }
-        let answer = try exchange(
+        let response = try exchange(
             server.port,
             ["/later", "/health", "/pieces", "/later", "/health"]
                 .map { "GET \($0) HTTP/1.1\r\nHost: a\r\n\r\n" }.joined())
         let bodies = ["later", "fine", "piece 4", "later", "fine"]
-        let lines = answer.split(whereSeparator: \.isNewline).map(String.init)
-        #expect(lines.filter(bodies.contains) == bodies, "\(answer)")
+        let lines = response.split(whereSeparator: \.isNewline).map(String.init)
+        #expect(lines.filter(bodies.contains) == bodies, "\(response)")
     }
 
     @Test func `thousands of pipelined requests do not overflow the stack`() throws {
         let server = TestServer()
         defer { server.stop() }
-        let connection = try RawConnection(port: server.port)
-        let requests = Effort.count(20_000, quickly: 5_000)
+        let connection = try RawHTTP2Connection(port: server.port)
+        let requests = TestScale.count(20_000, quickly: 5_000)
         connection.send(Array(String(repeating: "GET /health HTTP/1.1\r\nHost: a\r\n\r\n", count: requests).utf8))
         connection.finishSending()
-        let answer = connection.readToEnd()
-        #expect(answer.split(separator: 0x0a).count { $0.elementsEqual("fine".utf8) } == requests)
+        let response = connection.readToEnd()
+        #expect(response.split(separator: 0x0a).count { $0.elementsEqual("fine".utf8) } == requests)
     }
 
     @Test func `connection close and HTTP 1.0 end the connection`() throws {
         let server = TestServer()
         defer { server.stop() }
         for request in ["GET /health HTTP/1.1\r\nHost: a\r\nConnection: close\r\n\r\n", "GET /health HTTP/1.0\r\n\r\n"] {
-            let connection = try RawConnection(port: server.port)
+            let connection = try RawHTTP2Connection(port: server.port)
             connection.send(Array(request.utf8))
             #expect(String(decoding: connection.readToEnd(), as: UTF8.self).hasSuffix("fine\n"))
         }
@@ -83,7 +83,7 @@ import Transport
     @Test func `a malformed request gets 400 and a close`() throws {
         let server = TestServer()
         defer { server.stop() }
-        let connection = try RawConnection(port: server.port)
+        let connection = try RawHTTP2Connection(port: server.port)
         connection.send(Array("GET  / HTTP/1.1\r\n\r\n".utf8))
         #expect(String(decoding: connection.readToEnd(), as: UTF8.self).hasPrefix("HTTP/1.1 400 Bad Request\r\n"))
     }
@@ -91,7 +91,7 @@ import Transport
     @Test func `HTTP 1 connections end with a drain`() throws {
         let server = TestServer()
         defer { server.stop() }
-        let idle = try RawConnection(port: server.port)
+        let idle = try RawHTTP2Connection(port: server.port)
         idle.send(Array("GET /health HTTP/1.1\r\nHost: a\r\n\r\n".utf8))
         _ = try idle.read()
         server.drain()
@@ -102,7 +102,7 @@ import Transport
     @Test func `a request that is neither gRPC nor wanted gets 415`() throws {
         let server = TestServer(httpToo: false)
         defer { server.stop() }
-        let connection = try RawConnection(port: server.port)
+        let connection = try RawHTTP2Connection(port: server.port)
         connection.greet()
         connection.send(.request(1, [(":method", "GET"), (":scheme", "http"), (":path", "/health"), (":authority", "a")], flags: 5))
         let head = try connection.next(.headers)

@@ -9,7 +9,7 @@ import Transport
 
 @Suite struct HandshakeTests {
     @Test func `a handshake that has begun is completed before the next one begins`() {
-        var line = HandshakeLine<String>()
+        var line = HandshakeQueue<String>()
         line.add([(true, "a1"), (true, "b1"), (true, "c1")])
         #expect(line.next() == "a1")
         line.add([(true, "d1"), (false, "a2")])
@@ -27,8 +27,8 @@ import Transport
             accepted += 1
         }
         defer { listener.stop() }
-        let clients = try (0..<100).map { _ in try RawConnection(port: listener.address.port) }
-        loop.atEndOfTurn {
+        let clients = try (0..<100).map { _ in try RawHTTP2Connection(port: listener.address.port) }
+        loop.atEndOfIteration {
             most = max(most, accepted - before)
             before = accepted
             if accepted == clients.count { loop.stop() }
@@ -38,11 +38,11 @@ import Transport
     }
 
     @Test(arguments: [0, 1]) func `a client that breaks off during its handshake is forgotten at once`(loops: Int) throws {
-        let gate = Gate()
+        let gate = HandshakeLatch()
         let server = TestServer(loops: loops, tls: { SlowSecurity(gate) })
         defer { server.stop() }
         defer { gate.open() }
-        let connection = try RawConnection(port: server.port)
+        let connection = try RawHTTP2Connection(port: server.port)
         connection.send([0x16])
         #expect(gate.waitForArrivals(1))
         connection.reset()
@@ -50,18 +50,18 @@ import Transport
     }
 
     @Test func `a queued handshake is skipped if its client has disconnected`() throws {
-        let gate = Gate()
+        let gate = HandshakeLatch()
         let server = TestServer(tls: { SlowSecurity(gate) })
         defer { server.stop() }
         defer { gate.open() }
         // These occupy all handshake threads.
-        var patient: [RawConnection] = []
+        var patient: [RawHTTP2Connection] = []
         for _ in 0..<8 {
-            patient.append(try RawConnection(port: server.port))
+            patient.append(try RawHTTP2Connection(port: server.port))
             patient.last?.send([0x16])
         }
         #expect(gate.waitForArrivals(min(8, sysconf(Int32(_SC_NPROCESSORS_ONLN)) - 1)))
-        try RawConnection(port: server.port).send([0x16])
+        try RawHTTP2Connection(port: server.port).send([0x16])
         gate.open()
         #expect(gate.waitForArrivals(8))
         patient = []
@@ -71,7 +71,7 @@ import Transport
 }
 
 /// Blocks every caller until it is opened.
-private final class Gate: Sendable {
+private final class HandshakeLatch: Sendable {
     private let count = Mutex(0)
     private let isOpen = BlockingQueue<Void>()
 
@@ -89,16 +89,16 @@ private final class Gate: Sendable {
 
 /// A handshake that takes as long as a test wants, and fails.
 private final class SlowSecurity: TransportSecurity {
-    private let gate: Gate
+    private let gate: HandshakeLatch
 
-    init(_ gate: Gate) { self.gate = gate }
+    init(_ gate: HandshakeLatch) { self.gate = gate }
 
     func receive(_ bytes: RawSpan, plain: inout [UInt8], cipher: inout [UInt8]) -> Bool {
         gate.pass()
         return false
     }
 
-    func seal(_ plain: RawSpan, cipher: inout [UInt8]) -> Bool { false }
+    func encrypt(_ plain: RawSpan, cipher: inout [UInt8]) -> Bool { false }
     func shutdown(cipher: inout [UInt8]) {}
 
     let isEstablished = false
@@ -109,6 +109,6 @@ private final class SlowSecurity: TransportSecurity {
     let negotiatedProtocol: String? = nil
     let peerCommonName: String? = nil
     let peerIssuer: String? = nil
-    let shownCertificate: ShownCertificate? = nil
+    let verifiedCertificate: VerifiedClientCertificate? = nil
     let requestedServerName: String? = nil
 }

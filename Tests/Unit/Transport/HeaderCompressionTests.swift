@@ -27,12 +27,12 @@ extension HeaderDecoder {
     }
 
     /// The error from decoding a block.
-    fileprivate mutating func damage(_ block: [UInt8]) -> HeaderDamage? {
+    fileprivate mutating func damage(_ block: [UInt8]) -> HPACKError? {
         do {
             _ = try fields(block)
             return nil
         } catch {
-            return error as? HeaderDamage
+            return error as? HPACKError
         }
     }
 }
@@ -192,7 +192,7 @@ extension HeaderDecoder {
     // MARK: Invalid input
 
     @Test(arguments: [
-        ("80", HeaderDamage.index(0)), ("be", .index(62)), ("ff 00", .index(127)), ("7f 00 01 61", .index(63)),
+        ("80", HPACKError.index(0)), ("be", .index(62)), ("ff 00", .index(127)), ("7f 00 01 61", .index(63)),
         ("40", .truncated), ("40 01", .truncated), ("40 01 61", .truncated), ("40 01 61 02 62", .truncated), ("00 81", .truncated),
         ("ff", .truncated), ("ff ff", .truncated), ("ff ff ff ff ff 00", .numberTooLarge), ("3f ff ff ff ff 0f", .numberTooLarge),
         ("00 7f ff ff ff ff ff 7f", .numberTooLarge), ("00 01 61 7f 80 80 80 80 00", .numberTooLarge),
@@ -200,7 +200,7 @@ extension HeaderDecoder {
         // Padding: eight ones, a zero in it, the end of a string spelt out.
         ("00 01 61 82 1f ff", .huffman), ("00 01 61 81 18", .huffman), ("00 01 61 84 ff ff ff ff", .huffman),
         ("00 01 61 81 ff", .huffman), ("00 81 ff 01 61", .huffman),
-    ]) func `a broken block is refused`(_ block: String, _ damage: HeaderDamage) {
+    ]) func `a broken block is refused`(_ block: String, _ damage: HPACKError) {
         var decoder = HeaderDecoder()
         let found = decoder.damage(hex(block))
         #expect(found == damage)

@@ -8,7 +8,7 @@ import Transport
 @Suite struct LargeMessageTests {
     /// Sends messages of zeros, round robin across streams, as far as flow control allows.
     final class Client {
-        let connection: RawConnection
+        let connection: RawHTTP2Connection
         private var connectionWindow = 65_535
         private var streamWindow = 0
         /// What is left to send, and may be sent, of each stream.
@@ -17,10 +17,10 @@ import Transport
         /// Streams whose window the server has enlarged.
         private(set) var letIn: Set<UInt32> = []
         private(set) var letInAtOnce = 0
-        private(set) var answers: [UInt32: String] = [:]
+        private(set) var responses: [UInt32: String] = [:]
 
         init(_ server: TestServer) throws {
-            connection = try RawConnection(port: server.port)
+            connection = try RawHTTP2Connection(port: server.port)
             connection.greet()
             let settings = try connection.next(.settings).payload
             for at in stride(from: 0, to: settings.count, by: 6) where settings[at + 1] == 4 {
@@ -68,7 +68,7 @@ import Transport
             }
         }
 
-        func waitForAnswers(_ count: Int) throws { while answers.count < count { take(try connection.nextFrame()) } }
+        func waitForResponses(_ count: Int) throws { while responses.count < count { take(try connection.nextFrame()) } }
 
         private func take(_ frame: Frame) {
             switch Frame.Kind(rawValue: frame.type) {
@@ -78,16 +78,16 @@ import Transport
                 guard left[frame.stream] != nil else { return }
                 letIn.insert(frame.stream)
                 letInAtOnce = max(letInAtOnce, letIn.count { left[$0] != nil })
-            case .data: answers[frame.stream] = String(decoding: frame.payload.dropFirst(5), as: UTF8.self)
-            case .headers where frame.flags & Frame.endStream != 0 && answers[frame.stream] == nil:
-                answers[frame.stream] = "refused: \(String(decoding: frame.payload, as: UTF8.self))"
+            case .data: responses[frame.stream] = String(decoding: frame.payload.dropFirst(5), as: UTF8.self)
+            case .headers where frame.flags & Frame.endStream != 0 && responses[frame.stream] == nil:
+                responses[frame.stream] = "refused: \(String(decoding: frame.payload, as: UTF8.self))"
             default: break
             }
         }
     }
 
     @Test func `large messages are admitted in sequence, even if some are cancelled`() throws {
-        var limits = GRPCServer.Limits()
+        var limits = HTTPServer.Limits()
         limits.largeMessagesMax = 1_000_000
         let server = TestServer(limits)
         defer { server.stop() }
@@ -100,9 +100,9 @@ import Transport
         for stream in gone { client.giveUp(stream) }
         try client.sendAll(ends: true)
         let kept = streams.filter { !gone.contains($0) }
-        try client.waitForAnswers(kept.count)
+        try client.waitForResponses(kept.count)
         #expect(client.letInAtOnce == 1)
-        #expect(kept.allSatisfy { client.answers[$0] == "600000" }, "\(client.answers.values.first { $0 != "600000" } ?? "")")
+        #expect(kept.allSatisfy { client.responses[$0] == "600000" }, "\(client.responses.values.first { $0 != "600000" } ?? "")")
     }
 
     @Test func `a stream's window is restored after each large message`() throws {
@@ -116,7 +116,7 @@ import Transport
             sum += length
         }
         client.end(1)
-        try client.waitForAnswers(1)
-        #expect(client.answers[1] == "\(sum)")
+        try client.waitForResponses(1)
+        #expect(client.responses[1] == "\(sum)")
     }
 }

@@ -8,7 +8,7 @@ import Testing
 import struct Synchronization.Atomic
 
 /// Calls a closure when ready.
-private final class Watching: EventHandler {
+private final class ClosureEventHandler: EventHandler {
     var body: (Bool, Bool) -> Void
     init(_ body: @escaping (Bool, Bool) -> Void) { self.body = body }
     func ready(readable: Bool, writable: Bool) { body(readable, writable) }
@@ -54,13 +54,13 @@ private func socketPair() -> (Int32, Int32) {
         let (own, peer) = socketPair()
         defer { close(own) }
         var wakeups = 0
-        let registration = try loop.register(own, readable: false, Watching { _, _ in wakeups += 1 })
+        let registration = try loop.register(own, readable: false, ClosureEventHandler { _, _ in wakeups += 1 })
         shutdown(peer, Int32(SHUT_RDWR))
         close(peer)
         func run(iterations: Int) {
             for _ in 0..<iterations {
-                loop.turnAgain()
-                loop.afterTurn { loop.stop() }
+                loop.iterateAgain()
+                loop.afterIteration { loop.stop() }
                 loop.run()
             }
         }
@@ -92,7 +92,7 @@ private func socketPair() -> (Int32, Int32) {
     @Test func `hooks run between batches of busy descriptors`() throws {
         let loop = try EventLoop()
         var turns = 0
-        loop.atEndOfTurn { turns += 1 }
+        loop.atEndOfIteration { turns += 1 }
         var handled = 0
         var ends: [(Int32, Int32)] = []
         for _ in 0..<64 {
@@ -101,7 +101,7 @@ private func socketPair() -> (Int32, Int32) {
             _ = write(pair.1, "x", 1)
             _ = try loop.register(
                 pair.0,
-                Watching { _, _ in
+                ClosureEventHandler { _, _ in
                     var byte: UInt8 = 0
                     guard read(pair.0, &byte, 1) == 1 else { return }
                     let end = Clock.monotonic() + 2_000_000
@@ -123,7 +123,7 @@ private func socketPair() -> (Int32, Int32) {
         let mailbox = loop.mailbox
         let seen = Mutex<[[Int]]>([[], [], [], []])
         let total = Atomic<Int>(0)
-        let done = OnItsThread(value: loop)
+        let done = TestThreadConfined(value: loop)
         let threads = (0..<4).map { thread in
             BackgroundThread(name: "poster") {
                 for i in 0..<5000 {
@@ -142,12 +142,12 @@ private func socketPair() -> (Int32, Int32) {
     @Test func `hooks run at the end of each iteration, in order`() throws {
         let loop = try EventLoop()
         var log: [String] = []
-        loop.atEndOfTurn { log.append("a") }
-        loop.atEndOfTurn { log.append("b") }
+        loop.atEndOfIteration { log.append("a") }
+        loop.atEndOfIteration { log.append("b") }
         loop.post {}
         loop.schedule(after: 0) {
             log.append("timer")
-            loop.turnAgain()
+            loop.iterateAgain()
             loop.schedule(after: 0) {
                 log.append("timer")
                 loop.stop()
@@ -166,12 +166,12 @@ private func socketPair() -> (Int32, Int32) {
         var heard: [String] = []
         var registrations: [EventLoop.Registration] = []
         // The first handler to run deregisters the other and registers a new descriptor in its slot.
-        func first(_ name: String, _ other: Int) -> Watching {
-            Watching { _, _ in
+        func first(_ name: String, _ other: Int) -> ClosureEventHandler {
+            ClosureEventHandler { _, _ in
                 heard.append(name)
                 loop.deregister(registrations[other])
                 let (c, _) = socketPair()
-                _ = try? loop.register(c, readable: true, Watching { _, _ in heard.append("successor") })
+                _ = try? loop.register(c, readable: true, ClosureEventHandler { _, _ in heard.append("successor") })
                 loop.deregister(registrations[1 - other])
                 loop.schedule(after: 5_000_000) { loop.stop() }
             }
@@ -192,7 +192,7 @@ private func socketPair() -> (Int32, Int32) {
         var registration: EventLoop.Registration?
         registration = try loop.register(
             a, readable: false, writable: true,
-            Watching { readable, writable in
+            ClosureEventHandler { readable, writable in
                 log.append(writable ? "writable" : "readable")
                 if log.count == 1 { loop.change(registration!, readable: true, writable: false) } else { loop.stop() }
             })
@@ -232,7 +232,7 @@ private func socketPair() -> (Int32, Int32) {
             _ = write(pair.1, "a", 1)
             _ = try loop.register(
                 pair.0,
-                Watching { _, _ in
+                ClosureEventHandler { _, _ in
                     served[i] += 1
                     let end = Clock.monotonic() + 2_000_000
                     while Clock.monotonic() < end {}

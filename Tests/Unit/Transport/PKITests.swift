@@ -32,11 +32,11 @@ struct PKITests {
         #expect(certificate.commonName == "m1")
         #expect(certificate.organizations == ["etcd", "x, y"])
         #expect(certificate.dnsNames == ["m1.local", "*.example.org"])
-        #expect(certificate.ipAddresses.map(IPText.format) == ["10.0.0.1", "fd00::1"])
+        #expect(certificate.ipAddresses.map(IPAddressText.format) == ["10.0.0.1", "fd00::1"])
         #expect(certificate.notBefore == 1_700_000_000 - 300 && certificate.notAfter == 1_700_000_500)
         #expect(certificate.secondsLeft(now: 1_700_000_600) == -100)
         #expect(certificate.issuer == "CN=Root Ä,O=Org")
-        #expect(!certificate.isAuthority && ca.certificate.isAuthority)
+        #expect(!certificate.isCA && ca.certificate.isCA)
         #expect(certificate.serial.count == 16)
         #expect(try Certificate(der: certificate.der).fingerprint == certificate.fingerprint)
         #expect(try Certificate.chain(pem: certificate.pem + ca.certificate.pem).map(\.commonName) == ["m1", "Root Ä"])
@@ -70,41 +70,42 @@ struct PKITests {
 
     @Test(.enabled(if: access("/usr/bin/openssl", X_OK) == 0))
     func `openssl's command verifies what we issue`() throws {
-        let folder = CertificateFolder()
-        let ca = try folder.authority()
-        try folder.issue(ca, "leaf")
-        let run = Subprocess.run("/usr/bin/openssl", ["verify", "-x509_strict", "-CAfile", folder.file("ca.pem"), folder.file("leaf.pem")])
+        let directory = CertificateDirectory()
+        let ca = try directory.ca()
+        try directory.issue(ca, "leaf")
+        let run = Subprocess.run(
+            "/usr/bin/openssl", ["verify", "-x509_strict", "-CAfile", directory.file("ca.pem"), directory.file("leaf.pem")])
         #expect(run.status == 0, "\(run.output)")
         let key = try PrivateKey.generate()
-        try folder.write("r.csr", try SigningRequest.create(key: key, commonName: "n", hosts: ["a.b"]).pem)
-        #expect(Subprocess.run("/usr/bin/openssl", ["req", "-verify", "-noout", "-in", folder.file("r.csr")]).status == 0)
-        try folder.write("crl.pem", try ca.revoke([[5]], number: 1, now: folder.now, validitySeconds: 600).pem)
+        try directory.write("r.csr", try SigningRequest.create(key: key, commonName: "n", hosts: ["a.b"]).pem)
+        #expect(Subprocess.run("/usr/bin/openssl", ["req", "-verify", "-noout", "-in", directory.file("r.csr")]).status == 0)
+        try directory.write("crl.pem", try ca.revoke([[5]], number: 1, now: directory.now, validitySeconds: 600).pem)
         let crl = Subprocess.run(
-            "/usr/bin/openssl", ["crl", "-noout", "-text", "-CAfile", folder.file("ca.pem"), "-in", folder.file("crl.pem")])
+            "/usr/bin/openssl", ["crl", "-noout", "-text", "-CAfile", directory.file("ca.pem"), "-in", directory.file("crl.pem")])
         #expect(crl.output.contains("verify OK") && crl.output.contains("Serial Number: 05"), "\(crl.output)")
     }
 
     @Test func `self-signed files are made once and kept private`() throws {
-        let folder = CertificateFolder()
-        let place = folder.path + "/fixtures/client"
-        defer { for name in ["cert.pem", "key.pem"] { unlink(place + "/" + name) }; rmdir(place); rmdir(folder.path + "/fixtures") }
+        let directory = CertificateDirectory()
+        let place = directory.path + "/fixtures/client"
+        defer { for name in ["cert.pem", "key.pem"] { unlink(place + "/" + name) }; rmdir(place); rmdir(directory.path + "/fixtures") }
         let files = try SelfSignedFiles.ensure(
-            in: place, hosts: ["127.0.0.1", "localhost", "127.0.0.1"], years: 2, isPeer: false, now: folder.now)
+            in: place, hosts: ["127.0.0.1", "localhost", "127.0.0.1"], years: 2, isPeer: false, now: directory.now)
         let certificate = try #require(try Certificate.load(files.certificate).first)
         #expect(certificate.organizations == ["etcd"])
         #expect(certificate.dnsNames == ["localhost"] && certificate.ipAddresses == [[127, 0, 0, 1]])
         #expect(certificate.publicKey.algorithm == "ECDSA P-521")
-        #expect(certificate.notAfter == folder.now + 2 * 365 * 24 * 3600)
+        #expect(certificate.notAfter == directory.now + 2 * 365 * 24 * 3600)
         #expect(try FileSystem.readWithMode(files.key).mode & 0o777 == 0o600)
         #expect(try FileSystem.readWithMode(files.certificate).mode & 0o777 == 0o644)
         var status = stat()
         stat(place, &status)
         #expect(status.st_mode & 0o777 == 0o700)
         #expect(try PrivateKey.load(files.key, mustBePrivate: true).matches(certificate.publicKey))
-        _ = try SelfSignedFiles.ensure(in: place, hosts: ["other"], years: 0, isPeer: false, now: folder.now)
+        _ = try SelfSignedFiles.ensure(in: place, hosts: ["other"], years: 0, isPeer: false, now: directory.now)
         #expect(try Certificate.load(files.certificate).first?.serial == certificate.serial, "reused")
         #expect(throws: PKIError.self) {
-            try SelfSignedFiles.ensure(in: folder.path + "/none", hosts: [], years: 0, isPeer: false, now: folder.now)
+            try SelfSignedFiles.ensure(in: directory.path + "/none", hosts: [], years: 0, isPeer: false, now: directory.now)
         }
     }
 

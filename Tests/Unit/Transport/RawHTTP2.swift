@@ -85,7 +85,7 @@ struct Frame: CustomStringConvertible {
 }
 
 /// A blocking connection to a loopback port. Every read has a timeout, so that an unresponsive server fails a test instead of hanging it.
-final class RawConnection {
+final class RawHTTP2Connection {
     static let preface = Array("PRI * HTTP/2.0\r\n\r\nSM\r\n\r\n".utf8)
 
     let descriptor: Int32
@@ -98,7 +98,7 @@ final class RawConnection {
         var limit = timeval(tv_sec: seconds, tv_usec: 0)
         setsockopt(descriptor, SOL_SOCKET, SO_RCVTIMEO, &limit, socklen_t(MemoryLayout<timeval>.size))
         setsockopt(descriptor, SOL_SOCKET, SO_SNDTIMEO, &limit, socklen_t(MemoryLayout<timeval>.size))
-        let result = address.withKernelForm { bytes, count in
+        let result = address.withSockaddr { bytes, count in
             connect(descriptor, bytes.assumingMemoryBound(to: sockaddr.self), count)
         }
         guard result == 0 else { throw SystemError("connect", address.description) }
@@ -108,7 +108,7 @@ final class RawConnection {
     deinit { close(descriptor) }
 
     /// Preface and empty SETTINGS.
-    func greet() { send(RawConnection.preface + Frame(.settings).bytes) }
+    func greet() { send(RawHTTP2Connection.preface + Frame(.settings).bytes) }
 
     /// False when the server has closed.
     @discardableResult

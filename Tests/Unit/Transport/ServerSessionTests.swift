@@ -7,15 +7,15 @@ import Primitives
 import Testing
 
 /// Responds to each request with its path and body, in the manner that the path selects.
-private final class Echo: ServerSessionOwner {
+private final class EchoSessionOwner: ServerSessionOwner {
     var session: ServerSession!
     var events: [String] = []
     /// By slot.
     private var bodies: [Int: [UInt8]] = [:]
     var consumes = true
 
-    init(_ limits: ServerSession.Limits = ServerSession.Limits(), _ room: StreamRoom = StreamRoom()) {
-        session = ServerSession(owner: self, limits: limits, streamRoom: room)
+    init(_ limits: ServerSession.Limits = ServerSession.Limits(), _ room: StreamMemoryBudget = StreamMemoryBudget()) {
+        session = ServerSession(owner: self, limits: limits, streamBudget: room)
     }
 
     private func name(_ slot: Int) -> String {
@@ -25,7 +25,7 @@ private final class Echo: ServerSessionOwner {
     func requestStarted(_ slot: Int) {
         bodies[slot] = []
         events.append("start \(name(slot))")
-        if session.withStream(slot, { $0.path.elementsEqual("/early".utf8) }) { answer(slot) }
+        if session.withStream(slot, { $0.path.elementsEqual("/early".utf8) }) { respond(slot) }
     }
 
     func requestBody(_ slot: Int, _ bytes: RawSpan) {
@@ -35,10 +35,10 @@ private final class Echo: ServerSessionOwner {
 
     func requestEnded(_ slot: Int) {
         events.append("end \(name(slot)) \(bodies[slot]?.count ?? -1)")
-        answer(slot)
+        respond(slot)
     }
 
-    private func answer(_ slot: Int) {
+    private func respond(_ slot: Int) {
         let path = session.withStream(slot) { Array($0.path) }
         let body = bodies[slot] ?? []
         switch String(decoding: path, as: UTF8.self) {
@@ -69,7 +69,7 @@ private final class Echo: ServerSessionOwner {
         bodies[slot] = nil
     }
 
-    func roomAvailable(_ slot: Int) { events.append("room") }
+    func canSendMore(_ slot: Int) { events.append("room") }
     func pingReceived() { events.append("ping") }
     func pingAcknowledged() { events.append("pong") }
 
@@ -112,19 +112,19 @@ private final class Echo: ServerSessionOwner {
     func output() -> [UInt8] {
         var all = takeSent()
         while true {
-            var piece: [UInt8] = []
-            session.send(into: &piece, limit: 50_000)
-            if piece.isEmpty { return all }
-            all += piece
+            var chunk: [UInt8] = []
+            session.send(into: &chunk, limit: 50_000)
+            if chunk.isEmpty { return all }
+            all += chunk
         }
     }
 
     /// A session that has completed the preface and SETTINGS exchange.
     static func greeted(
-        _ limits: ServerSession.Limits = ServerSession.Limits(), _ settings: [UInt8] = [], room: StreamRoom = StreamRoom()
-    ) -> Echo {
-        let echo = Echo(limits, room)
-        #expect(echo.feed(RawConnection.preface + Frame(.settings, settings).bytes))
+        _ limits: ServerSession.Limits = ServerSession.Limits(), _ settings: [UInt8] = [], room: StreamMemoryBudget = StreamMemoryBudget()
+    ) -> EchoSessionOwner {
+        let echo = EchoSessionOwner(limits, room)
+        #expect(echo.feed(RawHTTP2Connection.preface + Frame(.settings, settings).bytes))
         let greeting = Frame.parse(echo.output())
         #expect(greeting.map(\.type) == [4, 8, 4])
         return echo
@@ -160,8 +160,8 @@ extension Frame {
 }
 
 /// nghttp2 as the client, with a record of what it sent and received.
-private final class Client: ClientSessionOwner {
-    struct Answer {
+private final class Nghttp2TestClient: ClientSessionOwner {
+    struct Response {
         var path: String
         var sent: [UInt8]
         var body: [UInt8] = []
@@ -172,7 +172,7 @@ private final class Client: ClientSessionOwner {
     }
 
     var session: ClientSession!
-    var answers: [Answer] = []
+    var responses: [Response] = []
     var calls: [Int: Int] = [:]
     var consumesAtOnce = true
     var owed: [(slot: Int, serial: UInt64, count: Int)] = []
@@ -181,25 +181,25 @@ private final class Client: ClientSessionOwner {
 
     func feed(_ bytes: [UInt8]) -> Bool { session.receive(bytes.rawSpan) }
 
-    func responseStarted(_ slot: Int) { answers[calls[slot]!].head = session.withStream(slot) { $0.httpStatus } }
+    func responseStarted(_ slot: Int) { responses[calls[slot]!].head = session.withStream(slot) { $0.httpStatus } }
 
     func responseBody(_ slot: Int, _ bytes: RawSpan) {
-        answers[calls[slot]!].body.append(bytes)
+        responses[calls[slot]!].body.append(bytes)
         owed.append((slot, session.withStream(slot) { $0.serial }, bytes.byteCount))
     }
 
     func responseEnded(_ slot: Int) {
-        answers[calls[slot]!].status = session.withStream(slot) { String(decoding: $0.grpcStatus, as: UTF8.self) }
-        answers[calls[slot]!].isEnded = true
+        responses[calls[slot]!].status = session.withStream(slot) { String(decoding: $0.grpcStatus, as: UTF8.self) }
+        responses[calls[slot]!].isEnded = true
     }
 
     func streamClosed(_ slot: Int, errorCode: UInt32, refused: Bool) {
-        answers[calls.removeValue(forKey: slot)!].closed = errorCode
+        responses[calls.removeValue(forKey: slot)!].closed = errorCode
     }
     func settingsReceived() {}
     func goAwayReceived(errorCode: UInt32, text: String) { Issue.record("GOAWAY \(errorCode) \(text)") }
     func pingAcknowledged() {}
-    func bodyTaken(_ slot: Int) {}
+    func bodyQueueDrained(_ slot: Int) {}
 }
 
 @Suite struct ServerSessionTests {
@@ -211,12 +211,12 @@ private final class Client: ClientSessionOwner {
             frames.append(.message(stream, [UInt8](repeating: 1, count: 3000), flags: stream % 4 == 1 ? 0 : Frame.endStream))
             if stream % 4 == 1 { frames.append(Frame(.data, flags: Frame.endStream, stream: stream)) }
         }
-        let whole = Echo.greeted()
-        let soon = Echo.greeted()
+        let whole = EchoSessionOwner.greeted()
+        let soon = EchoSessionOwner.greeted()
         soon.sendsSoon = 4000
         // WINDOW_UPDATE and RST_STREAM frames may be sent at a different point.
-        let answers = [soon, whole].map { $0.exchange(frames).filter { $0.type != Frame.Kind.windowUpdate.rawValue }.map(\.short) }
-        #expect(answers[0] == answers[1] && answers[0].count == 8 * 3)
+        let responses = [soon, whole].map { $0.exchange(frames).filter { $0.type != Frame.Kind.windowUpdate.rawValue }.map(\.short) }
+        #expect(responses[0] == responses[1] && responses[0].count == 8 * 3)
         let events = [soon, whole].map { $0.events.filter { !$0.hasPrefix("closed") } }
         #expect(events[0] == events[1] && soon.events.count == whole.events.count)
         // Two responses exceed 4,000 bytes, so every second request starts with an empty queue.
@@ -237,9 +237,9 @@ private final class Client: ClientSessionOwner {
             (clientLimits.streamWindow, clientLimits.connectionWindow) = (Int32.random(in: 10...5000, using: &random), 70_000)
             (serverLimits.streamWindow, serverLimits.connectionWindow) = (70_000, 80_000)
         }
-        let server = Echo(serverLimits)
+        let server = EchoSessionOwner(serverLimits)
         if seed % 4 > 1 { server.sendsSoon = 10_000 }
-        let client = Client(clientLimits)
+        let client = Nghttp2TestClient(clientLimits)
         var left = 60
         var reset: Set<Int> = []
         var quiet = 0
@@ -253,8 +253,8 @@ private final class Client: ClientSessionOwner {
                 let metadata = Bool.random(using: &random) ? [("x-m-\(left % 7)", Array("\(left)".utf8))] : []
                 let head = RequestHead.grpc(path: path, authority: "a", scheme: "http", userAgent: "t", metadata: metadata)
                 guard let slot = client.session.request(head) else { break }
-                client.calls[slot] = client.answers.count
-                client.answers.append(Client.Answer(path: path, sent: body))
+                client.calls[slot] = client.responses.count
+                client.responses.append(Nghttp2TestClient.Response(path: path, sent: body))
                 client.session.write(slot) { $0 += body }
                 client.session.endBody(slot)
                 left -= 1
@@ -263,7 +263,7 @@ private final class Client: ClientSessionOwner {
             // Some are given up before they have been sent.
             if Bool.random(using: &random) { client.session.send(into: &bytes, limit: 100_000) }
             if Int.random(in: 0..<4, using: &random) == 0, let (slot, call) = client.calls.min(by: { $0.value < $1.value }) {
-                if client.answers[call].closed == nil {
+                if client.responses[call].closed == nil {
                     reset.insert(call)
                     client.session.reset(slot)
                 }
@@ -275,11 +275,11 @@ private final class Client: ClientSessionOwner {
                 #expect(server.feed(Array(bytes[at..<end])), "seed \(seed)")
                 at = end
             }
-            var answer = server.takeSent()
-            server.session.send(into: &answer, limit: answer.count + Int.random(in: 1...200_000, using: &random))
-            let isTaken = client.feed(answer)
+            var response = server.takeSent()
+            server.session.send(into: &response, limit: response.count + Int.random(in: 1...200_000, using: &random))
+            let isTaken = client.feed(response)
             #expect(isTaken)
-            if !bytes.isEmpty || !answer.isEmpty || left > 0 { quiet = 0 }
+            if !bytes.isEmpty || !response.isEmpty || left > 0 { quiet = 0 }
             if Bool.random(using: &random) {
                 for (slot, serial, count) in client.owed {
                     if client.session.isCurrent(slot, serial) {
@@ -294,14 +294,14 @@ private final class Client: ClientSessionOwner {
                 quiet = 0
             }
         }
-        for (i, answer) in client.answers.enumerated() where !reset.contains(i) {
-            #expect(answer.isEnded && answer.closed == 0, "seed \(seed) call \(i) \(answer.path) \(answer.sent.count)")
-            #expect(answer.head == (answer.path == "/plain" ? 404 : 200))
-            let status = ["/plain": "", "/refused": "7", "/fails": "13"][answer.path] ?? "0"
-            #expect(answer.status == status, "seed \(seed) call \(i) \(answer.path)")
-            #expect(answer.body == (answer.path == "/refused" ? [] : Array(answer.path.utf8) + answer.sent))
+        for (i, response) in client.responses.enumerated() where !reset.contains(i) {
+            #expect(response.isEnded && response.closed == 0, "seed \(seed) call \(i) \(response.path) \(response.sent.count)")
+            #expect(response.head == (response.path == "/plain" ? 404 : 200))
+            let status = ["/plain": "", "/refused": "7", "/fails": "13"][response.path] ?? "0"
+            #expect(response.status == status, "seed \(seed) call \(i) \(response.path)")
+            #expect(response.body == (response.path == "/refused" ? [] : Array(response.path.utf8) + response.sent))
         }
-        #expect(client.answers.count == 60)
+        #expect(client.responses.count == 60)
         #expect(server.session.openStreams == 0 && server.session.queuedBytes == 0 && !server.session.wantsToSend, "seed \(seed)")
     }
 
@@ -309,7 +309,7 @@ private final class Client: ClientSessionOwner {
 
     /// Good traffic of every kind, as a client may send it.
     private func traffic(_ random: inout SeededRandom) -> [UInt8] {
-        var bytes = RawConnection.preface + Frame(.settings, Frame.setting(4, 30_000)).bytes
+        var bytes = RawHTTP2Connection.preface + Frame(.settings, Frame.setting(4, 30_000)).bytes
         var stream: UInt32 = 1
         for _ in 0..<Int.random(in: 1...25, using: &random) {
             let path = ["/x", "/x", "/plain", "/fails", "/refused", "/early", "/silent"].randomElement(using: &random)!
@@ -338,18 +338,18 @@ private final class Client: ClientSessionOwner {
         return bytes
     }
 
-    private func outcome(_ bytes: [UInt8], _ cuts: () -> Int) -> (events: [String], output: [UInt8], goesOn: Bool) {
-        let server = Echo()
+    private func outcome(_ bytes: [UInt8], _ cuts: () -> Int) -> (events: [String], output: [UInt8], shouldContinue: Bool) {
+        let server = EchoSessionOwner()
         var at = 0
-        var goesOn = true
-        while at < bytes.count && goesOn {
+        var shouldContinue = true
+        while at < bytes.count && shouldContinue {
             let end = min(bytes.count, at + max(1, cuts()))
-            goesOn = server.feed(Array(bytes[at..<end]))
+            shouldContinue = server.feed(Array(bytes[at..<end]))
             at = end
         }
         let output = server.output()
         _ = Frame.parse(output)
-        return (server.events, output, goesOn)
+        return (server.events, output, shouldContinue)
     }
 
     @Test(arguments: 0..<8) func `split or corrupted traffic gives the same result and never crashes`(_ seed: UInt64) {
@@ -369,7 +369,7 @@ private final class Client: ClientSessionOwner {
             let whole = outcome(bytes) { bytes.count }
             for step in [1, 5, 0] {
                 let cut = outcome(bytes) { step == 0 ? Int.random(in: 1...200, using: &random) : step }
-                #expect(cut.goesOn == whole.goesOn && cut.output == whole.output, "seed \(seed) round \(round)")
+                #expect(cut.shouldContinue == whole.shouldContinue && cut.output == whole.output, "seed \(seed) round \(round)")
                 #expect(cut.events == whole.events, "seed \(seed) round \(round)")
             }
         }
@@ -378,12 +378,12 @@ private final class Client: ClientSessionOwner {
     // MARK: Responses
 
     @Test func `a unary response is three frames, short ones once the peer knows the fields`() {
-        let echo = Echo.greeted()
+        let echo = EchoSessionOwner.greeted()
         let first = echo.exchange(.call(1), .message(1, [1, 2, 3]))
         #expect(first.map(\.type) == [1, 0, 1] && first.map(\.flags) == [4, 0, 5])
         let second = echo.exchange(.call(3), .message(3, [1, 2, 3]))
         #expect(second.map(\.payload) == [[0x88, 0xbf], Array("/x".utf8) + [0, 0, 0, 0, 3, 1, 2, 3], [0xbe]])
-        var inflater = Inflater()
+        var inflater = Nghttp2HeaderDecoder()
         for frames in [first, second] {
             #expect(inflater.fields(frames[0].payload) == [":status: 200", "content-type: application/grpc"])
             #expect(inflater.fields(frames[2].payload) == ["grpc-status: 0"])
@@ -391,23 +391,23 @@ private final class Client: ClientSessionOwner {
     }
 
     @Test func `the dynamic table is disabled if the peer shrinks it`() {
-        let echo = Echo.greeted()
-        var inflater = Inflater()
-        func answer(_ stream: UInt32, _ path: String = "/x") -> [String] {
+        let echo = EchoSessionOwner.greeted()
+        var inflater = Nghttp2HeaderDecoder()
+        func respond(_ stream: UInt32, _ path: String = "/x") -> [String] {
             echo.exchange(.call(stream, path), .message(stream, [])).filter { $0.type == 1 }.flatMap { inflater.fields($0.payload) }
         }
         let usual = [":status: 200", "content-type: application/grpc", "grpc-status: 0"]
-        #expect(answer(1) == usual)
+        #expect(respond(1) == usual)
         _ = echo.exchange(Frame(.settings, Frame.setting(1, 0)), Frame(.settings, Frame.setting(1, 4096)))
         nghttp2_hd_inflate_change_table_size(inflater.pointer, 0)
-        #expect(answer(3, "/refused") == usual.dropLast() + ["grpc-status: 7", "grpc-message: no"])
-        #expect(answer(5) == usual)
-        #expect(answer(7, "/fails") == usual.dropLast() + ["grpc-status: 13", "grpc-message: so it is"])
-        #expect(answer(9) == usual)
+        #expect(respond(3, "/refused") == usual.dropLast() + ["grpc-status: 7", "grpc-message: no"])
+        #expect(respond(5) == usual)
+        #expect(respond(7, "/fails") == usual.dropLast() + ["grpc-status: 13", "grpc-message: so it is"])
+        #expect(respond(9) == usual)
     }
 
     @Test func `streams are interleaved and respect flow control`() {
-        let echo = Echo.greeted(ServerSession.Limits(), Frame.setting(4, 40_000))
+        let echo = EchoSessionOwner.greeted(ServerSession.Limits(), Frame.setting(4, 40_000))
         let body = [UInt8](repeating: 1, count: 16_384)
         func call(_ stream: UInt32) -> [Frame] {
             [.call(stream)] + [Frame](repeating: Frame(.data, stream: stream, body), count: 3) + [
@@ -438,8 +438,8 @@ private final class Client: ClientSessionOwner {
     @Test func `frames for closed streams affect only the header table and the connection window`() {
         var limits = ServerSession.Limits()
         limits.connectionWindow = 65_535
-        let echo = Echo(limits)
-        #expect(echo.feed(RawConnection.preface + Frame(.settings).bytes))
+        let echo = EchoSessionOwner(limits)
+        #expect(echo.feed(RawHTTP2Connection.preface + Frame(.settings).bytes))
         _ = echo.output()
         #expect(echo.exchange(.call(1, "/early")).map(\.short).last == "3/0/1/4")
         // Trailers that put a field into the table, for the stream that has just been reset.
@@ -454,7 +454,7 @@ private final class Client: ClientSessionOwner {
     }
 
     @Test func `windows are replenished for consumed bytes, padding included`() {
-        let echo = Echo.greeted()
+        let echo = EchoSessionOwner.greeted()
         echo.consumes = false
         let data = Frame(.data, flags: Frame.padded, stream: 1, [200] + [UInt8](repeating: 0, count: 16_000))
         #expect(echo.exchange([.call(1)] + [Frame](repeating: data, count: 16)).isEmpty)
@@ -473,7 +473,7 @@ private final class Client: ClientSessionOwner {
     }
 
     @Test func `a connection error names the last stream that was taken`() {
-        let echo = Echo.greeted()
+        let echo = EchoSessionOwner.greeted()
         let frames = echo.exchange(.call(1), .call(5), Frame(.data, stream: 0, [1]), .call(7))
         #expect(frames.map(\.type) == [7] && frames[0].be32(0) == 5 && frames[0].be32(4) == 1)
         #expect(echo.session.isFinished && echo.session.isOver && !echo.events.contains("start 7 /x"))
@@ -481,7 +481,7 @@ private final class Client: ClientSessionOwner {
     }
 
     @Test func `after GOAWAY open streams end and new ones are not taken`() {
-        let echo = Echo.greeted()
+        let echo = EchoSessionOwner.greeted()
         _ = echo.exchange(.call(1))
         echo.session.startDrain()
         #expect(echo.exchange(.call(3)).map { $0.be32(0) } == [0x7fff_ffff])
@@ -489,12 +489,12 @@ private final class Client: ClientSessionOwner {
         let away = echo.exchange(.call(5), .message(5, [1]))
         #expect(away.map(\.type) == [7] && away[0].be32(0) == 3 && away[0].payload.suffix(3) == Array("bye".utf8)[...])
         #expect(!echo.session.isOver)
-        let answers = echo.exchange(.message(1, []), .message(3, []))
-        #expect(answers.map(\.stream) == [1, 1, 1, 3, 3, 3] && echo.session.isOver)
+        let responses = echo.exchange(.message(1, []), .message(3, []))
+        #expect(responses.map(\.stream) == [1, 1, 1, 3, 3, 3] && echo.session.isOver)
     }
 
     @Test func `a peer's GOAWAY ends the connection after the last response`() {
-        let echo = Echo.greeted()
+        let echo = EchoSessionOwner.greeted()
         _ = echo.exchange(.call(1), Frame(.goAway, [UInt8](repeating: 0, count: 8)))
         #expect(!echo.session.isOver)
         #expect(echo.exchange(.message(1, [])).count == 3 && echo.session.isOver)
@@ -514,8 +514,8 @@ private final class Client: ClientSessionOwner {
     @Test func `metadata that nobody reads is not kept`() {
         var limits = ServerSession.Limits()
         limits.metadataRead = ["token"]
-        let room = StreamRoom()
-        let echo = Echo.greeted(limits, room: room)
+        let room = StreamMemoryBudget()
+        let echo = EchoSessionOwner.greeted(limits, room: room)
         _ = echo.exchange([largeHead(1, first: true)] + (1..<160).map { largeHead(UInt32($0) * 2 + 1, first: false) })
         #expect(echo.session.openStreams == 160 && room.kilobytes == 160, "a kilobyte a stream")
         _ = echo.exchange(.request(401, Frame.grpcFields + [("x", String(repeating: "x", count: 3_000)), ("token", "a"), ("token", "b")]))
@@ -526,18 +526,18 @@ private final class Client: ClientSessionOwner {
     }
 
     @Test func `streams are charged for their memory and release it`() {
-        let room = StreamRoom(kilobytesMax: 0)  // as if others had all of it
-        let echo = Echo.greeted(room: room)
-        let answers = echo.exchange([largeHead(1, first: true)] + (1..<100).map { largeHead(UInt32($0) * 2 + 1, first: false) })
+        let room = StreamMemoryBudget(kilobytesMax: 0)  // as if others had all of it
+        let echo = EchoSessionOwner.greeted(room: room)
+        let responses = echo.exchange([largeHead(1, first: true)] + (1..<100).map { largeHead(UInt32($0) * 2 + 1, first: false) })
         // 46 kB each, and the streams themselves.
         let open = echo.session.openStreams
-        #expect(open == 21 && room.kilobytes <= StreamRoom.alwaysGiven)
-        #expect(answers.filter { $0.type == Frame.Kind.reset.rawValue && $0.number == HTTP2ErrorCode.refusedStream }.count == 100 - open)
+        #expect(open == 21 && room.kilobytes <= StreamMemoryBudget.guaranteedKilobytes)
+        #expect(responses.filter { $0.type == Frame.Kind.reset.rawValue && $0.number == HTTP2ErrorCode.refusedStream }.count == 100 - open)
         _ = echo.exchange((0..<100).map { Frame(.reset, stream: UInt32($0) * 2 + 1, Frame.be32(8)) })
         #expect(echo.session.openStreams == 0 && room.kilobytes == 32)
         _ = echo.exchange(
             (0..<1_100).map { .request(UInt32($0) * 2 + 1_001, Frame.grpcFields.map { $0 == ":path" ? ($0, "/silent") : ($0, $1) }) })
-        #expect(echo.session.openStreams == StreamRoom.alwaysGiven, "more than a busy client needs")
+        #expect(echo.session.openStreams == StreamMemoryBudget.guaranteedKilobytes, "more than a busy client needs")
         _ = echo.exchange((0..<1_100).map { Frame(.reset, stream: UInt32($0) * 2 + 1_001, Frame.be32(8)) })
         echo.session.shrink()
         #expect(room.kilobytes == 0 && echo.session.slotCount == 0)
@@ -549,7 +549,7 @@ private final class Client: ClientSessionOwner {
     @Test func `more streams than allowed are refused`() {
         var limits = ServerSession.Limits()
         limits.maxConcurrentStreams = 2
-        let echo = Echo.greeted(limits)
+        let echo = EchoSessionOwner.greeted(limits)
         let frames = echo.exchange(.call(1), .call(3), .call(5))
         #expect(frames.map(\.short) == ["3/0/5/4"] && frames[0].number == 7)
         #expect(echo.exchange(.message(1, [])).count == 3)
@@ -559,7 +559,7 @@ private final class Client: ClientSessionOwner {
     @Test func `new requests are refused while too much output is queued`() {
         var limits = ServerSession.Limits()
         limits.queuedBytesMax = 1000
-        let echo = Echo.greeted(limits, Frame.setting(4, 0))
+        let echo = EchoSessionOwner.greeted(limits, Frame.setting(4, 0))
         _ = echo.exchange(.call(1), .message(1, [UInt8](repeating: 0, count: 1200)))
         #expect(echo.exchange(.call(3)).map(\.number) == [7])
         _ = echo.exchange(Frame(.windowUpdate, stream: 1, Frame.be32(5000)))
@@ -570,7 +570,7 @@ private final class Client: ClientSessionOwner {
         var limits = ServerSession.Limits()
         (limits.resetBurst, limits.resetsPerSecond) = (10, 0)
         for provoked in [false, true] {
-            let echo = Echo.greeted(limits)
+            let echo = EchoSessionOwner.greeted(limits)
             for i in 0..<UInt32(11) {
                 let stream = 2 * i + 1
                 let kind: Frame.Kind = provoked ? .windowUpdate : .reset
@@ -585,7 +585,7 @@ private final class Client: ClientSessionOwner {
     @Test func `a thousand acknowledgements may wait, not one more`() {
         let ping = Frame(.ping, [1, 2, 3, 4, 5, 6, 7, 8])
         for count in [1000, 1001] {
-            let echo = Echo.greeted()
+            let echo = EchoSessionOwner.greeted()
             let frames = echo.exchange([Frame](repeating: ping, count: count))
             #expect(frames.filter { $0.type == 6 && $0.flags == 1 && $0.payload == ping.payload }.count == 1000)
             #expect(echo.session.isFinished == (count > 1000))
@@ -594,19 +594,19 @@ private final class Client: ClientSessionOwner {
 
     @Test func `header blocks and empty frames have their bounds`() {
         for count in [8, 9] {
-            let echo = Echo.greeted()
+            let echo = EchoSessionOwner.greeted()
             var frames = [Frame.call(1, flags: 0)] + [Frame](repeating: Frame(.continuation, stream: 1), count: count - 1)
             frames.append(Frame(.continuation, flags: Frame.endHeaders, stream: 1))
             #expect(echo.exchange(frames).map(\.type) == (count == 8 ? [] : [7]))
         }
         var limits = ServerSession.Limits()
         limits.emptyFramesMax = 20
-        let echo = Echo.greeted(limits)
+        let echo = EchoSessionOwner.greeted(limits)
         let empty = Frame(.data, stream: 1)
         #expect(echo.exchange([.call(1)] + [Frame](repeating: empty, count: 20) + [Frame(.data, stream: 1, [1])]).isEmpty)
         #expect(echo.exchange([Frame](repeating: empty, count: 21)).map { $0.be32(4) } == [11])
         // A head of many small fields counts 32 bytes for each.
-        let long = Echo.greeted()
+        let long = EchoSessionOwner.greeted()
         let fields = (0..<1800).map { ("x\($0)", "1") }
         let frames = long.exchange([.request(1, Frame.grpcFields + fields)])
         #expect(frames.map(\.short) == ["3/0/1/4"])
@@ -614,7 +614,7 @@ private final class Client: ClientSessionOwner {
     }
 }
 
-private struct Inflater {
+private struct Nghttp2HeaderDecoder {
     let pointer: OpaquePointer?
 
     init() {

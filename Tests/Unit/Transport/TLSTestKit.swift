@@ -7,22 +7,22 @@ import Primitives
 import TLS
 import TestSupport
 
-final class CertificateFolder {
+final class CertificateDirectory {
     let path: String
     let now = Int64(time(nil))
     static let year: Int64 = 365 * 24 * 3600
 
     init() {
-        path = temporaryFolder("tls")
+        path = temporaryDirectory("tls")
     }
 
     deinit { for name in names() { unlink(path + "/" + name) }; rmdir(path) }
 
     private func names() -> [String] {
-        guard let folder = opendir(path) else { return [] }
-        defer { closedir(folder) }
+        guard let directory = opendir(path) else { return [] }
+        defer { closedir(directory) }
         var all: [String] = []
-        while let entry = readdir(folder) {
+        while let entry = readdir(directory) {
             all.append(
                 withUnsafePointer(to: &entry.pointee.d_name) {
                     $0.withMemoryRebound(to: CChar.self, capacity: 256) { String(cString: $0) }
@@ -37,23 +37,23 @@ final class CertificateFolder {
         try FileSystem.write(bytes, to: file(name), mode: mode)
     }
 
-    func authority(_ name: String = "ca") throws -> CertificateAuthority {
-        let authority = try CertificateAuthority.create(name: name, now: now, validitySeconds: Self.year)
-        try write("\(name).pem", authority.certificate.pem)
-        return authority
+    func ca(_ name: String = "ca") throws -> CertificateAuthority {
+        let ca = try CertificateAuthority.create(name: name, now: now, validitySeconds: Self.year)
+        try write("\(name).pem", ca.certificate.pem)
+        return ca
     }
 
     /// Writes NAME.pem and NAME.key.
     @discardableResult
     func issue(
-        _ authority: CertificateAuthority, _ name: String, hosts: [String] = ["127.0.0.1", "localhost"],
+        _ ca: CertificateAuthority, _ name: String, hosts: [String] = ["127.0.0.1", "localhost"],
         usages: [CertificateProfile.Usage] = [.server, .client], kind: PrivateKey.Kind = .p256, validity: Int64 = year,
         notBefore: Int64? = nil
     ) throws -> Certificate {
         let key = try PrivateKey.generate(kind)
         var profile = CertificateProfile(commonName: name, hosts: hosts, usages: usages, now: now, validitySeconds: validity)
         if let notBefore { profile.notBefore = notBefore }
-        let certificate = try authority.issue(profile, for: key)
+        let certificate = try ca.issue(profile, for: key)
         try write("\(name).key", key.pem)
         try write("\(name).pem", certificate.pem)
         return certificate
@@ -86,12 +86,12 @@ struct TLSPair {
     }
 
     /// Transfers bytes in both directions until none are left, in chunks of the given size.
-    mutating func run(piece: Int = .max) {
+    mutating func run(chunk: Int = .max) {
         while !toServer.isEmpty || !toClient.isEmpty {
-            let up = Array(toServer.prefix(piece))
+            let up = Array(toServer.prefix(chunk))
             toServer.removeFirst(up.count)
             if !up.isEmpty { _ = server.receive(up.rawSpan, plain: &atServer, cipher: &toClient) }
-            let down = Array(toClient.prefix(piece))
+            let down = Array(toClient.prefix(chunk))
             toClient.removeFirst(down.count)
             if !down.isEmpty { _ = client.receive(down.rawSpan, plain: &atClient, cipher: &toServer) }
         }
@@ -106,10 +106,10 @@ struct TLSPair {
 }
 
 func handshake(
-    _ client: TLSConfiguration, _ server: TLSConfiguration, host: String = "127.0.0.1", piece: Int = .max
+    _ client: TLSConfiguration, _ server: TLSConfiguration, host: String = "127.0.0.1", chunk: Int = .max
 ) throws -> TLSPair {
     var pair = TLSPair(
         try TLSContext(client).makeClientSession(host: host), try TLSContext(server).makeServerSession())
-    pair.run(piece: piece)
+    pair.run(chunk: chunk)
     return pair
 }

@@ -8,7 +8,7 @@ import TestSupport
 import Transport
 
 /// Records what the server received, so that tests can wait for it.
-final class Probe: Sendable {
+final class CallRecorder: Sendable {
     struct Counts: Sendable {
         var started = 0
         var cancelled = 0
@@ -25,39 +25,39 @@ final class Probe: Sendable {
 }
 
 /// Moves what belongs to one thread through a `@Sendable` closure that runs on that thread.
-struct OnItsThread<T>: @unchecked Sendable {
+struct TestThreadConfined<T>: @unchecked Sendable {
     let value: T
 }
 
 final class TestServer: Sendable {
     let port: Int
-    let probe: Probe
+    let probe: CallRecorder
     private let mailbox: Mailbox
-    private let server: OnItsThread<GRPCServer>
+    private let server: TestThreadConfined<HTTPServer>
     private let thread: BackgroundThread
     private let drained: BlockingQueue<Void>
 
     private struct Started: Sendable {
         var port: Int
         var mailbox: Mailbox
-        var server: OnItsThread<GRPCServer>
+        var server: TestThreadConfined<HTTPServer>
     }
 
     /// The default number of I/O threads for test servers. All tests must pass with any number; set TEST_LOOPS=1 to check.
-    static let usualLoops = Int(RealTools.environment("TEST_LOOPS") ?? "") ?? 0
+    static let usualLoops = Int(ExternalTools.environment("TEST_LOOPS") ?? "") ?? 0
 
     init(
-        _ limits: GRPCServer.Limits = GRPCServer.Limits(), loops: Int = TestServer.usualLoops, takeNew: Bool = true,
+        _ limits: HTTPServer.Limits = HTTPServer.Limits(), loops: Int = TestServer.usualLoops, takeNew: Bool = true,
         sendBufferBytes: Int32 = 0, httpToo: Bool = true, tls: (@Sendable () -> any TransportSecurity)? = nil,
-        addMethods: @escaping @Sendable (GRPCServer) -> Void = { _ in }
+        addMethods: @escaping @Sendable (HTTPServer) -> Void = { _ in }
     ) {
         let queue = BlockingQueue<Started>()
-        let probe = Probe()
+        let probe = CallRecorder()
         thread = BackgroundThread(name: "test-server") {
             do {
                 let loop = try EventLoop()
                 let router = GRPCRouter()
-                let server = GRPCServer(loop: loop, router: router, limits: limits)
+                let server = HTTPServer(loop: loop, router: router, limits: limits)
                 try server.addLoops(loops, takeNew: takeNew)
                 TestService(server: server, probe: probe).register(in: router)
                 addMethods(server)
@@ -69,7 +69,7 @@ final class TestServer: Sendable {
                     server.add(descriptor, tls: tls?())
                 }
                 queue.push(
-                    Started(port: listener.address.port, mailbox: loop.mailbox, server: OnItsThread(value: server)))
+                    Started(port: listener.address.port, mailbox: loop.mailbox, server: TestThreadConfined(value: server)))
                 loop.run()
                 listener.stop()
                 server.closeAll()
@@ -93,23 +93,23 @@ final class TestServer: Sendable {
     func waitForDrain() { _ = drained.takeAll() }
 
     /// Moves connections to I/O threads, as an overloaded server does.
-    func relieve() -> Int {
-        let answer = BlockingQueue<Int>()
-        mailbox.post { [server] in answer.push(server.value.relieve()) }
-        return answer.takeAll()![0]
+    func offloadConnections() -> Int {
+        let response = BlockingQueue<Int>()
+        mailbox.post { [server] in response.push(server.value.offloadConnections()) }
+        return response.takeAll()![0]
     }
 
     var connections: Int {
-        let answer = BlockingQueue<Int>()
-        mailbox.post { [server] in answer.push(server.value.connectionCount) }
-        return answer.takeAll()![0]
+        let response = BlockingQueue<Int>()
+        mailbox.post { [server] in response.push(server.value.connectionCount) }
+        return response.takeAll()![0]
     }
 
     /// The number of iterations of the server's loop so far.
     var turns: UInt64 {
-        let answer = BlockingQueue<UInt64>()
-        mailbox.post { [server] in answer.push(UInt64(server.value.loop.turns)) }
-        return answer.takeAll()![0]
+        let response = BlockingQueue<UInt64>()
+        mailbox.post { [server] in response.push(UInt64(server.value.loop.iterations)) }
+        return response.takeAll()![0]
     }
 
     func stop() {
@@ -119,13 +119,13 @@ final class TestServer: Sendable {
 }
 
 /// A service with every kind of call.
-final class TestService: AnswerSource {
+final class TestService: ResponseSource {
     // Kept by the handlers in the router, which the server keeps.
-    unowned let server: GRPCServer
-    let probe: Probe
+    unowned let server: HTTPServer
+    let probe: CallRecorder
     private var held: [Call] = []
 
-    init(server: GRPCServer, probe: Probe) {
+    init(server: HTTPServer, probe: CallRecorder) {
         self.server = server
         self.probe = probe
     }
@@ -150,8 +150,8 @@ final class TestService: AnswerSource {
                 output.append(7)
                 return false
             }
-            server.follow(context.call, self)
-            server.announceRest(context.call, bytes: 1)
+            server.setResponseSource(context.call, self)
+            server.setRemainingLength(context.call, bytes: 1)
         }
         router.unary("/test.Echo/Hold") { [self] context, _ in
             started()
@@ -175,27 +175,27 @@ final class TestService: AnswerSource {
             let counts = probe.counts.withLock { $0 }
             server.reply(context.call, Array("\(counts.queuedMax) \(counts.sent)".utf8))
         }
-        router.stream("/test.Echo/Expand") { [self] in Expander(self, $0.call) }
-        router.stream("/test.Echo/Sum") { [self] in Summer(self, $0.call) }
+        router.stream("/test.Echo/Expand") { [self] in RepeatingStreamHandler(self, $0.call) }
+        router.stream("/test.Echo/Sum") { [self] in ByteCountingHandler(self, $0.call) }
         router.stream("/test.Echo/Chat") { [self] context in
             started()
-            return Chatter(self, context.call)
+            return EchoStreamHandler(self, context.call)
         }
         router.http = { [self] request, call, peer in http(request, call) }
-        HealthService(server: server).register(in: router)
+        GRPCHealthService(server: server).register(in: router)
     }
 
     private func started() { probe.counts.withLock { $0.started += 1 } }
 
     /// Never sends the remainder of the response.
-    func roomAvailable() {}
+    func canSendMore() {}
 
     func cancelled(_ call: Call) { probe.counts.withLock { $0.cancelled += 1 } }
 }
 
 /// Sends the requested number of messages of a given size (eight digits, comma, eight digits), but never more than the client
 /// takes.
-private final class Expander: StreamHandler {
+private final class RepeatingStreamHandler: StreamHandler {
     private let service: TestService
     private let call: Call
     private var count = 0
@@ -214,10 +214,10 @@ private final class Expander: StreamHandler {
     func cancelled() { service.cancelled(call) }
 
     private func produce() {
-        let piece = [UInt8](repeating: 0x78, count: size)
+        let chunk = [UInt8](repeating: 0x78, count: size)
         while count > 0 {
             count -= 1
-            guard let queued = service.server.send(call, { $0.append(contentsOf: piece) }) else { return }
+            guard let queued = service.server.send(call, { $0.append(contentsOf: chunk) }) else { return }
             service.probe.counts.withLock {
                 $0.queuedMax = max($0.queuedMax, queued)
                 $0.sent += 1
@@ -229,7 +229,7 @@ private final class Expander: StreamHandler {
 }
 
 /// Counts the bytes of a client's stream, and ends it early at the message "stop".
-private final class Summer: StreamHandler {
+private final class ByteCountingHandler: StreamHandler {
     private let service: TestService
     private let call: Call
     private var bytes = 0
@@ -253,7 +253,7 @@ private final class Summer: StreamHandler {
 }
 
 /// Echoes each message.
-private final class Chatter: StreamHandler {
+private final class EchoStreamHandler: StreamHandler {
     private let service: TestService
     private let call: Call
 

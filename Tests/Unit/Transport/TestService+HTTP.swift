@@ -15,9 +15,9 @@ extension TestService {
             let lines = request.headers.map { "\($0.name): \($0.value)\n" }.sorted().joined()
             server.respond(call, status: 200, headers: text, body: Array(lines.utf8))
         case "/pieces":
-            server.startPieces(call, status: 200, headers: text)
-            for i in 0..<5 { server.sendPiece(call, Array("piece \(i)\n".utf8)) }
-            server.endPieces(call)
+            server.startChunks(call, status: 200, headers: text)
+            for i in 0..<5 { server.sendChunk(call, Array("piece \(i)\n".utf8)) }
+            server.endChunks(call)
         case "/later":
             server.loop.schedule(after: 20_000_000) { [server] in
                 server.respond(call, status: 200, headers: text, body: Array("later\n".utf8))

@@ -5,38 +5,38 @@ import Linux
 import Primitives
 
 /// A public key: `age1...`.
-package struct Recipient: Hashable, Sendable, CustomStringConvertible {
+package struct AgeRecipient: Hashable, Sendable, CustomStringConvertible {
     let key: [UInt8]
 
     init(key: [UInt8]) { self.key = key }
 
     /// Nil if the text is not a key, or is a low-order point, which would let anyone decrypt.
     package init?(_ text: String) {
-        guard let key = RecipientText.key(text), X25519.shared([UInt8](repeating: 1, count: 32), with: key) != nil else { return nil }
+        guard let key = AgeRecipientText.key(text), X25519.shared([UInt8](repeating: 1, count: 32), with: key) != nil else { return nil }
         self.key = key
     }
 
-    package var description: String { RecipientText.text(key) }
+    package var description: String { AgeRecipientText.text(key) }
 }
 
 /// A secret key: `AGE-SECRET-KEY-1...`. `description` omits the secret, so that it is not printed by accident.
 package struct AgeIdentity: Sendable, CustomStringConvertible {
     let key: [UInt8]
-    package let recipient: Recipient
+    package let recipient: AgeRecipient
 
     init(key: [UInt8]) {
         self.key = key
-        recipient = Recipient(key: X25519.publicKey(of: key))
+        recipient = AgeRecipient(key: X25519.publicKey(of: key))
     }
 
     package static func generate() -> AgeIdentity { AgeIdentity(key: SecureRandom.bytes(32)) }
 
     package init?(_ text: String) {
-        guard let key = IdentityText.key(text) else { return nil }
+        guard let key = AgeIdentityText.key(text) else { return nil }
         self.init(key: key)
     }
 
-    package var secretText: String { IdentityText.text(key) }
+    package var secretText: String { AgeIdentityText.text(key) }
     package var description: String { "identity of \(recipient)" }
 
     /// Why a file of identities cannot be used.
@@ -64,8 +64,8 @@ package struct AgeIdentity: Sendable, CustomStringConvertible {
         do throws(PKIError) { file = try PKIFile.readWithMode(path) } catch { throw .unreadable(error) }
         if file.mode & 0o077 != 0 { throw .openToOthers(path: path, mode: file.mode & 0o777) }
         let keys: [[UInt8]]
-        do throws(IdentityText.BadLine) {
-            keys = try IdentityText.keys(file: String(decoding: file.bytes, as: UTF8.self))
+        do throws(AgeIdentityText.BadLine) {
+            keys = try AgeIdentityText.keys(file: String(decoding: file.bytes, as: UTF8.self))
         } catch { throw .badLine(path: path, line: error.number) }
         if keys.isEmpty { throw .empty(path: path) }
         return keys.map { AgeIdentity(key: $0) }
@@ -105,6 +105,6 @@ enum X25519 {
 enum KeyDerivation {
     /// Derives 32 bytes with HKDF-SHA-256 (RFC 5869).
     static func key(_ secret: [UInt8], salt: [UInt8], for purpose: String) -> [UInt8] {
-        MessageCode.hmac(MessageCode.hmac(salt, secret), Array(purpose.utf8) + [1])
+        HMACSHA256.hmac(HMACSHA256.hmac(salt, secret), Array(purpose.utf8) + [1])
     }
 }

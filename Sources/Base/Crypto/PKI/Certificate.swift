@@ -145,7 +145,7 @@ import Primitives
         return length < 0 ? nil : Int(length)
     }
 
-    package var isAuthority: Bool { unsafe X509_check_ca(pointer) == 1 }
+    package var isCA: Bool { unsafe X509_check_ca(pointer) == 1 }
 
     package var publicKey: PrivateKey {
         guard let key = unsafe X509_get_pubkey(pointer) else { unreachable("a parsed certificate has a key type that OpenSSL supports") }
@@ -162,7 +162,7 @@ import Primitives
     package func isValid(forHost host: String) -> Bool {
         let flags = UInt32(X509_CHECK_FLAG_NEVER_CHECK_SUBJECT | X509_CHECK_FLAG_NO_PARTIAL_WILDCARDS)
         let bare = host.hasPrefix("[") && host.hasSuffix("]") ? String(host.dropFirst().dropLast()) : host
-        if let address = IPText.parse(bare) { return ipAddresses.contains(address) }
+        if let address = IPAddressText.parse(bare) { return ipAddresses.contains(address) }
         return unsafe X509_check_host(pointer, bare, bare.utf8.count, flags, nil) == 1
     }
 

@@ -18,12 +18,12 @@ package struct CertificateProfile: Sendable, Equatable {
     /// DNS names and IP addresses.
     package var hosts: [String] = []
     package var usages: [Usage] = [.server, .client]
-    package var isAuthority = false
+    package var isCA = false
     /// The maximum number of intermediate CAs between this one and a leaf; nil for no limit.
     package var pathLength: Int?
     /// Name constraints for a CA: the subject of every certificate it issues must begin with these organizations and units. OpenSSL
     /// enforces this. Go does not, but it still accepts the certificate because the extension is not critical.
-    package var certifiesOnly: (organizations: [String], units: [String])? {
+    package var permittedSubject: (organizations: [String], units: [String])? {
         get { constraint.map { ($0.organizations, $0.units) } }
         set { constraint = newValue.map { Constraint(organizations: $0.organizations, units: $0.units) } }
     }
@@ -36,13 +36,13 @@ package struct CertificateProfile: Sendable, Equatable {
     /// The validity begins five minutes before `now`, to allow for clock skew.
     package init(
         commonName: String = "", organizations: [String] = [], hosts: [String] = [], usages: [Usage] = [.server, .client],
-        isAuthority: Bool = false, now: Int64, validitySeconds: Int64
+        isCA: Bool = false, now: Int64, validitySeconds: Int64
     ) {
         self.commonName = commonName
         self.organizations = organizations
         self.hosts = hosts
         self.usages = usages
-        self.isAuthority = isAuthority
+        self.isCA = isCA
         notBefore = now - 300
         notAfter = now + validitySeconds
     }
@@ -66,7 +66,7 @@ package struct CertificateAuthority: Sendable {
     ) throws(PKIError) -> CertificateAuthority {
         let key = try PrivateKey.generate(kind)
         let profile = CertificateProfile(
-            commonName: name, organizations: organizations, usages: [], isAuthority: true, now: now,
+            commonName: name, organizations: organizations, usages: [], isCA: true, now: now,
             validitySeconds: validitySeconds)
         return try CertificateAuthority(certificate: Certificate.selfSigned(profile, key), key: key)
     }
@@ -162,7 +162,7 @@ enum CertificateBuilder {
             all.append((NID_ext_key_usage, profile.usages.map(\.rawValue).joined(separator: ",")))
         }
         if !profile.hosts.isEmpty { all.append((NID_subject_alt_name, try alternativeNames(profile.hosts))) }
-        if let only = profile.certifiesOnly { all.append((NID_name_constraints, nameConstraints(only.organizations, only.units))) }
+        if let only = profile.permittedSubject { all.append((NID_name_constraints, nameConstraints(only.organizations, only.units))) }
         return all
     }
 
@@ -183,12 +183,12 @@ enum CertificateBuilder {
     }
 
     private static func basicConstraints(_ profile: CertificateProfile) -> String {
-        guard profile.isAuthority else { return "critical,CA:FALSE" }
+        guard profile.isCA else { return "critical,CA:FALSE" }
         return "critical,CA:TRUE" + (profile.pathLength.map { ",pathlen:\($0)" } ?? "")
     }
 
     private static func keyUsage(_ profile: CertificateProfile) -> String {
-        profile.isAuthority
+        profile.isCA
             ? profile.usages.isEmpty
                 ? "critical,keyCertSign,cRLSign" : "critical,digitalSignature,keyEncipherment,keyCertSign,cRLSign"
             : "critical,digitalSignature,keyEncipherment"
@@ -198,8 +198,8 @@ enum CertificateBuilder {
     static func alternativeNames(_ hosts: [String]) throws(PKIError) -> String {
         var parts: [String] = []
         for host in hosts {
-            if let address = IPText.parse(host) {
-                parts.append("IP:\(IPText.format(address))")
+            if let address = IPAddressText.parse(host) {
+                parts.append("IP:\(IPAddressText.format(address))")
             } else {
                 let allowed =
                     !host.isEmpty

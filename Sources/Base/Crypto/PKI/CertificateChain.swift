@@ -5,20 +5,20 @@ import Primitives
 
 package enum CertificateChain {
     /// `chain` is the leaf followed by its intermediates. Returns the first verification error; nil if the chain is valid.
-    package static func problem(
+    package static func verificationError(
         _ chain: [Certificate], trusted: [Certificate], usages: [CertificateProfile.Usage], at time: Int64
     ) -> String? {
         guard let leaf = chain.first else { return "there is no certificate" }
         for usage in usages {
             let purpose = usage == .server ? X509_PURPOSE_SSL_SERVER : X509_PURPOSE_SSL_CLIENT
-            if let reason = problem(leaf, chain, trusted, purpose, time) {
+            if let reason = verificationError(leaf, chain, trusted, purpose, time) {
                 return usages.count > 1 ? "as a \(usage == .server ? "server" : "client"): \(reason)" : reason
             }
         }
         return nil
     }
 
-    private static func problem(
+    private static func verificationError(
         _ leaf: Certificate, _ chain: [Certificate], _ trusted: [Certificate], _ purpose: Int32, _ time: Int64
     ) -> String? {
         ERR_clear_error()
@@ -42,7 +42,7 @@ package enum CertificateChain {
         unsafe X509_VERIFY_PARAM_set_purpose(rules, purpose)
         // As in a handshake, everything in the bundle is trusted, root or not.
         unsafe X509_VERIFY_PARAM_set_flags(rules, UInt(X509_V_FLAG_PARTIAL_CHAIN))
-        guard unsafe Namesake.verify(context, purpose: purpose) != 1 else { return nil }
+        guard unsafe SelfIssuedVerifier.verify(context, purpose: purpose) != 1 else { return nil }
         let code = unsafe X509_STORE_CTX_get_error(context)
         return unsafe String(cString: X509_verify_cert_error_string(Int(code)))
     }

@@ -20,7 +20,7 @@ package enum DetachedSignature {
         return signature
     }
 
-    package static func holds(_ key: PrivateKey, _ bytes: [UInt8], _ signature: [UInt8]) -> Bool {
+    package static func isValid(_ key: PrivateKey, _ bytes: [UInt8], _ signature: [UInt8]) -> Bool {
         guard key.isEd25519, signature.count == size, let context = unsafe EVP_MD_CTX_new() else { return false }
         ERR_clear_error()
         defer {

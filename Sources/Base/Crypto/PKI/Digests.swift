@@ -4,7 +4,7 @@ import COpenSSL
 import Primitives
 
 /// HMAC-SHA-256.
-package enum MessageCode {
+package enum HMACSHA256 {
     package static func hmac(_ key: [UInt8], _ bytes: [UInt8]) -> [UInt8] {
         var code = [UInt8](repeating: 0, count: 32)
         var count: UInt32 = 0

@@ -6,13 +6,13 @@ import Linux
 import Primitives
 
 package enum FileDigest {
-    package struct Facts: Sendable, Equatable {
+    package struct Summary: Sendable, Equatable {
         /// 64 hexadecimal digits.
         package var sha256: String
         package var size: UInt64
     }
 
-    package static func of(_ path: String) throws(PKIError) -> Facts {
+    package static func of(_ path: String) throws(PKIError) -> Summary {
         let digest = SHA256Digest()
         var size: UInt64 = 0
         do throws(SystemError) {
@@ -22,6 +22,6 @@ package enum FileDigest {
                 size += UInt64(chunk.count)
             }
         } catch { throw .file(error) }
-        return Facts(sha256: Hexadecimal.encode(digest.finish()), size: size)
+        return Summary(sha256: Hexadecimal.encode(digest.finish()), size: size)
     }
 }

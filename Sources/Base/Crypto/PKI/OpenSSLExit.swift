@@ -5,7 +5,7 @@ import COpenSSL
 
 package enum OpenSSLExit {
     /// Must be called before anything else uses OpenSSL.
-    package static func leavesAllAsItIs() {
+    package static func disableCleanup() {
         _ = OPENSSL_init_crypto(UInt64(OPENSSL_INIT_NO_ATEXIT), nil)
     }
 }

@@ -53,13 +53,13 @@ package struct RevocationList: Sendable, Equatable {
     }
 
     static func create(
-        _ authority: CertificateAuthority, _ serials: [[UInt8]], number: UInt64, now: Int64, validitySeconds: Int64
+        _ ca: CertificateAuthority, _ serials: [[UInt8]], number: UInt64, now: Int64, validitySeconds: Int64
     ) throws(PKIError) -> RevocationList {
         ERR_clear_error()
         let list = unsafe X509_CRL_new()!
         defer { unsafe X509_CRL_free(list) }
         unsafe X509_CRL_set_version(list, 1)
-        unsafe X509_CRL_set_issuer_name(list, X509_get_subject_name(authority.certificate.pointer))
+        unsafe X509_CRL_set_issuer_name(list, X509_get_subject_name(ca.certificate.pointer))
         let time = unsafe ASN1_TIME_set(nil, Int(now))
         defer { unsafe ASN1_TIME_free(time) }
         unsafe X509_CRL_set1_lastUpdate(list, time)
@@ -79,7 +79,7 @@ package struct RevocationList: Sendable, Equatable {
         unsafe ASN1_INTEGER_set_uint64(crlNumber, number)
         unsafe X509_CRL_add1_ext_i2d(list, NID_crl_number, crlNumber, 0, 0)
         unsafe X509_CRL_sort(list)
-        guard unsafe X509_CRL_sign(list, authority.key.pointer, CertificateBuilder.digest(for: authority.key)) > 0 else {
+        guard unsafe X509_CRL_sign(list, ca.key.pointer, CertificateBuilder.digest(for: ca.key)) > 0 else {
             throw .library(what: "cannot sign a revocation list", reason: OpenSSLErrors.take())
         }
         return unsafe RevocationList(list)

@@ -13,14 +13,14 @@ package struct SelfSignedFiles: Equatable, Sendable {
     /// valid for 365 days times `years`. Clients do not verify this certificate, so it keeps working after it has expired. `hosts`
     /// only matters to clients that use it as their CA.
     package static func ensure(
-        in folder: String, hosts: [String], years: UInt, isPeer: Bool, now: Int64
+        in directory: String, hosts: [String], years: UInt, isPeer: Bool, now: Int64
     ) throws(PKIError) -> SelfSignedFiles {
-        let files = SelfSignedFiles(certificate: folder + "/cert.pem", key: folder + "/key.pem")
+        let files = SelfSignedFiles(certificate: directory + "/cert.pem", key: directory + "/key.pem")
         if FileSystem.exists(files.certificate) && FileSystem.exists(files.key) { return files }
         guard years > 0 else {
             throw .library(what: "selfSignedCertValidity is invalid", reason: "it should be greater than 0")
         }
-        try PKIFile.makeDirectories(folder)
+        try PKIFile.makeDirectories(directory)
         let key = try PrivateKey.generate(.p521)
         // Members also present this certificate when they connect to peers, so it must be valid for both roles.
         var profile = CertificateProfile(

@@ -17,12 +17,12 @@ package struct ResponseHeaderTemplate: Sendable {
     }
 
     /// Appends the header as field 1 of a response.
-    package func append(to answer: inout Bytes, revision: Int64, raftTerm: UInt64) {
+    package func append(to response: inout Bytes, revision: Int64, raftTerm: UInt64) {
         let revision = UInt64(bitPattern: revision)
         let length = length(revision: Int64(bitPattern: revision), raftTerm: raftTerm)
         // Four fields of at most 11 bytes each, so the length fits into one byte.
         invariant(length < 0x80, "a header of \(length) bytes")
-        answer.append(addingCapacity: length + 2) { output in
+        response.append(addingCapacity: length + 2) { output in
             output.append(0x0a)
             output.append(UInt8(truncatingIfNeeded: length))
             for i in ids.indices { output.append(ids[i]) }

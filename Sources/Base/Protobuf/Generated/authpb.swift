@@ -35,12 +35,12 @@ package struct UserAddOptions: WireMessage {
 package struct User: WireMessage {
     package var name: Bytes = []
     package var password: Bytes = []
-    package var roles: [AnyText] = []
+    package var roles: [ByteString] = []
     package var options: UserAddOptions? = nil
 
     package init() {}
     package init(
-        name: Bytes = [], password: Bytes = [], roles: [AnyText] = [], options: UserAddOptions? = nil
+        name: Bytes = [], password: Bytes = [], roles: [ByteString] = [], options: UserAddOptions? = nil
     ) {
         self.name = name
         self.password = password

@@ -42,12 +42,12 @@ package struct AuthStatusRequest: WireMessage {
 }
 
 package struct AuthenticateRequest: WireMessage {
-    package var name: AnyText = ""
-    package var password: AnyText = ""
+    package var name: ByteString = ""
+    package var password: ByteString = ""
 
     package init() {}
     package init(
-        name: AnyText = "", password: AnyText = ""
+        name: ByteString = "", password: ByteString = ""
     ) {
         self.name = name
         self.password = password
@@ -77,14 +77,14 @@ package struct AuthenticateRequest: WireMessage {
 }
 
 package struct AuthUserAddRequest: WireMessage {
-    package var name: AnyText = ""
-    package var password: AnyText = ""
+    package var name: ByteString = ""
+    package var password: ByteString = ""
     package var options: UserAddOptions? = nil
-    package var hashedPassword: AnyText = ""
+    package var hashedPassword: ByteString = ""
 
     package init() {}
     package init(
-        name: AnyText = "", password: AnyText = "", options: UserAddOptions? = nil, hashedPassword: AnyText = ""
+        name: ByteString = "", password: ByteString = "", options: UserAddOptions? = nil, hashedPassword: ByteString = ""
     ) {
         self.name = name
         self.password = password
@@ -122,11 +122,11 @@ package struct AuthUserAddRequest: WireMessage {
 }
 
 package struct AuthUserGetRequest: WireMessage {
-    package var name: AnyText = ""
+    package var name: ByteString = ""
 
     package init() {}
     package init(
-        name: AnyText = ""
+        name: ByteString = ""
     ) {
         self.name = name
     }
@@ -152,11 +152,11 @@ package struct AuthUserGetRequest: WireMessage {
 }
 
 package struct AuthUserDeleteRequest: WireMessage {
-    package var name: AnyText = ""
+    package var name: ByteString = ""
 
     package init() {}
     package init(
-        name: AnyText = ""
+        name: ByteString = ""
     ) {
         self.name = name
     }
@@ -182,13 +182,13 @@ package struct AuthUserDeleteRequest: WireMessage {
 }
 
 package struct AuthUserChangePasswordRequest: WireMessage {
-    package var name: AnyText = ""
-    package var password: AnyText = ""
-    package var hashedPassword: AnyText = ""
+    package var name: ByteString = ""
+    package var password: ByteString = ""
+    package var hashedPassword: ByteString = ""
 
     package init() {}
     package init(
-        name: AnyText = "", password: AnyText = "", hashedPassword: AnyText = ""
+        name: ByteString = "", password: ByteString = "", hashedPassword: ByteString = ""
     ) {
         self.name = name
         self.password = password
@@ -222,12 +222,12 @@ package struct AuthUserChangePasswordRequest: WireMessage {
 }
 
 package struct AuthUserGrantRoleRequest: WireMessage {
-    package var user: AnyText = ""
-    package var role: AnyText = ""
+    package var user: ByteString = ""
+    package var role: ByteString = ""
 
     package init() {}
     package init(
-        user: AnyText = "", role: AnyText = ""
+        user: ByteString = "", role: ByteString = ""
     ) {
         self.user = user
         self.role = role
@@ -257,12 +257,12 @@ package struct AuthUserGrantRoleRequest: WireMessage {
 }
 
 package struct AuthUserRevokeRoleRequest: WireMessage {
-    package var name: AnyText = ""
-    package var role: AnyText = ""
+    package var name: ByteString = ""
+    package var role: ByteString = ""
 
     package init() {}
     package init(
-        name: AnyText = "", role: AnyText = ""
+        name: ByteString = "", role: ByteString = ""
     ) {
         self.name = name
         self.role = role
@@ -292,11 +292,11 @@ package struct AuthUserRevokeRoleRequest: WireMessage {
 }
 
 package struct AuthRoleAddRequest: WireMessage {
-    package var name: AnyText = ""
+    package var name: ByteString = ""
 
     package init() {}
     package init(
-        name: AnyText = ""
+        name: ByteString = ""
     ) {
         self.name = name
     }
@@ -322,11 +322,11 @@ package struct AuthRoleAddRequest: WireMessage {
 }
 
 package struct AuthRoleGetRequest: WireMessage {
-    package var role: AnyText = ""
+    package var role: ByteString = ""
 
     package init() {}
     package init(
-        role: AnyText = ""
+        role: ByteString = ""
     ) {
         self.role = role
     }
@@ -378,11 +378,11 @@ package struct AuthRoleListRequest: WireMessage {
 }
 
 package struct AuthRoleDeleteRequest: WireMessage {
-    package var role: AnyText = ""
+    package var role: ByteString = ""
 
     package init() {}
     package init(
-        role: AnyText = ""
+        role: ByteString = ""
     ) {
         self.role = role
     }
@@ -408,12 +408,12 @@ package struct AuthRoleDeleteRequest: WireMessage {
 }
 
 package struct AuthRoleGrantPermissionRequest: WireMessage {
-    package var name: AnyText = ""
+    package var name: ByteString = ""
     package var perm: Permission? = nil
 
     package init() {}
     package init(
-        name: AnyText = "", perm: Permission? = nil
+        name: ByteString = "", perm: Permission? = nil
     ) {
         self.name = name
         self.perm = perm
@@ -443,13 +443,13 @@ package struct AuthRoleGrantPermissionRequest: WireMessage {
 }
 
 package struct AuthRoleRevokePermissionRequest: WireMessage {
-    package var role: AnyText = ""
+    package var role: ByteString = ""
     package var key: Bytes = []
     package var rangeEnd: Bytes = []
 
     package init() {}
     package init(
-        role: AnyText = "", key: Bytes = [], rangeEnd: Bytes = []
+        role: ByteString = "", key: Bytes = [], rangeEnd: Bytes = []
     ) {
         self.role = role
         self.key = key
@@ -649,11 +649,11 @@ package struct AuthUserAddResponse: WireMessage {
 
 package struct AuthUserGetResponse: WireMessage {
     package var header: ResponseHeader? = nil
-    package var roles: [AnyText] = []
+    package var roles: [ByteString] = []
 
     package init() {}
     package init(
-        header: ResponseHeader? = nil, roles: [AnyText] = []
+        header: ResponseHeader? = nil, roles: [ByteString] = []
     ) {
         self.header = header
         self.roles = roles
@@ -869,11 +869,11 @@ package struct AuthRoleGetResponse: WireMessage {
 
 package struct AuthRoleListResponse: WireMessage {
     package var header: ResponseHeader? = nil
-    package var roles: [AnyText] = []
+    package var roles: [ByteString] = []
 
     package init() {}
     package init(
-        header: ResponseHeader? = nil, roles: [AnyText] = []
+        header: ResponseHeader? = nil, roles: [ByteString] = []
     ) {
         self.header = header
         self.roles = roles
@@ -904,11 +904,11 @@ package struct AuthRoleListResponse: WireMessage {
 
 package struct AuthUserListResponse: WireMessage {
     package var header: ResponseHeader? = nil
-    package var users: [AnyText] = []
+    package var users: [ByteString] = []
 
     package init() {}
     package init(
-        header: ResponseHeader? = nil, users: [AnyText] = []
+        header: ResponseHeader? = nil, users: [ByteString] = []
     ) {
         self.header = header
         self.users = users

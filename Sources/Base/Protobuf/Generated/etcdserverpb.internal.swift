@@ -4,12 +4,12 @@ import Primitives
 
 package struct RequestHeader: WireMessage {
     package var id: UInt64 = 0
-    package var username: AnyText = ""
+    package var username: ByteString = ""
     package var authRevision: UInt64 = 0
 
     package init() {}
     package init(
-        id: UInt64 = 0, username: AnyText = "", authRevision: UInt64 = 0
+        id: UInt64 = 0, username: ByteString = "", authRevision: UInt64 = 0
     ) {
         self.id = id
         self.username = username
@@ -75,13 +75,13 @@ package struct RequestHeaderView: ~Escapable {
 }
 
 package struct InternalAuthenticateRequest: WireMessage {
-    package var name: AnyText = ""
-    package var password: AnyText = ""
+    package var name: ByteString = ""
+    package var password: ByteString = ""
     package var simpleToken: String = ""
 
     package init() {}
     package init(
-        name: AnyText = "", password: AnyText = "", simpleToken: String = ""
+        name: ByteString = "", password: ByteString = "", simpleToken: String = ""
     ) {
         self.name = name
         self.password = password

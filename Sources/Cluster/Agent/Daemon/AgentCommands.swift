@@ -8,9 +8,9 @@ import Planner
 
 package enum AgentCommands {
     /// `refusal`: why the server would refuse a configuration file.
-    package static func all(refusal: @escaping @Sendable ([UInt8]) -> String?) -> [Verb] {
+    package static func all(refusal: @escaping @Sendable ([UInt8]) -> String?) -> [Subcommand] {
         [
-            Verb(
+            Subcommand(
                 Command(
                     "agent", "", "run the per-host daemon that manages members and executes operations",
                     description: "To give a host its agent's identity, run `covey enroll` on the operator's machine.",
@@ -22,21 +22,21 @@ package enum AgentCommands {
                             choices: ["systemd", "processes"]),
                         Option(
                             "metrics", .text,
-                            "HOST:PORT to serve /metrics on. Default: the host's address and port \(HostPage.port); or off."),
+                            "HOST:PORT to serve /metrics on. Default: the host's address and port \(HostMetrics.port); or off."),
                         Option(
                             "status-page", .text,
                             "HOST:PORT to serve the status page on, or off. Remote access needs an operator certificate. "
-                                + "Default: 127.0.0.1:\(HostPage.browserPort)."),
+                                + "Default: 127.0.0.1:\(HostMetrics.browserPort)."),
                         Option(
                             "inventory", .text,
                             "Inventory file to reconcile automatically once all hosts have the same one, or off. Default: "
-                                + "\(HostInventory.usualPath)."),
+                                + "\(InventoryWatcher.defaultPath)."),
                         Option("soak", .duration, default: "30s", "How long to wait after restarting each member."),
                     ]),
-                verbs: [join, release], hasAnswer: false
+                verbs: [join, release], supportsJSON: false
             ) { typed in
                 let values = typed.values
-                return AgentProgram.run(
+                return AgentDaemon.run(
                     .init(
                         root: values.text("root"), supervisor: values.text("supervisor"), metrics: values.text("metrics"),
                         page: values.text("status-page"), inventory: values.text("inventory"), soak: .nanoseconds(values.duration("soak")),
@@ -46,19 +46,19 @@ package enum AgentCommands {
         ]
     }
 
-    private static let backups = Verb(
+    private static let backups = Subcommand(
         Command(
-            BackupWorker.word, "CLUSTER", "take a cluster's backups on this host (started by the agent)",
+            BackupWorker.subcommandName, "CLUSTER", "take a cluster's backups on this host (started by the agent)",
             options: [root, Option("parent", .integer(bits: 32), default: "0", "Exit when this process exits (PID).")], hidden: true),
-        hasAnswer: false
+        supportsJSON: false
     ) { typed in
-        BackupWorker(folders: AgentFolders(root: typed.values.text("root")), cluster: typed.words.first ?? "").run(
+        BackupWorker(directories: AgentPaths(root: typed.values.text("root")), cluster: typed.arguments.first ?? "").run(
             parent: Int32(clamping: typed.values.integer("parent")))
     }
 
     private static let root = Option("root", .text, "Root directory to prefix all paths with (for tests).")
 
-    private static let join = Verb(
+    private static let join = Subcommand(
         Command(
             "join", "", "enroll this host's agent, using the command that `covey enroll --token` printed",
             options: [
@@ -74,16 +74,16 @@ package enum AgentCommands {
         var token = values.text("token")
         if token == "-" {
             // Without input there is no token, and the operator's machine will say so.
-            token = String(decoding: (try? StandardInput.read()) ?? [], as: UTF8.self)
+            token = String(decoding: (try? TerminalInput.read()) ?? [], as: UTF8.self)
             token = String(token.prefix { !$0.isWhitespace })
         }
-        return TokenJoin(
-            folders: AgentFolders(root: values.text("root")), server: values.text("server"), host: values.text("host"),
+        return TokenJoinCommand(
+            directories: AgentPaths(root: values.text("root")), server: values.text("server"), host: values.text("host"),
             token: token, pin: values.text("ca-pin"), release: values.text("release")
         ).run()
     }
 
-    private static let release = Verb(
+    private static let release = Subcommand(
         Command(
             "release", "", "print a one-time token that lets this host be enrolled with another CA",
             description: """
@@ -91,13 +91,15 @@ package enum AgentCommands {
                 Use this command if that CA has been lost.
                 """,
             options: [root])
-    ) { typed in Allegiance(AgentFolders(root: typed.values.text("root"))).release() }
+    ) { typed in TrustAnchorPin(AgentPaths(root: typed.values.text("root"))).release() }
 
     /// What `covey enroll` and `covey adopt` run on a host over ssh: no command for people. Nil for other words.
-    package static func enrolment(_ words: [String]) -> Int32? {
+    package static func runInternalCommand(_ words: [String]) -> Int32? {
         let root = ChildProcess.environment.first { $0.hasPrefix("COVEY_AGENT_ROOT=") }?.dropFirst(17) ?? ""
-        if words.starts(with: ["agent", "adopt"]) { return AdoptedHost(folders: AgentFolders(root: String(root))).run(words.last ?? "") }
+        if words.starts(with: ["agent", "adopt"]) {
+            return AdoptionHostCommand(directories: AgentPaths(root: String(root))).run(words.last ?? "")
+        }
         guard words.starts(with: ["agent", "join", "request"]) || words.starts(with: ["agent", "join", "install"]) else { return nil }
-        return JoinCommand(folders: AgentFolders(root: String(root))).run(words[2])
+        return JoinCommand(directories: AgentPaths(root: String(root))).run(words[2])
     }
 }

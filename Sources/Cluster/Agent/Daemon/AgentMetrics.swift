@@ -13,7 +13,7 @@ import Protobuf
 import Telemetry
 
 /// One cluster at one moment, as this host's agent sees it.
-struct ClusterSight: Sendable {
+struct ClusterObservation: Sendable {
     var cluster: String
     /// Monotonic nanoseconds.
     var at: UInt64
@@ -26,12 +26,12 @@ struct ClusterSight: Sendable {
     /// Nanoseconds within which 99 of 100 syncs of this host's member ended in the last minute; nil when there were too few.
     var syncTime: UInt64?
     /// Problems of this host's member and of its files.
-    var troubles: [Trouble] = []
+    var findings: [HealthProblem] = []
     var differences = 0
     /// Nil when no backups are taken.
     var backup: BackupAge?
     /// The file system with the data of this host's member.
-    var disk: DiskRoom?
+    var disk: DiskCapacity?
 
     /// For STATUS=.
     var text: String {
@@ -41,13 +41,13 @@ struct ClusterSight: Sendable {
     /// What is wrong here, also for STATUS=; empty when nothing is.
     var warning: String {
         let differs = differences > 0 ? ["differs from the inventory: covey apply"] : []
-        return (troubles.map { $0.text.uppercased() } + differs).joined(separator: ", ")
+        return (findings.map { $0.text.uppercased() } + differs).joined(separator: ", ")
     }
 }
 
 final class AgentMetrics: Sendable {
     private let registry = MetricsRegistry()
-    private let sights = Mutex<[String: ClusterSight]>([:])
+    private let observations = Mutex<[String: ClusterObservation]>([:])
     private let agentCertificateLeft = Mutex<Int64>(0)
     private let clock: @Sendable () -> (monotonic: UInt64, wall: Int64)
 
@@ -61,7 +61,7 @@ final class AgentMetrics: Sendable {
     ) {
         self.clock = clock
         registry.gauges("covey_agent_info", "Always 1. The labels give the agent's version and host.", ["host", "version"])(
-            host, ProgramVersion.covey
+            host, ReleaseVersion.covey
         ).set(1.0)
         registry.read("covey_agent_certificate_seconds_left", "Remaining validity of the agent's own certificate.") {
             [unowned self] in [.init(Double(agentCertificateLeft.withLock { $0 }))]
@@ -72,21 +72,21 @@ final class AgentMetrics: Sendable {
         declareOperation()
     }
 
-    func saw(_ sight: ClusterSight) { sights.withLock { $0[sight.cluster] = sight } }
-    func sawAgentCertificate(secondsLeft: Int64) { agentCertificateLeft.withLock { $0 = secondsLeft } }
+    func record(_ sight: ClusterObservation) { observations.withLock { $0[sight.cluster] = sight } }
+    func recordAgentCertificate(secondsLeft: Int64) { agentCertificateLeft.withLock { $0 = secondsLeft } }
     /// Removes clusters without a member on this host.
-    func keep(_ clusters: [String]) { sights.withLock { all in all = all.filter { clusters.contains($0.key) } } }
-    func sight(_ cluster: String) -> ClusterSight? { sights.withLock { $0[cluster] } }
+    func retainClusters(_ clusters: [String]) { observations.withLock { all in all = all.filter { clusters.contains($0.key) } } }
+    func observation(_ cluster: String) -> ClusterObservation? { observations.withLock { $0[cluster] } }
 
     var text: String { String(decoding: registry.exposition(), as: UTF8.self) }
 
     // MARK: Families
 
     private func each(
-        _ name: String, _ help: String, type: String = "gauge", _ value: @escaping @Sendable (ClusterSight) -> Double?
+        _ name: String, _ help: String, type: String = "gauge", _ value: @escaping @Sendable (ClusterObservation) -> Double?
     ) {
         registry.read(name, help, type: type) { [unowned self] in
-            sights.withLock { $0 }.values.sorted { $0.cluster < $1.cluster }.compactMap { sight in
+            observations.withLock { $0 }.values.sorted { $0.cluster < $1.cluster }.compactMap { sight in
                 value(sight).map { .init($0, [("cluster", sight.cluster)]) }
             }
         }
@@ -125,26 +125,26 @@ final class AgentMetrics: Sendable {
             Double($0.unit.restarts)
         }
         each(
-            HostPage.syncFamily, "Member's WAL fsync latency, p99 over the last minute. Absent if there were too few samples."
+            HostMetrics.syncFamily, "Member's WAL fsync latency, p99 over the last minute. Absent if there were too few samples."
         ) { $0.syncTime.map { Double($0) / 1e9 } }
-        each(HostPage.differenceFamily, "Number of differences between this host and the inventory.") { Double($0.differences) }
-        registry.read(HostPage.troubleFamily, "1 while the labeled problem affects this host's member.") { [unowned self] in
-            sights.withLock { $0 }.values.sorted { $0.cluster < $1.cluster }.flatMap { sight in
-                Trouble.allCases.map {
-                    .init(sight.troubles.contains($0) ? 1 : 0, [("cluster", sight.cluster), ("trouble", $0.rawValue)])
+        each(HostMetrics.differenceFamily, "Number of differences between this host and the inventory.") { Double($0.differences) }
+        registry.read(HostMetrics.troubleFamily, "1 while the labeled problem affects this host's member.") { [unowned self] in
+            observations.withLock { $0 }.values.sorted { $0.cluster < $1.cluster }.flatMap { sight in
+                HealthProblem.allCases.map {
+                    .init(sight.findings.contains($0) ? 1 : 0, [("cluster", sight.cluster), ("trouble", $0.rawValue)])
                 }
             }
         }
-        each(HostPage.diskFreeFamily, "Free space on the file system with the data of this host's member.") {
+        each(HostMetrics.diskFreeFamily, "Free space on the file system with the data of this host's member.") {
             $0.disk.map { Double($0.freeBytes) }
         }
-        each(HostPage.diskSizeFamily, "Size of the file system with the data of this host's member.") {
+        each(HostMetrics.diskSizeFamily, "Size of the file system with the data of this host's member.") {
             $0.disk.map { Double($0.sizeBytes) }
         }
         registry.read(
-            HostPage.certificateFamily, "Remaining validity of the certificates of this host's member."
+            HostMetrics.certificateFamily, "Remaining validity of the certificates of this host's member."
         ) { [unowned self] in
-            sights.withLock { $0 }.values.sorted { $0.cluster < $1.cluster }.flatMap { sight in
+            observations.withLock { $0 }.values.sorted { $0.cluster < $1.cluster }.flatMap { sight in
                 sight.certificates.sorted { $0.key < $1.key }.map {
                     .init(Double($0.value), [("cluster", sight.cluster), ("certificate", $0.key)])
                 }
@@ -152,7 +152,7 @@ final class AgentMetrics: Sendable {
         }
         registry.read("covey_member_lag_entries", "Number of Raft entries by which each member lags behind the most advanced one.") {
             [unowned self] in
-            sights.withLock { $0 }.values.sorted { $0.cluster < $1.cluster }.flatMap { sight in
+            observations.withLock { $0 }.values.sorted { $0.cluster < $1.cluster }.flatMap { sight in
                 (sight.report?.rows ?? []).compactMap { row in
                     row.isMember
                         ? row.lag.map { .init(Double($0), [("cluster", sight.cluster), ("member", row.host.name)]) }

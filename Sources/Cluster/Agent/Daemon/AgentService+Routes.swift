@@ -7,30 +7,32 @@ import Transport
 extension AgentService {
     func routeStepsAndQueries() {
         let router = server.router
-        for step in HostSteps.all { serve(step, router) }
-        for step in HostSteps.long { serve(step, router) }
-        for question in HostQuestions.all { serve(question, router) }
+        for step in HostStepRegistry.all { serve(step, router) }
+        for step in HostStepRegistry.long { serve(step, router) }
+        for request in AgentQueryRegistry.all { serve(request, router) }
     }
 
     private func serve<Step: HostStep>(_ step: Step.Type, _ router: GRPCRouter) {
         router.unary(Step.method.path) { [unowned self] context, message in
-            guard let request = admit(context, message, Step.Request.self, forAgents: Step.isForConductors) else { return }
+            guard let request = authorizeAndDecode(context, message, Step.Request.self, forAgents: Step.allowsCoordinators) else { return }
             let caller = context.peer.commonName ?? ""
-            run(context) { keeper throws(GRPCStatus) in try keeper.carryOut(step, request, by: caller) }
+            run(context) { keeper throws(GRPCStatus) in try keeper.runStep(step, request, by: caller) }
         }
     }
 
-    private func serve<Step: LongHostStep>(_ step: Step.Type, _ router: GRPCRouter) {
+    private func serve<Step: LongRunningStep>(_ step: Step.Type, _ router: GRPCRouter) {
         router.unary(Step.method.path) { [unowned self] context, message in
-            guard let request = admit(context, message, Step.Request.self, forAgents: Step.isForConductors) else { return }
-            answer(context) { agent, caller throws(GRPCStatus) in try await agent.carryOut(step, request, by: caller) }
+            guard let request = authorizeAndDecode(context, message, Step.Request.self, forAgents: Step.allowsCoordinators) else { return }
+            respondAsync(context) { agent, caller throws(GRPCStatus) in try await agent.runLongStep(step, request, by: caller) }
         }
     }
 
-    private func serve<Question: HostQuestion>(_ type: Question.Type, _ router: GRPCRouter) {
-        router.unary(Question.method.path) { [unowned self] context, message in
-            guard let question = admit(context, message, Question.Question.self, forAgents: Question.isForAgents) else { return }
-            answer(context) { agent, caller throws(GRPCStatus) in try await Question.answer(question, caller, agent) }
+    private func serve<Request: AgentQuery>(_ type: Request.Type, _ router: GRPCRouter) {
+        router.unary(Request.method.path) { [unowned self] context, message in
+            guard let request = authorizeAndDecode(context, message, Request.Request.self, forAgents: Request.allowsAgentCallers) else {
+                return
+            }
+            respondAsync(context) { agent, caller throws(GRPCStatus) in try await Request.respond(request, caller, agent) }
         }
     }
 }

@@ -1,6 +1,6 @@
 // `covey agent join` gives a host's agent its identity. `covey enroll`, on the operator's machine, runs it twice over ssh: first to
 // create a key and return a request, then to deliver the certificate. The key never leaves the host. Input comes through standard
-// input, never on a command line that others can see. With a token it is typed on the host itself, see TokenJoin.
+// input, never on a command line that others can see. With a token it is typed on the host itself, see TokenJoinCommand.
 
 import Certificates
 import Crypto
@@ -14,13 +14,13 @@ import Primitives
 import Systemd
 
 struct JoinCommand {
-    let folders: AgentFolders
+    let directories: AgentPaths
 
     struct Refused: Error, CustomStringConvertible { var description: String }
 
     func run(_ phase: String) -> Int32 {
         do {
-            let input = try JSONValue(parsing: StandardInput.read())
+            let input = try JSONValue(parsing: TerminalInput.read())
             switch phase {
             case "request": Output.data(try request(input).text() + "\n")
             case "install": Output.data(try install(input).text() + "\n")
@@ -33,35 +33,35 @@ struct JoinCommand {
         }
     }
 
-    private var pendingKey: String { folders.pendingKey }
-    private var pendingHost: String { folders.identity + "/host.json.pending" }
+    private var pendingKey: String { directories.pendingKey }
+    private var pendingHost: String { directories.identity + "/host.json.pending" }
 
     private func request(_ input: JSONValue) throws -> JSONValue {
         guard let host = HostRecord(input) else { throw Refused(description: "the request names no host") }
         // A refusal is reported before anything is made, here or on the operator's machine. The check that counts is repeated when
         // the identity arrives.
-        try Allegiance(folders).check(pin: input["pin"]?.string ?? "", release: input["release"]?.string ?? "")
+        try TrustAnchorPin(directories).check(pin: input["pin"]?.string ?? "", release: input["release"]?.string ?? "")
         let pem = try prepare(host.name)
-        try notePending(host)
+        try savePendingHost(host)
         return .object([.init("request", .string(pem))])
     }
 
-    func notePending(_ host: HostRecord) throws(PKIError) {
+    func savePendingHost(_ host: HostRecord) throws(PKIError) {
         try PKIFile.write(Array(host.json.text().utf8), to: pendingHost, mode: 0o644)
     }
 
     /// Makes a key, and returns the request to certify it, in PEM form.
     func prepare(_ name: String) throws -> String {
         guard isPlainName(name) else { throw Refused(description: "\"\(name)\" is not a valid name for a host") }
-        if let bytes = try? FileSystem.read(folders.hostFile), let json = try? JSONValue(parsing: bytes),
-            let old = HostRecord(json), old.name != name, !isElsewhere(old.address)
+        if let bytes = try? FileSystem.read(directories.hostFile), let json = try? JSONValue(parsing: bytes),
+            let old = HostRecord(json), old.name != name, !isForeignAddress(old.address)
         {
             throw Refused(
                 description: "this host is already enrolled as \(old.name), not \(name). Hosts cannot be renamed: use \(old.name) in the "
                     + "inventory")
         }
-        try FileSystem.makeDirectories(folders.identity, mode: 0o755)
-        guard unsafe chmod(folders.identity, 0o700) == 0 else { throw SystemError("chmod", folders.identity) }
+        try FileSystem.makeDirectories(directories.identity, mode: 0o755)
+        guard unsafe chmod(directories.identity, 0o700) == 0 else { throw SystemError("chmod", directories.identity) }
         let key = try PrivateKey.generate()
         try FileSystem.write(key.pem, to: pendingKey, mode: 0o600)
         let csr = try SigningRequest.create(key: key, commonName: "agent:\(name)")
@@ -69,37 +69,37 @@ struct JoinCommand {
     }
 
     /// An identity with another host's address was copied from there, and is replaced. Of a name nobody can tell.
-    private func isElsewhere(_ address: String) -> Bool {
+    private func isForeignAddress(_ address: String) -> Bool {
         SocketAddress.literal(host: address, port: "0") != nil && !Socket.isOfThisHost(address)
     }
 
     private func install(_ input: JSONValue) throws -> JSONValue {
-        guard let certificate = input["certificate"]?.string, let authority = input["authority"]?.string,
+        guard let certificate = input["certificate"]?.string, let ca = input["authority"]?.string,
             let pin = input["pin"]?.string
         else { throw Refused(description: "the request contains no certificate") }
-        let isStarted = try take(
-            certificate: Array(certificate.utf8), authority: Array(authority.utf8), pin: pin, release: input["release"]?.string ?? "")
+        let isStarted = try installCertificate(
+            certificate: Array(certificate.utf8), ca: Array(ca.utf8), pin: pin, release: input["release"]?.string ?? "")
         return .object([.init("started", .string(isStarted ? "systemd" : "no"))])
     }
 
     /// Returns true when the agent was started with it.
-    func take(certificate: [UInt8], authority: [UInt8], pin: String, release: String) throws -> Bool {
-        let ca = try Certificate.chain(pem: authority, source: "CA certificate")
-        guard AuthorityPin.matches(pin, ca[0]) else {
+    func installCertificate(certificate: [UInt8], ca issuingCA: [UInt8], pin: String, release: String) throws -> Bool {
+        let ca = try Certificate.chain(pem: issuingCA, source: "CA certificate")
+        guard CAFingerprint.matches(pin, ca[0]) else {
             throw Refused(description: "the CA does not match the expected fingerprint (\(pin.prefix(16)))")
         }
         let leaf = try Certificate.chain(pem: certificate, source: "certificate")[0]
         guard leaf.belongs(to: try PrivateKey.load(pendingKey)) else {
             throw Refused(description: "the certificate does not match the key generated on this host")
         }
-        try Allegiance(folders).change(to: ca[0], release: release)
-        try FileSystem.write(authority, to: folders.authority, mode: 0o644)
-        try FileSystem.write(certificate, to: folders.certificate, mode: 0o644)
-        for (from, to) in [(pendingKey, folders.key), (pendingHost, folders.hostFile)] {
+        try TrustAnchorPin(directories).repin(to: ca[0], release: release)
+        try FileSystem.write(issuingCA, to: directories.ca, mode: 0o644)
+        try FileSystem.write(certificate, to: directories.certificate, mode: 0o644)
+        for (from, to) in [(pendingKey, directories.key), (pendingHost, directories.hostFile)] {
             guard unsafe rename(from, to) == 0 else { throw SystemError("rename", from) }
         }
-        try FileSystem.syncParent(of: folders.key)
-        guard SystemBus.isPresent && folders.root.isEmpty else { return false }
+        try FileSystem.syncParent(of: directories.key)
+        guard SystemBus.isPresent && directories.root.isEmpty else { return false }
         let bus = try SystemBus()
         try bus.enable("covey-agent.service")
         try bus.reload()

@@ -6,23 +6,23 @@ import JSON
 import Planner
 
 /// Which authorities this host trusts in one role, and which one issued its certificates.
-enum TrustedAuthorities: OrderedQuestion {
-    typealias Order = TrustQuestion
+enum TrustedCAsHandler: JSONCommandQuery {
+    typealias Order = TrustedCAsQuery
 
     static func facts(
-        _ order: TrustQuestion, of cluster: String, _ caller: AuditCaller, _ agent: AgentService
+        _ order: TrustedCAsQuery, of cluster: String, _ caller: AuditCaller, _ agent: AgentService
     ) async throws(GRPCStatus) -> JSONValue {
         try await agent.host(as: caller) { keeper throws(GRPCStatus) in try keeper.trust(order.role, cluster).json }
     }
 }
 
 /// The program that the member ran before.
-enum FormerPrograms: OrderedQuestion {
-    typealias Order = FormerProgram
+enum PreviousReleaseQuery: JSONCommandQuery {
+    typealias Order = RollbackTargetQuery
 
     static func facts(
-        _ order: FormerProgram, of cluster: String, _ caller: AuditCaller, _ agent: AgentService
+        _ order: RollbackTargetQuery, of cluster: String, _ caller: AuditCaller, _ agent: AgentService
     ) async throws(GRPCStatus) -> JSONValue {
-        try await agent.host(as: caller) { keeper in .string(keeper.cluster(cluster).program.formerSlot() ?? "") }
+        try await agent.host(as: caller) { keeper in .string(keeper.cluster(cluster).memberRelease.previousRelease() ?? "") }
     }
 }

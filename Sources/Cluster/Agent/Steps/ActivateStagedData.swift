@@ -13,40 +13,42 @@ import Primitives
 import Protobuf
 import Recovery
 
-struct PutDataInPlaceStep: OrderedStep, HostStep {
-    typealias Order = PutDataInPlace
+struct ActivateStagedDataStep: JSONCommandStep, HostStep {
+    typealias Order = ActivateStagedDataCommand
 
-    private let order: Authorised<Ordered<PutDataInPlace>>
-    private let host: HostKeeper
-    private var founding: FoundingOrder { order.wanted().founding }
+    private let order: AuthorizedRequest<CommandRequest<ActivateStagedDataCommand>>
+    private let host: HostState
+    private var founding: RebuildSpec { order.wanted().founding }
 
-    init(_ order: Authorised<Ordered<PutDataInPlace>>, _ host: HostKeeper) { (self.order, self.host) = (order, host) }
+    init(_ order: AuthorizedRequest<CommandRequest<ActivateStagedDataCommand>>, _ host: HostState) {
+        (self.order, self.host) = (order, host)
+    }
 
-    func look() throws(GRPCStatus) -> String? {
-        try DataPlaces(order.cluster, host).isInPlace(founding) ? "\(founding.identity)" : nil
+    func alreadyDone() throws(GRPCStatus) -> String? {
+        try MemberDataPaths(order.cluster, host).isActivated(founding) ? "\(founding.identity)" : nil
     }
 
     func act() throws(GRPCStatus) -> String {
-        let places = try DataPlaces(order.cluster, host)
-        try host.mustBeDown(order.cluster)
-        if !places.isHalfInPlace(founding) {
-            guard places.isMade(founding) else {
+        let places = try MemberDataPaths(order.cluster, host)
+        try host.requireServerStopped(order.cluster)
+        if !places.isPartlyActivated(founding) {
+            guard places.isStaged(founding) else {
                 throw GRPCStatus(.failedPrecondition, "\(host.host.name) has no staged data for \(founding.identity)")
             }
             guard !FileSystem.exists(places.member) else {
                 throw GRPCStatus(.failedPrecondition, "the old data on \(host.host.name) has not been quarantined yet")
             }
-            try host.move(places.foundedMember, to: places.member)
+            try host.move(places.stagedMember, to: places.member)
             host.crashPoint("put-data-in-place/half")
         }
-        if let waiting = places.foundedLog { try host.move(waiting, to: places.log) }
-        unsafe rmdir(places.founded)
+        if let waiting = places.stagedLog { try host.move(waiting, to: places.log) }
+        unsafe rmdir(places.staging)
         if let backup = founding.backup { unsafe unlink(places.received(backup.sha256)) }
         return "\(founding.identity)"
     }
 
-    func prove() throws(GRPCStatus) {
-        guard try look() != nil else {
+    func verify() throws(GRPCStatus) {
+        guard try alreadyDone() != nil else {
             throw GRPCStatus(.internal, "\(host.host.name): the activated data does not belong to \(founding.identity)")
         }
     }

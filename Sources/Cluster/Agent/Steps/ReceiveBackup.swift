@@ -13,31 +13,31 @@ import Planner
 import Primitives
 import Protobuf
 
-struct ReceiveBackupStep: OrderedStep, HostStep {
-    typealias Order = ReceiveBackup
+struct ReceiveBackupStep: JSONCommandStep, HostStep {
+    typealias Order = ReceiveBackupCommand
 
-    private let order: Authorised<Ordered<ReceiveBackup>>
-    private let host: HostKeeper
+    private let order: AuthorizedRequest<CommandRequest<ReceiveBackupCommand>>
+    private let host: HostState
     private var received: UInt64 = 0
 
-    init(_ order: Authorised<Ordered<ReceiveBackup>>, _ host: HostKeeper) { (self.order, self.host) = (order, host) }
+    init(_ order: AuthorizedRequest<CommandRequest<ReceiveBackupCommand>>, _ host: HostState) { (self.order, self.host) = (order, host) }
 
     /// How many bytes are here.
     var facts: JSONValue { .number(received) }
 
-    mutating func look() throws(GRPCStatus) -> String? {
+    mutating func alreadyDone() throws(GRPCStatus) -> String? {
         let founding = order.wanted().founding
-        let places = try DataPlaces(order.cluster, host)
+        let places = try MemberDataPaths(order.cluster, host)
         guard let backup = founding.backup else { throw GRPCStatus(.invalidArgument, "the request names no backup") }
-        guard places.isInPlace(founding) || places.isMade(founding) else { return nil }
+        guard places.isActivated(founding) || places.isStaged(founding) else { return nil }
         received = backup.bytes
         return "the backup has already been restored"
     }
 
     mutating func act() throws(GRPCStatus) -> String {
         guard let backup = order.wanted().founding.backup else { return "" }
-        let places = try DataPlaces(order.cluster, host)
-        try host.makeDataFolder(places.data)
+        let places = try MemberDataPaths(order.cluster, host)
+        try host.makeDataDirectory(places.data)
         let file = places.received(backup.sha256)
         received = try host.size(of: file) ?? 0
         var room = statvfs()
@@ -53,14 +53,14 @@ struct ReceiveBackupStep: OrderedStep, HostStep {
         let descriptor = unsafe covey_open(file, O_WRONLY | O_CREAT, 0o600)
         guard descriptor >= 0 else { throw GRPCStatus(.failedPrecondition, "\(host.host.name): \(SystemError("open", file))") }
         close(descriptor)
-        try host.give(file)
+        try host.chownToServer(file)
         return "\(received) of \(backup.bytes) bytes received"
     }
 
     private static let logBytes: UInt64 = 128 << 20
 }
 
-extension HostKeeper {
+extension HostState {
     fileprivate func size(of file: String) throws(GRPCStatus) -> UInt64? {
         var status = stat()
         if unsafe stat(file, &status) == 0 { return UInt64(status.st_size) }
@@ -69,16 +69,16 @@ extension HostKeeper {
     }
 
     /// Takes a piece of a backup and returns how much is here; nil when no backup with this digest is expected.
-    func takeBackup(_ piece: AgentPB.UploadArtifactRequest, _ cluster: String) throws(GRPCStatus) -> UInt64? {
-        guard piece.sha256.utf8.count == 64, Hexadecimal.decode(piece.sha256) != nil else { return nil }
-        let file = try DataPlaces(cluster, self).received(piece.sha256)
+    func appendBackupChunk(_ chunk: AgentPB.UploadArtifactRequest, _ cluster: String) throws(GRPCStatus) -> UInt64? {
+        guard chunk.sha256.utf8.count == 64, Hexadecimal.decode(chunk.sha256) != nil else { return nil }
+        let file = try MemberDataPaths(cluster, self).received(chunk.sha256)
         guard let size = try size(of: file) else { return nil }
         // Lost pieces are sent again, starting at the present end.
-        guard piece.offset == size, !piece.data.isEmpty else { return size }
+        guard chunk.offset == size, !chunk.data.isEmpty else { return size }
         let descriptor = unsafe covey_open(file, O_WRONLY | O_APPEND, 0)
         guard descriptor >= 0 else { throw GRPCStatus(.failedPrecondition, "\(host.name): \(SystemError("open", file))") }
         defer { close(descriptor) }
-        let written = unsafe piece.data.withUnsafeBytes { unsafe write(descriptor, $0.baseAddress, $0.count) }
+        let written = unsafe chunk.data.withUnsafeBytes { unsafe write(descriptor, $0.baseAddress, $0.count) }
         guard written >= 0 else { throw GRPCStatus(.resourceExhausted, "\(host.name): \(SystemError("write", file))") }
         return size + UInt64(written)
     }

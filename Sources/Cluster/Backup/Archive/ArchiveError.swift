@@ -12,7 +12,7 @@ package enum ArchiveError: Error, Sendable, CustomStringConvertible {
     case target(TargetError)
     /// An error of this machine's disk.
     case disk(SystemError)
-    case sealed(name: String, SealError)
+    case decryption(name: String, AgeError)
     case compressed(name: String, ZstandardError)
     case segment(name: String, SegmentDamage)
     /// The snapshot itself is damaged.
@@ -28,13 +28,13 @@ package enum ArchiveError: Error, Sendable, CustomStringConvertible {
     /// A request to the cluster failed, or its response was unexpected.
     case cluster(String)
     /// The caller cancelled the transfer.
-    case givenUp
+    case cancelled
 
     package var description: String {
         switch self {
         case .target(let error): "\(error)"
         case .disk(let error): "\(error)"
-        case .sealed(let name, let error): "\(name) cannot be decrypted: \(error)"
+        case .decryption(let name, let error): "\(name) cannot be decrypted: \(error)"
         case .compressed(let name, let error): "\(name): \(error)"
         case .segment(let name, let damage): "\(name): \(damage)"
         case .database(let path, let damage): "\(path): \(damage)"
@@ -45,7 +45,7 @@ package enum ArchiveError: Error, Sendable, CustomStringConvertible {
         case .needsKey(let name, let recipients):
             "\(name) is encrypted to \(recipients.joined(separator: ", ")); pass one of their private keys: --identity FILE"
         case .cluster(let what): what
-        case .givenUp: "cancelled"
+        case .cancelled: "cancelled"
         }
     }
 }

@@ -18,21 +18,21 @@ import Primitives
 package final class BackupArchive {
     package struct Contents: Sendable {
         package var manifests: [BackupManifest] = []
-        package var segments: [ChangesName] = []
-        package var known: [BackupHistory: ChangesKnown] = [:]
+        package var segments: [ChangeSegmentName] = []
+        package var known: [BackupTimeline: ChangesHeartbeat] = [:]
         /// Backups without a manifest, which are being taken now or were interrupted.
         package var incomplete: [BackupName] = []
         /// Manifests that cannot be used, with the reason.
         package var unreadable: [BackupManifest.Unreadable] = []
 
         /// The history of the newest backup. The id changes when a cluster is restored or recreated.
-        package var newestHistory: BackupHistory? { manifests.max { $0.name.taken < $1.name.taken }?.name.history }
+        package var newestHistory: BackupTimeline? { manifests.max { $0.name.taken < $1.name.taken }?.name.history }
 
         /// The chain of one history; nil means the newest one.
         package func chain(
-            _ wish: RestoreChain.Wish, in history: BackupHistory? = nil, acceptsUnverified: Bool = false
+            _ wish: RestoreChain.RestorePoint, in history: BackupTimeline? = nil, acceptsUnverified: Bool = false
         ) throws(ArchiveError) -> RestoreChain {
-            let named: BackupHistory? = if case .backup(let name) = wish { name.history } else { nil }
+            let named: BackupTimeline? = if case .backup(let name) = wish { name.history } else { nil }
             guard let history = named ?? history ?? newestHistory else { throw .chain(.noBackup) }
             do throws(RestoreChain.Refusal) {
                 return try RestoreChain(
@@ -90,7 +90,7 @@ package final class BackupArchive {
                 case .snapshot(let name, _): backups.insert(name)
                 case .changes(let name): contents.segments.append(name)
                 case .changesKnown(let history):
-                    contents.known[history] = ChangesKnown(try target.readAll(object.name, bytesMax: 4096))
+                    contents.known[history] = ChangesHeartbeat(try target.readAll(object.name, bytesMax: 4096))
                 case .operatorBundle, nil: break
                 }
             }
@@ -113,10 +113,10 @@ package final class BackupArchive {
         let basePath = path + ".base"
         defer { _ = unsafe unlink(basePath) }
         _ = try fetch(manifest, with: identities, to: basePath, progress)
-        let changes = try AddedChanges(after: manifest.facts.revision, chain.wish, near: path)
+        let changes = try ReplayedChanges(after: manifest.facts.revision, chain.restorePoint, near: path)
         for segment in chain.segments where !changes.isComplete { try add(segment, with: identities, changes) }
-        if case .revision(let wanted) = chain.wish, changes.revision != wanted {
-            throw .chain(.missing(after: changes.revision, chain.wish))
+        if case .revision(let wanted) = chain.restorePoint, changes.revision != wanted {
+            throw .chain(.missing(after: changes.revision, chain.restorePoint))
         }
         let file = try ComposedSnapshot.write(try DatabaseFile(basePath), changes, to: path)
         return Restored(
@@ -127,13 +127,13 @@ package final class BackupArchive {
     private func fetch(
         _ manifest: BackupManifest, with identities: [AgeIdentity], to path: String, _ progress: Progress
     ) throws(ArchiveError) -> BackupManifest.Stored {
-        if manifest.isSealed && identities.isEmpty { throw .needsKey(name: manifest.name.short, recipients: manifest.recipients) }
+        if manifest.isEncrypted && identities.isEmpty { throw .needsKey(name: manifest.name.short, recipients: manifest.recipients) }
         let reader = PackedReader(target, manifest.snapshotName, with: identities)
         let file = try DigestedFile(path)
         var done: Int64 = 0
-        while let piece = try reader.next() {
-            try file.append(piece)
-            done += Int64(piece.count)
+        while let chunk = try reader.next() {
+            try file.append(chunk)
+            done += Int64(chunk.count)
             try progress(done, manifest.snapshot.bytes)
         }
         try compare(reader.stored, manifest.stored, manifest.snapshotName)
@@ -149,26 +149,26 @@ package final class BackupArchive {
         guard found.sha256 == wanted.sha256 else { throw .differs(name: name, what: "its SHA-256 is different") }
     }
 
-    private func add(_ segment: ChangesName, with identities: [AgeIdentity], _ changes: AddedChanges) throws(ArchiveError) {
-        if segment.isSealed && identities.isEmpty { throw .needsKey(name: "\(segment)", recipients: ["the cluster's recipients"]) }
+    private func add(_ segment: ChangeSegmentName, with identities: [AgeIdentity], _ changes: ReplayedChanges) throws(ArchiveError) {
+        if segment.isEncrypted && identities.isEmpty { throw .needsKey(name: "\(segment)", recipients: ["the cluster's recipients"]) }
         let packed = PackedReader(target, "\(segment)", with: identities)
         var reader = SegmentReader(segment)
         changes.beginSegment()
-        while let piece = try packed.next() {
-            reader.feed(piece.rawSpan)
-            while let record = try Self.next(&reader, segment) { try changes.take(record) }
+        while let chunk = try packed.next() {
+            reader.feed(chunk.rawSpan)
+            while let record = try Self.next(&reader, segment) { try changes.add(record) }
         }
         do throws(SegmentDamage) { try reader.finish() } catch { throw .segment(name: "\(segment)", error) }
     }
 
-    private static func next(_ reader: inout SegmentReader, _ segment: ChangesName) throws(ArchiveError) -> SegmentReader.Record? {
+    private static func next(_ reader: inout SegmentReader, _ segment: ChangeSegmentName) throws(ArchiveError) -> SegmentReader.Record? {
         do throws(SegmentDamage) { return try reader.next() } catch { throw .segment(name: "\(segment)", error) }
     }
 
-    private static func opened(_ sealed: [UInt8], _ identities: [AgeIdentity]) throws(SealError) -> [BundledFile]? {
-        let unsealer = Unsealer(identities)
+    private static func opened(_ sealed: [UInt8], _ identities: [AgeIdentity]) throws(AgeError) -> [BundledFile]? {
+        let unsealer = AgeDecryptor(identities)
         var bytes: [UInt8] = []
-        try unsealer.open(sealed.rawSpan, into: &bytes)
+        try unsealer.decrypt(sealed.rawSpan, into: &bytes)
         try unsealer.finish(into: &bytes)
         return BundledFile.read(bytes)
     }
@@ -176,20 +176,20 @@ package final class BackupArchive {
     /// The files other than the data that are needed to rebuild the cluster; empty if the backup has none.
     package func operatorFiles(of manifest: BackupManifest, with identities: [AgeIdentity]) throws(ArchiveError) -> [BundledFile] {
         guard let stored = manifest.operatorBundle else { return [] }
-        if manifest.isSealed && identities.isEmpty { throw .needsKey(name: manifest.name.short, recipients: manifest.recipients) }
+        if manifest.isEncrypted && identities.isEmpty { throw .needsKey(name: manifest.name.short, recipients: manifest.recipients) }
         let reader = PackedReader(target, manifest.operatorName, with: identities)
         var bytes: [UInt8] = []
-        while let piece = try reader.next() {
-            bytes += piece
+        while let chunk = try reader.next() {
+            bytes += chunk
             guard bytes.count <= BundledFile.bytesMax else {
                 throw .differs(name: manifest.operatorName, what: "it exceeds the size limit")
             }
         }
         try compare(reader.stored, stored, manifest.operatorName)
         guard let files = BundledFile.read(bytes) else { throw .differs(name: manifest.operatorName, what: "it is not an archive") }
-        guard let sealed = files.first(where: { $0.name == BundledFile.sealedAuthorities }) else { return files }
+        guard let sealed = files.first(where: { $0.name == BundledFile.encryptedCAs }) else { return files }
         // The key used for verification decrypts everything except the CAs.
-        guard let authorities = try? Self.opened(sealed.bytes, identities) else { return files }
-        return files.filter { $0.name != sealed.name } + authorities
+        guard let caSet = try? Self.opened(sealed.bytes, identities) else { return files }
+        return files.filter { $0.name != sealed.name } + caSet
     }
 }

@@ -13,18 +13,18 @@ import Primitives
 import Protobuf
 
 package final class ChangeRecorder: Sendable {
-    package struct Order: Sendable {
-        package var history: BackupHistory
+    package struct Settings: Sendable {
+        package var history: BackupTimeline
         package var host: String
         package var programVersion: String
-        package var recipients: [Recipient]
+        package var recipients: [AgeRecipient]
         package var everySeconds: Int64
         package var clock: ClusterClock
         /// The only member to read from; nil for any.
         package var endpoint: String?
 
         package init(
-            _ history: BackupHistory, host: String, programVersion: String, recipients: [Recipient], everySeconds: Int64,
+            _ history: BackupTimeline, host: String, programVersion: String, recipients: [AgeRecipient], everySeconds: Int64,
             _ clock: ClusterClock, endpoint: String?
         ) {
             self.endpoint = endpoint
@@ -44,9 +44,9 @@ package final class ChangeRecorder: Sendable {
         /// At this time there were no later changes.
         package var moment: Moment?
         /// Revisions that were compacted before they were read. A full backup is needed after them.
-        package var hole: ClosedRange<Int64>?
+        package var gap: ClosedRange<Int64>?
         /// Why changes are not being sent; nil when they are.
-        package var trouble: String?
+        package var failure: String?
     }
 
     private struct State: Sendable {
@@ -68,7 +68,7 @@ package final class ChangeRecorder: Sendable {
 
     private let client: Client
     private let target: TargetThread
-    private let order: Order
+    private let settings: Settings
     private let state: Mutex<State>
 
     /// Reading pauses when this many bytes are buffered.
@@ -77,10 +77,10 @@ package final class ChangeRecorder: Sendable {
     private static let quietNanoseconds: UInt64 = 60_000_000_000
 
     /// `revision`: the target already has everything up to it. `moment`: the time up to which the target is complete.
-    package init(_ client: Client, _ target: TargetThread, _ order: Order, after revision: Int64, moment: Moment?) {
+    package init(_ client: Client, _ target: TargetThread, _ order: Settings, after revision: Int64, moment: Moment?) {
         self.client = client
         self.target = target
-        self.order = order
+        self.settings = order
         state = Mutex(State(segment: Self.segment(order), progress: Progress(revision: revision, moment: moment)))
     }
 
@@ -89,11 +89,11 @@ package final class ChangeRecorder: Sendable {
     /// Called after a full backup, which contains everything up to this revision.
     package func skip(to revision: Int64) {
         state.withLock { state in
-            if let hole = state.progress.hole, hole.upperBound <= revision { state.progress.hole = nil }
+            if let hole = state.progress.gap, hole.upperBound <= revision { state.progress.gap = nil }
         }
     }
 
-    private static func segment(_ order: Order) -> SegmentWriter {
+    private static func segment(_ order: Settings) -> SegmentWriter {
         SegmentWriter(order.history, host: order.host, programVersion: order.programVersion)
     }
 
@@ -104,7 +104,7 @@ package final class ChangeRecorder: Sendable {
                 try await follow()
             } catch {
                 if Task.isCancelled { return }
-                state.withLock { $0.progress.trouble = "\(error)" }
+                state.withLock { $0.progress.failure = "\(error)" }
                 try? await Task.sleep(nanoseconds: 5_000_000_000)
             }
         }
@@ -113,7 +113,7 @@ package final class ChangeRecorder: Sendable {
     /// Continues from the last revision in the target until something fails.
     private func follow() async throws(ArchiveError) {
         let (next, number) = state.withLock { state in
-            (state.segment, state.isSending, state.leases, state.failure) = (Self.segment(order), false, [], nil)
+            (state.segment, state.isSending, state.leases, state.failure) = (Self.segment(settings), false, [], nil)
             state.readUntil = nil
             state.reader += 1
             return (state.progress.revision + 1, state.reader)
@@ -130,7 +130,7 @@ package final class ChangeRecorder: Sendable {
                 try await send()
                 lastWord = Clock.monotonic()
             } else if Clock.monotonic() - lastWord > Self.quietNanoseconds {
-                try await noteQuiet()
+                try await writeHeartbeat()
                 lastWord = Clock.monotonic()
             }
         }
@@ -159,46 +159,46 @@ package final class ChangeRecorder: Sendable {
         var wanted: (revision: Int64, moment: Moment)?
         while !Task.isCancelled {
             let asked = ClusterClock.now
-            let answer: CoveyPB.ChangesResponse
+            let response: CoveyPB.ChangesResponse
             do throws(ClientError) {
-                answer = try await client.changes.read(.init(firstRevision: next), CallOptions(endpoint: order.endpoint))
+                response = try await client.changes.read(.init(firstRevision: next), CallOptions(endpoint: settings.endpoint))
             } catch {
                 if error.code == .unimplemented { return }
                 throw .cluster("cannot follow changes: \(error)")
             }
             // Changes are stored a while after they happened.
-            order.clock.note(answer.currentRevision)
-            if answer.compactRevision > next {
-                await skip(next...answer.compactRevision - 1, number)
-                next = answer.compactRevision
+            settings.clock.record(response.currentRevision)
+            if response.compactRevision > next {
+                await skip(next...response.compactRevision - 1, number)
+                next = response.compactRevision
                 continue
             }
-            try take(answer.records, number)
-            next = max(next, answer.lastRevision + 1)
-            if wanted == nil { wanted = (answer.currentRevision, asked) }
+            try buffer(response.records, number)
+            next = max(next, response.lastRevision + 1)
+            if wanted == nil { wanted = (response.currentRevision, asked) }
             if let told = wanted, told.revision < next {
                 state.withLock { if $0.reader == number { $0.readUntil = told.moment } }
                 wanted = nil
             }
-            await waitForRoom(number)
+            await waitForBufferSpace(number)
             // Cancellation ends the loop through its condition.
-            if !answer.more { try? await Task.sleep(nanoseconds: Self.pauseNanoseconds) }
+            if !response.more { try? await Task.sleep(nanoseconds: Self.pauseNanoseconds) }
         }
     }
 
-    private func take(_ records: [UInt8], _ number: Int) throws(ArchiveError) {
+    private func buffer(_ records: [UInt8], _ number: Int) throws(ArchiveError) {
         if records.isEmpty { return }
         do throws(SegmentDamage) {
             try state.withLock { state throws(SegmentDamage) in
                 guard state.reader == number else { return }
                 if state.segment.isEmpty { state.begun = Clock.monotonic() }
-                try state.segment.add(records: records, leases: &state.leases) { order.clock.moment(of: $0) }
+                try state.segment.add(records: records, leases: &state.leases) { settings.clock.moment(of: $0) }
             }
         } catch { throw .cluster("cannot follow changes: \(error.what)") }
     }
 
     /// Waits while too much is queued. The member keeps the remaining changes until then.
-    private func waitForRoom(_ number: Int) async {
+    private func waitForBufferSpace(_ number: Int) async {
         while state.withLock({ $0.reader == number && $0.segment.bytes.count > Self.waitingBytesMax }), !Task.isCancelled {
             try? await Task.sleep(nanoseconds: 20_000_000)
         }
@@ -214,8 +214,8 @@ package final class ChangeRecorder: Sendable {
                 case .progress: break
                 case .gap(let revisions): await skip(revisions, number)
                 case .changes(let changes):
-                    take(changes, number)
-                    await waitForRoom(number)
+                    buffer(changes, number)
+                    await waitForBufferSpace(number)
                 }
             }
         } catch { throw .cluster("cannot follow changes: \(error)") }
@@ -228,12 +228,12 @@ package final class ChangeRecorder: Sendable {
         }
         state.withLock { state in
             guard state.reader == number, state.segment.isEmpty, !state.isSending else { return }
-            state.progress.hole = (state.progress.hole?.lowerBound ?? revisions.lowerBound)...revisions.upperBound
+            state.progress.gap = (state.progress.gap?.lowerBound ?? revisions.lowerBound)...revisions.upperBound
             state.progress.revision = max(state.progress.revision, revisions.upperBound)
         }
     }
 
-    private func take(_ changes: [Change], _ number: Int) {
+    private func buffer(_ changes: [Change], _ number: Int) {
         var (records, leases) = ([ChangeRecord](), Set<Int64>())
         for change in changes {
             let pair = change.pair
@@ -253,7 +253,7 @@ package final class ChangeRecorder: Sendable {
             var start = 0
             while start < all.count {
                 let end = all[start...].firstIndex { $0.revision != all[start].revision } ?? all.count
-                state.segment.add(Array(all[start..<end]), told: order.clock.moment(of: all[start].revision).moment)
+                state.segment.add(Array(all[start..<end]), told: settings.clock.moment(of: all[start].revision).moment)
                 start = end
             }
             state.leases.formUnion(referred)
@@ -265,22 +265,22 @@ package final class ChangeRecorder: Sendable {
     private var isDue: Bool {
         state.withLock { state in
             guard !state.segment.isEmpty else { return false }
-            return Clock.monotonic() - state.begun >= UInt64(order.everySeconds) * 1_000_000_000
+            return Clock.monotonic() - state.begun >= UInt64(settings.everySeconds) * 1_000_000_000
                 || state.segment.bytes.count > Self.waitingBytesMax / 2
         }
     }
 
     private func send() async throws(ArchiveError) {
         var (segment, leases, now) = state.withLock { state in
-            defer { (state.segment, state.leases, state.isSending) = (Self.segment(order), [], true) }
+            defer { (state.segment, state.leases, state.isSending) = (Self.segment(settings), [], true) }
             return (state.segment, state.leases, state.readUntil ?? ClusterClock.now)
         }
         for lease in await lifetimes(leases) { segment.add(lease) }
         guard let revisions = segment.revisions else { return }
-        let (bytes, recipients) = (segment.finish(), order.recipients)
+        let (bytes, recipients) = (segment.finish(), settings.recipients)
         // After an outage of the target there is a backlog, so this segment may end before the present.
-        let end = order.clock.end(of: revisions.upperBound, now: now) ?? progress.moment ?? Moment(seconds: 0)
-        let name = ChangesName(order.history, revisions, complete: end, isSealed: !recipients.isEmpty)
+        let end = settings.clock.end(of: revisions.upperBound, now: now) ?? progress.moment ?? Moment(seconds: 0)
+        let name = ChangeSegmentName(settings.history, revisions, complete: end, isEncrypted: !recipients.isEmpty)
         try await target.run { target throws(ArchiveError) in
             let writer = try PackedWriter(target, "\(name)", to: recipients, level: 1)
             do throws(ArchiveError) {
@@ -293,7 +293,7 @@ package final class ChangeRecorder: Sendable {
         }
         state.withLock { state in
             state.isSending = false
-            (state.progress.revision, state.progress.moment, state.progress.trouble) = (revisions.upperBound, end, nil)
+            (state.progress.revision, state.progress.moment, state.progress.failure) = (revisions.upperBound, end, nil)
         }
     }
 
@@ -302,14 +302,16 @@ package final class ChangeRecorder: Sendable {
         var found: [LeaseRecord] = []
         for id in leases.sorted() {
             // A failed lease lookup must not prevent saving the changes.
-            guard let answer = try? await client.leases.timeToLive(LeaseTimeToLiveRequest(id: id)), answer.grantedTTL > 0 else { continue }
-            found.append(LeaseRecord(id: id, grantedSeconds: answer.grantedTTL))
+            guard let response = try? await client.leases.timeToLive(LeaseTimeToLiveRequest(id: id)), response.grantedTTL > 0 else {
+                continue
+            }
+            found.append(LeaseRecord(id: id, grantedSeconds: response.grantedTTL))
         }
         return found
     }
 
     /// Writes a heartbeat which records that there have been no changes.
-    private func noteQuiet() async throws(ArchiveError) {
+    private func writeHeartbeat() async throws(ArchiveError) {
         let now = ClusterClock.now
         let revision: Int64
         do throws(ClientError) {
@@ -319,10 +321,10 @@ package final class ChangeRecorder: Sendable {
         } catch { throw .cluster("cannot read the current revision: \(error)") }
         // If the revision is higher, changes are on their way.
         guard revision == progress.revision else { return }
-        let (name, text) = (order.history.changesKnown, ChangesKnown(revision: revision, moment: now).text)
+        let (name, text) = (settings.history.changesKnown, ChangesHeartbeat(revision: revision, moment: now).text)
         try await target.run { target throws(ArchiveError) in
             do throws(TargetError) { try target.writeAll(name, Array(text.utf8)) } catch { throw .target(error) }
         }
-        state.withLock { ($0.progress.moment, $0.progress.trouble) = (now, nil) }
+        state.withLock { ($0.progress.moment, $0.progress.failure) = (now, nil) }
     }
 }

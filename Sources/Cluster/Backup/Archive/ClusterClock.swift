@@ -10,9 +10,9 @@ package final class ClusterClock: Sendable {
 
     static var now: Moment { Moment(nanoseconds: Int64(Clock.wall())) }
 
-    func note(_ revision: Int64) {
+    func record(_ revision: Int64) {
         let now = Self.now
-        clock.withLock { $0.note(revision, at: now) }
+        clock.withLock { $0.record(revision, at: now) }
     }
 
     /// The time by which a revision existed, and the last revision with the same time.

@@ -14,7 +14,7 @@ import Protobuf
 enum ComposedSnapshot {
     private typealias Pair = (_ key: RawSpan, _ value: RawSpan) throws(ArchiveError) -> Void
 
-    static func write(_ base: DatabaseFile, _ changes: AddedChanges, to path: String) throws(ArchiveError) -> BackupManifest.Stored {
+    static func write(_ base: DatabaseFile, _ changes: ReplayedChanges, to path: String) throws(ArchiveError) -> BackupManifest.Stored {
         var plan = BoltPlan()
         try visit(base, changes, open: { plan.open($0) }) { key, value in plan.add(keyBytes: key.byteCount, valueBytes: value.byteCount) }
         var writer = BoltImageWriter(plan.finish())
@@ -38,7 +38,7 @@ enum ComposedSnapshot {
 
     /// Visits all pairs of the new database in order.
     private static func visit(
-        _ base: DatabaseFile, _ changes: AddedChanges, open: (String) -> Void, _ body: Pair
+        _ base: DatabaseFile, _ changes: ReplayedChanges, open: (String) -> Void, _ body: Pair
     ) throws(ArchiveError) {
         let image = try base.image()
         var buckets: [(name: String, bucket: BoltBucket?)] = []
@@ -86,7 +86,7 @@ enum ComposedSnapshot {
         if let failure { throw failure }
     }
 
-    private static func leases(_ changes: AddedChanges) -> [(key: [UInt8], value: [UInt8])] {
+    private static func leases(_ changes: ReplayedChanges) -> [(key: [UInt8], value: [UInt8])] {
         changes.leases.sorted { $0.key < $1.key }.map { id, seconds in
             let key = (0..<8).map { UInt8(truncatingIfNeeded: id >> Int64(56 - 8 * $0)) }
             return (key, LeasePB.Lease(id: id, ttl: seconds).encoded())

@@ -31,7 +31,7 @@ package final class DatabaseFile {
     deinit { close(descriptor) }
 
     package func image() throws(ArchiveError) -> BoltImage {
-        let length = SnapshotFile.layout(fileBytes: bytes).imageBytes
+        let length = SnapshotFileLayout.layout(fileBytes: bytes).imageBytes
         do throws(BoltDamage) {
             return try BoltImage(fileBytes: length) { [self] (offset: Int, count: Int) throws(BoltDamage) -> Bytes in
                 do throws(SystemError) { return try read(offset, max(0, min(count, length - offset))) } catch {
@@ -118,10 +118,10 @@ package final class DigestedFile {
         do throws(SystemError) { file = try NewFile(path, temporaryPath: path + ".part") } catch { throw .disk(error) }
     }
 
-    package func append(_ piece: [UInt8]) throws(ArchiveError) {
-        do throws(SystemError) { try file?.append(piece) } catch { throw .disk(error) }
-        digest.update(piece)
-        bytes += Int64(piece.count)
+    package func append(_ chunk: [UInt8]) throws(ArchiveError) {
+        do throws(SystemError) { try file?.append(chunk) } catch { throw .disk(error) }
+        digest.update(chunk)
+        bytes += Int64(chunk.count)
     }
 
     /// Syncs the file and gives it its name. Without this call, no file remains.

@@ -10,42 +10,42 @@ import Linux
 import Primitives
 
 package struct FullBackup: Sendable {
-    package let recipients: [Recipient]
+    package let recipients: [AgeRecipient]
     package let rateBytesMax: Int64
     /// The ephemeral key with which this backup is read back.
     private let ownKey = AgeIdentity.generate()
 
-    package init(to recipients: [Recipient], rateBytesMax: Int64) {
+    package init(to recipients: [AgeRecipient], rateBytesMax: Int64) {
         self.recipients = recipients
         self.rateBytesMax = rateBytesMax
     }
 
-    private var sealedTo: [Recipient] { recipients.isEmpty ? [] : recipients + [ownKey.recipient] }
+    private var allRecipients: [AgeRecipient] { recipients.isEmpty ? [] : recipients + [ownKey.recipient] }
 
     /// `complete` fills in the manifest's remaining fields. When this returns, the backup is `taken`.
     package func take(
-        _ staged: StagedSnapshot, in history: BackupHistory, into target: any BackupTarget, host: String, operatorFiles: [BundledFile],
+        _ staged: StagedSnapshot, in history: BackupTimeline, into target: any BackupTarget, host: String, operatorFiles: [BundledFile],
         _ complete: (inout BackupManifest) -> Void
     ) throws(ArchiveError) -> BackupManifest {
         let name = BackupName(history, revision: staged.facts.revision, taken: staged.taken)
-        let isSealed = !recipients.isEmpty
+        let isEncrypted = !recipients.isEmpty
         let source = try DatabaseFile(staged.path)
-        let stored = try send(name.snapshot(isSealed: isSealed), target) { writer throws(ArchiveError) in
-            var pace = Pace(bytesPerSecond: rateBytesMax)
+        let stored = try send(name.snapshot(isEncrypted: isEncrypted), target) { writer throws(ArchiveError) in
+            var pace = ByteRateLimiter(bytesPerSecond: rateBytesMax)
             var offset = 0
             while true {
-                let piece: [UInt8]
-                do throws(SystemError) { piece = try source.read(offset, 1 << 20) } catch { throw .disk(error) }
-                if piece.isEmpty { return }
-                offset += piece.count
-                try writer.append(piece)
-                pace.block(after: piece.count)
+                let chunk: [UInt8]
+                do throws(SystemError) { chunk = try source.read(offset, 1 << 20) } catch { throw .disk(error) }
+                if chunk.isEmpty { return }
+                offset += chunk.count
+                try writer.append(chunk)
+                pace.block(after: chunk.count)
             }
         }
         var manifest = BackupManifest(
             name, staged.facts, stored: stored, snapshot: staged.file, recipients: recipients.map(\.description), host: host)
         if !operatorFiles.isEmpty {
-            manifest.operatorBundle = try send(name.operatorBundle(isSealed: isSealed), target) { writer throws(ArchiveError) in
+            manifest.operatorBundle = try send(name.operatorBundle(isEncrypted: isEncrypted), target) { writer throws(ArchiveError) in
                 try writer.append(BundledFile.write(operatorFiles, at: name.taken))
             }
         }
@@ -57,7 +57,7 @@ package struct FullBackup: Sendable {
     private func send(
         _ name: String, _ target: any BackupTarget, _ fill: (PackedWriter) throws(ArchiveError) -> Void
     ) throws(ArchiveError) -> BackupManifest.Stored {
-        let writer = try PackedWriter(target, name, to: sealedTo)
+        let writer = try PackedWriter(target, name, to: allRecipients)
         do throws(ArchiveError) {
             try fill(writer)
             return try writer.finish()
@@ -71,12 +71,12 @@ package struct FullBackup: Sendable {
     package func readBack(_ manifest: BackupManifest, from target: any BackupTarget) throws(ArchiveError) {
         let reader = PackedReader(target, manifest.snapshotName, with: [ownKey])
         let digest = SHA256Digest()
-        var pace = Pace(bytesPerSecond: rateBytesMax)
+        var pace = ByteRateLimiter(bytesPerSecond: rateBytesMax)
         var bytes: Int64 = 0
-        while let piece = try reader.next() {
-            digest.update(piece)
-            bytes += Int64(piece.count)
-            pace.block(after: piece.count)
+        while let chunk = try reader.next() {
+            digest.update(chunk)
+            bytes += Int64(chunk.count)
+            pace.block(after: chunk.count)
         }
         guard reader.stored == manifest.stored else {
             throw .differs(name: manifest.snapshotName, what: "the \(reader.stored?.bytes ?? 0) bytes read back differ from those written")

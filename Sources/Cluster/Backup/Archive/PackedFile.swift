@@ -11,21 +11,21 @@ import Zstandard
 package final class PackedWriter {
     private let upload: any TargetUpload
     private let compressor: ZstandardCompressor
-    private let sealer: Sealer?
+    private let encryptor: AgeEncryptor?
     private let digest = SHA256Digest()
     private var bytes: Int64 = 0
     private var compressed: [UInt8] = []
-    private var sealed: [UInt8] = []
+    private var output: [UInt8] = []
 
     /// Without recipients the file is only compressed.
-    package init(_ target: any BackupTarget, _ name: String, to recipients: [Recipient], level: Int = 3) throws(ArchiveError) {
+    package init(_ target: any BackupTarget, _ name: String, to recipients: [AgeRecipient], level: Int = 3) throws(ArchiveError) {
         do throws(TargetError) { upload = try target.write(name) } catch { throw .target(error) }
         compressor = ZstandardCompressor(level: level)
-        sealer = recipients.isEmpty ? nil : Sealer(to: recipients)
+        encryptor = recipients.isEmpty ? nil : AgeEncryptor(to: recipients)
     }
 
-    package func append(_ piece: [UInt8]) throws(ArchiveError) {
-        compressor.compress(piece.rawSpan, into: &compressed)
+    package func append(_ chunk: [UInt8]) throws(ArchiveError) {
+        compressor.compress(chunk.rawSpan, into: &compressed)
         try pass()
     }
 
@@ -33,7 +33,7 @@ package final class PackedWriter {
     package func finish() throws(ArchiveError) -> BackupManifest.Stored {
         compressor.finish(into: &compressed)
         try pass()
-        sealer?.finish(into: &sealed)
+        encryptor?.finish(into: &output)
         try send()
         do throws(TargetError) { try upload.finish() } catch { throw .target(error) }
         return BackupManifest.Stored(bytes: bytes, sha256: Hexadecimal.encode(digest.finish()))
@@ -42,28 +42,28 @@ package final class PackedWriter {
     package func abandon() { upload.abandon() }
 
     private func pass() throws(ArchiveError) {
-        if let sealer {
+        if let encryptor {
             if !compressed.isEmpty {
                 let whole = compressed
-                sealer.seal(whole.rawSpan, into: &sealed)
+                encryptor.encrypt(whole.rawSpan, into: &output)
             }
             compressed.removeAll(keepingCapacity: true)
         } else {
-            swap(&compressed, &sealed)
+            swap(&compressed, &output)
         }
         try send()
     }
 
     private func send() throws(ArchiveError) {
-        if sealed.isEmpty { return }
-        var piece: [UInt8] = []
-        swap(&piece, &sealed)
-        digest.update(piece)
-        bytes += Int64(piece.count)
-        do throws(TargetError) { try upload.append(piece.rawSpan) } catch { throw .target(error) }
+        if output.isEmpty { return }
+        var chunk: [UInt8] = []
+        swap(&chunk, &output)
+        digest.update(chunk)
+        bytes += Int64(chunk.count)
+        do throws(TargetError) { try upload.append(chunk.rawSpan) } catch { throw .target(error) }
         // The buffer is reused.
-        piece.removeAll(keepingCapacity: true)
-        swap(&piece, &sealed)
+        chunk.removeAll(keepingCapacity: true)
+        swap(&chunk, &output)
     }
 }
 
@@ -71,14 +71,14 @@ package final class PackedWriter {
 package final class PackedReader {
     private let target: any BackupTarget
     private let name: String
-    private let unsealer: Unsealer?
+    private let decryptor: AgeDecryptor?
     private let decompressor = ZstandardDecompressor()
     private let digest = SHA256Digest()
     private var offset: Int64 = 0
     private var opened: [UInt8] = []
     private var taken = 0
     private var isAtEnd = false
-    private static let pieceBytes = 8 << 20
+    private static let chunkBytes = 8 << 20
 
     /// The length and digest of what was read; set at the end of the file.
     package private(set) var stored: BackupManifest.Stored?
@@ -86,19 +86,19 @@ package final class PackedReader {
     package init(_ target: any BackupTarget, _ name: String, with identities: [AgeIdentity]) {
         self.target = target
         self.name = name
-        unsealer = name.hasSuffix(".age") ? Unsealer(identities) : nil
+        decryptor = name.hasSuffix(".age") ? AgeDecryptor(identities) : nil
     }
 
     /// Returns up to 128 KiB; nil at the end, after everything was found intact.
     package func next() throws(ArchiveError) -> [UInt8]? {
-        var piece: [UInt8] = []
+        var chunk: [UInt8] = []
         while true {
             let isMore: Bool
             let input = opened
-            do throws(ZstandardError) { isMore = try decompressor.decompress(input.rawSpan, at: &taken, into: &piece) } catch {
+            do throws(ZstandardError) { isMore = try decompressor.decompress(input.rawSpan, at: &taken, into: &chunk) } catch {
                 throw .compressed(name: name, error)
             }
-            if !piece.isEmpty { return piece }
+            if !chunk.isEmpty { return chunk }
             if isMore { continue }
             if isAtEnd {
                 do throws(ZstandardError) { try decompressor.finish() } catch { throw .compressed(name: name, error) }
@@ -111,17 +111,17 @@ package final class PackedReader {
     private func fetch() throws(ArchiveError) {
         opened.removeAll(keepingCapacity: true)
         taken = 0
-        let piece: [UInt8]
-        do throws(TargetError) { piece = try target.read(name, at: offset, count: Self.pieceBytes) } catch { throw .target(error) }
-        offset += Int64(piece.count)
-        digest.update(piece)
-        do throws(SealError) {
-            if let unsealer { try unsealer.open(piece.rawSpan, into: &opened) } else { opened = piece }
+        let chunk: [UInt8]
+        do throws(TargetError) { chunk = try target.read(name, at: offset, count: Self.chunkBytes) } catch { throw .target(error) }
+        offset += Int64(chunk.count)
+        digest.update(chunk)
+        do throws(AgeError) {
+            if let decryptor { try decryptor.decrypt(chunk.rawSpan, into: &opened) } else { opened = chunk }
             // Only the last chunk is short. Reading past it would cost a second request for each of many small files.
-            guard piece.count < Self.pieceBytes else { return }
+            guard chunk.count < Self.chunkBytes else { return }
             isAtEnd = true
-            try unsealer?.finish(into: &opened)
+            try decryptor?.finish(into: &opened)
             stored = BackupManifest.Stored(bytes: offset, sha256: Hexadecimal.encode(digest.finish()))
-        } catch { throw .sealed(name: name, error) }
+        } catch { throw .decryption(name: name, error) }
     }
 }

@@ -18,7 +18,7 @@ package enum Pruning {
 
     /// `reallyRemoves`: false to only report what would be deleted.
     package static func run(
-        _ target: any BackupTarget, _ history: BackupHistory, _ retention: Retention, now: Moment, reallyRemoves: Bool = true
+        _ target: any BackupTarget, _ history: BackupTimeline, _ retention: Retention, now: Moment, reallyRemoves: Bool = true
     ) throws(ArchiveError) -> Result {
         let contents = try BackupArchive(target).contents(of: history.cluster)
         let verdict = retention.removable(
@@ -33,7 +33,7 @@ package enum Pruning {
         do throws(TargetError) {
             for name in verdict.backups + forgotten { try remove(name, target) }
             for segment in verdict.segments { try target.remove("\(segment)") }
-            try target.removeUnfinished(history.folder, now: now)
+            try target.removeUnfinished(history.directory, now: now)
         } catch { throw .target(error) }
         return result
     }
@@ -41,9 +41,9 @@ package enum Pruning {
     /// The manifest is deleted first, so that every listed backup exists.
     private static func remove(_ name: BackupName, _ target: any BackupTarget) throws(TargetError) {
         try target.remove(name.manifest)
-        for isSealed in [true, false] {
-            try target.remove(name.snapshot(isSealed: isSealed))
-            try target.remove(name.operatorBundle(isSealed: isSealed))
+        for isEncrypted in [true, false] {
+            try target.remove(name.snapshot(isEncrypted: isEncrypted))
+            try target.remove(name.operatorBundle(isEncrypted: isEncrypted))
         }
     }
 }

@@ -12,7 +12,7 @@ final class SpooledPairs {
     private let path: String
     private var pending: [UInt8] = []
     private var written = 0
-    private static let pieceBytes = 1 << 20
+    private static let chunkBytes = 1 << 20
 
     /// `path`: where to create the temporary file, which is unlinked immediately.
     init(near path: String) throws(ArchiveError) {
@@ -29,7 +29,7 @@ final class SpooledPairs {
         pending.appendLittle(UInt32(value.count))
         pending += key
         pending += value
-        if pending.count >= Self.pieceBytes { try flush() }
+        if pending.count >= Self.chunkBytes { try flush() }
     }
 
     private func flush() throws(ArchiveError) {
@@ -59,9 +59,9 @@ final class SpooledPairs {
             buffer.removeSubrange(..<start)
             start = 0
             if offset == written { break }
-            let piece = try read(offset)
-            offset += piece.count
-            buffer += piece
+            let chunk = try read(offset)
+            offset += chunk.count
+            buffer += chunk
         }
         invariant(buffer.isEmpty, "\(buffer.count) trailing bytes in a file of complete records")
     }
@@ -75,7 +75,7 @@ final class SpooledPairs {
     }
 
     private func read(_ offset: Int) throws(ArchiveError) -> [UInt8] {
-        var buffer = [UInt8](repeating: 0, count: min(Self.pieceBytes, written - offset))
+        var buffer = [UInt8](repeating: 0, count: min(Self.chunkBytes, written - offset))
         while true {
             let count = unsafe buffer.withUnsafeMutableBytes { unsafe pread(descriptor, $0.baseAddress, $0.count, off_t(offset)) }
             if count < 0 && errno == EINTR { continue }

@@ -30,24 +30,24 @@ package struct StagedSnapshot: Sendable {
         _ client: Client, _ endpoint: String, to path: String, rateBytesMax: Int64, leavesFree bytesFree: Int64
     ) async throws(ArchiveError) -> StagedSnapshot {
         let file = try DigestedFile(path)
-        var pace = Pace(bytesPerSecond: rateBytesMax)
+        var pace = ByteRateLimiter(bytesPerSecond: rateBytesMax)
         var check = ImageCheck()
         var taken: Moment?
         let stream = client.maintenance.snapshot(SnapshotRequest(), CallOptions(endpoint: endpoint))
         while true {
-            let piece: SnapshotResponse?
-            do throws(ClientError) { piece = try await stream.next() } catch {
+            let chunk: SnapshotResponse?
+            do throws(ClientError) { chunk = try await stream.next() } catch {
                 throw .cluster("the snapshot of \(endpoint) was interrupted: \(error)")
             }
-            guard let piece else { break }
+            guard let chunk else { break }
             if taken == nil {
                 taken = Moment(nanoseconds: Int64(Clock.wall()))
                 // Require space for the copy and for a test restore, because the cluster's own data may be on the same disk.
-                try room(for: 2 * Int64(clamping: piece.remainingBytes) + bytesFree, at: path)
+                try requireFreeSpace(for: 2 * Int64(clamping: chunk.remainingBytes) + bytesFree, at: path)
             }
-            try file.append(piece.blob)
-            check.update(piece.blob)
-            await pace.wait(after: piece.blob.count)
+            try file.append(chunk.blob)
+            check.update(chunk.blob)
+            await pace.wait(after: chunk.blob.count)
         }
         if let damage = check.damage() { throw .cluster("the snapshot of \(endpoint) \(damage)") }
         let stored = try file.finish()
@@ -55,10 +55,10 @@ package struct StagedSnapshot: Sendable {
         return StagedSnapshot(path: path, file: stored, facts: facts, taken: taken ?? Moment(nanoseconds: Int64(Clock.wall())))
     }
 
-    private static func room(for bytes: Int64, at path: String) throws(ArchiveError) {
-        let folder = path.lastIndex(of: "/").map { String(path[..<$0]) } ?? "."
-        guard let free = DiskSpace.freeBytes(folder), Int64(clamping: free) < bytes else { return }
-        throw .disk(SystemError("reserve space for a snapshot and a test restore (\(bytes >> 20) MiB) in", folder, code: ENOSPC))
+    private static func requireFreeSpace(for bytes: Int64, at path: String) throws(ArchiveError) {
+        let directory = path.lastIndex(of: "/").map { String(path[..<$0]) } ?? "."
+        guard let free = DiskSpace.freeBytes(directory), Int64(clamping: free) < bytes else { return }
+        throw .disk(SystemError("reserve space for a snapshot and a test restore (\(bytes >> 20) MiB) in", directory, code: ENOSPC))
     }
 }
 
@@ -68,22 +68,22 @@ private struct ImageCheck {
     private var tail: [UInt8] = []
     private var count = 0
 
-    mutating func update(_ piece: [UInt8]) {
-        let all = tail + piece
+    mutating func update(_ chunk: [UInt8]) {
+        let all = tail + chunk
         let ready = max(0, all.count - 32)
         digest.update(all.rawSpan.extracting(0..<ready))
         tail = Array(all[ready...])
-        count += piece.count
+        count += chunk.count
     }
 
     func damage() -> String? {
-        guard SnapshotFile.layout(fileBytes: count).hasDigest else { return "was truncated at \(count) bytes" }
+        guard SnapshotFileLayout.layout(fileBytes: count).hasDigest else { return "was truncated at \(count) bytes" }
         return digest.finish() == tail ? nil : "was corrupted in transit: its digest does not match"
     }
 }
 
 /// Limits a stream to a number of bytes per second. Short pauses are accumulated, so it does not sleep after each chunk.
-package struct Pace: Sendable {
+package struct ByteRateLimiter: Sendable {
     private let bytesPerSecond: Double
     private var start: UInt64 = 0
     private var bytes: Double = 0

@@ -9,18 +9,18 @@ package final class TargetThread: Sendable {
     package typealias Work<Value> = @Sendable (any BackupTarget) throws(ArchiveError) -> Value
 
     /// Used on the thread only.
-    private final class Place: @unchecked Sendable { var target: (any BackupTarget)? }
+    private final class Connection: @unchecked Sendable { var target: (any BackupTarget)? }
 
     package let settings: TargetSettings
-    private let queue = BlockingQueue<@Sendable (Place) -> Void>()
+    private let queue = BlockingQueue<@Sendable (Connection) -> Void>()
 
     package init(_ settings: TargetSettings) {
         self.settings = settings
         let queue = queue
         // The thread ends when its queue closes. It is not joined, because the target may hang.
         BackgroundThread(name: "target") {
-            BackgroundThread.yieldToOthers()
-            let place = Place()
+            BackgroundThread.lowerPriority()
+            let place = Connection()
             while let all = queue.takeAll() { for work in all { work(place) } }
         }.detach()
     }

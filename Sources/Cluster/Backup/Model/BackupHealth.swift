@@ -13,7 +13,7 @@ package struct BackupHealth: Equatable, Sendable {
     package var due: Moment?
 
     /// The grace period for taking, uploading and verifying a backup; capped at half the interval between backups.
-    private static let patience: Int64 = 1800
+    private static let timeout: Int64 = 1800
 
     /// How much the clocks of hosts may differ. A time further ahead comes from a wrong clock and is ignored. Otherwise one wrong
     /// date would hide missing backups until that date.
@@ -29,12 +29,12 @@ package struct BackupHealth: Equatable, Sendable {
             return
         }
         let second = schedule.next(after: first)
-        let patience = min(Self.patience, second.map { ($0 - first) / 2 } ?? Self.patience)
-        due = Moment(seconds: first + patience)
-        if let second, now.seconds >= second + patience {
+        let timeout = min(Self.timeout, second.map { ($0 - first) / 2 } ?? Self.timeout)
+        due = Moment(seconds: first + timeout)
+        if let second, now.seconds >= second + timeout {
             level = .missedTwo
         } else {
-            level = now.seconds >= first + patience ? .missedOne : .good
+            level = now.seconds >= first + timeout ? .missedOne : .good
         }
     }
 }

@@ -56,9 +56,9 @@ package struct BackupManifest: Equatable, Sendable {
     package var inventoryGeneration: Int64
     package var state: State
 
-    package var isSealed: Bool { !recipients.isEmpty }
-    package var snapshotName: String { name.snapshot(isSealed: isSealed) }
-    package var operatorName: String { name.operatorBundle(isSealed: isSealed) }
+    package var isEncrypted: Bool { !recipients.isEmpty }
+    package var snapshotName: String { name.snapshot(isEncrypted: isEncrypted) }
+    package var operatorName: String { name.operatorBundle(isEncrypted: isEncrypted) }
 
     package init(
         _ name: BackupName, _ facts: SnapshotFacts, stored: Stored, snapshot: Stored, recipients: [String], host: String

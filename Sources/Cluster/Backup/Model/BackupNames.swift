@@ -12,7 +12,7 @@
 import Primitives
 
 /// One incarnation of a cluster: the cluster's name, and the id it was created with.
-package struct BackupHistory: Hashable, Sendable, Comparable, CustomStringConvertible {
+package struct BackupTimeline: Hashable, Sendable, Comparable, CustomStringConvertible {
     package var cluster: String
     package var id: UInt64
 
@@ -21,11 +21,11 @@ package struct BackupHistory: Hashable, Sendable, Comparable, CustomStringConver
         self.id = id
     }
 
-    package var folder: String { "\(cluster)/\(ClusterIDText.text(id))/" }
-    package var changesKnown: String { folder + "changes/known.json" }
+    package var directory: String { "\(cluster)/\(ClusterIDText.text(id))/" }
+    package var changesKnown: String { directory + "changes/known.json" }
     package var description: String { "\(cluster) \(ClusterIDText.text(id))" }
 
-    package static func < (a: BackupHistory, b: BackupHistory) -> Bool { (a.cluster, a.id) < (b.cluster, b.id) }
+    package static func < (a: BackupTimeline, b: BackupTimeline) -> Bool { (a.cluster, a.id) < (b.cluster, b.id) }
 }
 
 package enum ClusterIDText {
@@ -39,12 +39,12 @@ package enum ClusterIDText {
 
 /// The name of a full backup. All files of the backup begin with it.
 package struct BackupName: Hashable, Sendable, Comparable, CustomStringConvertible {
-    package var history: BackupHistory
+    package var history: BackupTimeline
     package var revision: Int64
     /// The time of the backup, rounded down to a second.
     package var taken: Moment
 
-    package init(_ history: BackupHistory, revision: Int64, taken: Moment) {
+    package init(_ history: BackupTimeline, revision: Int64, taken: Moment) {
         self.history = history
         self.revision = revision
         self.taken = Moment(seconds: taken.seconds)
@@ -52,12 +52,12 @@ package struct BackupName: Hashable, Sendable, Comparable, CustomStringConvertib
 
     /// The short form that people see and type: `918204-20261218T140000Z`.
     package var short: String { "\(revision)-\(taken.compact)" }
-    package var description: String { "\(history.folder)full/\(RevisionText.padded(revision))-\(taken.compact)" }
+    package var description: String { "\(history.directory)full/\(RevisionText.padded(revision))-\(taken.compact)" }
 
     package var manifest: String { description + ".json" }
-    package func snapshot(isSealed: Bool) -> String { description + ".snapshot.zst" + (isSealed ? ".age" : "") }
+    package func snapshot(isEncrypted: Bool) -> String { description + ".snapshot.zst" + (isEncrypted ? ".age" : "") }
     /// The file with everything besides the data that is needed to rebuild the cluster.
-    package func operatorBundle(isSealed: Bool) -> String { description + ".operator.zst" + (isSealed ? ".age" : "") }
+    package func operatorBundle(isEncrypted: Bool) -> String { description + ".operator.zst" + (isEncrypted ? ".age" : "") }
 
     package static func < (a: BackupName, b: BackupName) -> Bool {
         (a.history, a.revision, a.taken) < (b.history, b.revision, b.taken)
@@ -65,28 +65,28 @@ package struct BackupName: Hashable, Sendable, Comparable, CustomStringConvertib
 }
 
 /// The name of a file with changes. It holds all revisions from `first` to `last`.
-package struct ChangesName: Hashable, Sendable, Comparable, CustomStringConvertible {
-    package var history: BackupHistory
+package struct ChangeSegmentName: Hashable, Sendable, Comparable, CustomStringConvertible {
+    package var history: BackupTimeline
     package var first: Int64
     package var last: Int64
     /// This file and the ones before it hold every change made up to this second.
     package var complete: Moment
-    package var isSealed: Bool
+    package var isEncrypted: Bool
 
-    package init(_ history: BackupHistory, _ revisions: ClosedRange<Int64>, complete: Moment, isSealed: Bool) {
+    package init(_ history: BackupTimeline, _ revisions: ClosedRange<Int64>, complete: Moment, isEncrypted: Bool) {
         self.history = history
         first = revisions.lowerBound
         last = revisions.upperBound
         self.complete = Moment(seconds: complete.seconds)
-        self.isSealed = isSealed
+        self.isEncrypted = isEncrypted
     }
 
     package var description: String {
         let revisions = "\(RevisionText.padded(first))-\(RevisionText.padded(last))"
-        return "\(history.folder)changes/\(revisions)-\(complete.compact).zst" + (isSealed ? ".age" : "")
+        return "\(history.directory)changes/\(revisions)-\(complete.compact).zst" + (isEncrypted ? ".age" : "")
     }
 
-    package static func < (a: ChangesName, b: ChangesName) -> Bool {
+    package static func < (a: ChangeSegmentName, b: ChangeSegmentName) -> Bool {
         (a.history, a.first, a.last, a.complete) < (b.history, b.first, b.last, b.complete)
     }
 }
@@ -103,16 +103,16 @@ enum RevisionText {
 /// What kind of file a name in a target stands for.
 package enum StoredName: Equatable, Sendable {
     case manifest(BackupName)
-    case snapshot(BackupName, isSealed: Bool)
-    case operatorBundle(BackupName, isSealed: Bool)
-    case changes(ChangesName)
-    case changesKnown(BackupHistory)
+    case snapshot(BackupName, isEncrypted: Bool)
+    case operatorBundle(BackupName, isEncrypted: Bool)
+    case changes(ChangeSegmentName)
+    case changesKnown(BackupTimeline)
 
     /// Nil if Covey did not write the file; such files are left alone.
     package init?(_ name: String) {
         let parts = name.split(separator: "/", omittingEmptySubsequences: false)
         guard parts.count == 4, !parts[0].isEmpty, let id = ClusterIDText.id(parts[1]) else { return nil }
-        let history = BackupHistory(cluster: String(parts[0]), id: id)
+        let history = BackupTimeline(cluster: String(parts[0]), id: id)
         if parts[2] == "changes" && parts[3] == "known.json" {
             self = .changesKnown(history)
             return
@@ -128,15 +128,15 @@ package enum StoredName: Equatable, Sendable {
             let backup = BackupName(history, revision: revisions[0], taken: moment)
             switch suffix {
             case ".json": self = .manifest(backup)
-            case ".snapshot.zst": self = .snapshot(backup, isSealed: false)
-            case ".snapshot.zst.age": self = .snapshot(backup, isSealed: true)
-            case ".operator.zst": self = .operatorBundle(backup, isSealed: false)
-            case ".operator.zst.age": self = .operatorBundle(backup, isSealed: true)
+            case ".snapshot.zst": self = .snapshot(backup, isEncrypted: false)
+            case ".snapshot.zst.age": self = .snapshot(backup, isEncrypted: true)
+            case ".operator.zst": self = .operatorBundle(backup, isEncrypted: false)
+            case ".operator.zst.age": self = .operatorBundle(backup, isEncrypted: true)
             default: return nil
             }
         case "changes":
             guard revisions.count == 2, revisions[0] <= revisions[1], suffix == ".zst" || suffix == ".zst.age" else { return nil }
-            self = .changes(ChangesName(history, revisions[0]...revisions[1], complete: moment, isSealed: suffix == ".zst.age"))
+            self = .changes(ChangeSegmentName(history, revisions[0]...revisions[1], complete: moment, isEncrypted: suffix == ".zst.age"))
         default: return nil
         }
     }

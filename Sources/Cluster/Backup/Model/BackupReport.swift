@@ -14,9 +14,9 @@ package struct BackupReport: Equatable, Sendable {
         package var changesRevision: Int64 = 0
         package var changesMoment: Moment?
         /// What is wrong with the target; nil when it works.
-        package var trouble: String?
+        package var failure: String?
         /// Why changes cannot be sent.
-        package var changesTrouble: String?
+        package var changesFailure: String?
         /// The number of full backups that failed since this process started.
         package var failures: Int64 = 0
 
@@ -30,7 +30,7 @@ package struct BackupReport: Equatable, Sendable {
     /// `idle`, or the work in progress.
     package var phase = "idle"
     package var targets: [Target] = []
-    package var isSealed = true
+    package var isEncrypted = true
     /// This host takes the backups; the others only list the targets.
     package var isTaking = false
     /// The newest verified backup in any target.
@@ -47,7 +47,7 @@ package struct BackupReport: Equatable, Sendable {
     package var json: JSONValue {
         .object([
             .init("schemaVersion", .number(1)), .init("cluster", .string(cluster)), .init("since", .string("\(since)")),
-            .init("written", .string("\(written)")), .init("phase", .string(phase)), .init("sealed", .bool(isSealed)),
+            .init("written", .string("\(written)")), .init("phase", .string(phase)), .init("sealed", .bool(isEncrypted)),
             .init("taking", .bool(isTaking)),
             .init("targets", .array(targets.map(\.json))),
         ])
@@ -66,7 +66,7 @@ package struct BackupReport: Equatable, Sendable {
         else { return nil }
         self.init(cluster: cluster, since: since, written: written)
         phase = json["phase"]?.string ?? ""
-        isSealed = json["sealed"]?.bool ?? false
+        isEncrypted = json["sealed"]?.bool ?? false
         isTaking = json["taking"]?.bool ?? false
         targets = (json["targets"]?.array ?? []).compactMap { Target($0) }
     }
@@ -79,8 +79,8 @@ extension BackupReport.Target {
         if let taken { members.append(.init("taken", .string(taken.manifest))) }
         members += [.init("storedBytes", .number(storedBytes)), .init("changesRevision", .number(changesRevision))]
         if let changesMoment { members.append(.init("changesMoment", .string("\(changesMoment)"))) }
-        if let trouble { members.append(.init("trouble", .string(trouble))) }
-        if let changesTrouble { members.append(.init("changesTrouble", .string(changesTrouble))) }
+        if let failure { members.append(.init("trouble", .string(failure))) }
+        if let changesFailure { members.append(.init("changesTrouble", .string(changesFailure))) }
         members.append(.init("failures", .number(failures)))
         return .object(members)
     }
@@ -96,8 +96,8 @@ extension BackupReport.Target {
         storedBytes = json["storedBytes"]?.int64 ?? 0
         changesRevision = json["changesRevision"]?.int64 ?? 0
         changesMoment = json["changesMoment"]?.string.flatMap(Moment.parse)
-        trouble = json["trouble"]?.string
-        changesTrouble = json["changesTrouble"]?.string
+        failure = json["trouble"]?.string
+        changesFailure = json["changesTrouble"]?.string
         failures = json["failures"]?.int64 ?? 0
     }
 }

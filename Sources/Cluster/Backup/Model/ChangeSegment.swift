@@ -66,9 +66,9 @@ package struct SegmentWriter: Sendable {
     package private(set) var bytes: [UInt8]
     package private(set) var revisions: ClosedRange<Int64>?
     private var count: UInt64 = 0
-    private var told: Moment?
+    private var timestamp: Moment?
 
-    package init(_ history: BackupHistory, host: String, programVersion: String) {
+    package init(_ history: BackupTimeline, host: String, programVersion: String) {
         bytes = SegmentFormat.magic
         let head: JSONValue = .object([
             .init("cluster", .string(history.cluster)), .init("clusterID", .string(ClusterIDText.text(history.id))),
@@ -87,9 +87,9 @@ package struct SegmentWriter: Sendable {
     package mutating func add(_ changes: [ChangeRecord], told moment: Moment) {
         guard let revision = changes.first?.revision else { return }
         invariant(revision > revisions?.upperBound ?? 0, "revision \(revision) follows \(revisions?.upperBound ?? 0)")
-        if moment != told {
+        if moment != timestamp {
             append("T", Self.number(moment.nanoseconds))
-            told = moment
+            timestamp = moment
         }
         for change in changes {
             invariant(change.revision == revision, "a batch mixes revisions \(revision) and \(change.revision)")
@@ -116,11 +116,11 @@ package struct SegmentWriter: Sendable {
             guard revision > last || revision == last && at > 0 else { throw SegmentDamage("revision \(revision) follows \(last)") }
             if revision > through {
                 let found = moment(revision)
-                if found.moment != told {
+                if found.moment != timestamp {
                     bytes.append(all.extracting(start..<at))
                     start = at
                     append("T", Self.number(found.moment.nanoseconds))
-                    told = found.moment
+                    timestamp = found.moment
                 }
                 through = found.through
             }
@@ -171,18 +171,18 @@ package struct SegmentReader: Sendable {
         case change(ChangeRecord, told: Moment)
     }
 
-    private let name: ChangesName
+    private let name: ChangeSegmentName
     private var bytes: [UInt8] = []
     private var start = 0
     private var hasBegun = false
     private var hasHead = false
     private var isOver = false
-    private var told = Moment(nanoseconds: 0)
+    private var timestamp = Moment(nanoseconds: 0)
     private var count: Int64 = 0
     private var last: Int64 = 0
 
     /// The segment's header must match its name.
-    package init(_ name: ChangesName) { self.name = name }
+    package init(_ name: ChangeSegmentName) { self.name = name }
 
     package mutating func feed(_ more: RawSpan) {
         bytes.append(more)
@@ -197,7 +197,7 @@ package struct SegmentReader: Sendable {
         }
         while let (kind, payload) = try record() {
             if isOver { throw SegmentDamage("there is data after its end") }
-            if let found = try take(kind, payload) { return found }
+            if let found = try decode(kind, payload) { return found }
         }
         return nil
     }
@@ -230,11 +230,11 @@ package struct SegmentReader: Sendable {
         guard bytes.count - at >= Int(length) else { return nil }
         let payload = Array(bytes[at..<at + Int(length)])
         start = at + Int(length)
-        bytes.forgetFront(&start)
+        bytes.dropSentPrefix(&start)
         return (kind, payload)
     }
 
-    private mutating func take(_ kind: UInt8, _ payload: [UInt8]) throws(SegmentDamage) -> Record? {
+    private mutating func decode(_ kind: UInt8, _ payload: [UInt8]) throws(SegmentDamage) -> Record? {
         guard hasHead || kind == 0x48 else { throw SegmentDamage("its header is missing") }
         switch kind {
         case 0x48:  // H
@@ -246,13 +246,13 @@ package struct SegmentReader: Sendable {
             hasHead = true
             return nil
         case 0x54:  // T
-            told = Moment(nanoseconds: try numbers(payload, 1)[0])
+            timestamp = Moment(nanoseconds: try numbers(payload, 1)[0])
             return nil
         case 0x4c:  // L
             let values = try numbers(payload, 2)
             return .lease(LeaseRecord(id: values[0], grantedSeconds: values[1]))
         case 0x50, 0x44:  // P, D
-            return .change(try change(kind == 0x50 ? .put : .delete, payload), told: told)
+            return .change(try change(kind == 0x50 ? .put : .delete, payload), told: timestamp)
         case 0x45:  // E
             let values = try numbers(payload, 3)
             guard values == [name.first, name.last, count], last == name.last else {

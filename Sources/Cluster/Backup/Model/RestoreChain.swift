@@ -5,7 +5,7 @@ import JSON
 import Primitives
 
 /// A heartbeat stored beside the segments: at `moment` the cluster had no changes after `revision`.
-package struct ChangesKnown: Equatable, Sendable {
+package struct ChangesHeartbeat: Equatable, Sendable {
     package var revision: Int64
     package var moment: Moment
 
@@ -29,7 +29,7 @@ package struct ChangesKnown: Equatable, Sendable {
 }
 
 package struct RestoreChain: Equatable, Sendable {
-    package enum Wish: Equatable, Sendable {
+    package enum RestorePoint: Equatable, Sendable {
         /// Up to the last known change.
         case newest
         /// This backup, without any later changes.
@@ -45,7 +45,7 @@ package struct RestoreChain: Equatable, Sendable {
         /// The oldest good backup is newer than the wanted point.
         case tooOld(oldest: BackupName)
         /// The changes end, or have a gap, before the wanted point.
-        case missing(after: Int64, Wish)
+        case missing(after: Int64, RestorePoint)
 
         package var description: String {
             switch self {
@@ -62,18 +62,19 @@ package struct RestoreChain: Equatable, Sendable {
 
     package var base: BackupManifest
     /// The segments in order. They may overlap each other and the base, so each revision must be taken only once.
-    package var segments: [ChangesName]
-    package var wish: Wish
+    package var segments: [ChangeSegmentName]
+    package var restorePoint: RestorePoint
     /// The revision after the restore; nil for a point in time, where it is known only after reading the changes.
     package var revision: Int64?
     /// The first revision after a gap in the changes, which cannot be restored; 0 if there is no gap.
-    package var unreachedFrom: Int64 = 0
+    package var firstRevisionAfterGap: Int64 = 0
 
     /// Unverified backups are used only when `acceptsUnverified` is set, and suspect ones only when asked for by name.
     package init(
-        _ wish: Wish, manifests: [BackupManifest], segments: [ChangesName], known: ChangesKnown? = nil, acceptsUnverified: Bool = false
+        _ wish: RestorePoint, manifests: [BackupManifest], segments: [ChangeSegmentName], known: ChangesHeartbeat? = nil,
+        acceptsUnverified: Bool = false
     ) throws(Refusal) {
-        self.wish = wish
+        self.restorePoint = wish
         if case .backup(let name) = wish {
             guard let manifest = manifests.first(where: { $0.name == name }) else { throw .noBackup }
             (base, self.segments, revision) = (manifest, [], manifest.facts.revision)
@@ -92,7 +93,7 @@ package struct RestoreChain: Equatable, Sendable {
         guard let base = before.last else { throw .tooOld(oldest: oldest.name) }
         self.base = base
         let (chain, end) = Self.chain(from: base.facts.revision, segments.filter { $0.history == base.name.history }.sorted())
-        unreachedFrom = segments.filter { $0.history == base.name.history && $0.first > end + 1 }.map(\.first).min() ?? 0
+        firstRevisionAfterGap = segments.filter { $0.history == base.name.history && $0.first > end + 1 }.map(\.first).min() ?? 0
         switch wish {
         case .newest, .backup: (self.segments, revision) = (chain, end)
         case .revision(let wanted):
@@ -111,8 +112,8 @@ package struct RestoreChain: Equatable, Sendable {
     }
 
     /// The segments that continue one another without a gap, and the revision to which they lead.
-    private static func chain(from revision: Int64, _ segments: [ChangesName]) -> ([ChangesName], Int64) {
-        var found: [ChangesName] = []
+    private static func chain(from revision: Int64, _ segments: [ChangeSegmentName]) -> ([ChangeSegmentName], Int64) {
+        var found: [ChangeSegmentName] = []
         var end = revision
         for segment in segments where segment.last > end {
             guard segment.first <= end + 1 else { break }

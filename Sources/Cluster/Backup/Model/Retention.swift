@@ -11,24 +11,24 @@ package struct Retention: Equatable, Sendable {
     package var daily: Int
     package var monthly: Int
     /// The point-in-time recovery window.
-    package var anyMomentSeconds: Int64
+    package var pointInTimeSeconds: Int64
 
-    package init(hourly: Int, daily: Int, monthly: Int, anyMomentSeconds: Int64) {
+    package init(hourly: Int, daily: Int, monthly: Int, pointInTimeSeconds: Int64) {
         self.hourly = hourly
         self.daily = daily
         self.monthly = monthly
-        self.anyMomentSeconds = anyMomentSeconds
+        self.pointInTimeSeconds = pointInTimeSeconds
     }
 
     package struct Verdict: Equatable, Sendable {
         package var backups: [BackupName] = []
-        package var segments: [ChangesName] = []
+        package var segments: [ChangeSegmentName] = []
         /// Why pruning is suspended; nil if it is not.
         package var refusal: String?
     }
 
     /// What may be deleted now, oldest first.
-    package func removable(_ manifests: [BackupManifest], _ segments: [ChangesName], now: Moment) -> Verdict {
+    package func removable(_ manifests: [BackupManifest], _ segments: [ChangeSegmentName], now: Moment) -> Verdict {
         let ascending = manifests.sorted { $0.name < $1.name }
         guard let newestVerified = ascending.last(where: \.state.isVerified) else {
             return Verdict(refusal: ascending.isEmpty ? nil : "no backup has been verified yet, so all are kept")
@@ -63,7 +63,7 @@ package struct Retention: Equatable, Sendable {
 
     /// The backup on which the kept changes build: the newest verified one from before the time that must be restorable.
     private func base(_ manifests: [BackupManifest], _ now: Moment) -> BackupManifest? {
-        let begin = Moment(nanoseconds: now.nanoseconds - anyMomentSeconds * 1_000_000_000)
+        let begin = Moment(nanoseconds: now.nanoseconds - pointInTimeSeconds * 1_000_000_000)
         let verified = manifests.filter(\.state.isVerified)
         return verified.last { $0.name.taken <= begin } ?? verified.first
     }

@@ -5,65 +5,65 @@
 // 12:00:06, and a backup that ends at 73 is known to be complete up to 12:00:05.
 
 package struct RevisionClock: Sendable {
-    private struct Mark: Sendable {
+    private struct Sample: Sendable {
         var revision: Int64
         /// When the revision was first and last seen.
         var first: Moment
         var last: Moment
     }
 
-    private var marks: [Mark] = []
+    private var samples: [Sample] = []
     /// Enough for every second of a day, plus finer marks for recent revisions.
-    package static let marksMax = 100_000
+    package static let samplesMax = 100_000
 
     package init() {}
 
-    package mutating func note(_ revision: Int64, at moment: Moment) {
-        if let mark = marks.last, revision <= mark.revision {
+    package mutating func record(_ revision: Int64, at moment: Moment) {
+        if let mark = samples.last, revision <= mark.revision {
             // A lower revision comes from a lagging member and is ignored.
-            if revision == mark.revision { marks[marks.count - 1].last = max(mark.last, moment) }
+            if revision == mark.revision { samples[samples.count - 1].last = max(mark.last, moment) }
             return
         }
-        if marks.count == Self.marksMax { makeRoom() }
-        marks.append(Mark(revision: revision, first: moment, last: moment))
+        if samples.count == Self.samplesMax { thinOut() }
+        samples.append(Sample(revision: revision, first: moment, last: moment))
     }
 
     /// Thins the marks to one per second, which keeps timestamps correct to the second.
-    private mutating func makeRoom() {
-        var kept: [Mark] = []
-        for mark in marks {
+    private mutating func thinOut() {
+        var kept: [Sample] = []
+        for mark in samples {
             if let last = kept.last, last.first.nanoseconds / 1_000_000_000 == mark.first.nanoseconds / 1_000_000_000 { kept.removeLast() }
             kept.append(mark)
         }
-        if kept.count > Self.marksMax * 7 / 8 { kept.removeFirst(Self.marksMax / 2) }
-        marks = kept
+        if kept.count > Self.samplesMax * 7 / 8 { kept.removeFirst(Self.samplesMax / 2) }
+        samples = kept
     }
 
     /// A time by which the revision existed; `now` when it was not seen before.
     package func moment(of revision: Int64, now: Moment) -> Moment {
         let index = count(before: revision)
-        return index < marks.count ? min(marks[index].first, now) : now
+        return index < samples.count ? min(samples[index].first, now) : now
     }
 
     /// The last revision for which `moment(of:)` gives the same time.
     package func through(_ revision: Int64) -> Int64 {
         let index = count(before: revision)
-        return index < marks.count ? marks[index].revision : .max
+        return index < samples.count ? samples[index].revision : .max
     }
 
     /// The last time at which nothing newer than the revision was seen; `now` when there is still nothing newer. Nil when that was
     /// before the first mark.
     package func end(of revision: Int64, now: Moment) -> Moment? {
         let index = count(before: revision + 1)
-        return index == marks.count ? now : index == 0 ? nil : marks[index - 1].last
+        return index == samples.count ? now : index == 0 ? nil : samples[index - 1].last
     }
 
     /// The number of marks with a lower revision.
     private func count(before revision: Int64) -> Int {
-        var (low, high) = (0, marks.count)
+        var (low, high) = (0, samples.count)
         while low < high {
             let middle = (low + high) / 2
-            if marks[middle].revision < revision { low = middle + 1 } else { high = middle }
+            if samples[middle].revision < revision { low = middle + 1 } else { high = middle }
         }
         return low
     }

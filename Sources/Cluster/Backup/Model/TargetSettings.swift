@@ -5,15 +5,15 @@
 //     cellar: sftp://covey@cellar.example:22/srv/backup
 
 package struct TargetSettings: Equatable, Sendable {
-    package enum Place: Equatable, Sendable {
-        case folder(String)
+    package enum Location: Equatable, Sendable {
+        case directory(String)
         /// The prefix has no slash at either end and may be empty.
         case s3(bucket: String, prefix: String)
         case sftp(user: String?, host: String, port: Int, path: String)
     }
 
     package var name: String
-    package var place: Place
+    package var location: Location
     /// The address of an S3-compatible store: `https://minio.example:9000`. Nil means Amazon's for the region.
     package var endpoint: String?
     package var region = "us-east-1"
@@ -24,14 +24,14 @@ package struct TargetSettings: Equatable, Sendable {
     /// The file with the credentials on the hosts; nil for the systemd credential `backup-NAME` or /etc/covey/backup/NAME.
     package var credentials: String?
 
-    package init(name: String, place: Place) {
+    package init(name: String, place: Location) {
         self.name = name
-        self.place = place
+        self.location = place
     }
 
     package var url: String {
-        switch place {
-        case .folder(let path): path
+        switch location {
+        case .directory(let path): path
         case .s3(let bucket, let prefix): "s3://\(bucket)" + (prefix.isEmpty ? "" : "/" + prefix)
         case .sftp(let user, let host, let port, let path):
             "sftp://" + (user.map { $0 + "@" } ?? "") + (host.contains(":") ? "[\(host)]" : host) + (port == 22 ? "" : ":\(port)") + path
@@ -41,11 +41,11 @@ package struct TargetSettings: Equatable, Sendable {
     package static let allowed = "a directory /PATH, s3://BUCKET/PREFIX, or sftp://USER@HOST:PORT/PATH"
 
     /// Nil if the text is not a valid location.
-    package static func place(_ url: String) -> Place? {
+    package static func location(_ url: String) -> Location? {
         guard url.utf8.count <= 1024, url.utf8.allSatisfy({ (0x21...0x7e).contains($0) && !#""'`\$%?#"#.utf8.contains($0) }) else {
             return nil
         }
-        if url.hasPrefix("/") { return isPath(url) ? .folder(url) : nil }
+        if url.hasPrefix("/") { return isPath(url) ? .directory(url) : nil }
         if url.hasPrefix("s3://") {
             let parts = url.dropFirst(5).split(separator: "/", omittingEmptySubsequences: false).map(String.init)
             guard isBucket(parts[0]), parts.dropFirst().allSatisfy({ !$0.isEmpty && $0 != "." && $0 != ".." }) else { return nil }

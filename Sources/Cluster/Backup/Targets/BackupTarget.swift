@@ -69,7 +69,7 @@ package struct TargetError: Error, Equatable, Sendable, CustomStringConvertible 
 
 extension BackupTarget {
     /// The size of one chunk: small enough to resend when a connection breaks.
-    package static var pieceBytes: Int { 8 << 20 }
+    package static var chunkBytes: Int { 8 << 20 }
 
     func error(_ kind: TargetError.Kind, _ what: String) -> TargetError { TargetError(kind, title, what) }
 
@@ -95,8 +95,8 @@ extension BackupTarget {
 package enum Targets {
     /// Opens a target of the inventory, with the credentials on this machine.
     package static func open(_ settings: TargetSettings) throws(TargetError) -> any BackupTarget {
-        switch settings.place {
-        case .folder(let path): return FolderTarget(path, name: settings.name)
+        switch settings.location {
+        case .directory(let path): return DirectoryTarget(path, name: settings.name)
         case .s3: return try S3Target(settings)
         case .sftp: return try SFTPTarget(settings)
         }

@@ -76,7 +76,7 @@ struct S3Request {
         let scope = "\(day)/\(region)/s3/aws4_request"
         let text = "AWS4-HMAC-SHA256\n\(time)\n\(scope)\n" + Hexadecimal.encode(SHA256Digest.hash(Array(canonical.utf8)))
         var key = Array("AWS4\(credentials.secretKey)".utf8)
-        for part in [day, region, "s3", "aws4_request", text] { key = MessageCode.hmac(key, Array(part.utf8)) }
+        for part in [day, region, "s3", "aws4_request", text] { key = HMACSHA256.hmac(key, Array(part.utf8)) }
         var result = HTTPFields()
         for (name, value) in all { result.append(name, value) }
         result.append(

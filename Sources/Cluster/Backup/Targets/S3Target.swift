@@ -17,12 +17,12 @@ package final class S3Target: BackupTarget {
     private let region: String
     private let lockSeconds: Int64
     private let credentials: S3Credentials
-    private let door: HTTPDoor
+    private let client: BlockingHTTPClient
     /// How long a request is retried before it fails.
-    package var patienceSeconds: UInt64 = 120
+    package var timeoutSeconds: UInt64 = 120
 
     package init(_ settings: TargetSettings) throws(TargetError) {
-        guard case .s3(let bucket, let prefix) = settings.place else { unreachable("\(settings.url) is a bucket") }
+        guard case .s3(let bucket, let prefix) = settings.location else { unreachable("\(settings.url) is a bucket") }
         let title = "\(settings.name) (\(settings.url))"
         self.title = title
         self.bucket = bucket
@@ -31,10 +31,10 @@ package final class S3Target: BackupTarget {
         lockSeconds = settings.objectLockSeconds
         credentials = try Self.credentials(settings, title)
         let endpoint = settings.endpoint ?? "https://s3.\(settings.region).amazonaws.com"
-        guard let origin = HTTPDoor.origin(endpoint) else {
+        guard let origin = BlockingHTTPClient.origin(endpoint) else {
             throw TargetError(.setup, title, "endpoint \(endpoint) is not a URL; expected https://HOST or https://HOST:PORT")
         }
-        do throws(TLSError) { door = try HTTPDoor(origin, trustedCA: settings.trustedCA) } catch {
+        do throws(TLSError) { client = try BlockingHTTPClient(origin, trustedCA: settings.trustedCA) } catch {
             throw TargetError(.setup, title, "\(error)")
         }
     }
@@ -58,15 +58,15 @@ package final class S3Target: BackupTarget {
             var request = S3Request("GET", "/\(bucket)")
             request.query = [("list-type", "2"), ("prefix", self.prefix + prefix)]
             if let token { request.query.append(("continuation-token", token)) }
-            let answer = try S3Answer(send(request, "list").body)
-            for object in answer.blocks("Contents") {
+            let response = try S3Response(send(request, "list").body)
+            for object in response.blocks("Contents") {
                 guard let key = object.first("Key"), key.hasPrefix(self.prefix), let bytes = object.first("Size").flatMap({ Int64($0) })
                 else {
                     throw error(.failed, "cannot parse the object listing")
                 }
                 found.append(StoredObject(name: String(key.dropFirst(self.prefix.count)), bytes: bytes))
             }
-            token = answer.first("IsTruncated") == "true" ? answer.first("NextContinuationToken") : nil
+            token = response.first("IsTruncated") == "true" ? response.first("NextContinuationToken") : nil
         } while token != nil
         return found.sorted { $0.name < $1.name }
     }
@@ -74,10 +74,10 @@ package final class S3Target: BackupTarget {
     package func read(_ name: String, at offset: Int64, count: Int) throws(TargetError) -> [UInt8] {
         var request = S3Request("GET", path(name))
         request.fields = [("Range", "bytes=\(offset)-\(offset + Int64(count) - 1)")]
-        let answer = try send(request, "read \(name)", accepts: [200, 206, 416])
+        let response = try send(request, "read \(name)", accepts: [200, 206, 416])
         // Status 416 means that the offset is at the end. Some stores ignore the range and send the whole file.
-        if answer.status == 416 { return [] }
-        return answer.status == 206 ? answer.body : Array(answer.body.dropFirst(Int(offset)).prefix(count))
+        if response.status == 416 { return [] }
+        return response.status == 206 ? response.body : Array(response.body.dropFirst(Int(offset)).prefix(count))
     }
 
     // MARK: Writing
@@ -91,7 +91,7 @@ package final class S3Target: BackupTarget {
     package func removeUnfinished(_ prefix: String, now: Moment) throws(TargetError) {
         var request = S3Request("GET", "/\(bucket)")
         request.query = [("uploads", ""), ("prefix", self.prefix + prefix)]
-        for upload in try S3Answer(send(request, "list unfinished files").body).blocks("Upload") {
+        for upload in try S3Response(send(request, "list unfinished files").body).blocks("Upload") {
             guard let key = upload.first("Key"), let id = upload.first("UploadId"),
                 let begun = upload.first("Initiated").flatMap(Moment.parse), begun.seconds < now.seconds - 86_400
             else { continue }
@@ -112,7 +112,7 @@ package final class S3Target: BackupTarget {
         var request = S3Request("POST", path(name))
         request.query = [("uploads", "")]
         request.fields = lockFields
-        guard let id = try S3Answer(send(request, "write \(name)").body).first("UploadId") else {
+        guard let id = try S3Response(send(request, "write \(name)").body).first("UploadId") else {
             throw error(.failed, "the store returned no upload ID for \(name)")
         }
         return id
@@ -123,8 +123,8 @@ package final class S3Target: BackupTarget {
         var request = S3Request("PUT", path(name))
         request.query = [("partNumber", "\(part)"), ("uploadId", id)]
         request.body = bytes
-        let answer = try send(request, "write part \(part) of \(name)")
-        guard let tag = answer.fields["ETag"] else { throw error(.failed, "the store returned no ETag for part \(part) of \(name)") }
+        let response = try send(request, "write part \(part) of \(name)")
+        guard let tag = response.fields["ETag"] else { throw error(.failed, "the store returned no ETag for part \(part) of \(name)") }
         return tag
     }
 
@@ -135,8 +135,8 @@ package final class S3Target: BackupTarget {
         let text = "<CompleteMultipartUpload xmlns=\"http://s3.amazonaws.com/doc/2006-03-01/\">\(parts.joined())</CompleteMultipartUpload>"
         request.body = Array(text.utf8)
         // The store sends status 200 before it is done, so the body has to be checked for an error.
-        let answer = try S3Answer(send(request, "finish \(name)").body)
-        if let code = answer.first("Code") { throw error(.failed, "finish \(name): \(code): \(answer.first("Message") ?? "")") }
+        let response = try S3Response(send(request, "finish \(name)").body)
+        if let code = response.first("Code") { throw error(.failed, "finish \(name): \(code): \(response.first("Message") ?? "")") }
     }
 
     fileprivate func abort(_ path: String, _ id: String) throws(TargetError) {
@@ -154,23 +154,23 @@ package final class S3Target: BackupTarget {
     // MARK: Requests
 
     /// Retries the request after transient errors. All requests here are idempotent.
-    private func send(_ request: S3Request, _ what: String, accepts: Set<Int> = [200]) throws(TargetError) -> HTTPDoor.Answer {
+    private func send(_ request: S3Request, _ what: String, accepts: Set<Int> = [200]) throws(TargetError) -> BlockingHTTPClient.Response {
         var request = request
         if !request.body.isEmpty, let digest = ContentMD5.text(request.body) { request.fields.append(("Content-MD5", digest)) }
-        let end = Clock.monotonic() + patienceSeconds * 1_000_000_000
+        let end = Clock.monotonic() + timeoutSeconds * 1_000_000_000
         var pause: UInt64 = 250_000_000
         while true {
             let now = Moment(nanoseconds: Int64(Clock.wall()))
-            let fields = request.signed(credentials, host: door.origin.authority, region: region, at: now)
+            let fields = request.signed(credentials, host: client.origin.authority, region: region, at: now)
             var problem: TargetError
-            switch door.send(request.method, request.target, fields, request.body) {
+            switch client.send(request.method, request.target, fields, request.body) {
             case .failure(let reason):
                 problem = error(.unreachable, "\(what): \(reason)")
                 if case .tls = reason { throw problem }
-            case .success(let answer):
-                if accepts.contains(answer.status) { return answer }
-                problem = refusal(answer, what)
-                guard answer.status >= 500 && problem.kind != .full || [408, 429].contains(answer.status) else { throw problem }
+            case .success(let response):
+                if accepts.contains(response.status) { return response }
+                problem = refusal(response, what)
+                guard response.status >= 500 && problem.kind != .full || [408, 429].contains(response.status) else { throw problem }
             }
             guard Clock.monotonic() + pause < end else { throw problem }
             usleep(UInt32(pause / 1000))
@@ -178,9 +178,9 @@ package final class S3Target: BackupTarget {
         }
     }
 
-    private func refusal(_ answer: HTTPDoor.Answer, _ what: String) -> TargetError {
-        let said = S3Answer(answer.body)
-        let code = said.first("Code") ?? "status \(answer.status)"
+    private func refusal(_ response: BlockingHTTPClient.Response, _ what: String) -> TargetError {
+        let said = S3Response(response.body)
+        let code = said.first("Code") ?? "status \(response.status)"
         let text = "\(what): \(code)" + (said.first("Message").map { ": \($0)" } ?? "")
         switch code {
         case "NoSuchBucket": return error(.setup, "\(text); create the bucket \(bucket), or correct its name")
@@ -189,7 +189,7 @@ package final class S3Target: BackupTarget {
         case "QuotaExceeded", "XMinioStorageFull", "EntityTooLarge", "InsufficientStorage": return error(.full, text)
         default: break
         }
-        switch answer.status {
+        switch response.status {
         case 301, 307, 308: return error(.setup, "\(text); the bucket is in another region: set region, or endpoint")
         case 401, 403: return error(.refused, "\(text); the key needs GetObject, PutObject, DeleteObject and ListBucket on \(bucket)")
         case 404: return error(.missing, text)
@@ -219,16 +219,16 @@ private final class S3Upload: TargetUpload {
     func append(_ bytes: RawSpan) throws(TargetError) {
         var at = 0
         while at < bytes.byteCount {
-            let count = min(S3Target.pieceBytes - pending.count, bytes.byteCount - at)
+            let count = min(S3Target.chunkBytes - pending.count, bytes.byteCount - at)
             pending.append(bytes.extracting(at..<at + count))
             at += count
-            if pending.count == S3Target.pieceBytes { try sendPart() }
+            if pending.count == S3Target.chunkBytes { try sendPart() }
         }
     }
 
     private func sendPart() throws(TargetError) {
         guard tags.count < Self.partsMax else {
-            throw target.error(.failed, "\(name) is larger than \(Self.partsMax * S3Target.pieceBytes >> 30) GiB")
+            throw target.error(.failed, "\(name) is larger than \(Self.partsMax * S3Target.chunkBytes >> 30) GiB")
         }
         if id == nil { id = try target.beginParts(name) }
         guard let id else { return }

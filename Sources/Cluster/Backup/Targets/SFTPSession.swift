@@ -16,7 +16,7 @@ enum SFTPFailure: Error, Equatable, CustomStringConvertible {
     /// The host is reachable but refused the login.
     case refusedByHost(String)
     /// The host key is unknown, or differs from the known one.
-    case strangeHost(isKnown: Bool, String)
+    case hostKey(isKnown: Bool, String)
     case malformed
     case status(code: UInt32, String)
 
@@ -24,12 +24,12 @@ enum SFTPFailure: Error, Equatable, CustomStringConvertible {
     /// Whether the session can no longer be used.
     var isLost: Bool { if case .status = self { false } else { true } }
     /// Whether another attempt may succeed.
-    var mayPass: Bool { if case .lost = self { true } else { false } }
+    var isTransient: Bool { if case .lost = self { true } else { false } }
 
     var description: String {
         switch self {
         case .notStarted(let error): "\(error); install openssh-client"
-        case .lost(let why), .refusedByHost(let why), .strangeHost(_, let why): why
+        case .lost(let why), .refusedByHost(let why), .hostKey(_, let why): why
         case .malformed: "invalid SFTP response; output from a login script can cause this"
         case .status(let code, let text): text.isEmpty ? "status \(code)" : text
         }
@@ -39,7 +39,7 @@ enum SFTPFailure: Error, Equatable, CustomStringConvertible {
 final class SFTPSession {
     struct Entry: Equatable {
         var name: String
-        var isFolder: Bool
+        var isDirectory: Bool
         var bytes: Int64
         var modifiedSeconds: Int64
     }
@@ -50,12 +50,12 @@ final class SFTPSession {
     private let input: Int32
     private let output: Int32
     /// The standard error of ssh.
-    private let words: Int32
+    private let standardError: Int32
     private var id: UInt32 = 0
 
     /// Every server accepts chunks of this size.
-    private static let pieceBytes = 32 << 10
-    private static let piecesAtOnce = 32
+    private static let chunkBytes = 32 << 10
+    private static let chunksAtOnce = 32
     /// No valid response is longer.
     private static let packetBytesMax = 1 << 20
 
@@ -81,13 +81,13 @@ final class SFTPSession {
             throw .notStarted(SystemError("start", words[0], code: code))
         }
         signal(SIGPIPE, SIG_IGN)
-        (self.process, input, output, self.words) = (process, down[1], up[0], aside[0])
+        (self.process, input, output, self.standardError) = (process, down[1], up[0], aside[0])
         try send([1, 0, 0, 0, 3])
         guard let version = try packet().first, version == 2 else { throw .malformed }
     }
 
     deinit {
-        for end in [input, output, words] { Glibc.close(end) }
+        for end in [input, output, standardError] { Glibc.close(end) }
         kill(process, SIGTERM)
         var status: Int32 = 0
         while unsafe waitpid(process, &status, 0) < 0, errno == EINTR {}
@@ -96,22 +96,22 @@ final class SFTPSession {
     // MARK: Requests
 
     func list(_ path: String) throws(SFTPFailure) -> [Entry] {
-        let handle = try string(of: ask(11, text(path)), kind: 102)
+        let handle = try string(of: call(11, text(path)), kind: 102)
         var found: [Entry] = []
         while true {
-            var answer = try ask(12, bytes(handle))
-            guard answer.kind == 104 else {
+            var response = try call(12, bytes(handle))
+            guard response.kind == 104 else {
                 try close(handle)
                 // Code 1 means the end of the list.
-                if answer.kind == 101, try answer.rest.number() == 1 { return found }
-                throw try answer.failure()
+                if response.kind == 101, try response.rest.number() == 1 { return found }
+                throw try response.failure()
             }
-            for _ in 0..<(try answer.rest.number()) {
-                let name = String(decoding: try answer.rest.string(), as: UTF8.self)
-                _ = try answer.rest.string()
-                let facts = try answer.rest.attributes()
+            for _ in 0..<(try response.rest.number()) {
+                let name = String(decoding: try response.rest.string(), as: UTF8.self)
+                _ = try response.rest.string()
+                let facts = try response.rest.attributes()
                 found.append(
-                    Entry(name: name, isFolder: facts.mode & 0o170000 == 0o040000, bytes: facts.bytes, modifiedSeconds: facts.modified))
+                    Entry(name: name, isDirectory: facts.mode & 0o170000 == 0o040000, bytes: facts.bytes, modifiedSeconds: facts.modified))
             }
         }
     }
@@ -124,50 +124,50 @@ final class SFTPSession {
             case .newFile: 2 | 8 | 16
             case .writing: 2
             }
-        return try string(of: ask(3, text(path) + Self.number(flags) + Self.number(4) + Self.number(0o600)), kind: 102)
+        return try string(of: call(3, text(path) + Self.number(flags) + Self.number(4) + Self.number(0o600)), kind: 102)
     }
 
-    func close(_ handle: [UInt8]) throws(SFTPFailure) { try done(ask(4, bytes(handle))) }
-    func remove(_ path: String) throws(SFTPFailure) { try done(ask(13, text(path))) }
-    func makeFolder(_ path: String) throws(SFTPFailure) { try done(ask(14, text(path) + Self.number(4) + Self.number(0o700))) }
+    func close(_ handle: [UInt8]) throws(SFTPFailure) { try done(call(4, bytes(handle))) }
+    func remove(_ path: String) throws(SFTPFailure) { try done(call(13, text(path))) }
+    func makeDirectory(_ path: String) throws(SFTPFailure) { try done(call(14, text(path) + Self.number(4) + Self.number(0o700))) }
 
     func size(_ path: String) throws(SFTPFailure) -> UInt64 {
-        var answer = try ask(17, text(path))
-        guard answer.kind == 105 else { throw try answer.failure() }
-        return UInt64(try answer.rest.attributes().bytes)
+        var response = try call(17, text(path))
+        guard response.kind == 105 else { throw try response.failure() }
+        return UInt64(try response.rest.attributes().bytes)
     }
 
     /// Replaces the file in one step if the server supports that. The plain way refuses when the name exists, so the old file is
     /// deleted first.
     func rename(_ old: String, over new: String) throws(SFTPFailure) {
-        do throws(SFTPFailure) { return try done(ask(200, text("posix-rename@openssh.com") + text(old) + text(new))) } catch {
+        do throws(SFTPFailure) { return try done(call(200, text("posix-rename@openssh.com") + text(old) + text(new))) } catch {
             guard case .status(8, _) = error else { throw error }
         }
         do throws(SFTPFailure) { try remove(new) } catch { if !error.isMissing { throw error } }
-        try done(ask(18, text(old) + text(new)))
+        try done(call(18, text(old) + text(new)))
     }
 
     /// Returns fewer bytes only at the end of the file.
     func read(_ handle: [UInt8], at offset: UInt64, count: Int) throws(SFTPFailure) -> [UInt8] {
         var found: [UInt8] = []
         while found.count < count {
-            let starts = stride(from: found.count, to: count, by: Self.pieceBytes).prefix(Self.piecesAtOnce)
+            let starts = stride(from: found.count, to: count, by: Self.chunkBytes).prefix(Self.chunksAtOnce)
             for start in starts {
                 try send(
-                    request(5, bytes(handle) + Self.wide(offset + UInt64(start)) + Self.number(UInt32(min(Self.pieceBytes, count - start))))
+                    request(5, bytes(handle) + Self.wide(offset + UInt64(start)) + Self.number(UInt32(min(Self.chunkBytes, count - start))))
                 )
             }
             var isShort = false
             for start in starts {
-                var answer = try Answer(packet())
+                var response = try Response(packet())
                 // After a short read the following responses have the wrong offsets, so their chunks are requested again.
                 if isShort { continue }
-                if answer.kind == 103 {
-                    let piece = try answer.rest.string()
-                    found += piece
-                    isShort = piece.count < min(Self.pieceBytes, count - start)
+                if response.kind == 103 {
+                    let chunk = try response.rest.string()
+                    found += chunk
+                    isShort = chunk.count < min(Self.chunkBytes, count - start)
                 } else {
-                    guard answer.kind == 101, try answer.rest.peeked() == 1 else { throw try answer.failure() }
+                    guard response.kind == 101, try response.rest.peeked() == 1 else { throw try response.failure() }
                     // At the end of the file, the remaining responses still have to be read.
                     for _ in starts.drop(while: { $0 <= start }) { _ = try packet() }
                     return found
@@ -179,21 +179,21 @@ final class SFTPSession {
 
     func write(_ handle: [UInt8], at offset: UInt64, _ content: [UInt8]) throws(SFTPFailure) {
         var waiting = 0
-        for start in stride(from: 0, to: content.count, by: Self.pieceBytes) {
-            let piece = Array(content[start..<min(start + Self.pieceBytes, content.count)])
-            try send(request(6, bytes(handle) + Self.wide(offset + UInt64(start)) + bytes(piece)))
+        for start in stride(from: 0, to: content.count, by: Self.chunkBytes) {
+            let chunk = Array(content[start..<min(start + Self.chunkBytes, content.count)])
+            try send(request(6, bytes(handle) + Self.wide(offset + UInt64(start)) + bytes(chunk)))
             waiting += 1
-            if waiting == Self.piecesAtOnce {
-                try done(Answer(packet()))
+            if waiting == Self.chunksAtOnce {
+                try done(Response(packet()))
                 waiting -= 1
             }
         }
-        for _ in 0..<waiting { try done(Answer(packet())) }
+        for _ in 0..<waiting { try done(Response(packet())) }
     }
 
     // MARK: Packets
 
-    struct Answer {
+    struct Response {
         var kind: UInt8
         var rest: Reader
 
@@ -244,9 +244,9 @@ final class SFTPSession {
         }
     }
 
-    private func ask(_ kind: UInt8, _ content: [UInt8]) throws(SFTPFailure) -> Answer {
+    private func call(_ kind: UInt8, _ content: [UInt8]) throws(SFTPFailure) -> Response {
         try send(request(kind, content))
-        return try Answer(packet())
+        return try Response(packet())
     }
 
     private func request(_ kind: UInt8, _ content: [UInt8]) -> [UInt8] {
@@ -254,15 +254,15 @@ final class SFTPSession {
         return [kind] + Self.number(id) + content
     }
 
-    private func done(_ answer: Answer) throws(SFTPFailure) {
-        var answer = answer
-        guard answer.kind == 101, try answer.rest.peeked() == 0 else { throw try answer.failure() }
+    private func done(_ response: Response) throws(SFTPFailure) {
+        var response = response
+        guard response.kind == 101, try response.rest.peeked() == 0 else { throw try response.failure() }
     }
 
-    private func string(of answer: Answer, kind: UInt8) throws(SFTPFailure) -> [UInt8] {
-        var answer = answer
-        guard answer.kind == kind else { throw try answer.failure() }
-        return try answer.rest.string()
+    private func string(of response: Response, kind: UInt8) throws(SFTPFailure) -> [UInt8] {
+        var response = response
+        guard response.kind == kind else { throw try response.failure() }
+        return try response.rest.string()
     }
 
     private static func number(_ value: UInt32) -> [UInt8] { (0..<4).map { UInt8(truncatingIfNeeded: value >> UInt32(24 - 8 * $0)) } }
@@ -306,15 +306,15 @@ final class SFTPSession {
 
     /// ssh uses one exit code for all failures. Only its messages distinguish a refused login from a lost connection.
     private func ended() -> SFTPFailure {
-        _ = fcntl(words, F_SETFL, O_NONBLOCK)
+        _ = fcntl(standardError, F_SETFL, O_NONBLOCK)
         // ssh prints the reason and then ends; the pipe closes a moment later.
-        var wish = pollfd(fd: words, events: Int16(POLLIN), revents: 0)
+        var wish = pollfd(fd: standardError, events: Int16(POLLIN), revents: 0)
         _ = unsafe poll(&wish, 1, 1000)
         var buffer = [UInt8](repeating: 0, count: 8192)
-        let count = unsafe Glibc.read(words, &buffer, buffer.count)
+        let count = unsafe Glibc.read(standardError, &buffer, buffer.count)
         let lines = String(decoding: buffer.prefix(max(0, count)), as: UTF8.self).split(whereSeparator: \.isNewline)
         let text = lines.suffix(3).joined(separator: "; ").filter { $0 != "\r" }
-        if has(text, "Host key verification failed") { return .strangeHost(isKnown: has(text, "has changed"), text) }
+        if has(text, "Host key verification failed") { return .hostKey(isKnown: has(text, "has changed"), text) }
         if ["Permission denied", "not known", "bad permissions"].contains(where: { has(text, $0) }) {
             return .refusedByHost(text + " — to reproduce, run as the same user: ssh -o BatchMode=yes -s HOST sftp")
         }

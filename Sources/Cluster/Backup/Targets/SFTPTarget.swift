@@ -13,13 +13,13 @@ package final class SFTPTarget: BackupTarget {
     fileprivate let root: String
     private let host: String
     private let port: Int
-    private let words: [String]
+    private let sshArguments: [String]
     private var session: SFTPSession?
     /// How long a chunk is retried before the transfer fails.
-    package var patienceSeconds: UInt64 = 120
+    package var timeoutSeconds: UInt64 = 120
 
     package init(_ settings: TargetSettings) throws(TargetError) {
-        guard case .sftp(let user, let host, let port, let path) = settings.place else { unreachable("\(settings.url) is an SFTP URL") }
+        guard case .sftp(let user, let host, let port, let path) = settings.location else { unreachable("\(settings.url) is an SFTP URL") }
         title = "\(settings.name) (\(settings.url))"
         (root, self.host, self.port) = (path, host, port)
         var words = [
@@ -31,25 +31,25 @@ package final class SFTPTarget: BackupTarget {
             words += ["-o", "IdentitiesOnly=yes", "-i", try TargetCredentials.read(settings, title).path]
         }
         if let user { words += ["-l", user] }
-        self.words = words + ["-s", "--", host, "sftp"]
+        self.sshArguments = words + ["-s", "--", host, "sftp"]
     }
 
     // MARK: Reading
 
     package func list(_ prefix: String) throws(TargetError) -> [StoredObject] {
-        try files(prefix).filter { !$0.name.hasSuffix(FolderTarget.unfinished) }.map { StoredObject(name: $0.name, bytes: $0.bytes) }
+        try files(prefix).filter { !$0.name.hasSuffix(DirectoryTarget.unfinished) }.map { StoredObject(name: $0.name, bytes: $0.bytes) }
     }
 
     private func files(_ prefix: String) throws(TargetError) -> [SFTPSession.Entry] {
-        try trying("list \(root)") { session throws(SFTPFailure) in
+        try withRetries("list \(root)") { session throws(SFTPFailure) in
             var found: [SFTPSession.Entry] = []
-            var folders = [""]
-            while let folder = folders.popLast() {
-                for entry in try session.list(self.root + "/" + folder) where !entry.name.hasPrefix(".") {
+            var directories = [""]
+            while let directory = directories.popLast() {
+                for entry in try session.list(self.root + "/" + directory) where !entry.name.hasPrefix(".") {
                     var whole = entry
-                    whole.name = folder + entry.name
-                    if entry.isFolder {
-                        if whole.name.hasPrefix(prefix) || prefix.hasPrefix(whole.name + "/") { folders.append(whole.name + "/") }
+                    whole.name = directory + entry.name
+                    if entry.isDirectory {
+                        if whole.name.hasPrefix(prefix) || prefix.hasPrefix(whole.name + "/") { directories.append(whole.name + "/") }
                     } else if whole.name.hasPrefix(prefix) {
                         found.append(whole)
                     }
@@ -60,7 +60,7 @@ package final class SFTPTarget: BackupTarget {
     }
 
     package func read(_ name: String, at offset: Int64, count: Int) throws(TargetError) -> [UInt8] {
-        try trying("read \(name)") { session throws(SFTPFailure) in
+        try withRetries("read \(name)") { session throws(SFTPFailure) in
             let handle = try session.open(self.root + "/" + name, .reading)
             let bytes = try session.read(handle, at: UInt64(offset), count: count)
             try session.close(handle)
@@ -72,42 +72,42 @@ package final class SFTPTarget: BackupTarget {
 
     package func write(_ name: String) throws(TargetError) -> any TargetUpload {
         let path = root + "/" + name
-        try trying("write \(name)") { session throws(SFTPFailure) in
-            var folder = self.root
+        try withRetries("write \(name)") { session throws(SFTPFailure) in
+            var directory = self.root
             for part in name.split(separator: "/").dropLast() {
-                folder += "/" + part
+                directory += "/" + part
                 // The directory usually exists already. If it cannot be created, opening the file shows why.
-                do throws(SFTPFailure) { try session.makeFolder(folder) } catch { if error.isLost { throw error } }
+                do throws(SFTPFailure) { try session.makeDirectory(directory) } catch { if error.isLost { throw error } }
             }
-            try session.close(try session.open(path + FolderTarget.unfinished, .newFile))
+            try session.close(try session.open(path + DirectoryTarget.unfinished, .newFile))
         }
         return SFTPUpload(self, path)
     }
 
     package func remove(_ name: String) throws(TargetError) {
-        try trying("remove \(name)") { session throws(SFTPFailure) in
+        try withRetries("remove \(name)") { session throws(SFTPFailure) in
             do throws(SFTPFailure) { try session.remove(self.root + "/" + name) } catch { if !error.isMissing { throw error } }
         }
     }
 
     package func removeUnfinished(_ prefix: String, now: Moment) throws(TargetError) {
-        for file in try files(prefix) where file.name.hasSuffix(FolderTarget.unfinished) && file.modifiedSeconds < now.seconds - 86_400 {
+        for file in try files(prefix) where file.name.hasSuffix(DirectoryTarget.unfinished) && file.modifiedSeconds < now.seconds - 86_400 {
             try remove(file.name)
         }
     }
 
     fileprivate func put(_ path: String, at offset: UInt64, _ bytes: [UInt8]) throws(TargetError) {
-        try trying("write \(path)") { session throws(SFTPFailure) in
-            let handle = try session.open(path + FolderTarget.unfinished, .writing)
+        try withRetries("write \(path)") { session throws(SFTPFailure) in
+            let handle = try session.open(path + DirectoryTarget.unfinished, .writing)
             try session.write(handle, at: offset, bytes)
             try session.close(handle)
         }
     }
 
     fileprivate func finish(_ path: String, bytes: UInt64) throws(TargetError) {
-        try trying("finish \(path)") { session throws(SFTPFailure) in
+        try withRetries("finish \(path)") { session throws(SFTPFailure) in
             // When this is repeated after a lost connection, the file may already have its new name.
-            do throws(SFTPFailure) { try session.rename(path + FolderTarget.unfinished, over: path) } catch {
+            do throws(SFTPFailure) { try session.rename(path + DirectoryTarget.unfinished, over: path) } catch {
                 guard error.isMissing, try session.size(path) == bytes else { throw error }
             }
         }
@@ -115,21 +115,21 @@ package final class SFTPTarget: BackupTarget {
 
     // MARK: The connection
 
-    private func trying<Result>(
+    private func withRetries<Result>(
         _ what: String, _ body: (SFTPSession) throws(SFTPFailure) -> Result
     ) throws(TargetError) -> Result {
-        let end = Clock.monotonic() + patienceSeconds * 1_000_000_000
+        let end = Clock.monotonic() + timeoutSeconds * 1_000_000_000
         var pause: UInt64 = 500_000_000
         while true {
             do throws(SFTPFailure) {
                 let session: SFTPSession
-                if let open = self.session { session = open } else { session = try SFTPSession(words) }
+                if let open = self.session { session = open } else { session = try SFTPSession(sshArguments) }
                 self.session = session
                 return try body(session)
             } catch {
                 if !error.isLost { throw self.error(kind(error), "\(what): \(error)") }
                 session = nil
-                guard error.mayPass, Clock.monotonic() + pause < end else { throw self.error(kind(error), "\(what): \(text(error))") }
+                guard error.isTransient, Clock.monotonic() + pause < end else { throw self.error(kind(error), "\(what): \(text(error))") }
                 usleep(UInt32(pause / 1000))
                 pause = min(pause * 2, 10_000_000_000)
             }
@@ -138,7 +138,7 @@ package final class SFTPTarget: BackupTarget {
 
     /// Adds advice for host key errors. A new machine knows no host keys, and ssh runs in batch mode, so it cannot prompt.
     private func text(_ failure: SFTPFailure) -> String {
-        guard case .strangeHost(let isKnown, let said) = failure else { return "\(failure)" }
+        guard case .hostKey(let isKnown, let said) = failure else { return "\(failure)" }
         if isKnown {
             return
                 "the host key of \(host) has changed: the host was reinstalled, or is being impersonated. Check with its "
@@ -153,7 +153,7 @@ package final class SFTPTarget: BackupTarget {
 
     private func kind(_ failure: SFTPFailure) -> TargetError.Kind {
         switch failure {
-        case .notStarted, .strangeHost: .setup
+        case .notStarted, .hostKey: .setup
         case .lost, .malformed: .unreachable
         case .refusedByHost: .refused
         case .status(let code, _):
@@ -181,10 +181,10 @@ private final class SFTPUpload: TargetUpload {
     func append(_ bytes: RawSpan) throws(TargetError) {
         var at = 0
         while at < bytes.byteCount {
-            let count = min(SFTPTarget.pieceBytes - pending.count, bytes.byteCount - at)
+            let count = min(SFTPTarget.chunkBytes - pending.count, bytes.byteCount - at)
             pending.append(bytes.extracting(at..<at + count))
             at += count
-            if pending.count == SFTPTarget.pieceBytes { try flush() }
+            if pending.count == SFTPTarget.chunkBytes { try flush() }
         }
     }
 
@@ -201,7 +201,7 @@ private final class SFTPUpload: TargetUpload {
 
     func abandon() {
         // If this fails, `removeUnfinished` deletes the file a day later.
-        try? target.removeFile(path + FolderTarget.unfinished)
+        try? target.removeFile(path + DirectoryTarget.unfinished)
     }
 }
 

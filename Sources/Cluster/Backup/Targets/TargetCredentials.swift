@@ -16,8 +16,8 @@ package enum TargetCredentials {
     /// the file /etc/covey/backup/NAME.
     static func candidates(_ settings: TargetSettings) -> [String] {
         if let path = settings.credentials { return [path] }
-        let folder = unsafe getenv("CREDENTIALS_DIRECTORY").map { unsafe String(cString: $0) }
-        return (folder.map { ["\($0)/backup-\(settings.name)"] } ?? []) + ["/etc/covey/backup/\(settings.name)"]
+        let directory = unsafe getenv("CREDENTIALS_DIRECTORY").map { unsafe String(cString: $0) }
+        return (directory.map { ["\($0)/backup-\(settings.name)"] } ?? []) + ["/etc/covey/backup/\(settings.name)"]
     }
 
     /// Nil when there are none.

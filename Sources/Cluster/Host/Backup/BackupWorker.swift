@@ -18,20 +18,20 @@ import Primitives
 import YAML
 
 package struct BackupWorker: Sendable {
-    package static let word = "backup-worker"
+    package static let subcommandName = "backup-worker"
 
-    package let folders: AgentFolders
+    package let directories: AgentPaths
     package let cluster: String
 
-    package init(folders: AgentFolders, cluster: String) {
-        self.folders = folders
+    package init(directories: AgentPaths, cluster: String) {
+        self.directories = directories
         self.cluster = cluster
     }
 
     /// `parent`: 0 when systemd ends this process.
     package func run(parent: Int32) -> Int32 {
         guard isPlainName(cluster) else {
-            Output.error("covey \(Self.word): missing cluster name\n")
+            Output.error("covey \(Self.subcommandName): missing cluster name\n")
             return 2
         }
         if parent > 0 && !SupervisedProcess.endWithParent(parent, SIGTERM) { return 1 }
@@ -44,7 +44,7 @@ package struct BackupWorker: Sendable {
             kill(getpid(), SIGTERM)
         }
         _ = signals.wait()
-        BackupWork.cleanUp(folders.backups(cluster))
+        BackupRunner.cleanUp(directories.backups(cluster))
         return outcome.code.withLock { $0 }
     }
 
@@ -52,32 +52,32 @@ package struct BackupWorker: Sendable {
 
     /// Works until the inventory changes.
     private func work() async -> Int32 {
-        let path = folders.inventory(cluster)
+        let path = directories.inventory(cluster)
         do {
             let inventory = try InventoryFile.read(path).inventory
             guard let order = inventory.backup else { return 0 }
             let settings = try settings(inventory, order)
-            try FileSystem.makeDirectories(settings.folder)
+            try FileSystem.makeDirectories(settings.directory)
             let began = text(path)
-            let task = Task { await take(settings) }
+            let task = Task { await runBackups(settings) }
             while text(path) == began { try await Task.sleep(nanoseconds: 5_000_000_000) }
             task.cancel()
             return 0
         } catch {
-            tell("\(error)")
+            logError("\(error)")
             return 1
         }
     }
 
     /// Members may not be running yet, or may not admit anybody.
-    private func take(_ settings: BackupWork.Settings) async {
+    private func runBackups(_ settings: BackupRunner.Settings) async {
         var last = ""
         while !Task.isCancelled {
             do throws(ArchiveError) {
-                let work = try await BackupWork.start(settings) { tell($0) }
+                let work = try await BackupRunner.start(settings) { logError($0) }
                 await work.run()
             } catch {
-                if "\(error)" != last { tell("\(error)") }
+                if "\(error)" != last { logError("\(error)") }
                 last = "\(error)"
             }
             // Cancelled, the loop ends.
@@ -85,29 +85,30 @@ package struct BackupWorker: Sendable {
         }
     }
 
-    private func tell(_ text: String) { Output.error("\(cluster): \(text)\n") }
+    private func logError(_ text: String) { Output.error("\(cluster): \(text)\n") }
 
     private func text(_ path: String) -> [UInt8] {
         // The file may be missing for a moment while it is being replaced; then it has changed.
         (try? FileSystem.read(path)) ?? []
     }
 
-    private struct Unnamed: Error, CustomStringConvertible { var description: String }
+    private struct ConfigurationError: Error, CustomStringConvertible { var description: String }
 
-    private func settings(_ inventory: Inventory, _ order: BackupOrder) throws -> BackupWork.Settings {
-        let configuration = folders.configuration(cluster)
-        var host = String(decoding: text(folders.ownName(cluster)), as: UTF8.self)
+    private func settings(_ inventory: Inventory, _ order: BackupSettings) throws -> BackupRunner.Settings {
+        let configuration = directories.configuration(cluster)
+        var host = String(decoding: text(directories.hostNameFile(cluster)), as: UTF8.self)
         // Agents of earlier releases leave no name. The member has the same one.
         if host.isEmpty, case .text(let member)? = (try? YAMLNode.parse(text(configuration + "/server.yaml")))?["name"]?.scalar {
             host = member
         }
-        guard !host.isEmpty, let program = MemberProcess.installedProgram() else {
-            throw Unnamed(description: "\(folders.ownName(cluster)) does not contain this host's name; restart the agent")
+        guard !host.isEmpty, let program = MemberProcess.installedBinary() else {
+            throw ConfigurationError(
+                description: "\(directories.hostNameFile(cluster)) does not contain this host's name; restart the agent")
         }
-        var settings = BackupWork.Settings(
+        var settings = BackupRunner.Settings(
             cluster: cluster, order: order, host: host, endpoints: inventory.voters.map(\.clientURL),
-            tls: Credentials(toMembersOf: inventory, in: configuration + "/client").tls,
-            folder: folders.backups(cluster), program: program, programVersion: ProgramVersion.covey,
+            tls: TLSCredentials(toMembersOf: inventory, in: configuration + "/client").tls,
+            directory: directories.backups(cluster), program: program, programVersion: ReleaseVersion.covey,
             inventoryDigest: inventory.digest.hex, inventoryGeneration: inventory.generation)
         settings.login = try login()
         settings.operatorFiles = { operatorFiles }
@@ -116,10 +117,10 @@ package struct BackupWorker: Sendable {
 
     /// The current contents of the files.
     private var operatorFiles: [BundledFile] {
-        let files = [(BundledFile.inventory, folders.inventory(cluster)), (BundledFile.ledger, folders.ledgerCopy(cluster))]
-        let authorities = AuthorityRole.allCases.map { ($0.bundle, folders.tls(cluster) + "/" + $0.bundle) }
-        let sealed = [(BundledFile.sealedAuthorities, folders.sealedAuthorities(cluster))]
-        return (files + authorities + sealed).compactMap { name, path in
+        let files = [(BundledFile.inventory, directories.inventory(cluster)), (BundledFile.ledger, directories.ledgerCopy(cluster))]
+        let caSet = CARole.allCases.map { ($0.bundle, directories.tls(cluster) + "/" + $0.bundle) }
+        let sealed = [(BundledFile.encryptedCAs, directories.encryptedCAs(cluster))]
+        return (files + caSet + sealed).compactMap { name, path in
             let bytes = text(path)
             return bytes.isEmpty ? nil : BundledFile(name, bytes)
         }
@@ -127,12 +128,14 @@ package struct BackupWorker: Sendable {
 
     /// Reads `USER:PASSWORD`, which is needed when the cluster has users.
     private func login() throws -> ClientConfiguration.Credentials? {
-        let path = "\(folders.configurations)/backup/\(cluster).login"
+        let path = "\(directories.configurations)/backup/\(cluster).login"
         guard FileSystem.exists(path) else { return nil }
         let file = try FileSystem.readWithMode(path)
-        guard file.mode & 0o077 == 0 else { throw Unnamed(description: "\(path) is readable by other users; run: chmod 600 \(path)") }
+        guard file.mode & 0o077 == 0 else {
+            throw ConfigurationError(description: "\(path) is readable by other users; run: chmod 600 \(path)")
+        }
         let line = String(decoding: file.bytes.prefix { $0 != 0x0a }, as: UTF8.self)
-        guard let colon = line.firstIndex(of: ":") else { throw Unnamed(description: "\(path): expected USER:PASSWORD") }
+        guard let colon = line.firstIndex(of: ":") else { throw ConfigurationError(description: "\(path): expected USER:PASSWORD") }
         return .init(user: String(line[..<colon]), password: String(line[line.index(after: colon)...]))
     }
 }

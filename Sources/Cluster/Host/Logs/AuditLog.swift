@@ -24,7 +24,7 @@ struct AuditLog {
     /// Longer evidence is cut, because people read the records.
     static let textBytesMax = 4096
 
-    let folder: String
+    let directory: String
     private let owner: AuditChain.Owner
     private let bytesMax: Int
     private let filesMax: Int
@@ -38,38 +38,38 @@ struct AuditLog {
     private var length = 0
 
     init(
-        _ folder: String, of owner: AuditChain.Owner, now: Int64, bytesMax: Int = AuditLog.segmentBytesMax,
+        _ directory: String, of owner: AuditChain.Owner, now: Int64, bytesMax: Int = AuditLog.segmentBytesMax,
         filesMax: Int = AuditLog.segmentsMax
     ) throws(PKIError) {
-        self.folder = folder
+        self.directory = directory
         self.owner = owner
         self.bytesMax = bytesMax
         self.filesMax = filesMax
-        try PKIFile.makeDirectories(folder)
-        let segments = AuditReading.segments(folder)
+        try PKIFile.makeDirectories(directory)
+        let segments = AuditLogReader.segments(directory)
         guard let last = segments.last else { return }
         segment = last
-        let bytes = try AuditReading.read(folder, last)
+        let bytes = try AuditLogReader.read(directory, last)
         var chain = AuditChain(of: owner)
-        chain.take(segment: last, bytes, isLast: true)
+        chain.append(segment: last, bytes, isLast: true)
         count = chain.count
         journal = chain.journal
         head = chain.head ?? AuditChain.start
-        damage = chain.remarks.first { $0.contains(Self.doesNotHold) }
+        damage = chain.remarks.first { $0.contains(Self.damageMarker) }
         if chain.head == nil, let before = segments.dropLast().last {
             // A new file knows nothing yet, so the previous one is read.
-            let older = try AuditReading.read(folder, before)
+            let older = try AuditLogReader.read(directory, before)
             var olderChain = AuditChain(of: owner)
-            olderChain.take(segment: before, older, isLast: true)
+            olderChain.append(segment: before, older, isLast: true)
             journal = olderChain.journal
             head = (olderChain.broken == nil ? olderChain.head : nil) ?? Hexadecimal.encode(SHA256Digest.hash(older))
         }
-        do throws(SystemError) { try goOn(chain, bytes, now) } catch { throw .file(error) }
+        do throws(SystemError) { try reopen(chain, bytes, now) } catch { throw .file(error) }
     }
 
-    private static let doesNotHold = "does not hold"
+    private static let damageMarker = "does not hold"
 
-    private mutating func goOn(_ chain: AuditChain, _ bytes: [UInt8], _ now: Int64) throws(SystemError) {
+    private mutating func reopen(_ chain: AuditChain, _ bytes: [UInt8], _ now: Int64) throws(SystemError) {
         let path = path(segment)
         if let broken = chain.broken {
             let name = AuditChain.name(segment)
@@ -78,19 +78,19 @@ struct AuditLog {
             count = segment + UInt64(bytes.split(separator: 0x0a).count) + 1
             segment = count
             length = 0
-            damage = "the file \(name) \(Self.doesNotHold): \(broken)"
-            return try append(remark("the file \(name) \(Self.doesNotHold): \(broken); it is kept as it is"), at: now)
+            damage = "the file \(name) \(Self.damageMarker): \(broken)"
+            return try append(remark("the file \(name) \(Self.damageMarker): \(broken); it is kept as it is"), at: now)
         }
-        length = chain.whole
-        guard chain.torn > 0 else { return }
+        length = chain.intactBytes
+        guard chain.tornBytes > 0 else { return }
         let descriptor = unsafe covey_open(path, O_WRONLY, 0)
         guard descriptor >= 0 else { throw SystemError("open", path) }
         defer { close(descriptor) }
         guard ftruncate(descriptor, length) == 0, fsync(descriptor) == 0 else { throw SystemError("truncate", path) }
-        try append(remark("truncated \(chain.torn) bytes of a partial record left by an agent crash"), at: now)
+        try append(remark("truncated \(chain.tornBytes) bytes of a partial record left by an agent crash"), at: now)
     }
 
-    private func path(_ segment: UInt64) -> String { "\(folder)/\(AuditChain.name(segment))" }
+    private func path(_ segment: UInt64) -> String { "\(directory)/\(AuditChain.name(segment))" }
 
     private func remark(_ text: String) -> [JSONValue.Member] {
         [.init("who", .string("agent:\(owner.host)")), .init("step", .string("audit")), .init("phase", .string("log"))]
@@ -108,7 +108,7 @@ struct AuditLog {
             [
                 .init("n", .number(count)), .init("time", .number(time)), .init("host", .string(owner.host)),
                 .init("cluster", .string(owner.cluster)),
-            ] + members.map(Self.plain)
+            ] + members.map(Self.redacted)
                 + [.init("journal", .number(copied)), .init("previous", .string(head))])
         let text = Array(json.text().utf8)
         let hash = Hexadecimal.encode(SHA256Digest.hash(text))
@@ -145,7 +145,7 @@ struct AuditLog {
     private mutating func rotate(_ time: Int64) throws(SystemError) {
         segment = count
         length = 0
-        let all = AuditReading.segments(folder)
+        let all = AuditLogReader.segments(directory)
         guard all.count >= filesMax, all.count > 1 else { return }
         // Recorded first and done afterwards. If the agent ends in between, it is recorded again.
         let keptFrom = all[1]
@@ -157,7 +157,7 @@ struct AuditLog {
     }
 
     /// Keeps secrets out of the texts of errors, and limits their length.
-    private static func plain(_ member: JSONValue.Member) -> JSONValue.Member {
+    private static func redacted(_ member: JSONValue.Member) -> JSONValue.Member {
         func plain(_ value: JSONValue) -> JSONValue {
             switch value {
             case .string(let text):

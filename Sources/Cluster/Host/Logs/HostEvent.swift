@@ -18,31 +18,31 @@ package enum HostEvent {
     case startRefused(_ reason: String)
     case recordsRecovered(in: String)
     case health(before: String, now: String)
-    case unitsRead(by: String)
+    case unitsReloaded(by: String)
     case leaderMoved(_ outcome: String, _ reason: String)
 
     /// A member of an old incarnation was stopped.
-    case succeeded
+    case supersededMemberStopped
 
-    case trouble(_ text: String)
-    case troubleIsOver(_ text: String)
-    case difference(_ text: String)
-    case differenceIsOver(_ text: String)
+    case problemFound(_ text: String)
+    case problemResolved(_ text: String)
+    case driftFound(_ text: String)
+    case driftResolved(_ text: String)
 
     case fileRefused(_ line: String)
-    case fileNews(_ text: String, isFailure: Bool)
+    case reconcileStatus(_ text: String, isFailure: Bool)
     case fileNeedsOperator(_ text: String)
 
-    case certificatesAge(CertificateNews)
+    case certificatesAge(CertificateExpiryWarning)
     case certificatesRenewed(_ evidence: String)
     case certificatesNotRenewed(_ reason: String)
     case certificatesIssued(_ what: String)
-    case identityAge(CertificateNews)
+    case identityAge(CertificateExpiryWarning)
     case identityRenewed(serial: String)
     case identityNotRenewed(_ reason: String)
 
     /// `cluster`: empty when the event concerns none.
-    package func tell(on host: String, of cluster: String) {
+    package func emit(on host: String, of cluster: String) {
         let message = message(on: host, of: cluster)
         if !message.line.isEmpty { Output.withoutJournal(message.line + "\n") }
         JournalRecord.send(
@@ -78,30 +78,30 @@ package enum HostEvent {
         case .stepDone(let header, let step, let evidence): return Self.step(header, step, "done", evidence, line)
         case .stepFailed(let header, let step, let reason): return Self.step(header, step, "failed", reason, line)
         case .startRefused(let reason): return Message(MessageID.identityGuard, .critical, "server start refused: \(reason)")
-        case .recordsRecovered(let folder):
+        case .recordsRecovered(let directory):
             return whole(
                 MessageID.recordsRecovered, .warning,
-                "the membership ledger of \(cluster) was missing from \(folder); it was restored from the configuration on \(host)")
+                "the membership ledger of \(cluster) was missing from \(directory); it was restored from the configuration on \(host)")
         case .health(let before, let now):
             return Message(MessageID.healthChanged, now == "healthy" ? .notice : .warning, "\(cluster) on \(host): \(before) -> \(now)")
-        case .unitsRead(let supervisor):
+        case .unitsReloaded(let supervisor):
             return whole(
                 MessageID.unitsRead, .notice,
                 "\(cluster): reloaded \(supervisor) because the unit files had changed on disk")
         case .leaderMoved(let outcome, let reason):
             return whole(MessageID.leaderMoved, .warning, "\(cluster) on \(host) \(outcome); \(reason)")
-        case .succeeded:
+        case .supersededMemberStopped:
             return whole(
                 MessageID.succeeded, .warning,
                 "\(cluster) was recreated while \(host) was offline; the local member belongs to the old cluster and was "
                     + "stopped and masked. To rejoin: covey apply")
-        case .trouble(let text): return here(MessageID.hostTrouble, .error, text)
-        case .troubleIsOver(let text): return here(MessageID.hostTrouble, .notice, "resolved: " + text)
-        case .difference(let text): return here(MessageID.hostDiffers, .warning, text)
-        case .differenceIsOver(let text): return here(MessageID.hostDiffers, .notice, "resolved: " + text)
+        case .problemFound(let text): return here(MessageID.hostTrouble, .error, text)
+        case .problemResolved(let text): return here(MessageID.hostTrouble, .notice, "resolved: " + text)
+        case .driftFound(let text): return here(MessageID.hostDiffers, .warning, text)
+        case .driftResolved(let text): return here(MessageID.hostDiffers, .notice, "resolved: " + text)
         // The code that reads the file has already told people on the host.
         case .fileRefused(let line): return Message(MessageID.inventoryFileRefused, .warning, line)
-        case .fileNews(let text, let isFailure): return Message(MessageID.convergenceNews, isFailure ? .warning : .notice, text)
+        case .reconcileStatus(let text, let isFailure): return Message(MessageID.convergenceNews, isFailure ? .warning : .notice, text)
         case .fileNeedsOperator(let text): return Message(MessageID.convergenceNeedsOperator, .warning, text)
         case .certificatesAge(let news):
             let text = news.level == .good ? "certificates of \(cluster) are valid" : "\(cluster): \(news.text)"
@@ -142,7 +142,7 @@ package enum HostEvent {
 }
 
 extension HostEvent.Level {
-    fileprivate init(_ level: CertificateNews.Level) { self = level == .fail ? .error : level == .warn ? .warning : .notice }
+    fileprivate init(_ level: CertificateExpiryWarning.Level) { self = level == .fail ? .error : level == .warn ? .warning : .notice }
 }
 
 /// The permanent ids of the events, for `journalctl MESSAGE_ID=` and the catalog.

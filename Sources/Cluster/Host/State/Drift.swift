@@ -10,21 +10,21 @@ import Operations
 import Planner
 import Protobuf
 
-package struct Drift: ClusterPart {
+package struct Drift: ClusterComponent {
     let hosted: HostedCluster
 
     /// Finds drop-ins of the unit and settings files that Covey does not write.
-    private func describeOwnSettings(_ seen: inout AgentPB.ObserveResponse) {
+    private func describeLocalSettings(_ seen: inout AgentPB.ObserveResponse) {
         // Settings that cannot be read appear among the differences.
-        let own = (try? hosted.files.ownSettings()) ?? []
+        let own = (try? hosted.files.localSettings()) ?? []
         for file in Set(own.map(\.file)).sorted() {
             let names = own.filter { $0.file == file }.map { $0.section.isEmpty ? $0.key : "\($0.section).\($0.key)" }
-            seen.ownSettings.append("\(file.dropFirst(folders.root.utf8.count)) (\(names.joined(separator: ", ")))")
+            seen.ownSettings.append("\(file.dropFirst(directories.root.utf8.count)) (\(names.joined(separator: ", ")))")
         }
         guard backend.name == "systemd" else { return }
-        for folder in ["covey-server@\(cluster).service.d", "covey-server@.service.d"] {
-            for name in FileSystem.namesIfReadable(in: "\(folders.root)\(Self.units)/\(folder)") where name.hasSuffix(".conf") {
-                if name != "50-inventory.conf" { seen.ownSettings.append("\(Self.units)/\(folder)/\(name)") }
+        for directory in ["covey-server@\(cluster).service.d", "covey-server@.service.d"] {
+            for name in FileSystem.namesIfReadable(in: "\(directories.root)\(Self.units)/\(directory)") where name.hasSuffix(".conf") {
+                if name != "50-inventory.conf" { seen.ownSettings.append("\(Self.units)/\(directory)/\(name)") }
             }
         }
     }
@@ -39,7 +39,7 @@ package struct Drift: ClusterPart {
                 ? hosted.inventory : (try? InventoryFile.parse(Array(text.utf8), "inventory"))?.inventory,
             let me = inventory.hosts.first(where: { $0.name == host.name })
         else { return }
-        describeOwnSettings(&seen)
+        describeLocalSettings(&seen)
         let wanted: [RenderedFile]
         do throws(GRPCStatus) { wanted = try hosted.files.rendered(inventory, me, ledger) } catch {
             seen.differences.append(.init(kind: .file, what: error.message, remedy: "correct it on \(host.name), then run covey apply"))
@@ -49,57 +49,57 @@ package struct Drift: ClusterPart {
         guard ledger.state == .active, ledger.members.contains(where: { $0.name == host.name && $0.wasStarted }) else { return }
         seen.differences +=
             wanted.compactMap(difference)
-            + strayUnits().map { path in
+            + overridingUnits().map { path in
                 .init(kind: .file, what: "\(path) overrides the packaged unit")
             }
             + hosted.permissions.problems(wanted).map { .init(kind: .file, what: $0) }
-        let client = folders.configuration(cluster) + "/client"
+        let client = directories.configuration(cluster) + "/client"
         let isWhole = ["ca.crt", "client.crt", "client.key"].allSatisfy { FileSystem.exists("\(client)/\($0)") }
-        if FileSystem.exists(folders.tls(cluster)), !isWhole, !inventory.clientCA.isNone {
-            seen.differences.append(.init(kind: .file, what: "\(client.dropFirst(folders.root.utf8.count)) is incomplete"))
+        if FileSystem.exists(directories.tls(cluster)), !isWhole, !inventory.clientCA.isNone {
+            seen.differences.append(.init(kind: .file, what: "\(client.dropFirst(directories.root.utf8.count)) is incomplete"))
         }
         seen.differences += certificateDifferences(inventory)
         seen.differences += unitDifferences(unit).map { .init(kind: .unit, what: $0) }
     }
 
     private func difference(_ file: RenderedFile) -> AgentPB.HostDifference? {
-        let path = String(file.path.dropFirst(folders.root.utf8.count))
+        let path = String(file.path.dropFirst(directories.root.utf8.count))
         guard let bytes = try? FileSystem.read(file.path) else { return .init(kind: .file, what: "\(path) is missing") }
         let lines = SettingsDifference.lines(there: String(decoding: bytes, as: UTF8.self), wanted: file.text)
         return lines.isEmpty ? nil : .init(kind: .file, what: path, lines: lines)
     }
 
     /// `systemctl edit --full` creates such files. The package's unit, with its protection of the host, is then ignored.
-    private func strayUnits() -> [String] {
+    private func overridingUnits() -> [String] {
         guard backend.name == "systemd" else { return [] }
         return ["covey-server@\(cluster).service", "covey-server@.service"].map { "\(Self.units)/\($0)" }.filter { path in
             var status = stat()
-            return unsafe lstat(folders.root + path, &status) == 0 && status.st_mode & S_IFMT == S_IFREG
+            return unsafe lstat(directories.root + path, &status) == 0 && status.st_mode & S_IFMT == S_IFREG
         }
     }
 
     /// The units are renamed and not deleted, because somebody may need them. Returns the paths.
-    package func setUnitsAside() throws(GRPCStatus) -> [String] {
-        try strayUnits().map { path throws(GRPCStatus) in
-            let aside = HostKeeper.freePath(now) { "\(folders.root)\(path).set-aside-\($0)" }
-            try keeper.check(unsafe rename(folders.root + path, aside), "rename", path)
-            return folders.root + path
+    package func moveOverridingUnitsAside() throws(GRPCStatus) -> [String] {
+        try overridingUnits().map { path throws(GRPCStatus) in
+            let aside = HostState.unusedPath(now) { "\(directories.root)\(path).set-aside-\($0)" }
+            try keeper.check(unsafe rename(directories.root + path, aside), "rename", path)
+            return directories.root + path
         }
     }
 
     private func certificateDifferences(_ inventory: Inventory) -> [AgentPB.HostDifference] {
         hosted.certificates.leaves(inventory).compactMap { leaf in
             let name = leaf.kind.rawValue
-            guard let problem = leaf.problem ?? unreadable("\(folders.tls(cluster))/\(name).key") else { return nil }
+            guard let problem = leaf.problem ?? unreadable("\(directories.tls(cluster))/\(name).key") else { return nil }
             return .init(
                 kind: .certificate, what: "certificate \(name): \(problem)",
-                remedy: leaf.folder.map { CertificateNews.remedy(name, $0, host.name) } ?? "")
+                remedy: leaf.directory.map { CertificateExpiryWarning.remedy(name, $0, host.name) } ?? "")
         }
     }
 
     /// Keys that root copied back belong to root, and the server fails at its next start.
     private func unreadable(_ path: String) -> String? {
-        guard let owner = keeper.serverOwner, !Permissions.may(owner, read: path) else { return nil }
+        guard let owner = keeper.serverOwner, !FilePermissionCheck.hasAccess(owner, read: path) else { return nil }
         return "the server cannot read the private key"
     }
 
@@ -112,7 +112,7 @@ package struct Drift: ClusterPart {
             found.append("the server unit is not enabled, so it will not start at boot")
         }
         if unit.active == "inactive" || unit.active == "failed" { found.append("the server is stopped") }
-        let timer = "\(folders.root)\(Self.units)/timers.target.wants/covey-health@\(cluster).timer"
+        let timer = "\(directories.root)\(Self.units)/timers.target.wants/covey-health@\(cluster).timer"
         if backend.name == "systemd", found.isEmpty, !FileSystem.exists(timer) {
             found.append("the health check timer is disabled")
         }

@@ -13,8 +13,8 @@ import Primitives
 import Protobuf
 
 /// One certificate on the disk.
-package struct LeafState: Sendable {
-    package var kind: LeafKind
+package struct MemberCertificateState: Sendable {
+    package var kind: CertificateKind
     var certificate: Certificate?
     /// Why the certificate cannot be used; nil when it can.
     package var problem: String?
@@ -25,24 +25,24 @@ package struct LeafState: Sendable {
     /// The agents that can issue a new one.
     package var holders: [String]
     /// The folder into which others put the certificate; nil when the cluster issues it.
-    var folder: String?
+    var directory: String?
     /// There is a new, valid certificate besides the one in use.
-    var hasArrived = false
+    var hasExternalUpdate = false
     /// Why the new certificate cannot be used.
     var refusal: String?
 }
 
 /// A renewal of the member's certificates that is about to begin.
-package struct RenewalOrder: Sendable {
+package struct RenewalRequest: Sendable {
     package var cluster: String
-    package var kinds: [LeafKind]
+    package var kinds: [CertificateKind]
     /// In the order they are asked.
     package var holders: [Inventory.Host]
     package var inventory: Inventory
     /// Seconds until another attempt, when this one fails.
     package var retrySeconds: Int64
 
-    package init(cluster: String, kinds: [LeafKind], holders: [Inventory.Host], inventory: Inventory, retrySeconds: Int64) {
+    package init(cluster: String, kinds: [CertificateKind], holders: [Inventory.Host], inventory: Inventory, retrySeconds: Int64) {
         self.cluster = cluster
         self.kinds = kinds
         self.holders = holders
@@ -52,7 +52,7 @@ package struct RenewalOrder: Sendable {
 }
 
 /// Recorded before the switch, so that after a crash the proof can be made up for.
-package struct LeafProof: Sendable, Equatable {
+package struct PendingRenewal: Sendable, Equatable {
     package var cluster: String
     /// The names of the folders; the old one is empty when there was none.
     var old: String
@@ -83,55 +83,55 @@ package struct LeafProof: Sendable, Equatable {
     }
 }
 
-package struct MemberCertificates: ClusterPart {
+package struct MemberCertificates: ClusterComponent {
     let hosted: HostedCluster
 
-    package func leaves(_ inventory: Inventory) -> [LeafState] {
+    package func leaves(_ inventory: Inventory) -> [MemberCertificateState] {
         guard let me = inventory.hosts.first(where: { $0.name == host.name }) else { return [] }
         let rules = RenewalRules(inventory, host.name)
-        let folder = folders.tls(cluster)
+        let directory = directories.tls(cluster)
         let revoked = Set(hosted.revocations.all().map(\.serial))
-        var all = LeafKind.inUse(inventory).map { kind in
+        var all = CertificateKind.inUse(inventory).map { kind in
             // A certificate that cannot be read counts as missing; `problem` says so.
-            let chain = (try? Certificate.load("\(folder)/\(kind.rawValue).crt")) ?? []
-            let trusted = (try? Certificate.load("\(folder)/\(kind.authority.bundle)")) ?? []
-            let key = try? PrivateKey.load("\(folder)/\(kind.rawValue).key")
+            let chain = (try? Certificate.load("\(directory)/\(kind.rawValue).crt")) ?? []
+            let trusted = (try? Certificate.load("\(directory)/\(kind.ca.bundle)")) ?? []
+            let key = try? PrivateKey.load("\(directory)/\(kind.rawValue).key")
             var problem = kind.problem(chain, key, trusted: trusted, me, inventory, now: now)
             if problem == nil && key == nil { problem = "has no private key on this host" }
             if problem == nil, let leaf = chain.first, revoked.contains(Hexadecimal.encode(leaf.serial)) { problem = "was revoked" }
             let (first, last) = (chain.first?.notBefore ?? 0, chain.first?.notAfter ?? 0)
-            return LeafState(
+            return MemberCertificateState(
                 kind: kind, certificate: chain.first, problem: problem, age: rules.age(first, last, now: now),
                 due: rules.due(first, last), begins: rules.begins(first, last, serial: chain.first?.serial ?? []),
-                holders: kind.authority.settings(inventory).holders)
+                holders: kind.ca.settings(inventory).issuers)
         }
         for index in all.indices {
             let kind = all[index].kind
-            guard let outside = GivenLeaf.folder(kind, inventory) else { continue }
-            all[index].folder = outside
-            do throws(GivenLeaf.Refusal) {
-                let given = try GivenLeaf(kind, me, inventory, root: folders.root, now: now)
-                all[index].hasArrived = given.isOther(kind, than: folder)
+            guard let outside = ExternalCertificate.directory(kind, inventory) else { continue }
+            all[index].directory = outside
+            do throws(ExternalCertificate.Refusal) {
+                let given = try ExternalCertificate(kind, me, inventory, root: directories.root, now: now)
+                all[index].hasExternalUpdate = given.differs(kind, than: directory)
             } catch { all[index].refusal = error.description }
         }
         // They share a bundle, so either all of them are replaced or none.
-        for role in AuthorityRole.allCases where all.contains(where: { $0.kind.authority == role && $0.refusal != nil }) {
-            for index in all.indices where all[index].kind.authority == role { all[index].hasArrived = false }
+        for role in CARole.allCases where all.contains(where: { $0.kind.ca == role && $0.refusal != nil }) {
+            for index in all.indices where all[index].kind.ca == role { all[index].hasExternalUpdate = false }
         }
         return all
     }
 
     /// Copies certificates that others have put on this host. Problems are reported before anything is changed.
-    package func takeGiven(
-        _ kinds: [LeafKind], _ inventory: Inventory, into next: String
+    package func importExternal(
+        _ kinds: [CertificateKind], _ inventory: Inventory, into next: String
     ) throws(GRPCStatus) {
         guard let me = inventory.hosts.first(where: { $0.name == host.name }) else {
             throw GRPCStatus(.failedPrecondition, "\(host.name) is not in the inventory")
         }
-        for kind in kinds where GivenLeaf.folder(kind, inventory) != nil {
-            try perform { () throws(GivenLeaf.Refusal) in
-                let given = try GivenLeaf(kind, me, inventory, root: folders.root, now: now)
-                do throws(PKIError) { try given.write(kind, to: next) } catch { throw GivenLeaf.Refusal(description: "\(error)") }
+        for kind in kinds where ExternalCertificate.directory(kind, inventory) != nil {
+            try perform { () throws(ExternalCertificate.Refusal) in
+                let given = try ExternalCertificate(kind, me, inventory, root: directories.root, now: now)
+                do throws(PKIError) { try given.write(kind, to: next) } catch { throw ExternalCertificate.Refusal(description: "\(error)") }
             }
         }
     }
@@ -146,22 +146,22 @@ package struct MemberCertificates: ClusterPart {
     }
 
     /// For the status line. The journal is told when it gets better or worse.
-    package func news() -> CertificateNews? {
+    package func expiryStatus() -> CertificateExpiryWarning? {
         guard let inventory = memberInventory() else { return nil }
         let leaves = leaves(inventory)
         let ages = leaves.compactMap { leaf in
             leaf.certificate.map { (name: leaf.kind.rawValue, age: leaf.age, left: $0.secondsLeft(now: now)) }
         }
         let state = hosted.renewal
-        var news = CertificateNews(
+        var news = CertificateExpiryWarning(
             ages, renewsItself: leaves.allSatisfy { !$0.holders.isEmpty }, failure: state.failure, host.name,
-            given: Dictionary(uniqueKeysWithValues: leaves.compactMap { leaf in leaf.folder.map { (leaf.kind.rawValue, $0) } }))
+            given: Dictionary(uniqueKeysWithValues: leaves.compactMap { leaf in leaf.directory.map { (leaf.kind.rawValue, $0) } }))
         if news.level == .good, let refusal = leaves.compactMap(\.refusal).first {
             (news.level, news.text) = (.warn, "externally issued certificates were rejected: \(refusal)")
         }
-        if news.level != state.told {
-            hosted.renewal.told = news.level
-            tell(.certificatesAge(news))
+        if news.level != state.loggedLevel {
+            hosted.renewal.loggedLevel = news.level
+            emit(.certificatesAge(news))
         }
         return news
     }
@@ -171,34 +171,34 @@ package struct MemberCertificates: ClusterPart {
         let leaves = leaves(inventory)
         if leaves.isEmpty { return }
         let failure = leaves.compactMap(\.refusal).first ?? hosted.renewal.failure
-        seen.renewal = failure.map { "failed: \($0)" } ?? plan(leaves)
+        seen.renewal = failure.map { "failed: \($0)" } ?? renewalSchedule(leaves)
         seen.isRenewalFailing = failure != nil
     }
 
     /// Says when the certificates will be renewed, for people.
-    private func plan(_ leaves: [LeafState]) -> String {
-        if leaves.allSatisfy({ $0.folder != nil }) { return "external" }
-        guard leaves.allSatisfy({ !$0.holders.isEmpty || $0.folder != nil }) else { return "manual: covey certs renew \(host.name)" }
-        let next = leaves.filter { $0.folder == nil }.map(\.begins).min() ?? now
-        return next > now ? "automatically in \(CertificateNews.span(next - now))" : "automatically, now"
+    private func renewalSchedule(_ leaves: [MemberCertificateState]) -> String {
+        if leaves.allSatisfy({ $0.directory != nil }) { return "external" }
+        guard leaves.allSatisfy({ !$0.holders.isEmpty || $0.directory != nil }) else { return "manual: covey certs renew \(host.name)" }
+        let next = leaves.filter { $0.directory == nil }.map(\.begins).min() ?? now
+        return next > now ? "automatically in \(CertificateExpiryWarning.span(next - now))" : "automatically, now"
     }
 
     /// The renewal that is due now; nil when there is none.
-    package func renewalOrder() -> RenewalOrder? {
+    package func dueRenewal() -> RenewalRequest? {
         guard let inventory = memberInventory(), now >= hosted.renewal.nextTry else { return nil }
         let leaves = leaves(inventory)
         let all = leaves.filter { !$0.holders.isEmpty }
         let isBusy =
-            hosted.records.lastOperation()?.state == "open" || FileSystem.exists(folders.records(cluster) + "/paused")
+            hosted.records.lastOperation()?.state == "open" || FileSystem.exists(directories.records(cluster) + "/paused")
         let rules = RenewalRules(inventory, host.name)
         let due = all.filter { leaf in
             (leaf.problem != nil || now >= leaf.begins) && rules.mayBegin(leaf.age, isBusy: isBusy)
         }
-        let arrived = leaves.filter { $0.hasArrived && rules.mayBegin($0.age, isBusy: isBusy) }.map(\.kind)
+        let arrived = leaves.filter { $0.hasExternalUpdate && rules.mayBegin($0.age, isBusy: isBusy) }.map(\.kind)
         guard !due.isEmpty || !arrived.isEmpty else { return nil }
         let names = Set(all.flatMap(\.holders))
         let first = all.first?.holders ?? []
-        return RenewalOrder(
+        return RenewalRequest(
             cluster: cluster, kinds: (due.isEmpty ? [] : all.map(\.kind)) + arrived,
             holders: first.compactMap { name in inventory.hosts.first { $0.name == name } }
                 + inventory.hosts.filter { names.contains($0.name) && !first.contains($0.name) },
@@ -206,17 +206,17 @@ package struct MemberCertificates: ClusterPart {
     }
 
     /// Makes new keys in a folder of their own.
-    package func beginRenewal(_ order: RenewalOrder) throws(GRPCStatus) -> [AgentPB.SigningRequestFile] {
-        let folder = folders.renewedTLS(order.cluster)
-        try noteRenewal(.intent, order.kinds.map(\.rawValue).joined(separator: ", "))
-        hosted.generations.remove(folder)
-        try perform { () throws(SystemError) in try FileSystem.makeDirectories(folder, mode: 0o750) }
-        try takeGiven(order.kinds, order.inventory, into: folder)
+    package func beginRenewal(_ order: RenewalRequest) throws(GRPCStatus) -> [AgentPB.SigningRequestFile] {
+        let directory = directories.renewedTLS(order.cluster)
+        try recordRenewal(.intent, order.kinds.map(\.rawValue).joined(separator: ", "))
+        hosted.generations.remove(directory)
+        try perform { () throws(SystemError) in try FileSystem.makeDirectories(directory, mode: 0o750) }
+        try importExternal(order.kinds, order.inventory, into: directory)
         return try perform { () throws(PKIError) in
             var requests: [AgentPB.SigningRequestFile] = []
-            for kind in order.kinds where GivenLeaf.folder(kind, order.inventory) == nil {
+            for kind in order.kinds where ExternalCertificate.directory(kind, order.inventory) == nil {
                 let key = try PrivateKey.generate()
-                try PKIFile.write(key.pem, to: "\(folder)/\(kind.rawValue).key", mode: 0o600)
+                try PKIFile.write(key.pem, to: "\(directory)/\(kind.rawValue).key", mode: 0o600)
                 let csr = try SigningRequest.create(key: key, commonName: host.name)
                 requests.append(AgentPB.SigningRequestFile(name: kind.rawValue, pem: csr.pem))
             }
@@ -226,24 +226,24 @@ package struct MemberCertificates: ClusterPart {
 
     /// Checks the received certificates and switches to them. They must be valid under the bundle that is trusted now. `trusted`:
     /// the bundle, for a host that has none yet.
-    package func switchLeaves(
-        _ order: RenewalOrder, _ issued: [AgentPB.CertificateFile], trusted: [AgentPB.CertificateFile] = []
-    ) throws(GRPCStatus) -> LeafProof {
+    package func activateCertificates(
+        _ order: RenewalRequest, _ issued: [AgentPB.CertificateFile], trusted: [AgentPB.CertificateFile] = []
+    ) throws(GRPCStatus) -> PendingRenewal {
         guard let me = order.inventory.hosts.first(where: { $0.name == host.name }) else {
             throw GRPCStatus(.failedPrecondition, "\(host.name) is not in the inventory")
         }
-        let (current, next) = (folders.tls(order.cluster), folders.renewedTLS(order.cluster))
+        let (current, next) = (directories.tls(order.cluster), directories.renewedTLS(order.cluster))
         var serials: [String: String] = [:]
         try perform { () throws(PKIError) in
-            for role in AuthorityRole.inUse(order.inventory) {
+            for role in CARole.inUse(order.inventory) {
                 // These came together with certificates that others have made.
-                let isGiven = order.kinds.contains { $0.authority == role && GivenLeaf.folder($0, order.inventory) != nil }
+                let isGiven = order.kinds.contains { $0.ca == role && ExternalCertificate.directory($0, order.inventory) != nil }
                 if isGiven { continue }
                 var bundle = trusted.first { "\($0.name).crt" == role.bundle }?.pem ?? []
                 if bundle.isEmpty { bundle = try PKIFile.read("\(current)/\(role.bundle)") }
                 try PKIFile.write(bundle, to: "\(next)/\(role.bundle)", mode: 0o644)
             }
-            for kind in LeafKind.inUse(order.inventory) {
+            for kind in CertificateKind.inUse(order.inventory) {
                 let name = kind.rawValue
                 guard order.kinds.contains(kind) else {
                     try PKIFile.write(
@@ -252,11 +252,11 @@ package struct MemberCertificates: ClusterPart {
                         try PKIFile.read("\(current)/\(name).key"), to: "\(next)/\(name).key", mode: 0o600)
                     continue
                 }
-                let isGiven = GivenLeaf.folder(kind, order.inventory) != nil
+                let isGiven = ExternalCertificate.directory(kind, order.inventory) != nil
                 guard let pem = isGiven ? try PKIFile.read("\(next)/\(name).crt") : issued.first(where: { $0.name == name })?.pem
                 else { throw PKIError.library(what: name, reason: "was not issued") }
                 let chain = try Certificate.chain(pem: pem, source: name)
-                let trusted = try Certificate.load("\(next)/\(kind.authority.bundle)")
+                let trusted = try Certificate.load("\(next)/\(kind.ca.bundle)")
                 let key = try PrivateKey.load("\(next)/\(name).key")
                 if let problem = kind.problem(chain, key, trusted: trusted, me, order.inventory, now: now) {
                     throw PKIError.library(what: "the new certificate \(name)", reason: problem)
@@ -265,26 +265,26 @@ package struct MemberCertificates: ClusterPart {
                 serials[name] = Hexadecimal.encode(chain[0].serial)
             }
         }
-        try hosted.generations.giveAll(next)
+        try hosted.generations.chownAllToServer(next)
         let old = keeper.linkTarget(current)
-        let new = hosted.generations.new(serials.values.sorted().first ?? "")
-        let proof = LeafProof(cluster: order.cluster, old: old, new: new, serials: serials)
+        let new = hosted.generations.newGenerationName(serials.values.sorted().first ?? "")
+        let proof = PendingRenewal(cluster: order.cluster, old: old, new: new, serials: serials)
         try perform { () throws(SystemError) in
             try FileSystem.write(
-                Array(proof.json.text().utf8), to: folders.leafProof(order.cluster), mode: 0o600)
+                Array(proof.json.text().utf8), to: directories.pendingRenewalFile(order.cluster), mode: 0o600)
         }
-        try perform { () throws(SystemError) in try FileSystem.syncParent(of: folders.leafProof(order.cluster)) }
-        try hosted.generations.enter(new, from: next)
+        try perform { () throws(SystemError) in try FileSystem.syncParent(of: directories.pendingRenewalFile(order.cluster)) }
+        try hosted.generations.activate(new, from: next)
         keeper.crashPoint("renewal/switched")
         return proof
     }
 
     /// A switch that has not been proven yet.
-    package func openProof() -> LeafProof? {
-        let path = folders.leafProof(cluster)
+    package func pendingRenewal() -> PendingRenewal? {
+        let path = directories.pendingRenewalFile(cluster)
         guard FileSystem.exists(path) else { return nil }
         guard let bytes = try? FileSystem.read(path), let json = try? JSONValue(parsing: bytes),
-            let proof = LeafProof(json), keeper.linkTarget(folders.tls(cluster)) == proof.new
+            let proof = PendingRenewal(json), keeper.linkTarget(directories.tls(cluster)) == proof.new
         else {
             // The switch did not happen, or somebody has switched again, so there is nothing to prove.
             unsafe unlink(path)
@@ -294,19 +294,19 @@ package struct MemberCertificates: ClusterPart {
     }
 
     /// `failure` is nil when the ports show the new certificates.
-    package func endRenewal(_ proof: LeafProof, _ evidence: String, failure: String?) throws(GRPCStatus) {
-        let link = folders.tls(proof.cluster)
+    package func endRenewal(_ proof: PendingRenewal, _ evidence: String, failure: String?) throws(GRPCStatus) {
+        let link = directories.tls(proof.cluster)
         if let failure {
             let isBack = !proof.old.isEmpty && keeper.linkTarget(link) == proof.new
             if isBack { try keeper.pointLink(link, to: proof.old) }
-            unsafe unlink(folders.leafProof(proof.cluster))
+            unsafe unlink(directories.pendingRenewalFile(proof.cluster))
             throw GRPCStatus(
                 .failedPrecondition, failure + (isBack ? "; the previous certificates were restored" : ""))
         }
-        unsafe unlink(folders.leafProof(proof.cluster))
+        unsafe unlink(directories.pendingRenewalFile(proof.cluster))
         hosted.renewal.failure = nil
-        try noteRenewal(.done, evidence)
-        tell(.certificatesRenewed(evidence))
+        try recordRenewal(.done, evidence)
+        emit(.certificatesRenewed(evidence))
         hosted.generations.removeOld()
     }
 
@@ -317,25 +317,25 @@ package struct MemberCertificates: ClusterPart {
         let before = hosted.renewal.failure
         hosted.renewal.failure = reason
         // The step journal may be what fails; the system's journal is told in any case.
-        try? noteRenewal(.failed, reason)
+        try? recordRenewal(.failed, reason)
         guard before != reason else { return }
-        tell(.certificatesNotRenewed(reason))
+        emit(.certificatesNotRenewed(reason))
     }
 
-    private func noteRenewal(
+    private func recordRenewal(
         _ phase: StepJournal.Record.Phase, _ evidence: String
     ) throws(GRPCStatus) {
-        try hosted.records.note(
+        try hosted.records.appendToJournal(
             .init(
                 operation: "renewal", epoch: hosted.records.lastOperation()?.epoch ?? 0, step: "renewal", phase: phase,
                 evidence: evidence))
     }
 
     func states(_ inventory: Inventory?) -> [AgentPB.CertificateState] {
-        guard let inventory, FileSystem.exists(folders.tls(cluster)) else { return [] }
+        guard let inventory, FileSystem.exists(directories.tls(cluster)) else { return [] }
         return leaves(inventory).map { leaf in
             var state = AgentPB.CertificateState(
-                name: leaf.kind.rawValue, problem: leaf.problem ?? "", due: leaf.due, isExternal: leaf.folder != nil)
+                name: leaf.kind.rawValue, problem: leaf.problem ?? "", due: leaf.due, isExternal: leaf.directory != nil)
             guard let certificate = leaf.certificate else { return state }
             state.serial = Hexadecimal.encode(certificate.serial)
             state.issuer = certificate.issuer
@@ -351,5 +351,5 @@ package struct MemberCertificates: ClusterPart {
 package struct RenewalState: Sendable {
     var nextTry: Int64 = 0
     package var failure: String?
-    var told = CertificateNews.Level.good
+    var loggedLevel = CertificateExpiryWarning.Level.good
 }

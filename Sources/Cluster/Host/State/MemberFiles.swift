@@ -11,11 +11,11 @@ import Operations
 import Planner
 import YAML
 
-package struct MemberFiles: ClusterPart {
+package struct MemberFiles: ClusterComponent {
     let hosted: HostedCluster
 
-    package func makeFolder() throws(GRPCStatus) {
-        try perform { () throws(SystemError) in try FileSystem.makeDirectories(folders.configuration(cluster), mode: 0o755) }
+    package func makeDirectory() throws(GRPCStatus) {
+        try perform { () throws(SystemError) in try FileSystem.makeDirectories(directories.configuration(cluster), mode: 0o755) }
     }
 
     /// Only here is a member told to create a cluster. The ledger decides it, never the answers of other members.
@@ -30,44 +30,47 @@ package struct MemberFiles: ClusterPart {
     package func rendered(
         _ inventory: Inventory, _ me: Inventory.Host, _ ledger: Ledger, forNextStart: Bool = false
     ) throws(GRPCStatus) -> [RenderedFile] {
-        guard ledger.members.contains(where: { $0.name == host.name }), inventory.foreignUnit(of: host.name) == nil else { return [] }
-        let own = try perform { () throws(OwnSetting.Refusal) in try ownSettings() }
+        guard ledger.members.contains(where: { $0.name == host.name }), inventory.adoptedUnit(of: host.name) == nil else { return [] }
+        let own = try perform { () throws(LocalOverride.Refusal) in try localSettings() }
         let names = upstreamNames(inventory, forNextStart: forNextStart)
         if backend.name == "systemd" {
             return HostFiles.all(
-                inventory, me, identity(ledger), program: unitProgram(), admission: hosted.admission.file(inventory, folders.admission),
+                inventory, me, identity(ledger), program: unitBinaryPath(),
+                admission: hosted.admission.file(inventory, directories.admission),
                 hasRevocations: true, own: own, names: names
-            ).map { RenderedFile(path: folders.root + $0.path, text: $0.text) }
+            ).map { RenderedFile(path: directories.root + $0.path, text: $0.text) }
         }
-        let places = MemberFolders(
-            data: folders.data(inventory.name, inventory), wal: inventory.walDirectory.map { folders.root + $0 },
-            tls: folders.tls(inventory.name), admission: hosted.admission.file(inventory, folders.admission),
-            revocations: folders.configuration(inventory.name), promises: folders.promises(inventory.name) + "/watermark",
-            accessLog: folders.promises(inventory.name) + "/access.log")
+        let places = MemberPaths(
+            data: directories.data(inventory.name, inventory), wal: inventory.walDirectory.map { directories.root + $0 },
+            tls: directories.tls(inventory.name), admission: hosted.admission.file(inventory, directories.admission),
+            revocations: directories.configuration(inventory.name),
+            promises: directories.ackWatermarkDirectory(inventory.name) + "/watermark",
+            accessLog: directories.ackWatermarkDirectory(inventory.name) + "/access.log")
         var settings = ServerSettings(inventory, me, identity(ledger), places, names: names)
         settings.own = own
         return [
-            RenderedFile(path: folders.configuration(inventory.name) + "/server.yaml", text: settings.configurationFile)
+            RenderedFile(path: directories.configuration(inventory.name) + "/server.yaml", text: settings.configurationFile)
         ]
     }
 
     /// They depend on the release that is started next, and an installed program has to be asked for it. Who only compares goes by the
     /// file that is there: only later releases are given this setting.
-    private func upstreamNames(_ inventory: Inventory, forNextStart: Bool) -> UpstreamNames {
-        guard inventory.engine.program != nil else { return .experimental }
+    private func upstreamNames(_ inventory: Inventory, forNextStart: Bool) -> EtcdFlagNaming {
+        guard inventory.engine.binary != nil else { return .experimental }
         let version = forNextStart ? nextVersion(inventory) : ""
-        guard version.isEmpty else { return EtcdStep.hasSettledNames(version) ? .settled : .experimental }
-        return RecordFile.text(folders.configuration(cluster) + "/server.yaml").contains("\ntls-min-version:") ? .settled : .experimental
+        guard version.isEmpty else { return EtcdUpgradeCheck.hasStableFlagNames(version) ? .stable : .experimental }
+        return OptionalFile.text(directories.configuration(cluster) + "/server.yaml").contains("\ntls-min-version:")
+            ? .stable : .experimental
     }
 
     /// Empty when the program does not say it.
     private func nextVersion(_ inventory: Inventory) -> String {
-        let slot = hosted.program.activeSlot().flatMap { keeper.slots.slot($0)?.manifest }
+        let slot = hosted.memberRelease.activeRelease().flatMap { keeper.releases.slot($0)?.manifest }
         if let slot, slot.engine == "etcd" { return slot.version }
-        return inventory.installedProgram.map(keeper.checks.engineVersion) ?? ""
+        return inventory.installedBinary.map(keeper.checks.engineVersion) ?? ""
     }
 
-    package func put(_ file: RenderedFile) throws(GRPCStatus) -> Bool {
+    package func writeIfChanged(_ file: RenderedFile) throws(GRPCStatus) -> Bool {
         if let there = try? FileSystem.read(file.path), there == Array(file.text.utf8) { return false }
         try perform { () throws(SystemError) in
             if let slash = file.path.lastIndex(of: "/") {
@@ -79,59 +82,59 @@ package struct MemberFiles: ClusterPart {
     }
 
     /// Folders that the unit does not create must exist and belong to the server before it starts.
-    package func makeOwnFolders(_ inventory: Inventory) throws(GRPCStatus) {
-        let data = folders.data(inventory.name, inventory)
+    package func createDataDirectories(_ inventory: Inventory) throws(GRPCStatus) {
+        let data = directories.data(inventory.name, inventory)
         let isOwn = inventory.dataDirectory != "/var/lib/covey/\(inventory.name)" || backend.name == "processes"
-        let promises = backend.name == "processes" ? [folders.promises(inventory.name)] : []
-        let all = (isOwn ? [data] : []) + promises + (inventory.walDirectory.map { [folders.root + $0] } ?? [])
-        for folder in all where !FileSystem.exists(folder) {
-            try perform { () throws(SystemError) in try FileSystem.makeDirectories(folder, mode: 0o755) }
-            try keeper.check(unsafe chmod(folder, 0o700), "chmod", folder)
-            try keeper.give(folder)
-            try DataPlaces.openWay(to: folder, keeper)
+        let promises = backend.name == "processes" ? [directories.ackWatermarkDirectory(inventory.name)] : []
+        let all = (isOwn ? [data] : []) + promises + (inventory.walDirectory.map { [directories.root + $0] } ?? [])
+        for directory in all where !FileSystem.exists(directory) {
+            try perform { () throws(SystemError) in try FileSystem.makeDirectories(directory, mode: 0o755) }
+            try keeper.check(unsafe chmod(directory, 0o700), "chmod", directory)
+            try keeper.chownToServer(directory)
+            try MemberDataPaths.makeParentTraversable(to: directory, keeper)
         }
     }
 
     /// Written beside the rendered files, for `covey status` on the host.
-    package func leaveNews(_ inventory: Inventory, _ path: String, _ news: ConvergenceNews) {
+    package func writeReconcileStatus(_ inventory: Inventory, _ path: String, _ news: ReconcileStatus) {
         guard inventory.hosts.contains(where: { $0.name == host.name }) else { return }
         let json = JSONValue.object([
-            .init("file", .string(path)), .init("news", .string(news.news)),
-            .init("needsOperator", .bool(news.needsOperator)), .init("isConducting", .bool(news.isConducting)),
+            .init("file", .string(path)), .init("news", .string(news.message)),
+            .init("needsOperator", .bool(news.needsOperator)), .init("isConducting", .bool(news.isCoordinating)),
             .init("isSettled", .bool(news.isSettled)),
         ])
         // Nothing depends on this file: the journal and STATUS= say the same.
-        try? makeFolder()
+        try? makeDirectory()
         try? FileSystem.write(
-            Array(PrettyJSON.text(json).utf8), to: folders.convergenceNews(inventory.name), mode: 0o644)
+            Array(PrettyJSON.text(json).utf8), to: directories.reconcileStatusFile(inventory.name), mode: 0o644)
     }
 
     /// In the order of the files' names; the last value counts.
-    func ownSettings() throws(OwnSetting.Refusal) -> [OwnSetting] {
-        let folder = folders.ownSettings(cluster)
-        var all: [OwnSetting] = []
-        for name in FileSystem.namesIfReadable(in: folder) where name.hasSuffix(".yaml") && !name.hasPrefix(".") {
-            let path = "\(folder)/\(name)"
+    func localSettings() throws(LocalOverride.Refusal) -> [LocalOverride] {
+        let directory = directories.localSettingsDirectory(cluster)
+        var all: [LocalOverride] = []
+        for name in FileSystem.namesIfReadable(in: directory) where name.hasSuffix(".yaml") && !name.hasPrefix(".") {
+            let path = "\(directory)/\(name)"
             let bytes: [UInt8]
-            do throws(SystemError) { bytes = try FileSystem.read(path) } catch { throw OwnSetting.Refusal(description: "\(error)") }
+            do throws(SystemError) { bytes = try FileSystem.read(path) } catch { throw LocalOverride.Refusal(description: "\(error)") }
             let root: YAMLNode?
             do throws(YAMLError) { root = try YAMLNode.parse(bytes) } catch {
-                throw OwnSetting.Refusal(description: "\(path):\(error.line): \(error.problem)")
+                throw LocalOverride.Refusal(description: "\(path):\(error.line): \(error.problem)")
             }
-            all += try OwnSetting.read(path, root.map(InventoryFile.plain))
+            all += try LocalOverride.read(path, root.map(InventoryFile.plain))
         }
-        return OwnSetting.merge(all)
+        return LocalOverride.merge(all)
     }
 
     /// A file that the server would refuse is not written, because the member would be gone after its next start.
     package func checkSettings(_ inventory: Inventory, _ files: [RenderedFile]) throws(GRPCStatus) {
-        guard inventory.engine.program == nil, let file = files.first(where: { $0.path.hasSuffix("/server.yaml") }),
-            let reason = keeper.refusal(Array(file.text.utf8))
+        guard inventory.engine.binary == nil, let file = files.first(where: { $0.path.hasSuffix("/server.yaml") }),
+            let reason = keeper.validateConfiguration(Array(file.text.utf8))
         else { return }
         throw GRPCStatus(
             .failedPrecondition,
             "the server on \(host.name) would not start with its settings: \(reason). Correct the files in "
-                + "\(folders.ownSettings(inventory.name)) on that host")
+                + "\(directories.localSettingsDirectory(inventory.name)) on that host")
     }
 
     /// The files of this host, according to the inventory in effect.
@@ -144,22 +147,22 @@ package struct MemberFiles: ClusterPart {
 
     /// After another program was chosen. The unit says whether there is a link, and each release of upstream's server has its names for
     /// settings. Before the first rendering there are no files.
-    package func renderForProgram() throws(GRPCStatus) {
-        if hosted.inventory?.engine.program != nil {
+    package func renderForRelease() throws(GRPCStatus) {
+        if hosted.inventory?.engine.binary != nil {
             let files = try wantedFiles(forNextStart: true)
-            hosted.server.noteRunning(try perform { () throws(BackendError) in try backend.state(cluster) }, files)
-            for file in files where file.path.hasSuffix("/server.yaml") && FileSystem.exists(file.path) { _ = try put(file) }
+            hosted.server.recordRunningSettings(try perform { () throws(SupervisorError) in try backend.state(cluster) }, files)
+            for file in files where file.path.hasSuffix("/server.yaml") && FileSystem.exists(file.path) { _ = try writeIfChanged(file) }
         }
         guard backend.name == "systemd", let inventory = hosted.inventory else { return }
-        let file = HostFiles.dropIn(inventory, program: unitProgram())
-        guard FileSystem.exists(folders.root + file.path) else { return }
-        if try put(RenderedFile(path: folders.root + file.path, text: file.text)) {
-            try perform { () throws(BackendError) in try backend.reload() }
+        let file = HostFiles.dropIn(inventory, program: unitBinaryPath())
+        guard FileSystem.exists(directories.root + file.path) else { return }
+        if try writeIfChanged(RenderedFile(path: directories.root + file.path, text: file.text)) {
+            try perform { () throws(SupervisorError) in try backend.reload() }
         }
     }
 
     /// The link for the unit, if it exists.
-    func unitProgram() -> String? {
-        keeper.linkTarget(folders.program(cluster)).isEmpty ? nil : "/etc/covey/\(cluster)/program"
+    func unitBinaryPath() -> String? {
+        keeper.linkTarget(directories.binaryLink(cluster)).isEmpty ? nil : "/etc/covey/\(cluster)/program"
     }
 }

@@ -29,14 +29,14 @@ package final class ProcessBackend: ServiceBackend {
     }
 
     package let name = "processes"
-    private let folders: AgentFolders
+    private let directories: AgentPaths
     private let program: String
     private var services: [String: Service] = [:]
     private var backups: [String: SupervisedProcess] = [:]
     private static let stopLimit: UInt64 = 90_000_000_000
 
-    package init(_ folders: AgentFolders, program: String) {
-        self.folders = folders
+    package init(_ directories: AgentPaths, program: String) {
+        self.directories = directories
         self.program = program
         // Without a readable file, no server was ever enabled here.
         guard let bytes = try? FileSystem.read(file), let json = try? JSONValue(parsing: bytes) else { return }
@@ -49,9 +49,9 @@ package final class ProcessBackend: ServiceBackend {
         }
     }
 
-    private var file: String { folders.state + "/services.json" }
+    private var file: String { directories.state + "/services.json" }
 
-    private func save() throws(BackendError) {
+    private func save() throws(SupervisorError) {
         let json = JSONValue.object(
             services.sorted { $0.key < $1.key }.map { name, service in
                 .init(
@@ -59,12 +59,12 @@ package final class ProcessBackend: ServiceBackend {
                     .object([.init("enabled", .bool(service.isEnabled)), .init("masked", .bool(service.isMasked))]))
             })
         do throws(SystemError) {
-            try FileSystem.makeDirectories(folders.state)
+            try FileSystem.makeDirectories(directories.state)
             try FileSystem.write(Array(PrettyJSON.text(json).utf8), to: file, mode: 0o600)
-        } catch { throw BackendError(description: "\(error)") }
+        } catch { throw SupervisorError(description: "\(error)") }
     }
 
-    package func state(_ cluster: String) throws(BackendError) -> AgentPB.UnitState {
+    package func state(_ cluster: String) throws(SupervisorError) -> AgentPB.UnitState {
         reap(cluster)
         let service = services[cluster] ?? Service()
         var state = AgentPB.UnitState(
@@ -85,13 +85,13 @@ package final class ProcessBackend: ServiceBackend {
         return state
     }
 
-    package func needsReload(_ cluster: String) throws(BackendError) -> Bool { false }
-    package func reload() throws(BackendError) {}
+    package func needsReload(_ cluster: String) throws(SupervisorError) -> Bool { false }
+    package func reload() throws(SupervisorError) {}
 
-    package func start(_ cluster: String) throws(BackendError) {
+    package func start(_ cluster: String) throws(SupervisorError) {
         reap(cluster)
         if services[cluster]?.isMasked == true {
-            throw BackendError(description: "the server of \(cluster) is masked on this host")
+            throw SupervisorError(description: "the server of \(cluster) is masked on this host")
         }
         services[cluster, default: Service()].isWanted = true
         guard services[cluster]?.process == nil else { return }
@@ -99,35 +99,37 @@ package final class ProcessBackend: ServiceBackend {
         launch(cluster)
     }
 
-    package func stop(_ cluster: String) throws(BackendError) {
+    package func stop(_ cluster: String) throws(SupervisorError) {
         services[cluster]?.isWanted = false
         guard let process = services[cluster]?.process else { return }
         process.send(SIGTERM)
         services[cluster]?.killAt = Clock.monotonic() + Self.stopLimit
     }
 
-    package func restart(_ cluster: String) throws(BackendError) {
+    package func restart(_ cluster: String) throws(SupervisorError) {
         guard let process = services[cluster]?.process else { return try start(cluster) }
         services[cluster]?.isWanted = true
         services[cluster]?.startAt = 1
         process.send(SIGTERM)
     }
 
-    package func setEnabled(_ cluster: String, _ on: Bool) throws(BackendError) {
+    package func setEnabled(_ cluster: String, _ on: Bool) throws(SupervisorError) {
         services[cluster, default: Service()].isEnabled = on
         try save()
     }
 
-    package func setMasked(_ cluster: String, _ on: Bool) throws(BackendError) {
+    package func setMasked(_ cluster: String, _ on: Bool) throws(SupervisorError) {
         services[cluster, default: Service()].isMasked = on
         try save()
     }
 
-    private func log(_ cluster: String) -> String { folders.records(cluster) + "/server.log" }
+    private func log(_ cluster: String) -> String { directories.records(cluster) + "/server.log" }
 
-    package func lastWords(_ cluster: String) -> String { LogTail.complaint(log(cluster), from: services[cluster]?.logStart ?? 0) ?? "" }
+    package func lastErrorMessage(_ cluster: String) -> String {
+        LogTail.lastError(log(cluster), from: services[cluster]?.logStart ?? 0) ?? ""
+    }
 
-    package func takesBackups(_ cluster: String) throws(BackendError) -> Bool {
+    package func isBackupWorkerRunning(_ cluster: String) throws(SupervisorError) -> Bool {
         guard let process = backups[cluster] else { return false }
         guard process.exit() == nil else {
             backups[cluster] = nil
@@ -136,15 +138,15 @@ package final class ProcessBackend: ServiceBackend {
         return true
     }
 
-    package func setTakesBackups(_ cluster: String, _ on: Bool) throws(BackendError) {
+    package func setBackupWorkerRunning(_ cluster: String, _ on: Bool) throws(SupervisorError) {
         guard on else {
             backups[cluster]?.send(SIGTERM)
             return
         }
-        let words = ["covey", BackupWorker.word, cluster, "--root=\(folders.root)", "--parent=\(getpid())"]
+        let words = ["covey", BackupWorker.subcommandName, cluster, "--root=\(directories.root)", "--parent=\(getpid())"]
         do throws(SystemError) {
-            backups[cluster] = try SupervisedProcess.start(program, words, log: folders.records(cluster) + "/backup.log")
-        } catch { throw BackendError(description: "\(error)") }
+            backups[cluster] = try SupervisedProcess.start(program, words, log: directories.records(cluster) + "/backup.log")
+        } catch { throw SupervisorError(description: "\(error)") }
     }
 
     package func tick() {
@@ -178,15 +180,15 @@ package final class ProcessBackend: ServiceBackend {
     }
 
     private func launch(_ cluster: String) {
-        let configuration = folders.configuration(cluster) + "/server.yaml"
+        let configuration = directories.configuration(cluster) + "/server.yaml"
         // An inventory that cannot be read was never rendered. Then there is no configuration either, and the server says so.
-        let inventory = (try? InventoryFile.read(folders.inventory(cluster)))?.inventory
+        let inventory = (try? InventoryFile.read(directories.inventory(cluster)))?.inventory
         let flags = ["--config-file=\(configuration)"]
         // The program of a version slot, upstream's as installed, or our own.
-        let slot = SymbolicLink.target(of: folders.program(cluster))
-        let isOurs = inventory?.engine.program == nil
-        let words = MemberProcess.words(
-            (slot.isEmpty || !isOurs ? [] : ["server"]) + flags, program: slot.isEmpty ? inventory?.engine.program : slot)
+        let slot = SymbolicLink.target(of: directories.binaryLink(cluster))
+        let isOurs = inventory?.engine.binary == nil
+        let words = MemberProcess.commandLine(
+            (slot.isEmpty || !isOurs ? [] : ["server"]) + flags, program: slot.isEmpty ? inventory?.engine.binary : slot)
         services[cluster]?.logStart = LogTail.size(log(cluster))
         do throws(SystemError) {
             let process = try SupervisedProcess.start(program, words, log: log(cluster))

@@ -8,56 +8,56 @@ import Linux
 import Protobuf
 import Systemd
 
-package struct BackendError: Error, Equatable, CustomStringConvertible { package var description: String }
+package struct SupervisorError: Error, Equatable, CustomStringConvertible { package var description: String }
 
 package protocol ServiceBackend: AnyObject {
     /// `systemd` or `processes`.
     var name: String { get }
-    func state(_ cluster: String) throws(BackendError) -> AgentPB.UnitState
+    func state(_ cluster: String) throws(SupervisorError) -> AgentPB.UnitState
     /// Whether files of the unit are newer than what the supervisor has read, because their writer was killed before it could tell.
-    func needsReload(_ cluster: String) throws(BackendError) -> Bool
+    func needsReload(_ cluster: String) throws(SupervisorError) -> Bool
     /// The unit's files have changed.
-    func reload() throws(BackendError)
+    func reload() throws(SupervisorError)
     /// Only orders the start; the state shows the progress.
-    func start(_ cluster: String) throws(BackendError)
-    func stop(_ cluster: String) throws(BackendError)
-    func restart(_ cluster: String) throws(BackendError)
-    func setEnabled(_ cluster: String, _ on: Bool) throws(BackendError)
+    func start(_ cluster: String) throws(SupervisorError)
+    func stop(_ cluster: String) throws(SupervisorError)
+    func restart(_ cluster: String) throws(SupervisorError)
+    func setEnabled(_ cluster: String, _ on: Bool) throws(SupervisorError)
     /// The unit alone: it starts with the host, or does not.
-    func setStartsWithHost(_ cluster: String, _ on: Bool) throws(BackendError)
+    func setStartsAtBoot(_ cluster: String, _ on: Bool) throws(SupervisorError)
     /// Whether something looks at the cluster's health from this host from time to time; goes with `setEnabled`.
-    func watchHealth(_ cluster: String, _ on: Bool) throws(BackendError)
+    func setHealthTimerEnabled(_ cluster: String, _ on: Bool) throws(SupervisorError)
     /// A masked unit cannot be started by anybody.
-    func setMasked(_ cluster: String, _ on: Bool) throws(BackendError)
+    func setMasked(_ cluster: String, _ on: Bool) throws(SupervisorError)
     /// The server's last error message; empty when unknown.
-    func lastWords(_ cluster: String) -> String
+    func lastErrorMessage(_ cluster: String) -> String
     /// Whether the backup process runs.
-    func takesBackups(_ cluster: String) throws(BackendError) -> Bool
-    func setTakesBackups(_ cluster: String, _ on: Bool) throws(BackendError)
+    func isBackupWorkerRunning(_ cluster: String) throws(SupervisorError) -> Bool
+    func setBackupWorkerRunning(_ cluster: String, _ on: Bool) throws(SupervisorError)
     /// Called from time to time to restart children that have ended.
     func tick()
 }
 
 extension ServiceBackend {
-    package func setStartsWithHost(_ cluster: String, _ on: Bool) throws(BackendError) {}
-    package func watchHealth(_ cluster: String, _ on: Bool) throws(BackendError) {}
-    package func lastWords(_ cluster: String) -> String { "" }
-    package func takesBackups(_ cluster: String) throws(BackendError) -> Bool { false }
-    package func setTakesBackups(_ cluster: String, _ on: Bool) throws(BackendError) {}
+    package func setStartsAtBoot(_ cluster: String, _ on: Bool) throws(SupervisorError) {}
+    package func setHealthTimerEnabled(_ cluster: String, _ on: Bool) throws(SupervisorError) {}
+    package func lastErrorMessage(_ cluster: String) -> String { "" }
+    package func isBackupWorkerRunning(_ cluster: String) throws(SupervisorError) -> Bool { false }
+    package func setBackupWorkerRunning(_ cluster: String, _ on: Bool) throws(SupervisorError) {}
 }
 
 package final class SystemdBackend: ServiceBackend {
     package let name = "systemd"
     private var bus: SystemBus?
 
-    private let foreign: ForeignUnits
+    private let foreign: AdoptedUnitRegistry
 
-    package init(_ foreign: ForeignUnits) { self.foreign = foreign }
+    package init(_ foreign: AdoptedUnitRegistry) { self.foreign = foreign }
 
     private func unit(_ cluster: String) -> String { foreign.name(cluster) ?? "covey-server@\(cluster).service" }
 
     /// A broken connection (the bus was restarted) is opened again once.
-    private func ask<Value>(_ body: (SystemBus) throws(BusError) -> Value) throws(BackendError) -> Value {
+    private func withBus<Value>(_ body: (SystemBus) throws(BusError) -> Value) throws(SupervisorError) -> Value {
         for isLast in [false, true] {
             do throws(BusError) {
                 let bus: SystemBus
@@ -66,15 +66,15 @@ package final class SystemdBackend: ServiceBackend {
                 return try body(bus)
             } catch {
                 self.bus = nil
-                if isLast || !error.name.isEmpty { throw BackendError(description: error.description) }
+                if isLast || !error.name.isEmpty { throw SupervisorError(description: error.description) }
             }
         }
-        throw BackendError(description: "the system bus is not available")
+        throw SupervisorError(description: "the system bus is not available")
     }
 
-    package func state(_ cluster: String) throws(BackendError) -> AgentPB.UnitState {
+    package func state(_ cluster: String) throws(SupervisorError) -> AgentPB.UnitState {
         let unit = unit(cluster)
-        let status = try ask { bus throws(BusError) in try bus.status(unit) }
+        let status = try withBus { bus throws(BusError) in try bus.status(unit) }
         return AgentPB.UnitState(
             active: status.activeState, sub: status.subState, status: status.statusText,
             mainProcess: status.mainProcess,
@@ -82,51 +82,51 @@ package final class SystemdBackend: ServiceBackend {
             isMasked: status.isMasked || foreign.isFenced(unit))
     }
 
-    package func needsReload(_ cluster: String) throws(BackendError) -> Bool {
+    package func needsReload(_ cluster: String) throws(SupervisorError) -> Bool {
         // When the unit of somebody else is read again is for that somebody to say.
         if foreign.name(cluster) != nil { return false }
-        return try ask { bus throws(BusError) in try bus.needsReload(unit(cluster)) }
+        return try withBus { bus throws(BusError) in try bus.needsReload(unit(cluster)) }
     }
 
-    package func reload() throws(BackendError) { try ask { bus throws(BusError) in try bus.reload() } }
+    package func reload() throws(SupervisorError) { try withBus { bus throws(BusError) in try bus.reload() } }
 
     /// To stop the kubelet would stop more than a member.
-    private func mustBeItsOwn(_ cluster: String) throws(BackendError) {
+    private func requireDedicatedUnit(_ cluster: String) throws(SupervisorError) {
         guard let unit = foreign.name(cluster), Inventory.Host.sharedUnits.contains(unit) else { return }
-        throw BackendError(
+        throw SupervisorError(
             description: "the member runs under \(unit), which also runs other workloads: Covey monitors it but never starts or stops it")
     }
 
-    package func start(_ cluster: String) throws(BackendError) {
-        try mustBeItsOwn(cluster)
-        try ask { bus throws(BusError) in
+    package func start(_ cluster: String) throws(SupervisorError) {
+        try requireDedicatedUnit(cluster)
+        try withBus { bus throws(BusError) in
             try bus.resetFailed(unit(cluster))
             try bus.start(unit(cluster))
         }
     }
 
-    package func stop(_ cluster: String) throws(BackendError) {
-        try mustBeItsOwn(cluster)
-        try ask { bus throws(BusError) in try bus.stop(unit(cluster)) }
+    package func stop(_ cluster: String) throws(SupervisorError) {
+        try requireDedicatedUnit(cluster)
+        try withBus { bus throws(BusError) in try bus.stop(unit(cluster)) }
     }
 
-    package func restart(_ cluster: String) throws(BackendError) {
-        try mustBeItsOwn(cluster)
-        try ask { bus throws(BusError) in try bus.restart(unit(cluster)) }
+    package func restart(_ cluster: String) throws(SupervisorError) {
+        try requireDedicatedUnit(cluster)
+        try withBus { bus throws(BusError) in try bus.restart(unit(cluster)) }
     }
 
-    package func setEnabled(_ cluster: String, _ on: Bool) throws(BackendError) {
-        try setStartsWithHost(cluster, on)
-        try watchHealth(cluster, on)
+    package func setEnabled(_ cluster: String, _ on: Bool) throws(SupervisorError) {
+        try setStartsAtBoot(cluster, on)
+        try setHealthTimerEnabled(cluster, on)
     }
 
-    package func setStartsWithHost(_ cluster: String, _ on: Bool) throws(BackendError) {
-        try mustBeItsOwn(cluster)
-        try ask { bus throws(BusError) in if on { try bus.enable(unit(cluster)) } else { try bus.disable(unit(cluster)) } }
+    package func setStartsAtBoot(_ cluster: String, _ on: Bool) throws(SupervisorError) {
+        try requireDedicatedUnit(cluster)
+        try withBus { bus throws(BusError) in if on { try bus.enable(unit(cluster)) } else { try bus.disable(unit(cluster)) } }
     }
 
-    package func watchHealth(_ cluster: String, _ on: Bool) throws(BackendError) {
-        try ask { bus throws(BusError) in
+    package func setHealthTimerEnabled(_ cluster: String, _ on: Bool) throws(SupervisorError) {
+        try withBus { bus throws(BusError) in
             let timer = "covey-health@\(cluster).timer"
             if on { try bus.enable(timer) } else { try bus.disable(timer) }
             try bus.reload()
@@ -135,14 +135,14 @@ package final class SystemdBackend: ServiceBackend {
             } else {
                 try bus.stop(timer)
                 // What it said last, or is about to say, is not about this host any more, and nobody would ever take it back.
-                try forget("covey-health@\(cluster).service", bus)
+                try stopAndResetFailed("covey-health@\(cluster).service", bus)
             }
         }
     }
 
     /// Stops a unit and clears its failure. The stop is only ordered, so a failure while the unit ends would otherwise stay for
     /// ever.
-    private func forget(_ unit: String, _ bus: SystemBus) throws(BusError) {
+    private func stopAndResetFailed(_ unit: String, _ bus: SystemBus) throws(BusError) {
         try bus.stop(unit)
         let end = Clock.monotonic() + Self.stopTimeMax
         while Clock.monotonic() < end, !["inactive", "failed"].contains(try bus.status(unit).activeState) { usleep(20_000) }
@@ -151,28 +151,28 @@ package final class SystemdBackend: ServiceBackend {
 
     private static let stopTimeMax: UInt64 = 10_000_000_000
 
-    package func setMasked(_ cluster: String, _ on: Bool) throws(BackendError) {
-        try mustBeItsOwn(cluster)
+    package func setMasked(_ cluster: String, _ on: Bool) throws(SupervisorError) {
+        try requireDedicatedUnit(cluster)
         if let unit = foreign.name(cluster) {
-            do throws(PKIError) { try foreign.setFenced(unit, cluster, on) } catch { throw BackendError(description: "\(error)") }
+            do throws(PKIError) { try foreign.setFenced(unit, cluster, on) } catch { throw SupervisorError(description: "\(error)") }
             return try reload()
         }
-        try ask { bus throws(BusError) in
+        try withBus { bus throws(BusError) in
             if on { try bus.mask(unit(cluster)) } else { try bus.unmask(unit(cluster)) }
             try bus.reload()
             if on { try bus.resetFailed(unit(cluster)) }
         }
     }
 
-    package func lastWords(_ cluster: String) -> String { JournalReader.lastWords(of: unit(cluster)) }
+    package func lastErrorMessage(_ cluster: String) -> String { JournalReader.lastMessage(of: unit(cluster)) }
 
-    package func takesBackups(_ cluster: String) throws(BackendError) -> Bool {
-        let status = try ask { bus throws(BusError) in try bus.status("covey-backup@\(cluster).service") }
+    package func isBackupWorkerRunning(_ cluster: String) throws(SupervisorError) -> Bool {
+        let status = try withBus { bus throws(BusError) in try bus.status("covey-backup@\(cluster).service") }
         return ["active", "activating", "reloading"].contains(status.activeState)
     }
 
-    package func setTakesBackups(_ cluster: String, _ on: Bool) throws(BackendError) {
-        try ask { bus throws(BusError) in
+    package func setBackupWorkerRunning(_ cluster: String, _ on: Bool) throws(SupervisorError) {
+        try withBus { bus throws(BusError) in
             let unit = "covey-backup@\(cluster).service"
             if on { try bus.start(unit) } else { try bus.stop(unit) }
         }

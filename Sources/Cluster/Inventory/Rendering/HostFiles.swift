@@ -13,12 +13,12 @@ package struct RenderedFile: Sendable, Equatable {
 }
 
 package enum HostFiles {
-    package static func configurationFolder(_ cluster: String) -> String { "/etc/covey/\(cluster)" }
+    package static func configurationDirectory(_ cluster: String) -> String { "/etc/covey/\(cluster)" }
 
-    package static func folders(_ inventory: Inventory, admission: String? = nil) -> MemberFolders {
-        MemberFolders(
+    package static func directories(_ inventory: Inventory, admission: String? = nil) -> MemberPaths {
+        MemberPaths(
             data: inventory.dataDirectory, wal: inventory.walDirectory,
-            tls: configurationFolder(inventory.name) + "/tls", admission: admission, promises: promises(inventory.name),
+            tls: configurationDirectory(inventory.name) + "/tls", admission: admission, promises: ackWatermarkFile(inventory.name),
             accessLog: accessLog(inventory.name))
     }
 
@@ -26,26 +26,26 @@ package enum HostFiles {
     package static func accessLog(_ cluster: String) -> String { "/var/log/covey/\(cluster)/access.log" }
 
     /// The ack watermark file. It is outside the data directory, so that restoring an old copy of the data does not roll it back.
-    package static func promises(_ cluster: String) -> String { "/var/lib/covey-watermarks/\(cluster)/watermark" }
+    package static func ackWatermarkFile(_ cluster: String) -> String { "/var/lib/covey-watermarks/\(cluster)/watermark" }
 
     /// `program`: the symlink to the binary, on hosts with version slots. `admission`: the list of clients that are admitted during
     /// bootstrap. `own`: this host's local overrides.
     package static func all(
         _ inventory: Inventory, _ host: Inventory.Host, _ identity: MemberIdentity, program: String? = nil, admission: String? = nil,
-        hasRevocations: Bool = false, own: [OwnSetting] = [], names: UpstreamNames = .experimental
+        hasRevocations: Bool = false, own: [LocalOverride] = [], names: EtcdFlagNaming = .experimental
     ) -> [RenderedFile] {
-        var places = folders(inventory, admission: admission)
-        if hasRevocations { places.revocations = configurationFolder(inventory.name) }
+        var places = directories(inventory, admission: admission)
+        if hasRevocations { places.revocations = configurationDirectory(inventory.name) }
         var settings = ServerSettings(inventory, host, identity, places, names: names)
         settings.own = own
         var files = [
             RenderedFile(
-                path: configurationFolder(inventory.name) + "/server.yaml",
+                path: configurationDirectory(inventory.name) + "/server.yaml",
                 text: note(inventory) + settings.configurationFile),
             dropIn(inventory, program: program),
         ]
-        if !ownFolders(inventory).isEmpty {
-            let lines = ownFolders(inventory).map { "d \($0) 0700 covey covey -\n" }.joined()
+        if !ownDirectories(inventory).isEmpty {
+            let lines = ownDirectories(inventory).map { "d \($0) 0700 covey covey -\n" }.joined()
             files.append(
                 RenderedFile(path: "/etc/tmpfiles.d/covey-\(inventory.name).conf", text: note(inventory) + lines))
         }
@@ -57,7 +57,7 @@ package enum HostFiles {
     }
 
     /// The default directory is the unit's StateDirectory. Any other must be created, and the unit needs permission to use it.
-    private static func ownFolders(_ inventory: Inventory) -> [String] {
+    private static func ownDirectories(_ inventory: Inventory) -> [String] {
         places(inventory).filter { $0 != "/var/lib/covey/\(inventory.name)" }
     }
 
@@ -77,10 +77,10 @@ package enum HostFiles {
         // If the disk were not mounted, the member would begin with an empty directory on another disk.
         out += "RequiresMountsFor=\(places.joined(separator: " "))\n"
         out += "\n[Service]\n"
-        let others = ownFolders(inventory)
+        let others = ownDirectories(inventory)
         if !others.isEmpty { out += "ReadWritePaths=\(others.joined(separator: " "))\n" }
         out += "MemoryMin=\(inventory.memoryMinBytes)\n"
-        if let upstream = inventory.engine.program {
+        if let upstream = inventory.engine.binary {
             // The first line removes the unit's own command. etcd reports when it is ready, but does not use the watchdog.
             out += "ExecStart=\nExecStart=\(program ?? upstream) --config-file=/etc/covey/%i/server.yaml\nWatchdogSec=0\n"
         } else if let program {

@@ -44,7 +44,7 @@ package struct MemberIdentity: Sendable, Equatable {
 }
 
 /// The directories of one member.
-package struct MemberFolders: Sendable, Equatable {
+package struct MemberPaths: Sendable, Equatable {
     package var data: String
     package var wal: String?
     /// The directory with the certificates. `CertificateFiles` has the names of the files.
@@ -54,7 +54,7 @@ package struct MemberFolders: Sendable, Equatable {
     /// The directory in which an agent keeps the lists of revoked certificates; nil without an agent.
     package var revocations: String?
     /// The ack watermark file; nil for none. It must not be in the data directory.
-    package var promises: String?
+    package var ackWatermarkFile: String?
     /// The path of the access log, if the inventory directs it to a file.
     package var accessLog: String?
 
@@ -62,7 +62,7 @@ package struct MemberFolders: Sendable, Equatable {
         data: String, wal: String? = nil, tls: String, admission: String? = nil, revocations: String? = nil, promises: String? = nil,
         accessLog: String? = nil
     ) {
-        self.promises = promises
+        self.ackWatermarkFile = promises
         self.accessLog = accessLog
         self.data = data
         self.wal = wal
@@ -86,11 +86,11 @@ package enum CertificateFiles {
 }
 
 /// How upstream etcd names its newer flags.
-package enum UpstreamNames: Sendable {
+package enum EtcdFlagNaming: Sendable {
     /// `experimental-corrupt-check-time`, in 3.4 and 3.5.
     case experimental
     /// `corrupt-check-time`, from 3.6 on.
-    case settled
+    case stable
 }
 
 package struct ServerSettings: Sendable, Equatable {
@@ -122,18 +122,18 @@ package struct ServerSettings: Sendable, Equatable {
 
     package var entries: [Entry] = []
     /// This host's local overrides. Each replaces the entry with the same name.
-    package var own: [OwnSetting] = []
+    package var own: [LocalOverride] = []
 
     /// `names`: used only for upstream etcd.
     package init(
-        _ inventory: Inventory, _ host: Inventory.Host, _ identity: MemberIdentity, _ folders: MemberFolders,
-        names: UpstreamNames = .experimental
+        _ inventory: Inventory, _ host: Inventory.Host, _ identity: MemberIdentity, _ directories: MemberPaths,
+        names: EtcdFlagNaming = .experimental
     ) {
         let listen = AddressText.inURL(inventory.listenAddress ?? listenable(host.address))
         set("name", host.name)
-        set("data-dir", folders.data)
-        if let wal = folders.wal { set("wal-dir", wal) }
-        if let file = folders.promises { set("ack-watermark-file", file) }
+        set("data-dir", directories.data)
+        if let wal = directories.wal { set("wal-dir", wal) }
+        if let file = directories.ackWatermarkFile { set("ack-watermark-file", file) }
         if !identity.clusterID.isEmpty { set("expected-cluster-id", identity.clusterID) }
         if !identity.memberID.isEmpty { set("expected-member-id", identity.memberID) }
         set("listen-client-urls", "\(host.clientsUseTLS ? "https" : "http")://\(listen):\(host.clientPort)")
@@ -146,26 +146,26 @@ package struct ServerSettings: Sendable, Equatable {
         if !identity.token.isEmpty { set("initial-cluster-token", identity.token) }
         set("strict-reconfig-check", true)
         tuning(inventory)
-        security(inventory, folders.tls)
-        if let folder = folders.revocations {
-            if host.clientsUseTLS { set("client-crl-file", "\(folder)/\(CertificateFiles.revokedClients)") }
-            if host.peersUseTLS { set("peer-crl-file", "\(folder)/\(CertificateFiles.revokedPeers)") }
+        security(inventory, directories.tls)
+        if let directory = directories.revocations {
+            if host.clientsUseTLS { set("client-crl-file", "\(directory)/\(CertificateFiles.revokedClients)") }
+            if host.peersUseTLS { set("peer-crl-file", "\(directory)/\(CertificateFiles.revokedPeers)") }
         }
-        if let file = folders.admission, identity.state == .new { set("client-admission-file", file) }
+        if let file = directories.admission, identity.state == .new { set("client-admission-file", file) }
         set("log-level", inventory.logLevel)
         set("log-format", inventory.logFormat)
         // Under systemd the log goes directly to the journal, with its fields, and otherwise to standard error.
         entries.append(Entry(flag: "log-outputs", value: .list(["default"])))
-        if inventory.engine.program != nil {
-            speakUpstream(names)
+        if inventory.engine.binary != nil {
+            convertToEtcdFlags(names)
         } else if let log = inventory.accessLog {
-            accesses(log, folders.accessLog)
+            accesses(log, directories.accessLog)
         }
     }
 
     /// Reduces the flags to those that etcd knows. For 3.4 and 3.5, newer names become the older ones and unknown flags are dropped.
     /// Inventory validation warns about those.
-    private mutating func speakUpstream(_ names: UpstreamNames) {
+    private mutating func convertToEtcdFlags(_ names: EtcdFlagNaming) {
         entries = entries.compactMap { entry in
             switch entry.flag {
             // etcd's configuration file has no setting for lists of revoked certificates, and flags are ignored when there is a
@@ -174,7 +174,7 @@ package struct ServerSettings: Sendable, Equatable {
                 "ack-watermark-file",
                 "io-threads":
                 nil
-            case _ where names == .settled: entry
+            case _ where names == .stable: entry
             case "tls-min-version", "log-format": nil
             case "feature-gates": Entry(flag: "experimental-initial-corrupt-check", value: .bool(true))
             case "corrupt-check-time", "watch-progress-notify-interval": Entry(flag: "experimental-" + entry.flag, value: entry.value)
@@ -210,7 +210,7 @@ package struct ServerSettings: Sendable, Equatable {
             set("auto-compaction-mode", "revision")
             set("auto-compaction-retention", String(count))
         }
-        if let loops = inventory.loops { set("io-threads", loops) }
+        if let loops = inventory.ioThreads { set("io-threads", loops) }
         if let interval = inventory.watchProgress {
             entries.append(Entry(flag: "watch-progress-notify-interval", value: .duration(interval)))
         }
@@ -220,18 +220,18 @@ package struct ServerSettings: Sendable, Equatable {
         }
     }
 
-    private mutating func security(_ inventory: Inventory, _ folder: String) {
+    private mutating func security(_ inventory: Inventory, _ directory: String) {
         if !inventory.clientCA.isNone {
-            set("cert-file", "\(folder)/\(CertificateFiles.server)")
-            set("key-file", "\(folder)/\(CertificateFiles.serverKey)")
+            set("cert-file", "\(directory)/\(CertificateFiles.server)")
+            set("key-file", "\(directory)/\(CertificateFiles.serverKey)")
             set("client-cert-auth", true)
-            set("trusted-ca-file", "\(folder)/\(CertificateFiles.clientCA)")
+            set("trusted-ca-file", "\(directory)/\(CertificateFiles.clientCA)")
         }
         if !inventory.peerCA.isNone {
-            set("peer-cert-file", "\(folder)/\(CertificateFiles.peer)")
-            set("peer-key-file", "\(folder)/\(CertificateFiles.peerKey)")
+            set("peer-cert-file", "\(directory)/\(CertificateFiles.peer)")
+            set("peer-key-file", "\(directory)/\(CertificateFiles.peerKey)")
             set("peer-client-cert-auth", true)
-            set("peer-trusted-ca-file", "\(folder)/\(CertificateFiles.peerCA)")
+            set("peer-trusted-ca-file", "\(directory)/\(CertificateFiles.peerCA)")
         }
         set("tls-min-version", inventory.minimumTLS)
     }

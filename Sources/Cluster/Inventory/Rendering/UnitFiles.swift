@@ -14,7 +14,7 @@ package enum UnitFiles {
         RenderedFile(path: "systemd/covey-backup@.service", text: backup),
         RenderedFile(path: "systemd/covey.slice", text: slice),
         RenderedFile(path: "sysusers.d/covey.conf", text: users),
-        RenderedFile(path: "tmpfiles.d/covey.conf", text: folders),
+        RenderedFile(path: "tmpfiles.d/covey.conf", text: directories),
     ]
 
     static let server = """
@@ -227,7 +227,7 @@ package enum UnitFiles {
 
         """
 
-    static let folders = """
+    static let directories = """
         d /etc/covey 0750 root covey -
         d /var/lib/covey 0711 root root -
         d /var/lib/covey-agent 0700 root root -

@@ -4,14 +4,14 @@ import Inventory
 import Linux
 
 /// Runs blocking code on a thread of its own, because the threads of tasks must not block.
-package func onOwnThread<Value: Sendable>(_ body: @escaping @Sendable () -> Value) async -> Value {
+package func runBlocking<Value: Sendable>(_ body: @escaping @Sendable () -> Value) async -> Value {
     await withCheckedContinuation { continuation in
         BackgroundThread(name: "handshake") { continuation.resume(returning: body()) }.detach()
     }
 }
 
 /// Work on a thread of its own, while the thread that began it does something else.
-package final class WorkBeside: Sendable {
+package final class BackgroundWork: Sendable {
     private final class Outcome: Sendable { let value = Mutex<Result<Void, any Error>>(.success(())) }
 
     private let outcome: Outcome
@@ -38,7 +38,7 @@ package final class WorkBeside: Sendable {
 
 extension Inventory {
     /// The address at which a host reaches its own member.
-    package func dialledLocally(_ host: Host) -> String {
+    package func localAddress(_ host: Host) -> String {
         guard let listenAddress else { return host.address }
         guard AddressText.isWildcard(listenAddress) else { return listenAddress }
         return listenAddress == "::" ? "::1" : "127.0.0.1"

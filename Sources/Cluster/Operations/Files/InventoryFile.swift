@@ -9,9 +9,9 @@ import YAML
 package struct InventoryFile {
     package var path: String
     package var inventory: Inventory
-    package var warnings: [Problem]
+    package var warnings: [InventoryProblem]
 
-    package init(path: String, inventory: Inventory, warnings: [Problem]) {
+    package init(path: String, inventory: Inventory, warnings: [InventoryProblem]) {
         self.path = path
         self.inventory = inventory
         self.warnings = warnings
@@ -63,7 +63,7 @@ package struct InventoryFile {
 
     /// Converts YAML into the core's own nodes, because core modules do not know YAML.
     package static func plain(_ node: YAMLNode) -> SourceNode {
-        let place = Place(line: node.line, column: node.column)
+        let place = SourcePosition(line: node.line, column: node.column)
         switch node.content {
         case .scalar(let text, let isPlain): return SourceNode(.scalar(text, plain: isPlain), at: place)
         case .sequence(let items): return SourceNode(.sequence(items.map(plain)), at: place)

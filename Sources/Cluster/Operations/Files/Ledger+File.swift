@@ -17,7 +17,7 @@ extension Ledger {
     }
 
     /// The cluster has been proven to work.
-    package mutating func activate(_ facts: BootstrapProof.Proven, at time: Int64) {
+    package mutating func activate(_ facts: BootstrapVerifier.VerifiedCluster, at time: Int64) {
         if state == .pending { bootstrapped = time }
         state = .active
         clusterID = facts.clusterID
@@ -26,7 +26,7 @@ extension Ledger {
 }
 
 /// Tells which engine wrote the data in a folder, because the other engine must not be started on it.
-package enum DataFolder {
+package enum DataDirectoryFormat {
     package static func engine(_ data: String) -> String {
         if FileSystem.exists(data + "/member/covey.json") { return "covey" }
         return FileSystem.exists(data + "/member/snap/db") ? "etcd" : ""
@@ -34,7 +34,7 @@ package enum DataFolder {
 }
 
 /// A file beside the data that says which member the data belongs to.
-package enum Identity {
+package enum MemberIdentityFile {
     package static func write(_ path: String, _ cluster: String, _ member: String, token: String) throws(PKIError) {
         let json = JSONValue.object([
             .init("cluster", .string(cluster)), .init("member", .string(member)), .init("token", .string(token)),

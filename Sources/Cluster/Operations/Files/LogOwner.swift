@@ -7,9 +7,9 @@ import Linux
 
 extension LogIdentity {
     /// Nil when there is no readable log.
-    package init?(log folder: String) {
-        for name in FileSystem.namesIfReadable(in: folder).sorted(by: >) where SegmentName(name) != nil {
-            guard let owner = LogIdentity(segment: Self.head(folder + "/" + name)) else { continue }
+    package init?(log directory: String) {
+        for name in FileSystem.namesIfReadable(in: directory).sorted(by: >) where SegmentName(name) != nil {
+            guard let owner = LogIdentity(segment: Self.head(directory + "/" + name)) else { continue }
             self = owner
             return
         }

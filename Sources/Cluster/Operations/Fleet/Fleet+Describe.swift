@@ -7,23 +7,23 @@ import Planner
 import Protobuf
 
 extension Fleet {
-    private static let clearEnough: Int64 = 100_000_000
+    private static let acceptableRoundTrip: Int64 = 100_000_000
 
     private static let attempts = 5
 
     /// The host reads its clock somewhere between question and answer, which can be far apart on a busy host. So the shortest of a
     /// few calls is used.
-    package func describe(_ name: String) async throws(FleetFailure) -> (facts: AgentPB.DescribeResponse, clock: ClockReading) {
-        let (facts, first, firstTook) = try await ask(name, inventory.installedProgram ?? "")
+    package func describe(_ name: String) async throws(OperationError) -> (facts: AgentPB.DescribeResponse, clock: ClockReading) {
+        let (facts, first, firstTook) = try await query(name, inventory.installedBinary ?? "")
         var (offset, shortest) = (first, firstTook)
-        for _ in 1..<Self.attempts where shortest > Self.clearEnough {
-            let (_, again, took) = try await ask(name, "")
+        for _ in 1..<Self.attempts where shortest > Self.acceptableRoundTrip {
+            let (_, again, took) = try await query(name, "")
             if took < shortest { (offset, shortest) = (again, took) }
         }
         return (facts, ClockReading(offset: offset, uncertainty: shortest / 2))
     }
 
-    private func ask(_ name: String, _ program: String) async throws(FleetFailure)
+    private func query(_ name: String, _ program: String) async throws(OperationError)
         -> (facts: AgentPB.DescribeResponse, offset: Int64, took: Int64)
     {
         let before = Int64(Clock.wall())

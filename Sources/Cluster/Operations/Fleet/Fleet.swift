@@ -14,81 +14,81 @@ import Protobuf
 package final class Fleet: Sendable {
     package let file: InventoryFile
     package let text: String
-    package let identity: FleetIdentity
-    package let agents: Agents
-    package let gateway: Gateway
-    package let events: EventLines
-    package let interruption: Interruption
+    package let identity: CallerIdentity
+    package let agents: AgentClient
+    package let gateway: MemberHTTPClient
+    package let events: ProgressLog
+    package let interruption: InterruptHandler
     /// The hooks of the file that the operator named; nil for an agent. A fleet derived with another inventory keeps them, because
     /// that inventory may come from a host.
     let operatorHooks: Hooks?
-    let desk = NewsDesk()
+    let progressState = ProgressState()
     package var inventory: Inventory { file.inventory }
     package var cluster: String { file.inventory.name }
     /// The pause after each member when members are changed one by one.
     package let soak: Duration
     /// How long a learner may take to become a voter, in nanoseconds.
-    package let budget: Int64
-    package static let budgetDefault = 1_800 * GoDuration.second
+    package let catchUpTimeout: Int64
+    package static let defaultCatchUpTimeout = 1_800 * GoDuration.second
 
     /// For an operator's command.
     package convenience init(
-        _ file: InventoryFile, _ folder: StateFolder, _ loop: EventLoop, soak: Duration, budget: Int64,
-        interruption: Interruption
-    ) throws(FleetFailure) {
+        _ file: InventoryFile, _ directory: StateDirectory, _ loop: EventLoop, soak: Duration, budget: Int64,
+        interruption: InterruptHandler
+    ) throws(OperationError) {
         let text: String
-        let identity: FleetIdentity
+        let identity: CallerIdentity
         do throws(PKIError) {
             text = String(decoding: try PKIFile.read(file.path), as: UTF8.self)
-            identity = try .ofOperator(folder, file.inventory)
-        } catch { throw FleetFailure(text: "\(error)") }
+            identity = try .ofOperator(directory, file.inventory)
+        } catch { throw OperationError(text: "\(error)") }
         try self.init(file, text, identity, loop, soak: soak, budget: budget, interruption: interruption)
     }
 
     package convenience init(
-        _ file: InventoryFile, _ text: String, _ identity: FleetIdentity, _ loop: EventLoop, soak: Duration,
-        budget: Int64 = Fleet.budgetDefault, interruption: Interruption = Interruption()
-    ) throws(FleetFailure) {
-        let gateway = Gateway(whenAsked: loop, identity.toMembers)
-        let hooks = identity.folder == nil ? nil : file.inventory.hooks
+        _ file: InventoryFile, _ text: String, _ identity: CallerIdentity, _ loop: EventLoop, soak: Duration,
+        budget: Int64 = Fleet.defaultCatchUpTimeout, interruption: InterruptHandler = InterruptHandler()
+    ) throws(OperationError) {
+        let gateway = MemberHTTPClient(lazilyOn: loop, identity.toMembers)
+        let hooks = identity.directory == nil ? nil : file.inventory.hooks
         try self.init(file, text, identity, gateway, hooks: hooks, soak: soak, budget: budget, interruption: interruption)
     }
 
     private init(
-        _ file: InventoryFile, _ text: String, _ identity: FleetIdentity, _ gateway: Gateway, hooks: Hooks?, soak: Duration,
-        budget: Int64, interruption: Interruption
-    ) throws(FleetFailure) {
+        _ file: InventoryFile, _ text: String, _ identity: CallerIdentity, _ gateway: MemberHTTPClient, hooks: Hooks?, soak: Duration,
+        budget: Int64, interruption: InterruptHandler
+    ) throws(OperationError) {
         self.file = file
         self.text = text
         self.identity = identity
         operatorHooks = hooks
         self.soak = soak
-        self.budget = budget
+        self.catchUpTimeout = budget
         self.interruption = interruption
-        agents = try Agents(file.inventory, identity.toAgents)
-        events = EventLines(file.inventory)
+        agents = try AgentClient(file.inventory, identity.toAgents)
+        events = ProgressLog(file.inventory)
         self.gateway = gateway
     }
 
     /// The same cluster with another inventory, for an operation that was begun with that one.
-    package convenience init(_ other: Fleet, _ file: InventoryFile, _ text: String, _ folder: StateFolder) throws(FleetFailure) {
-        let identity: FleetIdentity
-        do throws(PKIError) { identity = try .ofOperator(folder, file.inventory) } catch { throw FleetFailure(text: "\(error)") }
+    package convenience init(_ other: Fleet, _ file: InventoryFile, _ text: String, _ directory: StateDirectory) throws(OperationError) {
+        let identity: CallerIdentity
+        do throws(PKIError) { identity = try .ofOperator(directory, file.inventory) } catch { throw OperationError(text: "\(error)") }
         try self.init(
-            file, text, identity, other.gateway, hooks: other.operatorHooks, soak: other.soak, budget: other.budget,
+            file, text, identity, other.gateway, hooks: other.operatorHooks, soak: other.soak, budget: other.catchUpTimeout,
             interruption: other.interruption)
     }
 
     /// The same cluster, hosts and operator, with another text of the inventory.
-    package convenience init(_ other: Fleet, _ file: InventoryFile, _ text: String) throws(FleetFailure) {
+    package convenience init(_ other: Fleet, _ file: InventoryFile, _ text: String) throws(OperationError) {
         try self.init(
-            file, text, other.identity, other.gateway, hooks: other.operatorHooks, soak: other.soak, budget: other.budget,
+            file, text, other.identity, other.gateway, hooks: other.operatorHooks, soak: other.soak, budget: other.catchUpTimeout,
             interruption: other.interruption)
     }
 
     /// Callers have checked that the authorities are here.
-    package var authorities: FleetAuthorities {
-        guard let own = identity.authorities else { unreachable("the CA keys are not on this machine") }
+    package var caSet: ClusterCAs {
+        guard let own = identity.caSet else { unreachable("the CA keys are not on this machine") }
         return own
     }
 
@@ -98,25 +98,25 @@ package final class Fleet: Sendable {
         return HandshakeProbe(trustedCA: own.trustedCA, certificate: own.certificate, key: own.key)
     }
 
-    package func host(_ name: String) throws(FleetFailure) -> Inventory.Host {
+    package func host(_ name: String) throws(OperationError) -> Inventory.Host {
         guard let host = inventory.hosts.first(where: { $0.name == name }) else {
-            throw FleetFailure(code: 2, text: "\(name) is not a host in \(file.path)")
+            throw OperationError(code: 2, text: "\(name) is not a host in \(file.path)")
         }
         return host
     }
 
     /// A client for those of the named members that answer.
-    package func memberClient(_ names: [String]) throws(FleetFailure) -> Client {
+    package func memberClient(_ names: [String]) throws(OperationError) -> Client {
         let endpoints = inventory.hosts.filter { names.contains($0.name) }.map(\.clientURL)
-        guard !endpoints.isEmpty else { throw FleetFailure(text: "no member is available to send the request to") }
+        guard !endpoints.isEmpty else { throw OperationError(text: "no member is available to send the request to") }
         var configuration = ClientConfiguration(endpoints: endpoints, timeout: .seconds(10))
         configuration.tls = identity.toMembers.tls
-        do throws(ClientError) { return try Client(configuration) } catch { throw FleetFailure(text: "\(error)") }
+        do throws(ClientError) { return try Client(configuration) } catch { throw OperationError(text: "\(error)") }
     }
 
     // MARK: Looking
 
-    package struct View: Sendable {
+    package struct Observation: Sendable {
         package var agents: [String: AgentPB.ObserveResponse]
         package var members: [String: MemberView]
         /// The tokens of the incarnations that a recovery or restore has replaced, according to an operator's verified signature.
@@ -127,17 +127,17 @@ package final class Fleet: Sendable {
             self.members = members
         }
 
-        package var ledger: Ledger? { Ledger.newest(agents.values.compactMap { Ledger(text: $0.ledger) }.filter { !isVoid($0) }) }
+        package var ledger: Ledger? { Ledger.newest(agents.values.compactMap { Ledger(text: $0.ledger) }.filter { !isDiscarded($0) }) }
 
         /// Of a cluster that was made. Who reaches no agent does not know whether there is one.
-        package func activeLedger() throws(FleetFailure) -> Ledger {
+        package func activeLedger() throws(OperationError) -> Ledger {
             guard !agents.isEmpty else {
-                throw FleetFailure(
+                throw OperationError(
                     code: 3,
                     text: "no agent is reachable, so the cluster's state is unknown. Check this machine's network, or run: covey doctor")
             }
             guard let ledger, ledger.state == .active else {
-                throw FleetFailure(code: 3, text: "the cluster does not exist yet; create it: covey apply")
+                throw OperationError(code: 3, text: "the cluster does not exist yet; create it: covey apply")
             }
             return ledger
         }
@@ -145,7 +145,7 @@ package final class Fleet: Sendable {
         /// A host that was away when its cluster was given up or ended still has the ledger, but another host has set it aside. A
         /// cluster that serves is neither, whatever an agent says. Without a signature this is one host's claim, which does not
         /// suffice to stop a server or to quarantine data (see `ChangePlan.dataWarnings`).
-        package func isVoid(_ ledger: Ledger) -> Bool {
+        package func isDiscarded(_ ledger: Ledger) -> Bool {
             if signedAsReplaced.contains(ledger.token) { return true }
             let isClaimed =
                 predecessors.contains { $0.token == ledger.token } || agents.values.contains { $0.voided.contains(ledger.token) }
@@ -161,36 +161,36 @@ package final class Fleet: Sendable {
         }
     }
 
-    package func look() async -> View {
+    package func observe() async -> Observation {
         async let agents = agents.observe(inventory.hosts.map(\.name), cluster, against: text)
         async let members = members(inventory.hosts)
-        var view = View(agents: await agents, members: await members)
+        var view = Observation(agents: await agents, members: await members)
         let notices = view.predecessors
         // Without the CA no notice counts as signed, so the operator is asked to confirm.
-        if !notices.isEmpty, let authority = try? Certificate.load(identity.toAgents.trustedCA) {
-            let signed = notices.filter { Succession.signer($0, cluster: cluster, authority: authority) != nil }
+        if !notices.isEmpty, let ca = try? Certificate.load(identity.toAgents.trustedCA) {
+            let signed = notices.filter { IncarnationRecord.verifiedSigner($0, cluster: cluster, ca: ca) != nil }
             view.signedAsReplaced = Set(signed.map(\.token))
         }
         return view
     }
 
     package func members(_ hosts: [Inventory.Host]) async -> [String: MemberView] {
-        var views = await [String: MemberView].observe(hosts.filter { !agents.silent.has($0.name) }, gateway)
-        for host in hosts where agents.silent.has(host.name) {
+        var views = await [String: MemberView].observe(hosts.filter { !agents.skippedHosts.has($0.name) }, gateway)
+        for host in hosts where agents.skippedHosts.has(host.name) {
             views[host.name] = MemberView(health: .unreachable("declared dead by the operator"), facts: nil)
         }
         return views
     }
 
-    package func seen(_ view: View) -> [String: ChangePlan.Seen] {
-        var all: [String: ChangePlan.Seen] = [:]
+    package func observedState(_ view: Observation) -> [String: ChangePlan.ObservedState] {
+        var all: [String: ChangePlan.ObservedState] = [:]
         for host in inventory.hosts {
-            var seen = ChangePlan.Seen(hasAgent: false)
+            var seen = ChangePlan.ObservedState(hasAgent: false)
             if let agent = view.agents[host.name] {
                 seen.hasAgent = true
                 seen.enrolledAs = agent.host
                 seen.ledger = Ledger(text: agent.ledger)
-                seen.isVoid = seen.ledger.map(view.isVoid) ?? false
+                seen.isVoid = seen.ledger.map(view.isDiscarded) ?? false
                 seen.isSignedAsReplaced = seen.ledger.map { view.signedAsReplaced.contains($0.token) } ?? false
                 seen.hasData = agent.hasData
                 seen.isRunning = (agent.unit?.mainProcess ?? 0) > 0
@@ -211,8 +211,8 @@ package final class Fleet: Sendable {
                 seen.lag = view.members.lag(of: host.name) ?? 0
             }
             for one in view.agents[host.name]?.troubles ?? []
-            where Trouble(rawValue: one.name)?.isReason(isHealthy: seen.isHealthy) == true {
-                seen.troubles.append(one.remedy.isEmpty ? one.evidence : "\(one.evidence): \(one.remedy)")
+            where HealthProblem(rawValue: one.name)?.blocksNothingToDo(isHealthy: seen.isHealthy) == true {
+                seen.findings.append(one.remedy.isEmpty ? one.evidence : "\(one.evidence): \(one.remedy)")
             }
             all[host.name] = seen
         }
@@ -221,7 +221,7 @@ package final class Fleet: Sendable {
 
     // MARK: Holding
 
-    package struct Held: Sendable {
+    package struct LockToken: Sendable {
         package var operation: AgentPB.Operation
         /// The hosts that granted the claim.
         package var hosts: [String]
@@ -238,10 +238,10 @@ package final class Fleet: Sendable {
 
     /// Claims the cluster on all agents that answer. A majority of the expected ones must grant it, and all of them when a cluster
     /// is created. `absent`: hosts that somebody has declared off, for which nobody waits.
-    package func claim(
-        _ kind: String, _ arguments: [String], resuming: AgentPB.Operation? = nil, needsAll: Bool = false,
+    package func acquireLock(
+        _ kind: String, _ arguments: [String], resuming: AgentPB.Operation? = nil, requiresAllAgents: Bool = false,
         without absent: Set<String> = [], plan: String = ""
-    ) async throws(FleetFailure) -> Held {
+    ) async throws(OperationError) -> LockToken {
         let names = inventory.hosts.map(\.name)
         let view = await agents.observe(names, cluster)
         let reachable = names.filter { view[$0] != nil }
@@ -249,10 +249,10 @@ package final class Fleet: Sendable {
         let counted = view.values.compactMap { Ledger(text: $0.ledger) }.filter { !voided.contains($0.token) }
             .map { $0.members.map(\.name) }.max { $0.count < $1.count }
         let voters = (counted ?? inventory.voters.map(\.name)).filter { reachable.contains($0) || !absent.contains($0) }
-        let answering = voters.filter { reachable.contains($0) }
-        let needed = needsAll ? voters.count : voters.count / 2 + 1
-        guard answering.count >= needed else {
-            throw FleetFailure(
+        let responding = voters.filter { reachable.contains($0) }
+        let needed = requiresAllAgents ? voters.count : voters.count / 2 + 1
+        guard responding.count >= needed else {
+            throw OperationError(
                 code: 3,
                 text:
                     "the agents on \(voters.filter { !reachable.contains($0) }.joined(separator: ", ")) are unreachable; "
@@ -265,36 +265,36 @@ package final class Fleet: Sendable {
         operation.epoch = (view.values.map(\.epoch).max() ?? 0) + 1
         operation.inventory = text
         operation.plan = plan
-        await closeEnded(view)
+        await releaseStaleLocks(view)
         var granted: [String] = []
         for name in reachable {
-            let answer: AgentPB.ClaimResponse = try await agents.call(
+            let response: AgentPB.ClaimResponse = try await agents.call(
                 name, RPC.Agent.claim,
                 AgentPB.ClaimRequest(cluster: cluster, operation: operation, takeOver: resuming != nil), isSafe: false)
-            guard answer.isGranted else {
+            guard response.isGranted else {
                 // The claims granted so far are released, because nothing was done yet.
-                await release(Held(operation: operation, hosts: granted), "aborted", "lock refused by \(name)")
-                let next = answer.heldBy.map { "\n\($0.advice(now: Int64(Clock.wall() / 1_000_000_000)))" }
-                throw FleetFailure(code: 5, text: answer.refusal + (next ?? "\nTo allow operations again: covey resume"))
+                await releaseLock(LockToken(operation: operation, hosts: granted), "aborted", "lock refused by \(name)")
+                let next = response.heldBy.map { "\n\($0.advice(now: Int64(Clock.wall() / 1_000_000_000)))" }
+                throw OperationError(code: 5, text: response.refusal + (next ?? "\nTo allow operations again: covey resume"))
             }
             granted.append(name)
         }
-        return Held(operation: operation, hosts: granted)
+        return LockToken(operation: operation, hosts: granted)
     }
 
     /// A host that was away when an operation ended still believes that it is open. The other hosts know better.
-    private func closeEnded(_ view: [String: AgentPB.ObserveResponse]) async {
+    private func releaseStaleLocks(_ view: [String: AgentPB.ObserveResponse]) async {
         for (name, seen) in view {
             guard let open = seen.operation, open.state == "open",
                 let ended = view.values.compactMap(\.operation).first(where: {
                     $0.id == open.id && $0.epoch >= open.epoch && $0.state != "open"
                 })
             else { continue }
-            await release(Held(operation: open, hosts: [name]), ended.state, "ended while \(name) was unreachable")
+            await releaseLock(LockToken(operation: open, hosts: [name]), ended.state, "ended while \(name) was unreachable")
         }
     }
 
-    package func release(_ held: Held, _ state: String, _ outcome: String, isGivenUp: Bool = false) async {
+    package func releaseLock(_ held: LockToken, _ state: String, _ outcome: String, isGivenUp: Bool = false) async {
         for name in held.hosts {
             // If an agent is away, its record stays open. The next claim notices that and says so.
             let _: AgentPB.StepResponse? = try? await agents.call(
@@ -307,9 +307,9 @@ package final class Fleet: Sendable {
 
     // MARK: Single steps
 
-    package func writeLedger(_ held: Held, _ ledger: Ledger, to hosts: [String]) async throws(FleetFailure) {
+    package func writeLedger(_ held: LockToken, _ ledger: Ledger, to hosts: [String]) async throws(OperationError) {
         let text = ledger.json.text()
-        try await agents.all(hosts) { [self] host throws(FleetFailure) in
+        try await agents.runOnAll(hosts) { [self] host throws(OperationError) in
             let _: AgentPB.StepResponse = try await agents.call(
                 host, RPC.Agent.writeLedger,
                 AgentPB.WriteLedgerRequest(header: held.header(cluster, "ledger"), ledger: text))
@@ -317,33 +317,33 @@ package final class Fleet: Sendable {
     }
 
     /// Each host creates its own keys. The certificates are issued here, or by the holders if this machine has no authorities.
-    package func certify(_ held: Held, _ hosts: [String], isForced: Bool = false) async throws(FleetFailure) {
-        let kinds = LeafKind.inUse(inventory).map(\.rawValue)
+    package func issueCertificates(_ held: LockToken, _ hosts: [String], isForced: Bool = false) async throws(OperationError) {
+        let kinds = CertificateKind.inUse(inventory).map(\.rawValue)
         if kinds.isEmpty { return }
-        guard let authorities = identity.authorities else {
-            return try await agents.all(hosts) { [self] name throws(FleetFailure) in
+        guard let caSet = identity.caSet else {
+            return try await agents.runOnAll(hosts) { [self] name throws(OperationError) in
                 let request = AgentPB.ObtainCertificatesRequest(header: held.header(cluster, "certificates"), isForced: isForced)
                 let _: AgentPB.StepResponse = try await agents.call(
                     name, RPC.Agent.obtainCertificates, request, seconds: 60)
             }
         }
-        try await revocations.refuseForeignAuthorities(authorities)
-        try await agents.all(hosts) { [self] name throws(FleetFailure) in
+        try await revocations.checkMembersTrustCAs(caSet)
+        try await agents.runOnAll(hosts) { [self] name throws(OperationError) in
             let host = try host(name)
-            let answer: AgentPB.RequestCertificatesResponse = try await agents.call(
+            let response: AgentPB.RequestCertificatesResponse = try await agents.call(
                 name, RPC.Agent.requestCertificates,
                 AgentPB.RequestCertificatesRequest(header: held.header(cluster, "keys"), names: kinds))
             var files: [AgentPB.CertificateFile] = []
             do throws(PKIError) {
-                for request in answer.requests {
-                    let leaf = try authorities.issue(request.name, host, request.pem)
-                    files.append(AgentPB.CertificateFile(name: request.name, pem: leaf.pem + authorities.bridge(for: request.name)))
+                for request in response.requests {
+                    let leaf = try caSet.issue(request.name, host, request.pem)
+                    files.append(AgentPB.CertificateFile(name: request.name, pem: leaf.pem + caSet.crossCertificate(for: request.name)))
                 }
-            } catch { throw FleetFailure(text: "certificates of \(name): \(error)") }
+            } catch { throw OperationError(text: "certificates of \(name): \(error)") }
             let install = AgentPB.InstallCertificatesRequest(
                 header: held.header(cluster, "certificates"), certificates: files,
-                authorities: AuthorityRole.inUse(inventory).map {
-                    AgentPB.CertificateFile(name: "\($0.rawValue)-ca", pem: authorities.bundle(HeldAuthority($0)))
+                authorities: CARole.inUse(inventory).map {
+                    AgentPB.CertificateFile(name: "\($0.rawValue)-ca", pem: caSet.bundle(IntermediateCAKind($0)))
                 })
             // This call must not be repeated, because the first one has already moved the keys.
             let _: AgentPB.StepResponse = try await agents.call(
@@ -351,9 +351,9 @@ package final class Fleet: Sendable {
         }
     }
 
-    package func render(_ held: Held, _ hosts: [String]) async throws(FleetFailure) {
+    package func render(_ held: LockToken, _ hosts: [String]) async throws(OperationError) {
         let text = text
-        try await agents.all(hosts) { [self] host throws(FleetFailure) in
+        try await agents.runOnAll(hosts) { [self] host throws(OperationError) in
             let _: AgentPB.StepResponse = try await agents.call(
                 host, RPC.Agent.render,
                 AgentPB.RenderRequest(header: held.header(cluster, "render"), inventory: text, host: host))
@@ -362,32 +362,32 @@ package final class Fleet: Sendable {
 
     /// `seconds`: more for verbs that have systemd read its units anew each, which takes it seconds on a busy host.
     package func control(
-        _ held: Held, _ hosts: [String], _ verbs: [AgentPB.ControlRequest.Verb], reason: String = "", seconds: Int = 15
-    ) async throws(FleetFailure) {
-        try await agents.all(hosts) { [self] host throws(FleetFailure) in
+        _ held: LockToken, _ hosts: [String], _ verbs: [AgentPB.ControlRequest.Verb], reason: String = "", seconds: Int = 15
+    ) async throws(OperationError) {
+        try await agents.runOnAll(hosts) { [self] host throws(OperationError) in
             let _: AgentPB.StepResponse = try await agents.call(
                 host, RPC.Agent.control,
                 AgentPB.ControlRequest(header: held.header(cluster, "control"), verbs: verbs, reason: reason), seconds: seconds)
         }
     }
 
-    package func waitUntilDown(_ host: String, seconds: Int = 95) async throws(FleetFailure) {
+    package func waitUntilDown(_ host: String, seconds: Int = 95) async throws(OperationError) {
         try await wait(seconds: seconds, "\(host) has not stopped") { [self] in
-            let state = await agents.observe([host], cluster, isPatient: false)[host]?.unit?.active ?? ""
+            let state = await agents.observe([host], cluster, retriesWhenBusy: false)[host]?.unit?.active ?? ""
             return state == "inactive" || state == "failed"
         }
     }
 
     /// Moves the data of a stopped member aside.
-    package func setAside(_ held: Held, _ host: String, _ label: String) async throws(FleetFailure) -> String {
-        let answer: AgentPB.StepResponse = try await agents.call(
+    package func quarantineData(_ held: LockToken, _ host: String, _ label: String) async throws(OperationError) -> String {
+        let response: AgentPB.StepResponse = try await agents.call(
             host, RPC.Agent.quarantine,
             AgentPB.QuarantineRequest(header: held.header(cluster, "quarantine"), label: label), isSafe: false)
-        return answer.evidence
+        return response.evidence
     }
 
     /// Gives the ledger and the files to every host that answers. The others get them with the next change.
-    package func publish(_ ledger: Ledger, _ held: Held) async throws(FleetFailure) {
+    package func publish(_ ledger: Ledger, _ held: LockToken) async throws(OperationError) {
         let observed = await agents.observe(inventory.hosts.map(\.name), cluster)
         let reachable = observed.keys.sorted()
         // A host with a ledger of another incarnation was decommissioned, so it is left alone.
@@ -399,7 +399,7 @@ package final class Fleet: Sendable {
         }
         let serving = await members(omitted).filter(\.value.isHealthy).keys.sorted()
         guard serving.isEmpty else {
-            throw FleetFailure(
+            throw OperationError(
                 code: 3,
                 text: "the newest ledger omits healthy members (\(serving.joined(separator: ", "))) and would stop them, so it was "
                     + "not distributed. Find the host with the wrong ledger: covey status")
@@ -409,10 +409,10 @@ package final class Fleet: Sendable {
     }
 
     /// A pause that the user can interrupt.
-    package func rest(_ duration: Duration, before next: String = "the next restart") async throws(FleetFailure) {
+    package func sleep(_ duration: Duration, before next: String = "the next restart") async throws(OperationError) {
         let end = Clock.monotonic() + UInt64(duration / .nanoseconds(1))
         while Clock.monotonic() < end {
-            try goOn(before: next)
+            try checkInterruption(before: next)
             try? await Task.sleep(for: min(.milliseconds(200), .nanoseconds(end &- Clock.monotonic())))  // tasks are not cancelled
         }
     }

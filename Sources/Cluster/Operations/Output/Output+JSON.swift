@@ -3,7 +3,7 @@
 //
 //     {"schemaVersion": 1, "command": "pause", "exitCode": 3, "problem": "no agent answers"}
 //
-// `VerbTree` sees to that for all commands, wrong usage included.
+// `SubcommandTree` sees to that for all commands, wrong usage included.
 
 import AgentAPI
 import CLI
@@ -15,8 +15,8 @@ import Primitives
 
 extension Output {
     /// Set for a command that was called with `-o json`.
-    package static let isForPrograms = Mark()
-    private static let hasDocument = Mark()
+    package static let isJSONMode = AtomicFlag()
+    private static let hasDocument = AtomicFlag()
     private static let lastProblem = Mutex("")
 
     package static let option = Option(
@@ -45,7 +45,7 @@ extension Output {
 
     /// The end of a command, for programs that were given no other document.
     static func end(_ command: String, _ code: Int32) {
-        guard isForPrograms.isMarked, !hasDocument.isMarked else { return }
+        guard isJSONMode.isSet, !hasDocument.isSet else { return }
         let problem = code == 0 ? "" : lastProblem.withLock { $0 }
         json(["command": .string(command), "exitCode": .number(code), "problem": .string(problem)])
     }

@@ -9,7 +9,7 @@ package enum Output {
     /// What a command was called for. With `-o json` standard output has room for one document, so a text for people goes to standard
     /// error.
     package static func data(_ text: String) {
-        write(PrintableText.of(text), to: isForPrograms.isMarked ? STDERR_FILENO : STDOUT_FILENO)
+        write(PrintableText.of(text), to: isJSONMode.isSet ? STDERR_FILENO : STDOUT_FILENO)
     }
     package static func error(_ text: String) { write(PrintableText.of(text), to: STDERR_FILENO) }
     /// Prints a text that is also recorded in the journal. If standard error goes there too, it would appear twice.
@@ -30,7 +30,7 @@ package enum Output {
 }
 
 /// Input that a command reads from standard input, because others can see its command line.
-package enum StandardInput {
+package enum TerminalInput {
     package static func read() throws(SystemError) -> [UInt8] {
         var bytes: [UInt8] = []
         var buffer = [UInt8](repeating: 0, count: 65536)

@@ -4,10 +4,10 @@ import AgentAPI
 import Linux
 import Planner
 
-extension OpenQuestions {
+extension PendingRequests {
     /// Says so every few seconds, as long as the program runs.
-    package func tell(_ events: EventLines) async {
-        var waiting = Waiting(since: Clock.monotonic())
+    package func reportPeriodically(_ events: ProgressLog) async {
+        var waiting = WaitReporter(since: Clock.monotonic())
         var isOpen = false
         while true {
             try? await Task.sleep(for: .seconds(1))  // tasks are not cancelled
@@ -18,9 +18,9 @@ extension OpenQuestions {
                 continue
             }
             // These questions have been open for three seconds already, so they are printed at once.
-            if !isOpen { waiting = Waiting(since: now - Waiting.silence) }
+            if !isOpen { waiting = WaitReporter(since: now - WaitReporter.initialDelay) }
             isOpen = true
-            if let line = waiting.line("no response yet from \(open.joined(separator: ", "))", at: now) { events.tell(line) }
+            if let line = waiting.line("no response yet from \(open.joined(separator: ", "))", at: now) { events.log(line) }
         }
     }
 }

@@ -12,20 +12,20 @@ package struct HandshakeProbe: Sendable {
     package var trustedCA: String
     package var certificate: String
     package var key: String
-    package var limit: UInt64 = 3_000_000_000
+    package var timeout: UInt64 = 3_000_000_000
     /// For agents, which speak nothing but HTTP/2.
-    package var speaksHTTP2 = false
+    package var usesHTTP2 = false
     /// False to accept any certificate, just to see it.
     package var verifies = true
 
     package init(
-        trustedCA: String, certificate: String, key: String, limit: UInt64 = 3_000_000_000, speaksHTTP2: Bool = false, verifies: Bool = true
+        trustedCA: String, certificate: String, key: String, limit: UInt64 = 3_000_000_000, usesHTTP2: Bool = false, verifies: Bool = true
     ) {
         self.trustedCA = trustedCA
         self.certificate = certificate
         self.key = key
-        self.limit = limit
-        self.speaksHTTP2 = speaksHTTP2
+        self.timeout = limit
+        self.usesHTTP2 = usesHTTP2
         self.verifies = verifies
     }
 
@@ -36,36 +36,36 @@ package struct HandshakeProbe: Sendable {
     }
 
     /// What the other side reveals about itself in a handshake.
-    package struct Met {
+    package struct PeerInfo {
         package var certificate: Certificate
         /// The subjects of the authorities that it accepts; empty when it asks for no certificate.
-        package var takes: [String]
+        package var acceptedCAs: [String]
     }
 
     /// A single lost connection says nothing about certificates. Only the third one in a row is an error.
-    package func meetPatiently(_ host: String, _ port: Int, name: String) throws(Failure) -> Met {
+    package func inspectPeerWithRetries(_ host: String, _ port: Int, name: String) throws(Failure) -> PeerInfo {
         for _ in 0..<2 {
-            do throws(Failure) { return try meet(host, port, name: name, confirmed: true) } catch {
+            do throws(Failure) { return try inspectPeer(host, port, name: name, confirmed: true) } catch {
                 if !error.isLost { throw error }
             }
         }
-        return try meet(host, port, name: name, confirmed: true)
+        return try inspectPeer(host, port, name: name, confirmed: true)
     }
 
-    package func shakePatiently(_ host: String, _ port: Int, name: String) throws(Failure) -> Certificate {
-        try meetPatiently(host, port, name: name).certificate
+    package func handshakeWithRetries(_ host: String, _ port: Int, name: String) throws(Failure) -> Certificate {
+        try inspectPeerWithRetries(host, port, name: name).certificate
     }
 
-    package func shake(_ host: String, _ port: Int, name: String, confirmed: Bool) throws(Failure) -> Certificate {
-        try meet(host, port, name: name, confirmed: confirmed).certificate
+    package func handshake(_ host: String, _ port: Int, name: String, confirmed: Bool) throws(Failure) -> Certificate {
+        try inspectPeer(host, port, name: name, confirmed: confirmed).certificate
     }
 
     /// `name`: the expected name; `host`: the address to connect to. `confirmed`: also wait until the other side has accepted our
     /// certificate, which TLS 1.3 shows only in the first answer.
-    private func meet(_ host: String, _ port: Int, name: String, confirmed: Bool) throws(Failure) -> Met {
+    private func inspectPeer(_ host: String, _ port: Int, name: String, confirmed: Bool) throws(Failure) -> PeerInfo {
         var configuration = TLSConfiguration.client(
             trustedCA: trustedCA.isEmpty ? nil : trustedCA, certificate: certificate, key: key, insecureSkipVerify: !verifies)
-        configuration.applicationProtocols = [speaksHTTP2 ? "h2" : "http/1.1"]
+        configuration.applicationProtocols = [usesHTTP2 ? "h2" : "http/1.1"]
         let context: TLSContext
         do throws(TLSError) { context = try TLSContext(configuration) } catch { throw Failure(description: "\(error)") }
         let descriptor: Int32
@@ -76,7 +76,7 @@ package struct HandshakeProbe: Sendable {
             descriptor = try Socket.connect(address)
         } catch { throw Failure(description: "\(error.reason)") }
         defer { close(descriptor) }
-        var wire = Wire(descriptor: descriptor, end: Clock.monotonic() + limit)
+        var wire = ProbeSocket(descriptor: descriptor, end: Clock.monotonic() + timeout)
         try wire.wait(POLLOUT)
         let problem = Socket.pendingError(descriptor)
         guard problem == 0 else { throw Failure(description: SystemError("connect", host, code: problem).reason) }
@@ -85,22 +85,22 @@ package struct HandshakeProbe: Sendable {
         while !session.isEstablished { try wire.exchange(session) }
         if confirmed {
             let request =
-                speaksHTTP2
+                usesHTTP2
                 ? Array("PRI * HTTP/2.0\r\n\r\nSM\r\n\r\n".utf8) + Self.emptySettings
                 : Array("GET /version HTTP/1.1\r\nHost: \(name)\r\nConnection: close\r\n\r\n".utf8)
-            guard session.seal(request.rawSpan, cipher: &wire.cipher) else {
+            guard session.encrypt(request.rawSpan, cipher: &wire.cipher) else {
                 throw Failure(description: session.failure ?? "the connection ended")
             }
             while wire.plain.isEmpty { try wire.exchange(session) }
         }
         guard let shown = session.peerCertificate() else { throw Failure(description: "presented no certificate") }
-        return Met(certificate: shown, takes: session.acceptedAuthorities)
+        return PeerInfo(certificate: shown, acceptedCAs: session.acceptedCAs)
     }
 
     /// An HTTP/2 frame: length, type, flags and stream.
     private static let emptySettings: [UInt8] = [0, 0, 0, 4, 0, 0, 0, 0, 0]
 
-    private struct Wire {
+    private struct ProbeSocket {
         let descriptor: Int32
         let end: UInt64
         var cipher: [UInt8] = []
@@ -123,8 +123,8 @@ package struct HandshakeProbe: Sendable {
                     ? Failure(description: "the connection was closed", isLost: true)
                     : Failure(description: SystemError("read", "").reason)
             }
-            let goesOn = session.receive(Array(buffer[..<count]).rawSpan, plain: &plain, cipher: &cipher)
-            guard goesOn || !plain.isEmpty else {
+            let shouldContinue = session.receive(Array(buffer[..<count]).rawSpan, plain: &plain, cipher: &cipher)
+            guard shouldContinue || !plain.isEmpty else {
                 // Sends the alert with the reason, in case the other side still listens.
                 try send()
                 throw Failure(description: session.failure ?? "the connection was closed")

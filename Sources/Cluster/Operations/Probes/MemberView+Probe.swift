@@ -8,19 +8,19 @@ import Primitives
 
 extension MemberView {
     /// Asks for health and facts at the same time.
-    package static func observe(_ host: Inventory.Host, _ gateway: Gateway) async -> MemberView {
-        async let healthAnswer = gateway.ask(host.address, host.clientPort, "/health")
+    package static func observe(_ host: Inventory.Host, _ gateway: MemberHTTPClient) async -> MemberView {
+        async let healthResponse = gateway.send(host.address, host.clientPort, "/health")
         async let facts = Facts.ask(host, gateway)
-        let health = await healthAnswer
+        let health = await healthResponse
         var view = MemberView(health: .healthy, facts: await facts)
         switch health {
         case .failure(let error):
             view.health = .unreachable("\(error)")
             if case .refused = error { view.isRefused = true }
-        case .success(let answer):
-            if answer.json?["health"]?.string != "true" {
-                let reason = answer.json?["reason"]?.string ?? ""
-                view.health = .unhealthy(reason.isEmpty ? "HTTP status \(answer.status)" : reason)
+        case .success(let response):
+            if response.json?["health"]?.string != "true" {
+                let reason = response.json?["reason"]?.string ?? ""
+                view.health = .unhealthy(reason.isEmpty ? "HTTP status \(response.status)" : reason)
             }
         }
         if case .unhealthy = view.health, view.facts?.isOutOfSpace == true, await serves(host, gateway) {
@@ -30,42 +30,42 @@ extension MemberView {
     }
 
     /// A member that is out of space reports that it is unhealthy, but it still votes and reads. The alarm says the rest.
-    private static func serves(_ host: Inventory.Host, _ gateway: Gateway) async -> Bool {
+    private static func serves(_ host: Inventory.Host, _ gateway: MemberHTTPClient) async -> Bool {
         let request = JSONValue.object([
             .init("key", .string(Base64.encode([0]))), .init("count_only", .bool(true)),
         ])
-        guard case .success(let answer) = await gateway.ask(host.address, host.clientPort, "/v3/kv/range", request)
+        guard case .success(let response) = await gateway.send(host.address, host.clientPort, "/v3/kv/range", request)
         else { return false }
-        return answer.status == 200
+        return response.status == 200
     }
 }
 
 extension MemberView.Facts {
     /// Nil when the member does not answer.
-    package static func ask(_ host: Inventory.Host, _ gateway: Gateway) async -> Self? {
+    package static func ask(_ host: Inventory.Host, _ gateway: MemberHTTPClient) async -> Self? {
         guard
-            case .success(let answer) = await gateway.ask(
-                host.address, host.clientPort, "/v3/maintenance/status", .object([])), answer.status == 200
+            case .success(let response) = await gateway.send(
+                host.address, host.clientPort, "/v3/maintenance/status", .object([])), response.status == 200
         else { return nil }
-        return answer.json.flatMap { Self($0) }
+        return response.json.flatMap { Self($0) }
     }
 }
 
 extension [String: MemberView] {
-    package static func observe(_ hosts: [Inventory.Host], _ gateway: Gateway) async -> Self {
+    package static func observe(_ hosts: [Inventory.Host], _ gateway: MemberHTTPClient) async -> Self {
         var views = await withTaskGroup(of: (String, MemberView).self) { group in
             for host in hosts { group.addTask { (host.name, await MemberView.observe(host, gateway)) } }
             var views: [String: MemberView] = [:]
             for await (name, view) in group { views[name] = view }
             return views
         }
-        await views.askWhoIsBehind(hosts, gateway)
+        await views.recheckLaggingMembers(hosts, gateway)
         return views
     }
 
     /// Members answer one after the other, and a cluster with ten thousand writes a second is hundreds of entries further at the
     /// second answer. A member is behind if half a second later it still has not applied what the longest log had then.
-    private mutating func askWhoIsBehind(_ hosts: [Inventory.Host], _ gateway: Gateway) async {
+    private mutating func recheckLaggingMembers(_ hosts: [Inventory.Host], _ gateway: MemberHTTPClient) async {
         let (longest, end) = (longestLog, Clock.monotonic() + 500_000_000)
         let behind = hosts.filter { lag(of: $0.name) ?? 0 > MemberView.lagMax }
         await withTaskGroup(of: (String, UInt64).self) { group in
@@ -79,7 +79,7 @@ extension [String: MemberView] {
     }
 
     private static func applied(
-        _ host: Inventory.Host, upTo wanted: UInt64, until end: UInt64, _ gateway: Gateway
+        _ host: Inventory.Host, upTo wanted: UInt64, until end: UInt64, _ gateway: MemberHTTPClient
     ) async -> UInt64 {
         var index: UInt64 = 0
         repeat {

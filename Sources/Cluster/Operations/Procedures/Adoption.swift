@@ -16,38 +16,38 @@ package struct Adoption: Procedure {
     package init(recorded arguments: [String]) { self.init() }
 
     package var arguments: [String] { [] }
-    package var needsAll: Bool { true }
+    package var requiresAllAgents: Bool { true }
 
-    package func check(_ fleet: Fleet, isResuming: Bool) async throws(FleetFailure) {
+    package func check(_ fleet: Fleet, isResuming: Bool) async throws(OperationError) {
         // With a ledger: it must be that of this cluster. Without: the members must be those of the inventory.
-        _ = try await known(fleet)
+        _ = try await currentLedger(fleet)
     }
 
-    package func steps(_ fleet: Fleet, _ held: Fleet.Held, isResuming: Bool) async throws(FleetFailure) -> [ProcedureStep] {
+    package func steps(_ fleet: Fleet, _ held: Fleet.LockToken, isResuming: Bool) async throws(OperationError) -> [ProcedureStep] {
         let names = fleet.inventory.voters.map(\.name)
         let certificates = ProcedureStep.step(
             "certificates", "copied from the servers' locations, and tracked for renewals"
         ) {
-            fleet, held throws(FleetFailure) in try await fleet.certify(held, names)
+            fleet, held throws(OperationError) in try await fleet.issueCertificates(held, names)
         }
         // Without TLS there are none.
-        return (AuthorityRole.inUse(fleet.inventory).isEmpty ? [] : [certificates]) + [
-            .step("records", "written on every host; the members keep running") { fleet, held throws(FleetFailure) in
-                var ledger = try await known(fleet)
-                ledger.take(fleet.inventory)
+        return (CARole.inUse(fleet.inventory).isEmpty ? [] : [certificates]) + [
+            .step("records", "written on every host; the members keep running") { fleet, held throws(OperationError) in
+                var ledger = try await currentLedger(fleet)
+                ledger.adopt(fleet.inventory)
                 try await fleet.publish(ledger, held)
             },
             .step("verify", "all members agree on membership, are healthy, and run under their own units") {
-                fleet, _ throws(FleetFailure) in
-                for (name, agent) in await fleet.look().agents.sorted(by: { $0.key < $1.key }) where names.contains(name) && !agent.hasData
-                {
-                    throw FleetFailure(
+                fleet, _ throws(OperationError) in
+                for (name, agent) in await fleet.observe().agents.sorted(by: { $0.key < $1.key })
+                where names.contains(name) && !agent.hasData {
+                    throw OperationError(
                         code: 4,
                         text: "\(name) has no data in \(fleet.inventory.dataDirectory): run covey op abort, correct "
                             + "spec.storage.dataDir, and adopt the cluster again")
                 }
                 try await fleet.wait(seconds: 60, "not all members are healthy") {
-                    let view = await fleet.look()
+                    let view = await fleet.observe()
                     return names.allSatisfy { view.members[$0]?.isHealthy == true && (view.agents[$0]?.unit?.active ?? "") == "active" }
                 }
             },
@@ -55,8 +55,8 @@ package struct Adoption: Procedure {
     }
 
     /// Nobody was touched: the records are taken back, and that is all.
-    package func takeBack(_ fleet: Fleet, _ held: Fleet.Held) async throws(FleetFailure) {
-        let view = await fleet.look()
+    package func rollBack(_ fleet: Fleet, _ held: Fleet.LockToken) async throws(OperationError) {
+        let view = await fleet.observe()
         for name in view.agents.filter({ !$0.value.ledger.isEmpty }).keys.sorted() {
             let request = AgentPB.WriteLedgerRequest(header: held.header(fleet.cluster, "void"))
             let _: AgentPB.StepResponse = try await fleet.agents.call(name, RPC.Agent.writeLedger, request, isSafe: false)
@@ -64,23 +64,23 @@ package struct Adoption: Procedure {
     }
 
     /// The ledger that is there, or the one that says what the members say.
-    private func known(_ fleet: Fleet) async throws(FleetFailure) -> Ledger {
-        if let ledger = await fleet.look().ledger, ledger.state == .active {
-            _ = try await prove(fleet, ledger)
+    private func currentLedger(_ fleet: Fleet) async throws(OperationError) -> Ledger {
+        if let ledger = await fleet.observe().ledger, ledger.state == .active {
+            _ = try await verifyMembers(fleet, ledger)
             return ledger
         }
         let token = "\(fleet.cluster)-\(Hexadecimal.encode(SecureRandom.bytes(8)))"
         var ledger = Ledger.pending(fleet.inventory, token: token)
-        ledger.activate(try await prove(fleet, ledger), at: Int64(Clock.wall() / 1_000_000_000))
+        ledger.activate(try await verifyMembers(fleet, ledger), at: Int64(Clock.wall() / 1_000_000_000))
         for index in ledger.members.indices { ledger.members[index].wasStarted = true }
         return ledger
     }
 
     /// Every member lists the inventory's names and URLs. Nothing is written.
-    private func prove(_ fleet: Fleet, _ ledger: Ledger) async throws(FleetFailure) -> BootstrapProof.Proven {
-        let proof = BootstrapProof(gateway: fleet.gateway, hosts: fleet.inventory.voters, ledger: ledger)
-        do throws(BootstrapProof.Failure) { return try await proof.run(withCanary: false) } catch {
-            throw FleetFailure(
+    private func verifyMembers(_ fleet: Fleet, _ ledger: Ledger) async throws(OperationError) -> BootstrapVerifier.VerifiedCluster {
+        let proof = BootstrapVerifier(gateway: fleet.gateway, hosts: fleet.inventory.voters, ledger: ledger)
+        do throws(BootstrapVerifier.Failure) { return try await proof.run(withCanary: false) } catch {
+            throw OperationError(
                 code: 3, text: "\(error.description)\nCovey queries members through their JSON gateway: see --enable-grpc-gateway.")
         }
     }

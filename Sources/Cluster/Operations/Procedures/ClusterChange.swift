@@ -9,111 +9,120 @@ import Planner
 import Protobuf
 
 package struct ClusterChange: Sendable {
-    package var wish: ChangePlan.Wish
-    /// The kind that the operation records: `apply`, `members`, or `Converging.kind`.
+    package var desired: ChangePlan.DesiredState
+    /// The kind that the operation records: `apply`, `members`, or `ReconcileOperation.kind`.
     package var kind: String
     /// The names of the voters, if they were given.
     package var arguments: [String]
     package var resuming: AgentPB.Operation?
     /// Shows the plan but changes nothing. With `isDetailed`, the exit code is 10 when there is something to do.
     package var isDryRun = false
-    package var isDetailed = false
+    package var usesDetailedExitCode = false
     /// Returns the members without data that somebody agrees to rebuild, by name, with their ids.
-    package var agreedRebuilds: @Sendable (ChangePlan.Wish, [String: ChangePlan.Seen]) -> [String: String] = { _, _ in [:] }
+    package var agreedRebuilds: @Sendable (ChangePlan.DesiredState, [String: ChangePlan.ObservedState]) -> [String: String] = { _, _ in [:]
+    }
     /// When the command began, in monotonic nanoseconds. The time that a bootstrap took is measured from here.
     package var startedAt = Clock.monotonic()
 
-    package static let kinds = ["apply", "members", Converging.kind]
+    package static let kinds = ["apply", "members", ReconcileOperation.kind]
 
-    package init(_ wish: ChangePlan.Wish, _ kind: String, _ arguments: [String] = [], resuming: AgentPB.Operation? = nil) {
-        self.wish = wish
+    package init(_ wish: ChangePlan.DesiredState, _ kind: String, _ arguments: [String] = [], resuming: AgentPB.Operation? = nil) {
+        self.desired = wish
         self.kind = kind
         self.arguments = arguments
         self.resuming = resuming
     }
 
     /// Returns the exit code.
-    package func run(_ fleet: Fleet) async throws(FleetFailure) -> Int32 {
-        var wish = wish
+    package func run(_ fleet: Fleet) async throws(OperationError) -> Int32 {
+        var wish = desired
         // Agents cannot deliver programs, so members keep the ones they run.
-        wish.program = kind == Converging.kind ? nil : try OperatorArtifact(fleet.inventory)?.wish
-        let view = await fleet.look()
-        fleet.agents.silent.add(wish.attestedDead.filter { view.agents[$0] == nil && view.members[$0]?.isHealthy != true })
-        if kind == "apply" && resuming == nil { wish.rebuilds.merge(agreedRebuilds(wish, fleet.seen(view))) { recorded, _ in recorded } }
-        let first = try await settled(try decide(wish, fleet, view), wish, fleet)
+        wish.release = kind == ReconcileOperation.kind ? nil : try ReleaseArtifact(fleet.inventory)?.desiredRelease
+        let view = await fleet.observe()
+        fleet.agents.skippedHosts.add(wish.attestedDead.filter { view.agents[$0] == nil && view.members[$0]?.isHealthy != true })
+        if kind == "apply" && resuming == nil {
+            wish.rebuilds.merge(agreedRebuilds(wish, fleet.observedState(view))) { recorded, _ in recorded }
+        }
+        let first = try await waitForStartingMembers(try decide(wish, fleet, view), wish, fleet)
         show(first, wish, fleet)
         // What is wrong and cannot be mended here is not said to be well.
-        if first.kind == .nothing && resuming == nil { return first.isAsItShouldBe ? 0 : 3 }
-        var gates = first.gateContext(fleet.inventory, isResuming: resuming != nil)
+        if first.kind == .nothing && resuming == nil { return first.isUpToDate ? 0 : 3 }
+        var gates = first.safetyCheckContext(fleet.inventory, isResuming: resuming != nil)
         if let context = gates {
             try fleet.inventory.refuseToStop(context.leaving)
-            let term = try await fleet.pass(context, wish.overrides, view).term
+            let term = try await fleet.runSafetyChecks(context, wish.overrides, view).term
             // Only a new operation compares the term. A resumed one must not fail because its own members have come back since.
             if resuming == nil { gates?.termBefore = term }
         }
-        if isDryRun { return isDetailed ? 10 : 0 }
+        if isDryRun { return usesDetailedExitCode ? 10 : 0 }
         // The plan is made again under the claim and must have the same hash, so the confirmation covers what is carried out.
-        if let refusal = first.missingConfirmation(wish) { throw FleetFailure(code: 3, text: "refused, nothing was changed.\n\(refusal)") }
+        if let refusal = first.missingConfirmation(wish) {
+            throw OperationError(code: 3, text: "refused, nothing was changed.\n\(refusal)")
+        }
         let (wanted, context) = (wish, gates)
-        try await fleet.hold(kind, arguments + recorded(wanted), resuming: resuming, needsAll: first.makesCluster, plan: first.hash) {
-            held throws(FleetFailure) in try await carryOut(first, wanted, context, fleet, held)
+        try await fleet.withLock(
+            kind, arguments + recorded(wanted), resuming: resuming, requiresAllAgents: first.makesCluster, plan: first.hash
+        ) {
+            held throws(OperationError) in try await execute(first, wanted, context, fleet, held)
         }
         return 0
     }
 
     /// A member that has just been started serves a moment later: that is waited for before anybody is told that it does not.
-    private func settled(_ plan: ChangePlan, _ wish: ChangePlan.Wish, _ fleet: Fleet) async throws(FleetFailure) -> ChangePlan {
-        guard plan.kind == .nothing, resuming == nil, plan.differences.isEmpty, plan.unwell.contains(where: \.mayBeComing),
-            plan.unwell.allSatisfy(\.mayBeComing)
+    private func waitForStartingMembers(_ plan: ChangePlan, _ wish: ChangePlan.DesiredState, _ fleet: Fleet) async throws(OperationError)
+        -> ChangePlan
+    {
+        guard plan.kind == .nothing, resuming == nil, plan.differences.isEmpty, plan.unhealthyMembers.contains(where: \.mayBeStarting),
+            plan.unhealthyMembers.allSatisfy(\.mayBeStarting)
         else { return plan }
-        let members = fleet.inventory.hosts.filter { host in plan.unwell.contains { $0.host == host.name } }
+        let members = fleet.inventory.hosts.filter { host in plan.unhealthyMembers.contains { $0.host == host.name } }
         let what = members.map(\.name).joined(separator: ", ") + (members.count == 1 ? " is not healthy" : " are not healthy")
-        do throws(FleetFailure) {
-            try await fleet.wait(seconds: Self.patience, what, every: .milliseconds(500)) {
+        do throws(OperationError) {
+            try await fleet.wait(seconds: Self.timeout, what, every: .milliseconds(500)) {
                 await fleet.members(members).values.allSatisfy(\.isHealthy)
             }
         } catch { return plan }
-        return try decide(wish, fleet, await fleet.look())
+        return try decide(wish, fleet, await fleet.observe())
     }
 
     /// Seconds.
-    private static let patience = 15
+    private static let timeout = 15
 
-    private func decide(_ wish: ChangePlan.Wish, _ fleet: Fleet, _ view: Fleet.View) throws(FleetFailure) -> ChangePlan {
-        do throws(ChangePlan.Refusal) { return try ChangePlan.decide(wish, fleet.seen(view)) } catch {
-            throw FleetFailure(code: 3, text: "refused, nothing was changed.\n\(error)")
+    private func decide(_ wish: ChangePlan.DesiredState, _ fleet: Fleet, _ view: Fleet.Observation) throws(OperationError) -> ChangePlan {
+        do throws(ChangePlan.Refusal) { return try ChangePlan.decide(wish, fleet.observedState(view)) } catch {
+            throw OperationError(code: 3, text: "refused, nothing was changed.\n\(error)")
         }
     }
 
-    private func show(_ plan: ChangePlan, _ wish: ChangePlan.Wish, _ fleet: Fleet) {
-        if Output.isForPrograms.isMarked {
+    private func show(_ plan: ChangePlan, _ wish: ChangePlan.DesiredState, _ fleet: Fleet) {
+        if Output.isJSONMode.isSet {
             Output.document(plan.json(fleet.inventory))
         } else {
             Output.data(plan.text(fleet.inventory))
         }
-        if let program = wish.program, program.isUnsigned, plan.kind != .nothing {
+        if let program = wish.release, program.isUnsigned, plan.kind != .nothing {
             Output.data("! \(program.slot) IS NOT SIGNED; it will run because spec.server.artifact.allowUnsigned is set\n")
         }
     }
 
     /// The arguments to record for whoever resumes the operation.
-    private func recorded(_ wish: ChangePlan.Wish) -> [String] {
+    private func recorded(_ wish: ChangePlan.DesiredState) -> [String] {
         wish.attestedDead.sorted().map { "--attest-dead=\($0)" } + (wish.acceptsAnyCount ? ["--accept-even"] : [])
             + wish.rebuildArguments + wish.overrides.arguments
     }
 
-    private func carryOut(
-        _ first: ChangePlan, _ wish: ChangePlan.Wish, _ gates: GateContext?, _ fleet: Fleet, _ held: Fleet.Held
-    ) async throws(FleetFailure) {
-        let view = await fleet.look()
+    private func execute(
+        _ first: ChangePlan, _ wish: ChangePlan.DesiredState, _ gates: SafetyCheckContext?, _ fleet: Fleet, _ held: Fleet.LockToken
+    ) async throws(OperationError) {
+        let view = await fleet.observe()
         let plan = try decide(wish, fleet, view)
         guard plan.hash == first.hash else {
-            throw FleetFailure(code: 3, text: "the cluster has changed since the plan was computed; run the command again")
+            throw OperationError(code: 3, text: "the cluster has changed since the plan was computed; run the command again")
         }
-        if let gates { try await fleet.pass(gates, wish.overrides, view, isSecondLook: true) }
-        if plan.kind != .nothing { try await fleet.founding.clearVoid(held, view) }
+        if let gates { try await fleet.runSafetyChecks(gates, wish.overrides, view, isRecheck: true) }
+        if plan.kind != .nothing { try await fleet.bootstrapper.clearDiscardedClusters(held, view) }
         switch plan.kind {
-        case .bootstrap: try await fleet.founding.make(held, plan.ledger, startedAt: startedAt)
+        case .bootstrap: try await fleet.bootstrapper.bootstrap(held, plan.ledger, startedAt: startedAt)
         case .change, .refresh, .roll: try await fleet.membership.perform(plan, held, attestedDead: wish.attestedDead)
         case .nothing: break
         }

@@ -5,10 +5,10 @@ import AgentAPI
 import Inventory
 
 extension Inventory {
-    package func refuseToStop(_ names: some Sequence<String>) throws(FleetFailure) {
+    package func refuseToStop(_ names: some Sequence<String>) throws(OperationError) {
         let wanted = Set(names)
-        guard engine.program != nil, let host = hosts.first(where: { wanted.contains($0.name) && $0.isOnlyWatched }) else { return }
-        throw FleetFailure(
+        guard engine.binary != nil, let host = hosts.first(where: { wanted.contains($0.name) && $0.isMonitoredOnly }) else { return }
+        throw OperationError(
             code: 3,
             text: "\(host.name) runs under \(host.unit ?? ""), which also runs other workloads. Covey monitors such a member but "
                 + "never stops it (see docs/kubernetes.md). Nothing was changed.")

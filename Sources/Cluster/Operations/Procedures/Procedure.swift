@@ -18,33 +18,33 @@ package protocol Procedure: Sendable {
     var arguments: [String] { get }
     init(recorded arguments: [String])
     /// Whether the agents of all voters must answer, because a majority is not enough.
-    var needsAll: Bool { get }
+    var requiresAllAgents: Bool { get }
     /// These hosts need not answer: somebody has confirmed that they are off.
     var absent: Set<String> { get }
 
-    func check(_ fleet: Fleet, isResuming: Bool) async throws(FleetFailure)
+    func check(_ fleet: Fleet, isResuming: Bool) async throws(OperationError)
     /// Called under the claim, with the state at that time. `isResuming`: some of the steps may already be done.
-    func steps(_ fleet: Fleet, _ held: Fleet.Held, isResuming: Bool) async throws(FleetFailure) -> [ProcedureStep]
+    func steps(_ fleet: Fleet, _ held: Fleet.LockToken, isResuming: Bool) async throws(OperationError) -> [ProcedureStep]
     /// Called when the operation is given up midway. It undoes what can be undone, and throws when there is no way back.
-    func takeBack(_ fleet: Fleet, _ held: Fleet.Held) async throws(FleetFailure)
+    func rollBack(_ fleet: Fleet, _ held: Fleet.LockToken) async throws(OperationError)
 }
 
 extension Procedure {
-    package var needsAll: Bool { false }
+    package var requiresAllAgents: Bool { false }
     package var absent: Set<String> { [] }
-    package func check(_ fleet: Fleet, isResuming: Bool) async throws(FleetFailure) {}
-    package func takeBack(_ fleet: Fleet, _ held: Fleet.Held) async throws(FleetFailure) {}
+    package func check(_ fleet: Fleet, isResuming: Bool) async throws(OperationError) {}
+    package func rollBack(_ fleet: Fleet, _ held: Fleet.LockToken) async throws(OperationError) {}
 }
 
 package struct ProcedureStep: Sendable {
-    package typealias Act = @Sendable (Fleet, Fleet.Held) async throws(FleetFailure) -> Void
+    package typealias Act = @Sendable (Fleet, Fleet.LockToken) async throws(OperationError) -> Void
 
     /// Empty for a step that reports its own progress.
     let name: String
     /// What is true when the step is done.
     let outcome: String
     /// The gates that are judged right before the step.
-    let gates: [Gate]
+    let gates: [SafetyCheck]
     let act: Act
 
     /// A step that gets its own line, with the time it took.
@@ -53,49 +53,50 @@ package struct ProcedureStep: Sendable {
     }
 
     /// A step that cannot be undone. Its conditions are checked right before it, whatever was found when the operation began.
-    package static func oneWay(_ name: String, _ outcome: String, gates: [Gate], _ act: @escaping Act) -> ProcedureStep {
+    package static func irreversible(_ name: String, _ outcome: String, gates: [SafetyCheck], _ act: @escaping Act) -> ProcedureStep {
         ProcedureStep(name: name, outcome: outcome, gates: gates, act: act)
     }
 
     /// A step that reports its own progress.
-    package static func part(_ act: @escaping Act) -> ProcedureStep {
+    package static func selfReporting(_ act: @escaping Act) -> ProcedureStep {
         ProcedureStep(name: "", outcome: "", gates: [], act: act)
     }
 }
 
 extension Fleet {
     /// `resuming`: the stopped operation that is continued.
-    package func carryOut(_ procedure: some Procedure, resuming: AgentPB.Operation? = nil) async throws(FleetFailure) {
+    package func run(_ procedure: some Procedure, resuming: AgentPB.Operation? = nil) async throws(OperationError) {
         let isResuming = resuming != nil
         try await procedure.check(self, isResuming: isResuming)
-        try await hold(
-            type(of: procedure).kind, procedure.arguments, resuming: resuming, needsAll: procedure.needsAll, without: procedure.absent
+        try await withLock(
+            type(of: procedure).kind, procedure.arguments, resuming: resuming, requiresAllAgents: procedure.requiresAllAgents,
+            without: procedure.absent
         ) {
-            held throws(FleetFailure) in
+            held throws(OperationError) in
             let steps = try await procedure.steps(self, held, isResuming: isResuming)
-            let progress = Progress(self, held.operation.id, steps.count { !$0.name.isEmpty })
+            let progress = StepProgress(self, held.operation.id, steps.count { !$0.name.isEmpty })
             for step in steps {
-                if !step.gates.isEmpty { try await pass(step.gates, before: step.name, held) }
+                if !step.gates.isEmpty { try await runSafetyChecks(step.gates, before: step.name, held) }
                 if step.name.isEmpty {
                     try await step.act(self, held)
                 } else {
-                    try await progress.run(step.name, step.outcome) { () async throws(FleetFailure) in try await step.act(self, held) }
+                    try await progress.run(step.name, step.outcome) { () async throws(OperationError) in try await step.act(self, held) }
                 }
             }
         }
     }
 
     /// Judges gates in the middle of an operation. A gate that refuses stops the operation there.
-    private func pass(_ gates: [Gate], before step: String, _ held: Held) async throws(FleetFailure) {
-        let view = await look()
+    private func runSafetyChecks(_ gates: [SafetyCheck], before step: String, _ held: LockToken) async throws(OperationError) {
+        let view = await observe()
         guard let ledger = view.ledger else {
-            throw FleetFailure(code: 4, text: "stopped before step \(step): no agent has a record of the cluster")
+            throw OperationError(code: 4, text: "stopped before step \(step): no agent has a record of the cluster")
         }
-        let context = GateContext(inventory: inventory, ledger: ledger, isResuming: true, gates: gates)
-        let report = GateReport(
-            verdicts: context.verdicts(await gateSight.facts(context, view, isSecondLook: true)),
-            overrides: Overrides(recorded: held.operation.arguments))
-        news.tell { $0.note(report) }
-        guard report.refusals.isEmpty else { throw FleetFailure(code: 4, text: "stopped before step \(step).\n\(report.refusal)") }
+        let context = SafetyCheckContext(inventory: inventory, ledger: ledger, isResuming: true, gates: gates)
+        let report = SafetyCheckReport(
+            verdicts: context.verdicts(await safetyFacts.facts(context, view, isRecheck: true)),
+            overrides: SafetyCheckOverrides(recorded: held.operation.arguments))
+        progressPublisher.publish { $0.record(report) }
+        guard report.refusals.isEmpty else { throw OperationError(code: 4, text: "stopped before step \(step).\n\(report.refusal)") }
     }
 }

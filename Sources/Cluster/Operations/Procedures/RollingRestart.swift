@@ -8,29 +8,30 @@ package struct RollingRestart: Procedure {
 
     /// The only member to restart; nil for all.
     private let only: String?
-    private let overrides: Overrides
+    private let overrides: SafetyCheckOverrides
 
-    package init(only: String?, _ overrides: Overrides) {
+    package init(only: String?, _ overrides: SafetyCheckOverrides) {
         self.only = only
         self.overrides = overrides
     }
 
-    package init(recorded arguments: [String]) { self.init(only: arguments.words.first, Overrides(recorded: arguments)) }
+    package init(recorded arguments: [String]) { self.init(only: arguments.words.first, SafetyCheckOverrides(recorded: arguments)) }
 
     package var arguments: [String] { (only.map { [$0] } ?? []) + overrides.arguments }
 
-    package func check(_ fleet: Fleet, isResuming: Bool) async throws(FleetFailure) {
+    package func check(_ fleet: Fleet, isResuming: Bool) async throws(OperationError) {
         try fleet.inventory.refuseToStop(only.map { [$0] } ?? fleet.inventory.hosts.map(\.name))
-        let view = await fleet.look()
-        let context = GateContext(
-            inventory: fleet.inventory, ledger: try view.activeLedger(), restarting: only, isResuming: isResuming, gates: Gate.rolling)
-        try await fleet.pass(context, overrides, view)
+        let view = await fleet.observe()
+        let context = SafetyCheckContext(
+            inventory: fleet.inventory, ledger: try view.activeLedger(), restarting: only, isResuming: isResuming,
+            gates: SafetyCheck.rolling)
+        try await fleet.runSafetyChecks(context, overrides, view)
     }
 
-    package func steps(_ fleet: Fleet, _ held: Fleet.Held, isResuming: Bool) async -> [ProcedureStep] {
-        let before = isResuming ? Set(await fleet.restarts.done(held)) : []
+    package func steps(_ fleet: Fleet, _ held: Fleet.LockToken, isResuming: Bool) async -> [ProcedureStep] {
+        let before = isResuming ? Set(await fleet.restarts.completedHosts(held)) : []
         return [
-            .part { [only] fleet, held throws(FleetFailure) in try await fleet.restarts.roll(held, only: only, except: before) }
+            .selfReporting { [only] fleet, held throws(OperationError) in try await fleet.restarts.roll(held, only: only, except: before) }
         ]
     }
 }

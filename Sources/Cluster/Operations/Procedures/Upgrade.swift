@@ -20,56 +20,56 @@ package struct Upgrade: Procedure {
 
     /// How long the first member is on trial, in seconds.
     private let canary: Int64
-    private let overrides: Overrides
+    private let overrides: SafetyCheckOverrides
 
-    package init(canary: Int64, _ overrides: Overrides) { (self.canary, self.overrides) = (canary, overrides) }
+    package init(canary: Int64, _ overrides: SafetyCheckOverrides) { (self.canary, self.overrides) = (canary, overrides) }
 
     package init(recorded arguments: [String]) {
         let canary = arguments.first { $0.hasPrefix("--canary=") }.flatMap { Int64($0.dropFirst(9)) }
-        self.init(canary: canary ?? 600, Overrides(recorded: arguments))
+        self.init(canary: canary ?? 600, SafetyCheckOverrides(recorded: arguments))
     }
 
     package var arguments: [String] { ["--canary=\(canary)"] + overrides.arguments }
 
-    package func check(_ fleet: Fleet, isResuming: Bool) async throws(FleetFailure) {
-        let view = await fleet.look()
+    package func check(_ fleet: Fleet, isResuming: Bool) async throws(OperationError) {
+        let view = await fleet.observe()
         let ledger = try view.activeLedger()
         try fleet.refuseOldInventory(view)
-        var gates = Gate.change
+        var gates = SafetyCheck.change
         // Some members run the new program already, so the upgrade is continued.
         let isBegun = Set(ledger.members.compactMap { view.agents[$0.name]?.runningSlot }).count > 1
         if isResuming || isBegun { gates.removeAll { $0 == .version } }
-        let context = GateContext(inventory: fleet.inventory, ledger: ledger, isResuming: isResuming, gates: gates)
-        try await fleet.pass(context, overrides, view)
+        let context = SafetyCheckContext(inventory: fleet.inventory, ledger: ledger, isResuming: isResuming, gates: gates)
+        try await fleet.runSafetyChecks(context, overrides, view)
     }
 
-    package func steps(_ fleet: Fleet, _ held: Fleet.Held, isResuming: Bool) async throws(FleetFailure) -> [ProcedureStep] {
+    package func steps(_ fleet: Fleet, _ held: Fleet.LockToken, isResuming: Bool) async throws(OperationError) -> [ProcedureStep] {
         [
-            .part { [canary] fleet, held throws(FleetFailure) in
-                let members = try await fleet.look().activeLedger().members.map(\.name)
-                let slots = try await fleet.programs.stage(held, members)
+            .selfReporting { [canary] fleet, held throws(OperationError) in
+                let members = try await fleet.observe().activeLedger().members.map(\.name)
+                let slots = try await fleet.releaseDistribution.stage(held, members)
                 let seen = await fleet.agents.observe(members, fleet.cluster)
                 let behind = Set(members.filter { seen[$0]?.runningSlot != slots[$0] ?? "" })
-                let changed = isResuming ? await fleet.restarts.done(held).filter { !behind.contains($0) } : []
+                let changed = isResuming ? await fleet.restarts.completedHosts(held).filter { !behind.contains($0) } : []
                 let first = changed.count > 1 ? fleet.soak : .seconds(canary)
                 // A member whose trial was interrupted completes it now, before the next one is touched.
-                if let last = changed.last { try await fleet.restarts.proveAgain(held, last, members, for: first) }
+                if let last = changed.last { try await fleet.restarts.resumeCanary(held, last, members, for: first) }
                 if behind.isEmpty {
-                    fleet.events.tell("every member already runs \(Set(slots.values).sorted().joined(separator: ", "))")
+                    fleet.events.log("every member already runs \(Set(slots.values).sorted().joined(separator: ", "))")
                 } else {
-                    let destination = Restarts.Destination.staged(slots, canary: changed.isEmpty ? first : fleet.soak)
+                    let destination = MemberRestarter.TargetRelease.staged(slots, canary: changed.isEmpty ? first : fleet.soak)
                     try await fleet.restarts.roll(held, only: nil, among: behind, into: destination)
-                    fleet.events.tell("to revert: covey rollback. To make the upgrade permanent: covey finalize")
+                    fleet.events.log("to revert: covey rollback. To make the upgrade permanent: covey finalize")
                 }
-                try await fleet.programs.spreadInventory(held)
+                try await fleet.releaseDistribution.distributeInventory(held)
             }
         ]
     }
 
     /// Members to which this operation has given another program get their old one back.
-    package func takeBack(_ fleet: Fleet, _ held: Fleet.Held) async throws(FleetFailure) {
-        let switched = await fleet.restarts.done(held, "activate")
-        try await fleet.programs.goBack(held, to: try await fleet.programs.formerPrograms(switched))
+    package func rollBack(_ fleet: Fleet, _ held: Fleet.LockToken) async throws(OperationError) {
+        let switched = await fleet.restarts.completedHosts(held, "activate")
+        try await fleet.releaseDistribution.rollBack(held, to: try await fleet.releaseDistribution.previousReleases(switched))
     }
 }
 
@@ -81,40 +81,40 @@ package struct Rollback: Procedure {
 
     package init(recorded arguments: [String]) { self.arguments = arguments }
 
-    package func steps(_ fleet: Fleet, _ held: Fleet.Held, isResuming: Bool) async throws(FleetFailure) -> [ProcedureStep] {
+    package func steps(_ fleet: Fleet, _ held: Fleet.LockToken, isResuming: Bool) async throws(OperationError) -> [ProcedureStep] {
         var former: [String: String] = [:]
         for word in arguments.words {
             let parts = word.split(separator: "=", maxSplits: 1, omittingEmptySubsequences: false)
             if parts.count == 2 { former[String(parts[0])] = String(parts[1]) }
         }
         let wanted = former
-        return [.part { fleet, held throws(FleetFailure) in try await fleet.programs.goBack(held, to: wanted) }]
+        return [.selfReporting { fleet, held throws(OperationError) in try await fleet.releaseDistribution.rollBack(held, to: wanted) }]
     }
 }
 
-package struct Finalization: Procedure {
+package struct UpgradeFinalization: Procedure {
     package static let kind = "finalize"
     package let arguments: [String] = []
 
     package init() {}
     package init(recorded arguments: [String]) {}
 
-    package func steps(_ fleet: Fleet, _ held: Fleet.Held, isResuming: Bool) async throws(FleetFailure) -> [ProcedureStep] {
-        let ledger = try await fleet.look().activeLedger()
+    package func steps(_ fleet: Fleet, _ held: Fleet.LockToken, isResuming: Bool) async throws(OperationError) -> [ProcedureStep] {
+        let ledger = try await fleet.observe().activeLedger()
         let members = fleet.inventory.hosts.filter(ledger.has)
         // The newest format that all members can write; nil with upstream's server.
-        let newest = await fleet.programs.storageFormats(members).values.compactMap { $0?.newest }.min()
+        let newest = await fleet.releaseDistribution.storageFormats(members).values.compactMap { $0?.newest }.min()
         let raising = members.compactMap { host in
             newest.map { format in
-                ProcedureStep.step("storage format of \(host.name)", "\(format)") { fleet, _ throws(FleetFailure) in
-                    try await fleet.programs.raiseStorageFormat(host, to: format)
+                ProcedureStep.step("storage format of \(host.name)", "\(format)") { fleet, _ throws(OperationError) in
+                    try await fleet.releaseDistribution.raiseStorageFormat(host, to: format)
                 }
             }
         }
         // This comes first, because an older program would refuse data in the new format.
         return [
-            .step("disable rollback", "rollback targets removed") { fleet, held throws(FleetFailure) in
-                for name in held.hosts.sorted() { try await fleet.order(LeadBack(), held, on: name) }
+            .step("disable rollback", "rollback targets removed") { fleet, held throws(OperationError) in
+                for name in held.hosts.sorted() { try await fleet.execute(RollbackTargetCommand(), held, on: name) }
             }
         ] + raising
     }
@@ -126,18 +126,18 @@ package struct StorageFormat: Sendable, Equatable {
     package var newest: Int64
 }
 
-extension ProgramDelivery {
+extension ReleaseDistribution {
     /// The former program of each member. Members without one are missing.
-    package func formerPrograms(_ members: [String]) async throws(FleetFailure) -> [String: String] {
+    package func previousReleases(_ members: [String]) async throws(OperationError) -> [String: String] {
         var all: [String: String] = [:]
         for name in members {
-            if let slot = try await fleet.ask(FormerProgram(), of: name).string, !slot.isEmpty { all[name] = slot }
+            if let slot = try await fleet.query(RollbackTargetQuery(), of: name).string, !slot.isEmpty { all[name] = slot }
         }
         return all
     }
 
     /// Returns these members to their former slots. Afterwards there is no former slot any more.
-    fileprivate func goBack(_ held: Held, to former: [String: String]) async throws(FleetFailure) {
+    fileprivate func rollBack(_ held: LockToken, to former: [String: String]) async throws(OperationError) {
         guard !former.isEmpty else { return }
         let seen = await agents.observe(former.keys.sorted(), cluster)
         // Judged by the running program and not by the link, because after a rollback the link leads forward again.
@@ -146,48 +146,50 @@ extension ProgramDelivery {
         for (name, slot) in former.sorted(by: { $0.key < $1.key }) {
             // The member was switched to the other slot, but not restarted yet.
             if !behind.contains(name) { try await activate(held, name, slot) }
-            try await fleet.order(LeadBack(), held, on: name)
+            try await fleet.execute(RollbackTargetCommand(), held, on: name)
         }
     }
 
     /// Gives hosts the inventory that names the program they already run, so that `covey apply` finds nothing to do. If anything
     /// else has changed, that is left to `covey apply`, which shows it first.
-    fileprivate func spreadInventory(_ held: Held) async throws(FleetFailure) {
-        let view = await fleet.look()
+    fileprivate func distributeInventory(_ held: LockToken) async throws(OperationError) {
+        let view = await fleet.observe()
         var ledger = try view.activeLedger()
         let digest = inventory.digest.hex
         guard view.agents.values.contains(where: { $0.inventoryDigest != digest }) else { return }
         guard view.agents.values.allSatisfy({ $0.differences.isEmpty && !$0.needsRestart }) else {
-            return events.tell("\(file.path) has changes other than the release; apply them with: covey apply")
+            return events.log("\(file.path) has changes other than the release; apply them with: covey apply")
         }
-        ledger.take(inventory)
+        ledger.adopt(inventory)
         try await fleet.publish(ledger, held)
-        _ = await fleet.holders.distribute(held)
+        _ = await fleet.intermediateCAs.distribute(held)
     }
 
     /// Nil when the member does not report it.
     package func storageFormats(_ members: [Inventory.Host]) async -> [String: StorageFormat?] {
-        let answers = await members.sideBySide { [gateway] host -> StorageFormat? in
-            guard case .success(let answer) = await gateway.ask(host.address, host.clientPort, "/covey/storage-format") else { return nil }
-            return answer.storageFormat
+        let responses = await members.concurrentMap { [gateway] host -> StorageFormat? in
+            guard case .success(let response) = await gateway.send(host.address, host.clientPort, "/covey/storage-format") else {
+                return nil
+            }
+            return response.storageFormat
         }
-        return Dictionary(uniqueKeysWithValues: zip(members.map(\.name), answers))
+        return Dictionary(uniqueKeysWithValues: zip(members.map(\.name), responses))
     }
 
-    fileprivate func raiseStorageFormat(_ host: Inventory.Host, to format: Int64) async throws(FleetFailure) {
-        agents.changes.set()
+    fileprivate func raiseStorageFormat(_ host: Inventory.Host, to format: Int64) async throws(OperationError) {
+        agents.hasMadeChanges.set()
         let wish = JSONValue.object([.init("format", .number(format))])
-        switch await gateway.ask(host.address, host.clientPort, "/covey/storage-format", wish, timeoutSeconds: 15) {
-        case .failure(let error): throw FleetFailure(code: 4, text: "\(host.name): \(error)")
-        case .success(let answer):
-            guard answer.storageFormat?.current == format else {
-                throw FleetFailure(code: 4, text: "\(host.name): \(String(decoding: answer.body.prefix(500), as: UTF8.self))")
+        switch await gateway.send(host.address, host.clientPort, "/covey/storage-format", wish, timeoutSeconds: 15) {
+        case .failure(let error): throw OperationError(code: 4, text: "\(host.name): \(error)")
+        case .success(let response):
+            guard response.storageFormat?.current == format else {
+                throw OperationError(code: 4, text: "\(host.name): \(String(decoding: response.body.prefix(500), as: UTF8.self))")
             }
         }
     }
 }
 
-extension Gateway.Answer {
+extension MemberHTTPClient.Response {
     fileprivate var storageFormat: StorageFormat? {
         guard status == 200, let json, let current = json["format"]?.int64, let newest = json["newest"]?.int64 else { return nil }
         return StorageFormat(current: current, newest: newest)

@@ -7,15 +7,15 @@ import Primitives
 
 package enum LogTail {
     private static let bytesMax = 64 << 10
-    private static let complaints: Set<String> = ["error", "dpanic", "panic", "fatal"]
+    private static let errorLevels: Set<String> = ["error", "dpanic", "panic", "fatal"]
 
     /// Nil when the server reported no error.
-    package static func complaint(_ path: String, from offset: Int64) -> String? {
+    package static func lastError(_ path: String, from offset: Int64) -> String? {
         let lines = String(decoding: tail(path, from: offset), as: UTF8.self).split(separator: "\n")
         for line in lines.reversed() {
             // A line that is not JSON was written by something below the server, such as a crash handler or the loader.
             guard let json = try? JSONValue(parsing: String(line)) else { return String(line.prefix(300)) }
-            guard let level = json["level"]?.string, complaints.contains(level) else { continue }
+            guard let level = json["level"]?.string, errorLevels.contains(level) else { continue }
             let reason = json["error"]?.string.map { ": \($0)" } ?? ""
             return (json["msg"]?.string ?? "") + reason
         }

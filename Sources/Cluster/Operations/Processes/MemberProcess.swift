@@ -7,17 +7,17 @@ import Glibc
 import Linux
 
 package enum MemberProcess {
-    package static let word = "run-member"
+    package static let subcommandName = "run-member"
 
     /// `program`: upstream's server; nil for Covey's own.
-    package static func words(_ flags: [String], program: String? = nil) -> [String] {
-        ["covey", word, String(getpid())] + (program.map { ["--binary", $0] } ?? []) + flags
+    package static func commandLine(_ flags: [String], program: String? = nil) -> [String] {
+        ["covey", subcommandName, String(getpid())] + (program.map { ["--binary", $0] } ?? []) + flags
     }
 
     /// Called in the child process. Returns only on failure.
-    package static func become(_ words: [String]) -> Int32 {
+    package static func execServer(_ words: [String]) -> Int32 {
         guard let parent = words.first.flatMap({ pid_t($0) }) else {
-            Output.error("covey \(word) is used internally by `covey up`\n")
+            Output.error("covey \(subcommandName) is used internally by `covey up`\n")
             return 2
         }
         guard SupervisedProcess.endWithParent(parent, SIGTERM) else { return 1 }
@@ -27,15 +27,15 @@ package enum MemberProcess {
             unsafe unsetenv(name)
         }
         if words.count > 2 && words[1] == "--binary" {
-            Output.error("\(SupervisedProcess.become(words[2], [words[2]] + words.dropFirst(3)))\n")
+            Output.error("\(SupervisedProcess.exec(words[2], [words[2]] + words.dropFirst(3)))\n")
             return 1
         }
-        guard let program = ownProgram() else { return 1 }
-        Output.error("\(SupervisedProcess.become(program, ["covey", "server"] + words.dropFirst()))\n")
+        guard let program = ownBinary() else { return 1 }
+        Output.error("\(SupervisedProcess.exec(program, ["covey", "server"] + words.dropFirst()))\n")
         return 1
     }
 
-    package static func ownProgram() -> String? {
+    package static func ownBinary() -> String? {
         var buffer = [CChar](repeating: 0, count: 4096)
         let count = unsafe readlink("/proc/self/exe", &buffer, buffer.count)
         guard count > 0, count < buffer.count else { return nil }
@@ -43,8 +43,8 @@ package enum MemberProcess {
     }
 
     /// Like `ownProgram`, but still the original path after a package has replaced the file.
-    package static func installedProgram() -> String? {
-        ownProgram().map { $0.hasSuffix(" (deleted)") ? String($0.dropLast(10)) : $0 }
+    package static func installedBinary() -> String? {
+        ownBinary().map { $0.hasSuffix(" (deleted)") ? String($0.dropLast(10)) : $0 }
     }
 
     private static func variables() -> [String] {

@@ -14,14 +14,14 @@ package struct ReleaseKeys: Sendable {
     package private(set) var problems: [String] = []
 
     /// `folder`: the host's folder of keys; empty without one.
-    package init(_ artifact: Inventory.Artifact?, folder: String) {
+    package init(_ artifact: Inventory.Artifact?, directory: String) {
         for (name, text) in (artifact?.keys ?? [:]).sorted(by: { $0.key < $1.key }) {
             if let key = PublicKeyText.key(text) { keys.append((name, key)) }
         }
-        guard !folder.isEmpty else { return }
-        for file in FileSystem.namesIfReadable(in: folder) where file.hasSuffix(".pub") || file.hasSuffix(".pem") {
+        guard !directory.isEmpty else { return }
+        for file in FileSystem.namesIfReadable(in: directory) where file.hasSuffix(".pub") || file.hasSuffix(".pem") {
             do throws(PKIError) {
-                let key = try Self.load("\(folder)/\(file)")
+                let key = try Self.load("\(directory)/\(file)")
                 keys.append((String(file.dropLast(4)), key))
             } catch { problems.append("\(error)") }
         }
@@ -38,13 +38,13 @@ package struct ReleaseKeys: Sendable {
 
     /// The key that made the signature; nil when none of them did.
     package func signer(of manifest: [UInt8], _ signature: [UInt8]) -> String? {
-        keys.first { DetachedSignature.holds($0.key, manifest, signature) }?.name
+        keys.first { DetachedSignature.isValid($0.key, manifest, signature) }?.name
     }
 
     package struct Refusal: Error, Equatable { package var text: String }
 
     /// Returns the name of the signer; empty when there is no signature and the inventory allows that.
-    package func admit(_ manifest: [UInt8], _ signature: [UInt8], _ artifact: Inventory.Artifact) throws(Refusal) -> String {
+    package func verifySignature(_ manifest: [UInt8], _ signature: [UInt8], _ artifact: Inventory.Artifact) throws(Refusal) -> String {
         if signature.isEmpty {
             guard artifact.allowsUnsigned else {
                 throw Refusal(

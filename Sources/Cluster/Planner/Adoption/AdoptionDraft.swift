@@ -30,7 +30,7 @@ package struct AdoptionDraft: Sendable, Equatable {
         var settings: [String: String] { process?.settings ?? [:] }
         /// The systemd service through which the agent monitors the member.
         var unit: String? {
-            switch process?.keeper {
+            switch process?.supervisor {
             case .unit(let unit): unit
             case .pod: "kubelet.service"
             case .other(let what): Inventory.Host.sharedUnits.contains(what) ? what : nil
@@ -62,14 +62,14 @@ package struct AdoptionDraft: Sendable, Equatable {
     private let cluster: String
 
     /// The directory on each host that holds symlinks to the server's certificates.
-    package static func folder(_ cluster: String) -> String { "/etc/covey/\(cluster)/given" }
+    package static func directory(_ cluster: String) -> String { "/etc/covey/\(cluster)/given" }
 
     package init(_ cluster: String, _ members: [Member]) {
         self.cluster = cluster
         self.members = members.sorted { $0.name < $1.name }
-        clientsUseTLS = speakTLS("clients") { $0.client?.usesTLS }
-        peersUseTLS = speakTLS("peers") { $0.peerURLs.first.flatMap(url)?.usesTLS }
-        for member in self.members { judge(member) }
+        clientsUseTLS = commonTLSUse("clients") { $0.client?.usesTLS }
+        peersUseTLS = commonTLSUse("peers") { $0.peerURLs.first.flatMap(url)?.usesTLS }
+        for member in self.members { validate(member) }
         if Set(members.map(\.name)).count < members.count {
             refusals.append("member names are not unique; give each member a different --name")
         }
@@ -77,7 +77,7 @@ package struct AdoptionDraft: Sendable, Equatable {
     }
 
     /// An inventory has a single TLS setting for all members, so mixed use prevents adoption.
-    private mutating func speakTLS(_ whom: String, _ usesTLS: (Member) -> Bool?) -> Bool {
+    private mutating func commonTLSUse(_ whom: String, _ usesTLS: (Member) -> Bool?) -> Bool {
         let open = members.filter { usesTLS($0) == false }.map(\.name)
         guard !open.isEmpty, let other = members.first(where: { usesTLS($0) == true }) else { return open.isEmpty }
         refusals.append(
@@ -87,7 +87,7 @@ package struct AdoptionDraft: Sendable, Equatable {
 
     // MARK: One member
 
-    private mutating func judge(_ member: Member) {
+    private mutating func validate(_ member: Member) {
         let name = member.name
         guard !name.isEmpty else {
             refusals.append("a member at \(member.peerURLs.joined(separator: ", ")) has never started; start it or remove it")
@@ -110,11 +110,11 @@ package struct AdoptionDraft: Sendable, Equatable {
                         + "but never stops it. To migrate it to Covey: docs/kubernetes.md, Moving in"
                 )
             }
-        } else if case .other(let what) = process.keeper {
+        } else if case .other(let what) = process.supervisor {
             refusals.append("\(name) is run by \(what), not by a systemd service; create a service that starts it at boot")
         }
         files(member)
-        remark(member)
+        noteExtraFlags(member)
     }
 
     private mutating func addresses(_ member: Member) {
@@ -172,7 +172,7 @@ package struct AdoptionDraft: Sendable, Equatable {
         "experimental-corrupt-check-time", "enable-v2", "image-tag",
     ]
 
-    private mutating func remark(_ member: Member) {
+    private mutating func noteExtraFlags(_ member: Member) {
         let others = member.settings.filter { !Self.known.contains($0.key) }.keys.sorted()
         guard !others.isEmpty else { return }
         remarks.append(
@@ -206,8 +206,8 @@ package struct AdoptionDraft: Sendable, Equatable {
         let programs = Set(members.compactMap { $0.process?.program }).sorted()
         out += "  server: {engine: etcd\(programs.first.map { ", binary: \(quoted($0))" } ?? "")}\n"
         out += storage() + tuning()
-        if listensElsewhere { out += "  network: {listen: 0.0.0.0}\n" }
-        let leaves = "{mode: external, directory: \(Self.folder(cluster))}"
+        if listensOnOtherAddresses { out += "  network: {listen: 0.0.0.0}\n" }
+        let leaves = "{mode: external, directory: \(Self.directory(cluster))}"
         // Make unencrypted traffic obvious to anyone who reads the file.
         let open = "{mode: none}  # not encrypted in the adopted cluster"
         out += "  tls:\n    clientCA: \(clientsUseTLS ? leaves : open)\n    peerCA: \(peersUseTLS ? leaves : open)\n"
@@ -219,7 +219,7 @@ package struct AdoptionDraft: Sendable, Equatable {
 
     private mutating func storage() -> String {
         let quota = common("quota-backend-bytes").flatMap { Int64($0) }.flatMap { $0 > 0 ? $0 : nil } ?? 2 << 30
-        var entries = ["quota: \(SizeText.format(quota))"]
+        var entries = ["quota: \(SizeLiteral.format(quota))"]
         if let wal = common("wal-dir", true) { entries.insert("walDir: \(quoted(wal))", at: 0) }
         if let data = common("data-dir", true) {
             entries.insert("dataDir: \(quoted(data))", at: 0)
@@ -234,7 +234,7 @@ package struct AdoptionDraft: Sendable, Equatable {
         if let beat = common("heartbeat-interval"), beat != "100" { entries.append("heartbeat: \(beat)ms") }
         if let election = common("election-timeout"), election != "1000" { entries.append("election: \(election)ms") }
         if let most = common("max-request-bytes").flatMap({ Int64($0) }), most != 1536 << 10 {
-            entries.append("requestMax: \(SizeText.format(most))")
+            entries.append("requestMax: \(SizeLiteral.format(most))")
         }
         if let most = common("max-txn-ops"), most != "128" { entries.append("transactionMax: \(most)") }
         if let count = common("snapshot-count") { entries.append("snapshotEntries: \(count)") }
@@ -253,7 +253,7 @@ package struct AdoptionDraft: Sendable, Equatable {
     }
 
     /// Whether any member also listens for clients on an address other than its own.
-    private var listensElsewhere: Bool {
+    private var listensOnOtherAddresses: Bool {
         members.contains { member in
             (member.settings["listen-client-urls"] ?? "").split(separator: ",").compactMap { url(String($0)) }
                 .contains { $0.host != member.address }

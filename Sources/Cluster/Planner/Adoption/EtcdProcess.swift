@@ -8,7 +8,7 @@ import Primitives
 
 package struct EtcdProcess: Sendable, Equatable {
     /// What supervises the process.
-    package enum Keeper: Sendable, Equatable {
+    package enum Supervisor: Sendable, Equatable {
         /// A systemd service that runs only this server.
         case unit(String)
         /// A static pod of the kubelet.
@@ -97,7 +97,7 @@ package struct EtcdProcess: Sendable, Equatable {
 
     // MARK: Supervisor
 
-    package var keeper: Keeper {
+    package var supervisor: Supervisor {
         let paths = controlGroups.compactMap { $0.split(separator: ":", maxSplits: 2, omittingEmptySubsequences: false).last }
         if paths.contains(where: { $0.contains("kubepods") }) { return .pod }
         for path in paths {

@@ -16,14 +16,14 @@ package enum AgentIdentity {
     }
 
     /// The advice for an expired identity, which can no longer be renewed over its own connection.
-    package static func wayBack(_ host: String) -> String {
+    package static func reenrollAdvice(_ host: String) -> String {
         "enroll the host again: covey enroll \(host) (ssh), or covey enroll --token \(host)"
     }
 }
 
 extension AgentIdentity {
     /// The message for an expired identity.
-    package static func ended(_ host: String, _ end: Int64) -> String {
-        "agent certificate expired on \(UTCTime.text(end)); \(wayBack(host))"
+    package static func expiredMessage(_ host: String, _ end: Int64) -> String {
+        "agent certificate expired on \(UTCTime.text(end)); \(reenrollAdvice(host))"
     }
 }

@@ -14,20 +14,20 @@ package struct RenewalRules: Sendable, Equatable {
     /// The share of its life after which a certificate is renewed.
     package var renewAt: Double
     /// The host's position in the inventory, from 0.
-    package var place: Int
+    package var hostIndex: Int
     package var count: Int
 
     package init(lifetime: Int64, renewAt: Double, place: Int, count: Int) {
         self.lifetime = lifetime
         self.renewAt = renewAt
-        self.place = place
+        self.hostIndex = place
         self.count = count
     }
 
     package init(_ inventory: Inventory, _ host: String) {
         lifetime = inventory.leafLifetime / GoDuration.second
         renewAt = inventory.renewAt
-        place = inventory.hosts.firstIndex { $0.name == host } ?? 0
+        hostIndex = inventory.hosts.firstIndex { $0.name == host } ?? 0
         count = max(1, inventory.hosts.count)
     }
 
@@ -44,7 +44,7 @@ package struct RenewalRules: Sendable, Equatable {
         let life = Double(life(notBefore, notAfter))
         let spread = min(life * 0.05, life * (1 - renewAt) / 4)
         let jitter = Double(serial.last ?? 0) / 256
-        return due(notBefore, notAfter) + Int64(spread * (Double(place) + jitter) / Double(count))
+        return due(notBefore, notAfter) + Int64(spread * (Double(hostIndex) + jitter) / Double(count))
     }
 
     package func age(_ notBefore: Int64, _ notAfter: Int64, now: Int64) -> Age {
@@ -61,8 +61,8 @@ package struct RenewalRules: Sendable, Equatable {
 }
 
 /// Lets one host at a time renew its certificates, with a minute between hosts. The issuing agent enforces this.
-package struct RenewalTurns: Sendable {
-    package static let turnSeconds: Int64 = 60
+package struct RenewalThrottle: Sendable {
+    package static let reservationSeconds: Int64 = 60
 
     private var host = ""
     private var until: Int64 = 0
@@ -71,9 +71,9 @@ package struct RenewalTurns: Sendable {
 
     /// Reserves the next minute for the host and returns nil, or returns the host that holds the reservation.
     package mutating func begin(_ asking: String, now: Int64) -> String? {
-        if now < until && host != asking && until - now <= Self.turnSeconds { return host }
+        if now < until && host != asking && until - now <= Self.reservationSeconds { return host }
         host = asking
-        until = now + Self.turnSeconds
+        until = now + Self.reservationSeconds
         return nil
     }
 }

@@ -6,7 +6,7 @@ import Inventory
 
 extension ChangePlan {
     /// Nil when the host has no member data, or only that of the unfinished bootstrap which the plan continues.
-    static func dataWarning(_ name: String, _ host: Seen?) -> String? {
+    static func dataWarning(_ name: String, _ host: ObservedState?) -> String? {
         guard let host, host.hasAgent else { return "the agent on \(name) is unreachable, so it is unknown whether it has member data" }
         guard let ledger = host.ledger else {
             if host.hasData { return "\(name) has member data of an unknown cluster" }
@@ -23,7 +23,7 @@ extension ChangePlan {
 
     /// For a plan that changes the cluster of `newest`. Nil when the host keeps its member or has none, or when an operator's
     /// signature or two other hosts show that its membership has ended.
-    static func evictionWarning(_ host: Inventory.Host, _ newest: Ledger, _ seen: [String: Seen]) -> String? {
+    static func evictionWarning(_ host: Inventory.Host, _ newest: Ledger, _ seen: [String: ObservedState]) -> String? {
         guard let state = seen[host.name], let own = state.ledger, state.hasData || state.isRunning || state.isHealthy else { return nil }
         if state.isVoid { return state.isSignedAsReplaced ? nil : dataWarning(host.name, state) }
         guard own.state == .pending ? own.has(host) : own.hasStarted(host), !newest.hasStarted(host) else { return nil }
@@ -40,7 +40,7 @@ extension ChangePlan {
     var risk: String { if case .bootstrap = kind { "creates a NEW, EMPTY cluster" } else { "STOPS servers or QUARANTINES data" } }
 
     /// Nil when the plan may be carried out.
-    package func missingConfirmation(_ wish: Wish) -> Refusal? {
+    package func missingConfirmation(_ wish: DesiredState) -> Refusal? {
         guard !dataWarnings.isEmpty, wish.confirmedPlan != hash else { return nil }
         return Refusal(
             gate: "DATA", what: "the plan \(risk): " + dataWarnings.joined(separator: ", and "),

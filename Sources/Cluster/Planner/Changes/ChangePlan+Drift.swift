@@ -5,12 +5,12 @@ import Inventory
 import Protobuf
 
 /// The repairs that a host needs besides having its files written.
-package struct Mending: Sendable, Equatable {
+package struct HostRepair: Sendable, Equatable {
     package var certificates = false
     /// Whether its unit must be unmasked, enabled and started.
     package var unit = false
 
-    package var words: String {
+    package var summary: String {
         [certificates ? "new certificates" : nil, unit ? "enable and start its server" : nil].compactMap { $0 }.joined(separator: ", ")
     }
 }
@@ -21,10 +21,10 @@ extension ChangePlan {
         package var found: AgentPB.HostDifference
 
         /// Whether `covey apply` repairs this difference. Others come with their own remedy.
-        package var isMended: Bool { found.remedy.isEmpty }
+        package var isRepaired: Bool { found.remedy.isEmpty }
     }
 
-    package static func differences(_ ledger: Ledger, _ seen: [String: Seen]) -> [Difference] {
+    package static func differences(_ ledger: Ledger, _ seen: [String: ObservedState]) -> [Difference] {
         ledger.members.map(\.name).sorted().flatMap { name -> [Difference] in
             guard let host = seen[name], host.hasAgent else { return [] }
             return host.differences.map { Difference(host: name, found: $0) }
@@ -32,7 +32,7 @@ extension ChangePlan {
     }
 
     /// Refuses to plan while a file cannot be written, or while a member has lost its data, which no file can bring back.
-    package static func checkHosts(_ ledger: Ledger, except leaving: Set<String>, _ seen: [String: Seen]) throws(Refusal) {
+    package static func checkHosts(_ ledger: Ledger, except leaving: Set<String>, _ seen: [String: ObservedState]) throws(Refusal) {
         for member in ledger.members where member.wasStarted && !leaving.contains(member.name) {
             guard let host = seen[member.name], host.hasAgent else { continue }
             if let wrong = host.differences.first(where: { $0.kind == .file && !$0.remedy.isEmpty }) {
@@ -47,19 +47,19 @@ extension ChangePlan {
     }
 
     /// Adds a step for each host that needs more than its files written.
-    package mutating func mend() {
+    package mutating func repair() {
         let (voters, tolerance) = (steps.last?.votersAfter ?? 0, steps.last?.toleranceAfter ?? 0)
-        for (host, mending) in mendings {
-            steps.append(Step(action: .mend(host, mending), votersAfter: voters, toleranceAfter: tolerance, gates: ["NOOP"]))
+        for (host, repairing) in mendings {
+            steps.append(Step(action: .repair(host, repairing), votersAfter: voters, toleranceAfter: tolerance, checks: ["NOOP"]))
         }
     }
 
-    package var mendings: [(host: String, mending: Mending)] {
-        let mended = differences.filter(\.isMended)
-        return Set(mended.map(\.host)).sorted().compactMap { host in
-            let kinds = mended.filter { $0.host == host }.map(\.found.kind)
-            let mending = Mending(certificates: kinds.contains(.certificate), unit: kinds.contains(.unit))
-            return mending == Mending() ? nil : (host, mending)
+    package var mendings: [(host: String, repairing: HostRepair)] {
+        let repaired = differences.filter(\.isRepaired)
+        return Set(repaired.map(\.host)).sorted().compactMap { host in
+            let kinds = repaired.filter { $0.host == host }.map(\.found.kind)
+            let repairing = HostRepair(certificates: kinds.contains(.certificate), unit: kinds.contains(.unit))
+            return repairing == HostRepair() ? nil : (host, repairing)
         }
     }
 
@@ -72,7 +72,7 @@ extension ChangePlan {
         for one in differences where !shown.contains(one.found) {
             shown.append(one.found)
             let hosts = differences.filter { $0.found == one.found }.map(\.host).joined(separator: ", ")
-            out += "  ~ \(hosts)  \(one.found.what)\(one.isMended ? "" : "; \(one.found.remedy)")\n"
+            out += "  ~ \(hosts)  \(one.found.what)\(one.isRepaired ? "" : "; \(one.found.remedy)")\n"
             out += one.found.lines.prefix(Self.linesMax).map { "      \($0)\n" }.joined()
             if one.found.lines.count > Self.linesMax { out += "      ... \(one.found.lines.count - Self.linesMax) more\n" }
         }

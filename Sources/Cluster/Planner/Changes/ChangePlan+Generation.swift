@@ -6,12 +6,12 @@ import Inventory
 
 extension ChangePlan {
     /// The inventory in effect according to the newest ledger: its generation, its digest, and a host that has it.
-    private struct InEffect {
+    private struct ActiveInventory {
         var generation: Int64
         var digest: String
         var host: String
 
-        init?(_ seen: [String: Seen]) {
+        init?(_ seen: [String: ObservedState]) {
             let known = seen.filter { $0.value.hasAgent && !$0.value.isVoid && $0.value.ledger?.state == .active }
             guard let ledger = Ledger.newest(known.values.compactMap(\.ledger)) else { return nil }
             let holders = known.filter { $0.value.inventoryDigest == ledger.digest.hex }
@@ -22,8 +22,8 @@ extension ChangePlan {
     }
 
     /// `mayDiffer`: the inventory may have other contents and the same generation, because the command itself has changed it.
-    package static func checkGeneration(_ inventory: Inventory, _ seen: [String: Seen], mayDiffer: Bool = false) throws(Refusal) {
-        guard let current = InEffect(seen), inventory.digest.hex != current.digest else { return }
+    package static func checkGeneration(_ inventory: Inventory, _ seen: [String: ObservedState], mayDiffer: Bool = false) throws(Refusal) {
+        guard let current = ActiveInventory(seen), inventory.digest.hex != current.digest else { return }
         let own = inventory.generation
         let what: String
         if own < current.generation {

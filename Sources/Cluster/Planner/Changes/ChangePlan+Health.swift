@@ -3,30 +3,32 @@
 import Inventory
 
 extension ChangePlan {
-    package struct Unwell: Sendable, Equatable {
+    package struct UnhealthyMember: Sendable, Equatable {
         package var host: String
         package var what: String
         /// The agent is reachable, so the member may still be starting.
-        package var mayBeComing: Bool
+        package var mayBeStarting: Bool
 
         package var text: String { "\(host): \(what)" }
     }
 
     /// The cluster matches the inventory and all members are healthy.
-    package var isAsItShouldBe: Bool { steps.isEmpty && differences.isEmpty && unwell.isEmpty }
+    package var isUpToDate: Bool { steps.isEmpty && differences.isEmpty && unhealthyMembers.isEmpty }
 
-    static func unwell(_ ledger: Ledger, _ seen: [String: Seen]) -> [Unwell] {
+    static func unhealthyMembers(_ ledger: Ledger, _ seen: [String: ObservedState]) -> [UnhealthyMember] {
         ledger.members.filter(\.wasStarted).map(\.name).sorted().compactMap { name in
             guard let host = seen[name], host.hasAgent else {
-                return Unwell(host: name, what: "agent is unreachable, so the host's files were not checked", mayBeComing: false)
+                return UnhealthyMember(host: name, what: "agent is unreachable, so the host's files were not checked", mayBeStarting: false)
             }
-            guard host.troubles.isEmpty else { return Unwell(host: name, what: host.troubles.joined(separator: "; "), mayBeComing: false) }
-            return host.isHealthy ? nil : Unwell(host: name, what: "member is not serving", mayBeComing: true)
+            guard host.findings.isEmpty else {
+                return UnhealthyMember(host: name, what: host.findings.joined(separator: "; "), mayBeStarting: false)
+            }
+            return host.isHealthy ? nil : UnhealthyMember(host: name, what: "member is not serving", mayBeStarting: true)
         }
     }
 
     /// How many more voters can fail, given their observed health.
-    static func tolerance(_ ledger: Ledger, _ seen: [String: Seen]) -> Int {
+    static func tolerance(_ ledger: Ledger, _ seen: [String: ObservedState]) -> Int {
         max(0, ledger.members.count { seen[$0.name]?.isHealthy == true } - (ledger.members.count / 2 + 1))
     }
 }

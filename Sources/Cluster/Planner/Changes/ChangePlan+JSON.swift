@@ -22,9 +22,9 @@ extension ChangePlan {
                 .array(
                     steps.map { step in
                         .object([
-                            .init("step", .string(Self.words(step.action))), .init("voters", .number(step.votersAfter)),
-                            .init("tolerance", .number(step.toleranceAfter)), .init("isOneWay", .bool(step.isOneWay)),
-                            .init("gates", .array(step.gates.map { .string($0) })),
+                            .init("step", .string(Self.describe(step.action))), .init("voters", .number(step.votersAfter)),
+                            .init("tolerance", .number(step.toleranceAfter)), .init("isOneWay", .bool(step.isIrreversible)),
+                            .init("gates", .array(step.checks.map { .string($0) })),
                         ])
                     })),
             .init(
@@ -37,7 +37,7 @@ extension ChangePlan {
                         ])
                     })),
             .init("dataWarnings", .array(dataWarnings.map { .string($0) })),
-            .init("unwell", .array(unwell.map { .object([.init("host", .string($0.host)), .init("what", .string($0.what))]) })),
+            .init("unwell", .array(unhealthyMembers.map { .object([.init("host", .string($0.host)), .init("what", .string($0.what))]) })),
         ])
     }
 }

@@ -1,7 +1,7 @@
 // Converts the requested rebuilds to the arguments that are recorded with an operation, and back, for whoever resumes the
 // operation.
 
-extension ChangePlan.Wish {
+extension ChangePlan.DesiredState {
     /// The form in which an operation records the rebuilds.
     package var rebuildArguments: [String] { rebuilds.sorted { $0.key < $1.key }.map { "--rebuild=\($0.key)=\($0.value)" } }
 

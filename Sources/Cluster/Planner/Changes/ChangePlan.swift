@@ -30,12 +30,12 @@ package struct ChangePlan: Sendable, Equatable {
         /// Restarts a member with the release in this version slot.
         case roll(String, slot: String)
         /// Repairs drift on a host, other than its files.
-        case mend(String, Mending)
+        case repair(String, HostRepair)
 
         /// Whether the step comes at the end of the plan, with its own lines for each member.
         package var isLast: Bool {
             switch self {
-            case .restart, .roll, .mend: true
+            case .restart, .roll, .repair: true
             default: false
             }
         }
@@ -46,26 +46,26 @@ package struct ChangePlan: Sendable, Equatable {
         package var votersAfter: Int
         package var toleranceAfter: Int
         /// The step cannot be undone.
-        package var isOneWay = false
-        package var gates: [String] = []
+        package var isIrreversible = false
+        package var checks: [String] = []
     }
 
     package struct Refusal: Error, Equatable, CustomStringConvertible {
-        package var gate: String
+        package var check: String
         package var what: String
         package var next: String
 
         package init(gate: String, what: String, next: String) {
-            self.gate = gate
+            self.check = gate
             self.what = what
             self.next = next
         }
 
-        package var description: String { "\(gate): \(what).\n\(next)" }
+        package var description: String { "\(check): \(what).\n\(next)" }
     }
 
     /// The observed state of one host, from its agent and its member.
-    package struct Seen: Sendable, Equatable {
+    package struct ObservedState: Sendable, Equatable {
         package var hasAgent = true
         /// The name under which the host was enrolled; empty if unknown.
         package var enrolledAs = ""
@@ -97,7 +97,7 @@ package struct ChangePlan: Sendable, Equatable {
         /// How the host differs from what the inventory describes.
         package var differences: [AgentPB.HostDifference] = []
         /// Problems that endanger the member, each with its remedy.
-        package var troubles: [String] = []
+        package var findings: [String] = []
 
         package init(
             hasAgent: Bool = true, ledger: Ledger? = nil, isVoid: Bool = false, hasData: Bool = false, isRunning: Bool = false,
@@ -124,7 +124,7 @@ package struct ChangePlan: Sendable, Equatable {
     }
 
     /// The release that the inventory specifies.
-    package struct Program: Sendable, Equatable {
+    package struct Release: Sendable, Equatable {
         package var slot: String
         package var sha256: String
         package var isUnsigned: Bool
@@ -136,16 +136,16 @@ package struct ChangePlan: Sendable, Equatable {
         }
     }
 
-    package struct Wish: Sendable, Equatable {
+    package struct DesiredState: Sendable, Equatable {
         package var inventory: Inventory
         /// Nil if members may keep their current release.
-        package var program: Program?
+        package var release: Release?
         /// The names of the voters; nil for those of the inventory.
         package var voters: [String]?
         /// Hosts that the operator has declared permanently dead.
         package var attestedDead: Set<String> = []
         /// Safety checks that the operator has overridden.
-        package var overrides = Overrides()
+        package var overrides = SafetyCheckOverrides()
         /// The members to be removed and added again in the same place, with the ids they had. A member with a different id is
         /// already done.
         package var rebuilds: [String: String] = [:]
@@ -155,11 +155,11 @@ package struct ChangePlan: Sendable, Equatable {
         package var confirmedPlan: String?
 
         package init(
-            inventory: Inventory, program: Program? = nil, voters: [String]? = nil, attestedDead: Set<String> = [],
-            overrides: Overrides = Overrides(), rebuilds: [String: String] = [:], acceptsAnyCount: Bool = false
+            inventory: Inventory, program: Release? = nil, voters: [String]? = nil, attestedDead: Set<String> = [],
+            overrides: SafetyCheckOverrides = SafetyCheckOverrides(), rebuilds: [String: String] = [:], acceptsAnyCount: Bool = false
         ) {
             self.inventory = inventory
-            self.program = program
+            self.release = program
             self.voters = voters
             self.attestedDead = attestedDead
             self.overrides = overrides
@@ -175,16 +175,16 @@ package struct ChangePlan: Sendable, Equatable {
     /// The differences between members and the inventory, according to what their hosts really have.
     package var differences: [Difference] = []
     /// Remaining members that are unhealthy or whose state is unknown.
-    package var unwell: [Unwell] = []
+    package var unhealthyMembers: [UnhealthyMember] = []
 
     /// Hosts whose member data the plan may quarantine or supersede without sufficient evidence. Such a plan needs confirmation.
     package var dataWarnings: [String] = []
 
-    package static func decide(_ wish: Wish, _ seen: [String: Seen]) throws(Refusal) -> ChangePlan {
+    package static func decide(_ wish: DesiredState, _ seen: [String: ObservedState]) throws(Refusal) -> ChangePlan {
         let observed = seen
         try checkNames(wish.inventory, seen)
         let wanted = wish.voters ?? wish.inventory.voters.map(\.name)
-        // Void data is quarantined before anything else is done (see Fleet.clearVoid), so the plan ignores it.
+        // Void data is quarantined before anything else is done (see Fleet.clearDiscardedClusters), so the plan ignores it.
         let seen = seen.mapValues { host in
             guard host.isVoid else { return host }
             var host = host
@@ -209,7 +209,7 @@ package struct ChangePlan: Sendable, Equatable {
     // MARK: Preconditions
 
     /// An agent rejects requests addressed to another host name, which would stop a change halfway.
-    private static func checkNames(_ inventory: Inventory, _ seen: [String: Seen]) throws(Refusal) {
+    private static func checkNames(_ inventory: Inventory, _ seen: [String: ObservedState]) throws(Refusal) {
         for host in inventory.hosts {
             guard let name = seen[host.name]?.enrolledAs, !name.isEmpty, name != host.name else { continue }
             throw Refusal(
@@ -218,7 +218,7 @@ package struct ChangePlan: Sendable, Equatable {
         }
     }
 
-    private static func newestLedger(_ seen: [String: Seen]) throws(Refusal) -> Ledger? {
+    private static func newestLedger(_ seen: [String: ObservedState]) throws(Refusal) -> Ledger? {
         let all = seen.sorted { $0.key < $1.key }.compactMap { name, host in host.ledger.map { (name, $0) } }
         guard let first = all.first else { return nil }
         for (name, ledger) in all where ledger.token != first.1.token {
@@ -237,7 +237,7 @@ package struct ChangePlan: Sendable, Equatable {
 
     private static func rank(_ ledger: Ledger) -> (Int, Int64) { (ledger.state == .active ? 1 : 0, ledger.generation) }
 
-    private static func checkCount(_ count: Int, _ wish: Wish) throws(Refusal) {
+    private static func checkCount(_ count: Int, _ wish: DesiredState) throws(Refusal) {
         guard count > 0 else {
             throw Refusal(gate: "COUNT", what: "the change would leave no voters", next: "To delete the cluster: covey decommission")
         }
@@ -250,7 +250,7 @@ package struct ChangePlan: Sendable, Equatable {
     // MARK: Bootstrap
 
     private static func bootstrap(
-        _ wish: Wish, _ wanted: [String], _ ledger: Ledger?, _ seen: [String: Seen]
+        _ wish: DesiredState, _ wanted: [String], _ ledger: Ledger?, _ seen: [String: ObservedState]
     ) throws(Refusal) -> ChangePlan {
         guard seen.values.contains(where: \.hasAgent) else {
             let isServing = seen.values.contains { $0.isRunning || $0.isHealthy }
@@ -259,7 +259,7 @@ package struct ChangePlan: Sendable, Equatable {
                 next: "Check this machine's connectivity: covey doctor. If the hosts were never enrolled: covey enroll")
         }
         for name in wanted {
-            let host = seen[name] ?? Seen(hasAgent: false)
+            let host = seen[name] ?? ObservedState(hasAgent: false)
             guard host.hasAgent else {
                 throw Refusal(
                     gate: "AGENTS", what: "the agent on \(name) is unreachable; a bootstrap needs all agents",
@@ -278,12 +278,12 @@ package struct ChangePlan: Sendable, Equatable {
         }
         let step = Step(
             action: .makeCluster(wanted), votersAfter: wanted.count, toleranceAfter: (wanted.count - 1) / 2,
-            isOneWay: true,
-            gates: ["AGENTS", "DATA", "CLOCK", "NOOP"])
+            isIrreversible: true,
+            checks: ["AGENTS", "DATA", "CLOCK", "NOOP"])
         return ChangePlan(kind: .bootstrap(resuming: ledger?.token), steps: [step], ledger: ledger)
     }
 
-    private static func unknownData(_ name: String, _ host: Seen) -> Refusal {
+    private static func unknownData(_ name: String, _ host: ObservedState) -> Refusal {
         Refusal(
             gate: "DATA", what: "\(name) has data that belongs to no known cluster" + (host.isRunning ? ", and a server is using it" : ""),
             next: host.isRunning
@@ -295,7 +295,7 @@ package struct ChangePlan: Sendable, Equatable {
     // MARK: Membership changes
 
     private static func change(
-        _ wish: Wish, _ wanted: [String], _ ledger: Ledger, _ seen: [String: Seen]
+        _ wish: DesiredState, _ wanted: [String], _ ledger: Ledger, _ seen: [String: ObservedState]
     ) throws(Refusal) -> ChangePlan {
         // An interrupted addition can leave a member that was never started. It still has to be added.
         var ledger = ledger
@@ -333,8 +333,8 @@ package struct ChangePlan: Sendable, Equatable {
         }
         try checkHosts(ledger, except: Set(leaving.map(\.name)), seen)
         if isSame { return try refresh(wish, ledger, seen) }
-        let stale = current.filter { member in !leaving.contains(member) && !runs(wish.program, seen[member.name]) }
-        if let program = wish.program, let first = stale.first, !coming.isEmpty {
+        let stale = current.filter { member in !leaving.contains(member) && !runs(wish.release, seen[member.name]) }
+        if let program = wish.release, let first = stale.first, !coming.isEmpty {
             throw Refusal(
                 gate: "ARTIFACT", what: "the plan changes the membership, but \(first.name) does not run \(program.slot) yet",
                 next: "Upgrade and change the membership in two separate runs of covey apply.")
@@ -343,7 +343,7 @@ package struct ChangePlan: Sendable, Equatable {
     }
 
     /// Members in the ledger whose agents are reachable but find no member data.
-    package static func membersWithoutData(_ wish: Wish, _ seen: [String: Seen]) -> [Ledger.Member] {
+    package static func membersWithoutData(_ wish: DesiredState, _ seen: [String: ObservedState]) -> [Ledger.Member] {
         guard let ledger = Ledger.newest(seen.values.compactMap { $0.isVoid ? nil : $0.ledger }), ledger.state == .active else { return [] }
         return ledger.members.filter { member in
             guard member.wasStarted, let host = seen[member.name], host.hasAgent else { return false }
@@ -351,13 +351,13 @@ package struct ChangePlan: Sendable, Equatable {
         }
     }
 
-    private static func runs(_ program: Program?, _ seen: Seen?) -> Bool {
+    private static func runs(_ program: Release?, _ seen: ObservedState?) -> Bool {
         guard let program else { return true }
         return seen?.runs == program.sha256 && seen?.startsWith == program.sha256
     }
 
     private static func refresh(
-        _ wish: Wish, _ ledger: Ledger, _ seen: [String: Seen]
+        _ wish: DesiredState, _ ledger: Ledger, _ seen: [String: ObservedState]
     ) throws(Refusal) -> ChangePlan {
         let recorded = ledger
         let ledger = ledger.named(as: wish.inventory)
@@ -373,13 +373,13 @@ package struct ChangePlan: Sendable, Equatable {
         let tolerance = tolerance(ledger, seen)
         let mayRestart = count > 1 && changesSettings(ledger, seen)
         let differences = differences(ledger, seen)
-        let renders = stale || mayRestart || differences.contains(where: \.isMended)
+        let renders = stale || mayRestart || differences.contains(where: \.isRepaired)
         var plan = ChangePlan(kind: renders ? .refresh : .nothing, ledger: recorded, differences: differences)
-        plan.unwell = unwell(ledger, seen)
+        plan.unhealthyMembers = unhealthyMembers(ledger, seen)
         if renders {
-            plan.steps.append(Step(action: .render, votersAfter: count, toleranceAfter: tolerance, gates: ["NOOP"]))
+            plan.steps.append(Step(action: .render, votersAfter: count, toleranceAfter: tolerance, checks: ["NOOP"]))
         }
-        plan.mend()
+        plan.repair()
         try roll(&plan, wish, ledger, seen)
         if mayRestart { plan.steps.append(restart(count, tolerance)) }
         return plan
@@ -387,9 +387,9 @@ package struct ChangePlan: Sendable, Equatable {
 
     /// Adds a step for each member that does not run the inventory's release, the leader last. Each is checked again before its restart.
     private static func roll(
-        _ plan: inout ChangePlan, _ wish: Wish, _ ledger: Ledger, _ seen: [String: Seen]
+        _ plan: inout ChangePlan, _ wish: DesiredState, _ ledger: Ledger, _ seen: [String: ObservedState]
     ) throws(Refusal) {
-        guard let program = wish.program else { return }
+        guard let program = wish.release else { return }
         let (count, tolerance) = (ledger.members.count, tolerance(ledger, seen))
         let behind = ledger.members.map(\.name).filter { !runs(program, seen[$0]) }
         for name in behind where seen[name]?.hasAgent != true {
@@ -404,21 +404,21 @@ package struct ChangePlan: Sendable, Equatable {
             plan.steps.append(
                 Step(
                     action: .roll(name, slot: program.slot), votersAfter: count, toleranceAfter: tolerance,
-                    gates: ["QUORUM", "CAUGHTUP", "ARTIFACT"]))
+                    checks: ["QUORUM", "CAUGHTUP", "ARTIFACT"]))
         }
     }
 
     /// Whether any server needs a restart, according to the agents, which compare its settings.
-    private static func changesSettings(_ ledger: Ledger, _ seen: [String: Seen]) -> Bool {
+    private static func changesSettings(_ ledger: Ledger, _ seen: [String: ObservedState]) -> Bool {
         ledger.members.contains { seen[$0.name]?.hasAgent == true && seen[$0.name]?.needsRestart == true }
     }
 
     private static func restart(_ count: Int, _ tolerance: Int) -> Step {
-        Step(action: .restart, votersAfter: count, toleranceAfter: tolerance, gates: Gate.rolling.map(\.rawValue))
+        Step(action: .restart, votersAfter: count, toleranceAfter: tolerance, checks: SafetyCheck.rolling.map(\.rawValue))
     }
 
     private static func members(
-        _ wish: Wish, _ ledger: Ledger, _ leaving: [String], _ coming: [String], _ seen: [String: Seen]
+        _ wish: DesiredState, _ ledger: Ledger, _ leaving: [String], _ coming: [String], _ seen: [String: ObservedState]
     ) throws(Refusal) -> ChangePlan {
         func isHealthy(_ name: String) -> Bool { seen[name]?.isHealthy == true }
         // A learner left by an interrupted operation does not count as healthy, but it is no reason to stop either.
@@ -426,7 +426,7 @@ package struct ChangePlan: Sendable, Equatable {
         let dead = leaving.filter { !isHealthy($0) }
         let living = leaving.filter { isHealthy($0) }
         var healthy = voters.filter(isHealthy).count
-        let overridden = wish.overrides.gates
+        let overridden = wish.overrides.checks
         guard healthy >= voters.count / 2 + 1 else {
             throw Refusal(
                 gate: "QUORUM", what: "\(healthy) of \(voters.count) voters are healthy: membership cannot be changed",
@@ -466,7 +466,7 @@ package struct ChangePlan: Sendable, Equatable {
         func step(_ action: Action, oneWay: Bool = false, _ gates: [String]) {
             let tolerance = max(0, healthy - (count / 2 + 1))
             plan.steps.append(
-                Step(action: action, votersAfter: count, toleranceAfter: tolerance, isOneWay: oneWay, gates: gates))
+                Step(action: action, votersAfter: count, toleranceAfter: tolerance, isIrreversible: oneWay, checks: gates))
         }
         for name in coming { step(.prepare(name), ["CLOCK", "VERSION", "DISK"]) }
         for name in dead {
@@ -496,7 +496,7 @@ package struct ChangePlan: Sendable, Equatable {
             try remove(name, "Add members before this one is removed.")
         }
         plan.differences = differences(ledger, seen).filter { !leaving.contains($0.host) }
-        plan.mend()
+        plan.repair()
         if count > 1 && changesSettings(ledger, seen) { plan.steps.append(restart(count, plan.steps.last?.toleranceAfter ?? 0)) }
         return plan
     }
@@ -526,7 +526,7 @@ extension ChangePlan {
         return 1
     }
 
-    package static func words(_ action: Action) -> String {
+    package static func describe(_ action: Action) -> String {
         switch action {
         case .prepare(let name): "prepare \(name)"
         case .add(let name): "add \(name): learner, sync, promote"
@@ -535,7 +535,7 @@ extension ChangePlan {
         case .render: "update the inventory and membership record on every host"
         case .restart: "rolling restart of members whose settings have changed"
         case .roll(let name, let slot): "restart \(name) into \(slot)"
-        case .mend(let name, let mending): "repair \(name): \(mending.words)"
+        case .repair(let name, let repairing): "repair \(name): \(repairing.summary)"
         }
     }
 
@@ -546,31 +546,31 @@ extension ChangePlan {
             out += "  id \(ledger.clusterID.isEmpty ? "not yet" : ledger.clusterID)  generation \(ledger.generation)"
         }
         out += "  inventory \(inventory.digest.short)\n" + shownDifferences
-        out += unwell.map { "  ! \($0.text)\n" }.joined()
+        out += unhealthyMembers.map { "  ! \($0.text)\n" }.joined()
         if !dataWarnings.isEmpty {
             out += "This plan \(risk) and needs --confirm-plan \(hash), because:\n"
             out += dataWarnings.map { "  ! \($0)\n" }.joined()
         }
         guard !steps.isEmpty else {
             return out
-                + (isAsItShouldBe
+                + (isUpToDate
                     ? "Nothing to do: members and files match the inventory.\n"
                     : "covey apply cannot repair the problems above. "
-                        + (unwell.isEmpty ? "Follow the advice given with each.\n" : "Run: covey doctor\n"))
+                        + (unhealthyMembers.isEmpty ? "Follow the advice given with each.\n" : "Run: covey doctor\n"))
         }
         var rows = [["#", "STEP", "VOTERS", "CAN LOSE", "CHECKS", ""]]
         for (index, step) in steps.enumerated() {
             rows.append([
-                String(index + 1), Self.words(step.action), String(step.votersAfter), String(step.toleranceAfter),
-                step.gates.joined(separator: " "), step.isOneWay ? "<- irreversible" : "",
+                String(index + 1), Self.describe(step.action), String(step.votersAfter), String(step.toleranceAfter),
+                step.checks.joined(separator: " "), step.isIrreversible ? "<- irreversible" : "",
             ])
         }
-        return out + Columns.text(rows) + Self.reach(inventory) + "Plan \(hash)\n"
+        return out + TextTable.text(rows) + Self.adoptedMembersNote(inventory) + "Plan \(hash)\n"
     }
 
     /// Warns that adopted members ignore the inventory's server settings.
-    private static func reach(_ inventory: Inventory) -> String {
-        let foreign = inventory.hosts.filter { inventory.foreignUnit(of: $0.name) != nil }
+    private static func adoptedMembersNote(_ inventory: Inventory) -> String {
+        let foreign = inventory.hosts.filter { inventory.adoptedUnit(of: $0.name) != nil }
         if foreign.isEmpty { return "" }
         return
             "\(foreign.map(\.name).joined(separator: ", ")): adopted members keep the settings of their existing units "
@@ -580,21 +580,21 @@ extension ChangePlan {
 
 extension ChangePlan {
     /// The context for the safety checks; nil if the plan neither changes the membership nor upgrades members.
-    package func gateContext(_ inventory: Inventory, isResuming: Bool) -> GateContext? {
+    package func safetyCheckContext(_ inventory: Inventory, isResuming: Bool) -> SafetyCheckContext? {
         guard let ledger else { return nil }
         if kind == .roll {
             // Mixed versions are expected in a partly completed upgrade, so the VERSION check is skipped.
             let rolls = steps.filter { if case .roll = $0.action { true } else { false } }.count
             let isBegun = isResuming || rolls < ledger.members.count
-            return GateContext(
+            return SafetyCheckContext(
                 inventory: inventory, ledger: ledger, isResuming: isResuming,
-                gates: Gate.rolling.filter { !isBegun || $0 != .version })
+                gates: SafetyCheck.rolling.filter { !isBegun || $0 != .version })
         }
         guard kind == .change else { return nil }
-        var context = GateContext(inventory: inventory, ledger: ledger, isResuming: isResuming)
+        var context = SafetyCheckContext(inventory: inventory, ledger: ledger, isResuming: isResuming)
         for step in steps {
             switch step.action {
-            case .add(let name): context.coming.append(name)
+            case .add(let name): context.joining.append(name)
             case .remove(let name, _): context.leaving.append(name)
             default: break
             }

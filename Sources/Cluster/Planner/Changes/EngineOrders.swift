@@ -2,7 +2,7 @@ import JSON
 
 /// Convert the data of this host's stopped member to another engine. The member keeps its identity and its log, and the old data is
 /// kept beside the new. Step `change-engine`.
-package struct ChangeEngine: HostOrder {
+package struct ChangeEngineCommand: AgentCommand {
     package static let name = "change-engine"
 
     /// `covey` or `etcd`.

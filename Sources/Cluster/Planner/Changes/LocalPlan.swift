@@ -19,7 +19,7 @@ package struct LocalPlan: Sendable, Equatable {
         case start
     }
 
-    package struct LeftOut: Sendable, Equatable {
+    package struct SkippedMember: Sendable, Equatable {
         package var name: String
         package var reason: String
     }
@@ -35,7 +35,7 @@ package struct LocalPlan: Sendable, Equatable {
     }
 
     /// What the disk holds of one member.
-    package struct Found: Sendable, Equatable {
+    package struct MemberData: Sendable, Equatable {
         package var hasData: Bool
         /// The token in the member's identity file; nil without such a file.
         package var token: String?
@@ -49,9 +49,9 @@ package struct LocalPlan: Sendable, Equatable {
     package var kind: Kind
     /// The names of the members to start.
     package var members: [String]
-    package var leftOut: [LeftOut] = []
+    package var leftOut: [SkippedMember] = []
 
-    package static func decide(_ inventory: Inventory, _ ledger: Ledger?, _ found: [String: Found]) throws(Refusal) -> LocalPlan {
+    package static func decide(_ inventory: Inventory, _ ledger: Ledger?, _ found: [String: MemberData]) throws(Refusal) -> LocalPlan {
         let names = inventory.voters.map(\.name)
         guard let ledger else {
             let strays = found.filter { $0.value.hasData }.keys.sorted()
@@ -98,25 +98,25 @@ package struct LocalPlan: Sendable, Equatable {
             next: "revert that change; `covey up` cannot change the membership")
     }
 
-    private static func interrupted(_ names: [String], _ ledger: Ledger, _ found: [String: Found]) -> LocalPlan {
+    private static func interrupted(_ names: [String], _ ledger: Ledger, _ found: [String: MemberData]) -> LocalPlan {
         let begun = ledger.members.filter(\.wasStarted).map(\.name)
         let isWhole = begun.allSatisfy { found[$0]?.hasData == true && found[$0]?.token == ledger.token }
         if isWhole { return LocalPlan(kind: .resume, members: names) }
         return LocalPlan(kind: .restart(quarantine: found.filter { $0.value.hasData }.keys.sorted()), members: names)
     }
 
-    private static func starting(_ names: [String], _ ledger: Ledger, _ found: [String: Found]) throws(Refusal)
+    private static func starting(_ names: [String], _ ledger: Ledger, _ found: [String: MemberData]) throws(Refusal)
         -> LocalPlan
     {
         var plan = LocalPlan(kind: .start, members: [])
         for name in names {
-            let state = found[name] ?? Found(hasData: false, token: nil)
+            let state = found[name] ?? MemberData(hasData: false, token: nil)
             if !state.hasData {
                 plan.leftOut.append(
-                    LeftOut(name: name, reason: "its data is gone; it must be replaced, not started empty"))
+                    SkippedMember(name: name, reason: "its data is gone; it must be replaced, not started empty"))
             } else if state.token != ledger.token {
                 plan.leftOut.append(
-                    LeftOut(name: name, reason: "its data belongs to another cluster, or to an earlier incarnation of this one"))
+                    SkippedMember(name: name, reason: "its data belongs to another cluster, or to an earlier incarnation of this one"))
             } else {
                 plan.members.append(name)
             }

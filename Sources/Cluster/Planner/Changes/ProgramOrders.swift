@@ -3,13 +3,13 @@
 import JSON
 
 /// Query `former-program`: returns the version slot of the previous release, or an empty string if there is none.
-package struct FormerProgram: PlainOrder {
+package struct RollbackTargetQuery: ParameterlessCommand {
     package static let name = "former-program"
     package init() {}
 }
 
 /// Step `lead-back`: sets the version slot to roll back to. Empty disables rollback, so the old slot may be deleted.
-package struct LeadBack: HostOrder {
+package struct RollbackTargetCommand: AgentCommand {
     package static let name = "lead-back"
 
     package var slot: String

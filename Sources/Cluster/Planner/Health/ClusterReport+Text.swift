@@ -29,7 +29,7 @@ extension ClusterReport {
         titles.append("ENDPOINT")
         var table = [titles]
         for row in rows { table.append(cells(row, showsAge: showsAges, showsSlot: showsSlots, showsSync: showsSyncs)) }
-        return heading + Columns.text(table)
+        return heading + TextTable.text(table)
     }
 
     private func cells(_ row: Row, showsAge: Bool, showsSlot: Bool, showsSync: Bool) -> [String] {

@@ -55,7 +55,7 @@ package struct ClusterReport: Sendable, Equatable {
         /// The age of the member's last response in seconds; nil if it has just responded.
         package var age: Int64?
         /// The file system with its data; nil when unknown.
-        package var disk: DiskRoom?
+        package var disk: DiskCapacity?
 
         package var role: String {
             if !isMember { return "spare" }
@@ -113,11 +113,11 @@ package struct ClusterReport: Sendable, Equatable {
         /// when the certificates are on other hosts.
         package var certificates: [String: Int64]?
         /// The same, from the agents' public metrics endpoints.
-        package var toldCertificates: [String: Int64] = [:]
+        package var publishedCertificates: [String: Int64] = [:]
         /// The remaining validity of the agents' own certificates in seconds, by host.
         package var identities: [String: Int64] = [:]
         /// Hosts whose agents are unreachable, so their certificates are unknown.
-        package var silentAgents: Set<String> = []
+        package var unreachableAgents: Set<String> = []
         /// The state of each unit that is not running, by host.
         package var units: [String: String] = [:]
         /// For members in version slots, by host: the slot that runs, and the one that is started next.
@@ -127,15 +127,15 @@ package struct ClusterReport: Sendable, Equatable {
         /// For members that are now unreachable: the age of their last response, in seconds.
         package var ages: [String: Int64] = [:]
         /// The file system with each member's data, by host.
-        package var disks: [String: DiskRoom] = [:]
+        package var disks: [String: DiskCapacity] = [:]
         /// No agent is reachable.
-        package var isBlind = false
+        package var allAgentsUnreachable = false
         /// The command that makes the cluster match the inventory.
         package var applyCommand = "covey up"
         /// Informational notes from agents, such as the reconciler's status.
-        package var news: [String] = []
+        package var notes: [String] = []
         /// By host: problems that endanger its member. `differences` lists its drift, and `ownSettings` its local overrides.
-        package var troubles: [String: [String]] = [:]
+        package var findings: [String: [String]] = [:]
         /// Like `troubles`, for problems that do not endanger the member yet.
         package var warnings: [String: [String]] = [:]
         package var differences: [String: [String]] = [:]
@@ -156,15 +156,15 @@ package struct ClusterReport: Sendable, Equatable {
             self.source = source
             self.certificates = certificates
             self.identities = identities
-            self.silentAgents = silentAgents
+            self.unreachableAgents = silentAgents
             self.units = units
             self.slots = slots
             self.syncTimes = syncTimes
             self.ages = ages
-            self.isBlind = isBlind
+            self.allAgentsUnreachable = isBlind
             self.applyCommand = applyCommand
-            self.news = news
-            self.troubles = troubles
+            self.notes = news
+            self.findings = troubles
             self.warnings = warnings
             self.differences = differences
             self.ownSettings = ownSettings
@@ -184,12 +184,12 @@ package struct ClusterReport: Sendable, Equatable {
 
     package init(_ inventory: Inventory, _ evidence: Evidence, _ views: [String: MemberView]) {
         let ledger = evidence.ledger
-        let hosts = inventory.hosts + Self.strangers(inventory, ledger)
+        let hosts = inventory.hosts + Self.membersMissingFromInventory(inventory, ledger)
         rows = hosts.map { host in
             let view = views[host.name]
             return Row(
                 host: host, isMember: ledger.map { $0.has(host) } ?? (host.role == .voter), view: view,
-                certificateSecondsLeft: evidence.certificates?[host.name] ?? evidence.toldCertificates[host.name],
+                certificateSecondsLeft: evidence.certificates?[host.name] ?? evidence.publishedCertificates[host.name],
                 identitySecondsLeft: evidence.identities[host.name],
                 lag: views.lag(of: host.name), unit: evidence.units[host.name],
                 slot: evidence.slots[host.name]?.runs, syncTime: evidence.syncTimes[host.name],
@@ -211,13 +211,13 @@ package struct ClusterReport: Sendable, Equatable {
         term = views.values.compactMap { $0.facts?.term }.max() ?? 0
         revision = views.values.compactMap { $0.facts?.revision }.max() ?? 0
         level = .healthy
-        judge(inventory)
-        for row in rows where row.isMember && !AuthorityRole.inUse(inventory).isEmpty {
-            let isKnown = evidence.certificates != nil && !evidence.silentAgents.contains(row.host.name)
-            if isKnown || evidence.toldCertificates[row.host.name] != nil { judgeCertificate(row, inventory) }
+        assess(inventory)
+        for row in rows where row.isMember && !CARole.inUse(inventory).isEmpty {
+            let isKnown = evidence.certificates != nil && !evidence.unreachableAgents.contains(row.host.name)
+            if isKnown || evidence.publishedCertificates[row.host.name] != nil { assessCertificate(row, inventory) }
         }
-        if let open = inventory.openTraffic { notes.append(open) }
-        notes += evidence.news
+        if let open = inventory.unencryptedTrafficWarning { notes.append(open) }
+        notes += evidence.notes
         for (host, slots) in evidence.slots.sorted(by: { $0.key < $1.key }) where slots.runs != slots.next {
             let runs = slots.runs.isEmpty ? "the packaged binary" : slots.runs
             notes.append("\(host) runs \(runs) and will run \(slots.next) after its next restart: \(evidence.applyCommand)")
@@ -228,8 +228,8 @@ package struct ClusterReport: Sendable, Equatable {
             let list = programs.map { "\($0.value.map(\.key).joined(separator: ", ")) \($0.key)" }.joined(separator: "; ")
             drift.append("members run different releases (\(list)): finish with covey upgrade, or revert with covey rollback")
         }
-        judgeSilence(evidence.silentAgents)
-        for (host, troubles) in evidence.troubles.sorted(by: { $0.key < $1.key }) {
+        assessUnreachableAgents(evidence.unreachableAgents)
+        for (host, troubles) in evidence.findings.sorted(by: { $0.key < $1.key }) {
             for trouble in troubles { worsen(.atRisk, "\(host): \(trouble)") }
         }
         for (host, warnings) in evidence.warnings.sorted(by: { $0.key < $1.key }) {
@@ -264,7 +264,7 @@ package struct ClusterReport: Sendable, Equatable {
     }
 
     /// Members that the inventory no longer has.
-    package static func strangers(_ inventory: Inventory, _ ledger: Ledger?) -> [Inventory.Host] {
+    package static func membersMissingFromInventory(_ inventory: Inventory, _ ledger: Ledger?) -> [Inventory.Host] {
         (ledger?.members ?? []).compactMap { member in
             guard !inventory.hosts.contains(where: { $0.peerURL == member.peerURL }) else { return nil }
             var host = member.host(clientPort: inventory.hosts.first?.clientPort ?? 2379)
@@ -283,7 +283,7 @@ package struct ClusterReport: Sendable, Equatable {
                     : "\(host.name) is not a member, but the inventory calls it a voter; to keep it out, write role: spare there"
             )
         }
-        for host in strangers(inventory, ledger) {
+        for host in membersMissingFromInventory(inventory, ledger) {
             found.append(
                 "\(host.name) (\(host.peerURL)) is a member, but the inventory lacks it; add it there as a voter")
         }
@@ -295,10 +295,10 @@ package struct ClusterReport: Sendable, Equatable {
         reasons.append(reason)
     }
 
-    private mutating func judge(_ inventory: Inventory) {
+    private mutating func assess(_ inventory: Inventory) {
         let voting = rows.filter { $0.isMember && $0.view?.facts?.isLearner != true }
         let silent = rows.filter { if $0.isMember, case .unreachable? = $0.view?.health { true } else { false } }
-        if votersHealthy < quorum, cannotTell(voting) {
+        if votersHealthy < quorum, isQuorumUnknown(voting) {
             worsen(
                 .unknown,
                 "no member is reachable, so the cluster's state is unknown: check this machine's network and client certificate")
@@ -328,7 +328,7 @@ package struct ClusterReport: Sendable, Equatable {
         }
         for row in rows where row.isMember {
             if case .unhealthy(let reason)? = row.view?.health { reasons.append("\(row.host.name): \(reason)") }
-            judge(row, inventory)
+            assess(row, inventory)
         }
         let ids = Set(rows.filter(\.isMember).compactMap { $0.view?.facts?.clusterID })
         if ids.count > 1 { worsen(.unknown, "members belong to \(ids.count) different clusters") }
@@ -339,14 +339,14 @@ package struct ClusterReport: Sendable, Equatable {
 
     /// No member responded, and those in an unknown state could form a quorum. A member is known to be down only if its host refuses
     /// connections or its agent reports so.
-    private func cannotTell(_ voting: [Row]) -> Bool {
+    private func isQuorumUnknown(_ voting: [Row]) -> Bool {
         guard voting.allSatisfy({ $0.view?.facts == nil || $0.age != nil }) else { return false }
-        return voting.count(where: { $0.view?.isAnswering != true && $0.view?.isRefused != true && $0.unit == nil }) >= quorum
+        return voting.count(where: { $0.view?.isReachable != true && $0.view?.isRefused != true && $0.unit == nil }) >= quorum
     }
 
     /// If a member's agent is unreachable, its disk, files and certificates are unchecked, so the cluster is not reported healthy.
-    private mutating func judgeSilence(_ agents: Set<String>) {
-        let unseen = rows.filter { $0.isMember && $0.view?.isAnswering == true && agents.contains($0.host.name) }.map(\.host.name)
+    private mutating func assessUnreachableAgents(_ agents: Set<String>) {
+        let unseen = rows.filter { $0.isMember && $0.view?.isReachable == true && agents.contains($0.host.name) }.map(\.host.name)
         for host in agents.sorted() where !unseen.contains(host) { notes.append("the agent on \(host) is unreachable") }
         guard !unseen.isEmpty else { return }
         let who = unseen.count == 1 ? "the agent on \(unseen[0]) is" : "the agents on \(unseen.joined(separator: ", ")) are"
@@ -355,7 +355,7 @@ package struct ClusterReport: Sendable, Equatable {
             "\(who) unreachable, so disks, files and certificates there are not monitored. On the host: systemctl status covey-agent")
     }
 
-    private mutating func judge(_ row: Row, _ inventory: Inventory) {
+    private mutating func assess(_ row: Row, _ inventory: Inventory) {
         let host = row.host.name
         if let facts = row.view?.facts, row.age == nil {
             if let lag = row.lag, lag > MemberView.lagMax { worsen(.degraded, "\(host) is \(lag) entries behind") }
@@ -370,13 +370,13 @@ package struct ClusterReport: Sendable, Equatable {
             if facts.storeBytes > inventory.quotaBytes / 5 * 4 {
                 worsen(
                     .atRisk,
-                    "\(host): the database uses \(SizeText.format(facts.storeBytes)) of its \(SizeText.format(inventory.quotaBytes)) quota"
+                    "\(host): the database uses \(SizeLiteral.format(facts.storeBytes)) of its \(SizeLiteral.format(inventory.quotaBytes)) quota"
                 )
             }
         }
     }
 
-    private mutating func judgeCertificate(_ row: Row, _ inventory: Inventory) {
+    private mutating func assessCertificate(_ row: Row, _ inventory: Inventory) {
         let host = row.host.name
         switch row.certificateSecondsLeft {
         case nil: worsen(.atRisk, "\(host): its certificate cannot be read")

@@ -52,7 +52,7 @@ package struct MemberView: Sendable, Equatable {
     }
 
     package var isHealthy: Bool { health == .healthy }
-    package var isAnswering: Bool { if case .unreachable = health { false } else { true } }
+    package var isReachable: Bool { if case .unreachable = health { false } else { true } }
 }
 
 extension MemberView.Facts {

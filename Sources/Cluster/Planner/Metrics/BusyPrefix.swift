@@ -16,7 +16,7 @@ package struct BusyPrefix: Sendable, Equatable {
     }
 
     /// Those that grew most come first, then those with most written.
-    package static func busiest(_ counts: [String: MemberCounts]) -> [BusyPrefix] {
+    package static func busiest(_ counts: [String: MemberCounters]) -> [BusyPrefix] {
         let told = counts.sorted { $0.key < $1.key }.map(\.value.prefixes.values)
         let most = told.max { $0.reduce(0) { $0 + $1.writtenBytes } < $1.reduce(0) { $0 + $1.writtenBytes } }
         return (most.map { Array($0) } ?? []).sorted {
@@ -25,7 +25,7 @@ package struct BusyPrefix: Sendable, Equatable {
     }
 
     /// Explains an empty list when authentication may be the reason; nil otherwise.
-    package static func notice(_ counts: [String: MemberCounts]) -> String? {
+    package static func notice(_ counts: [String: MemberCounters]) -> String? {
         guard counts.values.contains(where: \.isAuthEnabled), counts.values.allSatisfy(\.prefixes.isEmpty) else { return nil }
         return "No key prefixes are shown. Authentication is on, so they appear only in covey top and covey ui, and only when the "
             + "operator's certificate names a user who may read all keys."

@@ -82,7 +82,7 @@ package final class GRPCClientCall {
     package func setPaused(_ pause: Bool) {
         guard pause != isPaused, !isOver else { return }
         isPaused = pause
-        if !pause { connection.giveBack(self) }
+        if !pause { connection.replenishWindow(self) }
     }
 
     func end(_ outcome: GRPCCallOutcome) {

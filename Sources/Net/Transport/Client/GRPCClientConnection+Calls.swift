@@ -32,12 +32,12 @@ extension GRPCClientConnection {
 
     /// Resets the stream of a call that the caller has cancelled.
     func abandon(_ call: GRPCClientCall) {
-        giveBack(call)
+        replenishWindow(call)
         session.reset(call.slot)
         dialler.markDirty(self)
     }
 
-    func giveBack(_ call: GRPCClientCall) {
+    func replenishWindow(_ call: GRPCClientCall) {
         guard call.withheld > 0 else { return }
         session.consumeOfStream(call.slot, call.withheld)
         call.withheld = 0
@@ -132,13 +132,13 @@ extension GRPCClientConnection: ClientSessionOwner {
         call.end(GRPCCallOutcome(GRPCStatus(GRPCCode(http2Error: errorCode), text)))
     }
 
-    package func settingsReceived() { greeted() }
+    package func settingsReceived() { handleSettings() }
 
-    package func goAwayReceived(errorCode: UInt32, text: String) { awayWasSaid(errorCode: errorCode, text: text) }
+    package func goAwayReceived(errorCode: UInt32, text: String) { handleGoAway(errorCode: errorCode, text: text) }
 
-    package func pingAcknowledged() { probeAnswered() }
+    package func pingAcknowledged() { handlePingAck() }
 
-    package func bodyTaken(_ slot: Int) {
+    package func bodyQueueDrained(_ slot: Int) {
         guard let call = call(slot), !call.isOver else { return }
         call.receiver?.writable()
     }

@@ -165,10 +165,10 @@ package final class GRPCClientConnection: EventHandler {
         let bytes = input.rawSpan.extracting(0..<count)
         guard let tls else { return deliver(bytes) }
         var plain: [UInt8] = []
-        let goesOn = tls.receive(bytes, plain: &plain, cipher: &backlog)
+        let shouldContinue = tls.receive(bytes, plain: &plain, cipher: &backlog)
         if state == .securing && tls.isEstablished { secured(tls) }
         if !plain.isEmpty && closing == nil { deliver(plain.rawSpan) }
-        if !goesOn {
+        if !shouldContinue {
             if state == .securing { fail(Self.handshakeError(tls.failure ?? "EOF")) } else { lost("EOF") }
         }
     }
@@ -217,7 +217,7 @@ package final class GRPCClientConnection: EventHandler {
     /// Writes the bytes, and keeps those that the socket does not take. True when all were written.
     private func write(_ plain: RawSpan) -> Bool {
         if let tls {
-            guard tls.seal(plain, cipher: &backlog) else {
+            guard tls.encrypt(plain, cipher: &backlog) else {
                 lost(tls.failure ?? "EOF")
                 return false
             }
@@ -297,7 +297,7 @@ package final class GRPCClientConnection: EventHandler {
         scheduleKeepalive()
     }
 
-    func probeAnswered() {
+    func handlePingAck() {
         guard pingSentAt != 0 else { return }
         pingSentAt = 0
         if let timer { dialler.loop.cancel(timer) }
@@ -336,7 +336,7 @@ package final class GRPCClientConnection: EventHandler {
 
     // MARK: Connection-level session events
 
-    func greeted() {
+    func handleSettings() {
         guard state == .greeting else { return }
         state = .ready
         if let timer { dialler.loop.cancel(timer) }
@@ -345,7 +345,7 @@ package final class GRPCClientConnection: EventHandler {
         owner?.connectionReady(self)
     }
 
-    func awayWasSaid(errorCode: UInt32, text: String) {
+    func handleGoAway(errorCode: UInt32, text: String) {
         let name = HTTP2ErrorName.of(errorCode)
         goAwayText = "received prior goaway: code: \(name), debug data: \"\(text)\""
         guard state == .ready else {

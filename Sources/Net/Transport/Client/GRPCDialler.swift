@@ -50,7 +50,7 @@ package final class GRPCDialler {
     package init(loop: EventLoop) {
         self.loop = loop
         output.reserveCapacity(256 * 1024)
-        loop.atEndOfTurn { [weak self] in self?.flush() }
+        loop.atEndOfIteration { [weak self] in self?.flush() }
     }
 
     /// Starts to connect. Only local errors are thrown; remote failures are reported through `connectionClosed`.

@@ -91,7 +91,7 @@ package struct HTTP1ClientRequest {
     /// The time limit for the whole request; zero for none.
     package var timeout: UInt64 = 0
     /// The request fails if no byte is sent or received for this long; zero for no limit.
-    package var silenceTimeout: UInt64 = 0
+    package var inactivityTimeout: UInt64 = 0
     /// The request may use a kept connection, and is sent again if the server has closed it.
     package var usesPool = true
     /// The response is read even during long loop iterations; see `EventLoop.serveUrgent`.
@@ -168,7 +168,7 @@ package final class HTTP1Client {
     package let loop: EventLoop
     let limits: Limits
     let tls: TLSContext?
-    let resolver: Resolver
+    let resolver: DNSResolver
     /// The proxy for all requests. Cleartext requests must name a whole URL, which the caller writes; TLS uses tunnels.
     let proxy: HTTPOrigin?
     /// Shared by the connections of the client.
@@ -179,7 +179,7 @@ package final class HTTP1Client {
     private var isStopped = false
 
     package init(
-        loop: EventLoop, tls: TLSContext?, resolver: Resolver, limits: Limits = Limits(), proxy: HTTPOrigin? = nil
+        loop: EventLoop, tls: TLSContext?, resolver: DNSResolver, limits: Limits = Limits(), proxy: HTTPOrigin? = nil
     ) {
         self.loop = loop
         self.tls = tls
@@ -197,7 +197,7 @@ package final class HTTP1Client {
             return call
         }
         if request.usesPool, let connection = idle[origin]?.popLast() {
-            connection.take(call)
+            connection.reuse(call)
         } else {
             dial(call)
         }
@@ -212,7 +212,7 @@ package final class HTTP1Client {
     }
 
     /// Retries a call whose pooled connection was closed before any part of the response arrived.
-    func again(_ call: HTTP1ClientCall) { dial(call) }
+    func retry(_ call: HTTP1ClientCall) { dial(call) }
 
     func park(_ connection: HTTP1ClientConnection) {
         guard !isStopped, idle[connection.origin, default: []].count < limits.idlePerOrigin else { return connection.close() }
@@ -231,7 +231,7 @@ package final class HTTP1Client {
     /// Closes all connections. Their handlers are not called any more.
     package func stop() {
         isStopped = true
-        for connection in Array(connections.values) { connection.cut() }
+        for connection in Array(connections.values) { connection.abort() }
         if let ticker { loop.cancel(ticker) }
         ticker = nil
     }

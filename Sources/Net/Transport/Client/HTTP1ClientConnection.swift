@@ -62,9 +62,9 @@ final class HTTP1ClientConnection: EventHandler {
             addresses = [address]
             return connect()
         }
-        client.resolver.resolve(host: nextHop.host, port: nextHop.port) { [weak self] answer in
+        client.resolver.resolve(host: nextHop.host, port: nextHop.port) { [weak self] response in
             guard let self, state == .resolving else { return }
-            switch answer {
+            switch response {
             case .success(let addresses):
                 self.addresses = addresses
                 connect()
@@ -107,11 +107,11 @@ final class HTTP1ClientConnection: EventHandler {
         }
         lastActivity = client.loop.now
         guard origin.isTLS else { return begin() }
-        if client.proxy == nil { handshake() } else { askForTunnel() }
+        if client.proxy == nil { handshake() } else { requestTunnel() }
     }
 
     /// Sends CONNECT to the proxy, to tunnel the TLS connection.
-    private func askForTunnel() {
+    private func requestTunnel() {
         state = .tunnelling
         parser.requestMethod = "CONNECT"
         let fields: HTTPFields = [HTTPFields.Field("Host", origin.authority), HTTPFields.Field("User-Agent", "covey")]
@@ -120,7 +120,7 @@ final class HTTP1ClientConnection: EventHandler {
         updateInterest()
     }
 
-    private func tunnelAnswered(_ bytes: RawSpan) {
+    private func handleTunnelResponse(_ bytes: RawSpan) {
         var at = 0
         do throws(HTTPError) {
             while let event = try parser.next(bytes, &at) {
@@ -149,7 +149,7 @@ final class HTTP1ClientConnection: EventHandler {
     // MARK: Requests
 
     /// Sends another request over a kept connection.
-    func take(_ call: HTTP1ClientCall) {
+    func reuse(_ call: HTTP1ClientCall) {
         self.call = call
         call.connection = self
         wasIdle = true
@@ -245,15 +245,15 @@ final class HTTP1ClientConnection: EventHandler {
         swap(&input, &client.input)
         defer { swap(&input, &client.input) }
         let bytes = input.rawSpan.extracting(0..<count)
-        if state == .tunnelling { return tunnelAnswered(bytes) }
+        if state == .tunnelling { return handleTunnelResponse(bytes) }
         guard let tls else { return deliver(bytes) }
         var plain: [UInt8] = []
-        let goesOn = tls.receive(bytes, plain: &plain, cipher: &backlog)
+        let shouldContinue = tls.receive(bytes, plain: &plain, cipher: &backlog)
         _ = drain()
         if state == .handshaking && tls.isEstablished { begin() }
         if !plain.isEmpty { deliver(plain.rawSpan) }
         guard state != .closed else { return }
-        if !goesOn { return tls.state == .failed ? fail(.tls(tls.failure ?? "failed")) : endOfInput() }
+        if !shouldContinue { return tls.state == .failed ? fail(.tls(tls.failure ?? "failed")) : endOfInput() }
         updateInterest()
     }
 
@@ -314,7 +314,7 @@ final class HTTP1ClientConnection: EventHandler {
         if case .source = call.request.body { return fail(error) }
         self.call = nil
         close()
-        client.again(call)
+        client.retry(call)
     }
 
     private func fail(_ error: HTTPClientError) {
@@ -330,7 +330,7 @@ final class HTTP1ClientConnection: EventHandler {
     private func writePlain() -> Bool {
         let plain = plain
         if let tls {
-            guard tls.seal(plain.rawSpan, cipher: &backlog) else {
+            guard tls.encrypt(plain.rawSpan, cipher: &backlog) else {
                 fail(.tls(tls.failure ?? "failed"))
                 return false
             }
@@ -399,14 +399,14 @@ final class HTTP1ClientConnection: EventHandler {
             if now > lastActivity + client.limits.idleTimeout { close() }
         case .busy:
             guard let call else { return }
-            let silence = call.request.silenceTimeout
+            let silence = call.request.inactivityTimeout
             if silence > 0 && now > lastActivity + silence { return fail(.timeout("no data from \(origin)")) }
             if now > call.deadline { fail(.timeout("no response from \(origin)")) }
         }
     }
 
     /// Closes the connection without notifying the handler.
-    func cut() {
+    func abort() {
         call?.handler = nil
         close()
     }

@@ -29,7 +29,7 @@ package protocol StreamHandler: AnyObject {
     /// Called when the call ends without `finish`, because it was cancelled, missed its deadline or lost its connection. Nothing
     /// can be sent any more.
     func cancelled()
-    /// Called when the queue is down to 32 KiB again, after `send` had filled it beyond `GRPCServer.Limits.highWater`.
+    /// Called when the queue is down to 32 KiB again, after `send` had filled it beyond `HTTPServer.Limits.highWater`.
     func writable()
 }
 
@@ -79,22 +79,22 @@ package struct CallContext {
     let source: Source
 
     enum Source {
-        case near(ServerConnection)
-        case distant(DistantConnection)
+        case local(ServerConnection)
+        case proxied(ConnectionProxy)
     }
 
     package var peer: PeerIdentity {
         switch source {
-        case .near(let connection): connection.peer
-        case .distant(let connection): connection.peer
+        case .local(let connection): connection.peer
+        case .proxied(let connection): connection.peer
         }
     }
 
     /// Whether the peer has a verified certificate with a common name. Runs for every call, so it avoids copying `peer`.
     package var hasPeerName: Bool {
         switch source {
-        case .near(let connection): connection.peer.commonName != nil
-        case .distant(let connection): connection.peer.commonName != nil
+        case .local(let connection): connection.peer.commonName != nil
+        case .proxied(let connection): connection.peer.commonName != nil
         }
     }
 
@@ -102,8 +102,8 @@ package struct CallContext {
     @inline(__always)
     func withMetadata<Result>(_ body: (FieldList) -> Result?) -> Result? {
         switch source {
-        case .near(let connection): connection.session?.withStream(Int(call.slot)) { $0.places.hasMetadata ? body($0.head) : nil }
-        case .distant(let connection): connection.head.isEmpty ? nil : body(connection.head)
+        case .local(let connection): connection.session?.withStream(Int(call.slot)) { $0.places.hasMetadata ? body($0.head) : nil }
+        case .proxied(let connection): connection.head.isEmpty ? nil : body(connection.head)
         }
     }
 

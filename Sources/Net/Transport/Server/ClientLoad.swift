@@ -22,21 +22,21 @@ struct ConnectionLoad {
 }
 
 /// The counters at the previous sample, keyed by each connection's first serial number.
-struct SeenLoads {
+struct LoadSample {
     var at: UInt64 = 0
     var loads: [UInt64: ConnectionLoad] = [:]
 }
 
-extension GRPCServer {
+extension HTTPServer {
     private static let clientsShown = 50
 
     /// Returns each client's load since the previous call, busiest first, and the length of that interval. The first call only sets the
     /// baseline and returns 0. Connections that have closed in the meantime are not included.
     package func clientLoads() -> (nanoseconds: UInt64, clients: [ClientLoad]) {
         let before = seenLoads
-        seenLoads = SeenLoads(at: loop.now)
+        seenLoads = LoadSample(at: loop.now)
         var clients: [String: ClientLoad] = [:]
-        for connection in facts() {
+        for connection in connectionSnapshots() {
             let now = connection.load
             seenLoads.loads[connection.firstSerial] = now
             let seen = before.loads[connection.firstSerial] ?? ConnectionLoad()

@@ -28,7 +28,7 @@ final class HTTP1Exchange {
     private var isWorking = false
     private var isPaused = false
     /// If the response is sent now, the remaining request body is not read, and the connection must close.
-    private var answerEnds = false
+    private var responseEnds = false
     private var inputEnded = false
     /// The client waits for a "100 Continue" before it sends the body.
     private var owesContinue = false
@@ -49,10 +49,10 @@ final class HTTP1Exchange {
     private var requestStartedAt: UInt64 = 0
     /// When the head of the request arrived whose body is being collected.
     private var bodyStartedAt: UInt64 = 0
-    private(set) var hasAnswered = false
+    private(set) var hasResponded = false
 
     var isIdle: Bool { current == 0 && requestStartedAt == 0 && !isInMessage }
-    var isAnswering: Bool { current != 0 }
+    var isResponding: Bool { current != 0 }
     /// Since when a body has been arriving, or a message for an upgraded connection; nil when there is none.
     var bodySince: UInt64? {
         gathered != nil || upgraded != nil && connection.unfinishedBytes > 0 ? bodyStartedAt : nil
@@ -60,21 +60,21 @@ final class HTTP1Exchange {
 
     /// Whether an incomplete request has timed out. A head has a total time limit, however slowly it arrives. A body must make progress,
     /// and a buffered body also has a total time limit.
-    func isLate(_ now: UInt64, lastRead: UInt64) -> Bool {
+    func hasTimedOut(_ now: UInt64, lastRead: UInt64) -> Bool {
         let limits = connection.server.limits
         if let since = bodySince, now > since + limits.arrivalTime(connection.unfinishedBytes) { return true }
         if isInMessage { return !isPaused && now > lastRead + limits.headTimeout }
         return current == 0 && requestStartedAt != 0 && now > requestStartedAt + limits.headTimeout
     }
 
-    func beginsHolding() { bodyStartedAt = connection.lastRead }
+    func restartBodyTimer() { bodyStartedAt = connection.lastRead }
 
     /// Drops an incomplete body to free its memory for other connections.
     func dropBody() {
         if upgraded != nil { return connection.close() }
         guard gathered != nil else { return }
         takeGathered()
-        fail(.noRoom)
+        fail(.bufferBudgetExceeded)
         connection.endAfterFlush()
     }
 
@@ -111,11 +111,11 @@ final class HTTP1Exchange {
     func receive(_ bytes: RawSpan) {
         guard !isOver else { return }
         if waiting.isEmpty && !isWorking {
-            let taken = work(bytes)
+            let taken = parseRequests(bytes)
             if taken < bytes.byteCount && !isOver { waiting.append(bytes.extracting(taken..<bytes.byteCount)) }
         } else {
             waiting.append(bytes)
-            goOn()
+            resumeParsing()
         }
     }
 
@@ -129,16 +129,16 @@ final class HTTP1Exchange {
     func pause(_ paused: Bool) {
         isPaused = paused && receiver != nil
         if isPaused { return }
-        connection.forgiveSilence()
-        goOn()
+        connection.restartReadTimeout()
+        resumeParsing()
     }
 
     /// Resumes parsing pipelined requests, after output has drained or a response has been completed.
-    func goOn() {
+    func resumeParsing() {
         guard !waiting.isEmpty, !isWorking, !isOver else { return }
         let bytes = waiting
         waiting = []
-        let taken = work(bytes.rawSpan)
+        let taken = parseRequests(bytes.rawSpan)
         // Data that was appended re-entrantly while handlers ran comes after the unparsed bytes.
         if taken < bytes.count && !isOver { waiting = bytes[taken...] + waiting }
         noteEnd()
@@ -146,7 +146,7 @@ final class HTTP1Exchange {
 
     /// Parses requests until one gets no immediate response, the input is used up, or too much output is waiting. Returns the number of
     /// bytes consumed.
-    private func work(_ bytes: RawSpan) -> Int {
+    private func parseRequests(_ bytes: RawSpan) -> Int {
         guard !isWorking else { return 0 }
         isWorking = true
         defer { isWorking = false }
@@ -169,7 +169,7 @@ final class HTTP1Exchange {
                     if let receiver {
                         receiver.received(bytes.extracting(range))
                     } else if gathered != nil {
-                        guard connection.server.reserve(range.count, for: connection) else { throw .noRoom }
+                        guard connection.server.reserve(range.count, for: connection) else { throw .bufferBudgetExceeded }
                         gathered?.body.append(bytes.extracting(range))
                     }
                 case .end: ended()
@@ -202,9 +202,9 @@ final class HTTP1Exchange {
         }
         start(request)
         let call = Call(connection: connection.index, slot: 0, serial: current)
-        answerEnds = head.framing != .none
+        responseEnds = head.framing != .none
         receiver = choose(request, call, connection.peer)
-        answerEnds = false
+        responseEnds = false
         if current == 0 {
             // The response is complete or has started, so the remaining request body is skipped.
             receiver = nil
@@ -262,7 +262,7 @@ final class HTTP1Exchange {
 
     func respond(_ call: Call, status: Int, headers: [(name: String, value: String)], body: [UInt8]) {
         guard isCurrent(call) else { return }
-        if receiver != nil && isInMessage || answerEnds { keepsConnection = false }
+        if receiver != nil && isInMessage || responseEnds { keepsConnection = false }
         ResponseWriter.head(
             status: status, headers: headers, date: connection.server.date, length: body.count, close: !keepsConnection,
             into: &output)
@@ -270,20 +270,20 @@ final class HTTP1Exchange {
         done()
     }
 
-    func startPieces(_ call: Call, status: Int, headers: [(name: String, value: String)]) {
+    func startChunks(_ call: Call, status: Int, headers: [(name: String, value: String)]) {
         guard isCurrent(call) else { return }
         ResponseWriter.head(
             status: status, headers: headers, date: connection.server.date, length: nil, close: !keepsConnection, into: &output)
         chunked = true
     }
 
-    func sendPiece(_ call: Call, _ bytes: [UInt8]) -> Int? {
+    func sendChunk(_ call: Call, _ bytes: [UInt8]) -> Int? {
         guard isCurrent(call), chunked else { return nil }
         ResponseWriter.chunk(bytes, into: &output)
         return output.count
     }
 
-    func sendPiece(_ call: Call, _ make: (inout [UInt8]) -> Void) -> Int? {
+    func sendChunk(_ call: Call, _ make: (inout [UInt8]) -> Void) -> Int? {
         guard isCurrent(call), chunked else { return nil }
         HTTPWriter.appendChunk(to: &output, make)
         return output.count
@@ -308,7 +308,7 @@ final class HTTP1Exchange {
 
     func endUpgraded(_ call: Call) { if isCurrent(call), upgraded != nil { done() } }
 
-    func endPieces(_ call: Call) {
+    func endChunks(_ call: Call) {
         guard isCurrent(call), chunked else { return }
         ResponseWriter.lastChunk(into: &output)
         done()
@@ -316,7 +316,7 @@ final class HTTP1Exchange {
 
     private func done() {
         current = 0
-        hasAnswered = true
+        hasResponded = true
         chunked = false
         observer = nil
         receiver = nil
@@ -326,7 +326,7 @@ final class HTTP1Exchange {
         if !keepsConnection {
             isOver = true
         } else {
-            goOn()
+            resumeParsing()
         }
     }
 

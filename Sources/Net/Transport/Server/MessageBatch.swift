@@ -7,16 +7,16 @@ import HTTP2
 import Linux
 
 /// A batch of events from an I/O thread to the main server, in order. Immutable once posted.
-final class LoopNews: @unchecked Sendable {
+final class IOEventBatch: @unchecked Sendable {
     /// Ranges index into `bytes`. A head is empty if the call has no metadata.
-    enum What {
+    enum Kind {
         case unary(route: Int32, deadline: UInt64, head: Range<Int>, message: Range<Int>)
         case stream(route: Int32, deadline: UInt64, head: Range<Int>)
         case message(Range<Int>)
         case halfClosed
         /// An index into `requests`: either the head alone or the whole request.
         case http(Int, isWhole: Bool)
-        /// The total response bytes sent for the call. `hasRoom` is true in the reply to `LoopOrders.What.askForRoom`.
+        /// The total response bytes sent for the call. `hasRoom` is true in the reply to `IOCommandBatch.Kind.requestWritable`.
         case sent(Int, hasRoom: Bool)
         /// The call ended without a response from the main server.
         case ended
@@ -35,44 +35,44 @@ final class LoopNews: @unchecked Sendable {
     }
 
     var runs: [Run] = []
-    var items: [(call: Call, what: What)] = []
+    var items: [(call: Call, what: Kind)] = []
     var bytes: [UInt8] = []
     var requests: [HTTPRequest] = []
 }
 
 /// A batch of commands from the main server to an I/O thread, to be executed in order.
-struct LoopOrders: Sendable {
+struct IOCommandBatch: Sendable {
     /// Ranges index into `bytes`.
-    enum What {
+    enum Kind {
         case reply(Range<Int>)
         case send(Range<Int>)
         /// Requests a notification when the call's queue is short. The value is the total bytes submitted for the call so far.
-        case askForRoom(Int)
+        case requestWritable(Int)
         /// Acknowledges that the main server has processed this many bytes of the connection's events.
-        case taken(Int)
+        case acknowledged(Int)
         /// An index into `errands`: closures for commands that are rare, or so large that an allocation does not matter.
-        case errand(Int)
+        case task(Int)
     }
 
-    var items: [(call: Call, what: What)] = []
+    var items: [(call: Call, what: Kind)] = []
     var bytes: [UInt8] = []
-    var errands: [@Sendable (FurtherLoop) -> Void] = []
-    var errandBytes = 0
+    var tasks: [@Sendable (IOLoop) -> Void] = []
+    var taskBytes = 0
 
-    var weight: Int { bytes.count + errandBytes + items.count * LoopPost.itemBytes }
+    var weight: Int { bytes.count + taskBytes + items.count * IOLoopChannel.itemBytes }
 }
 
 /// The queue shared by the main server and one I/O thread, and its backpressure limits.
-final class LoopPost: Sendable {
+final class IOLoopChannel: Sendable {
     static let itemBytes = 64
     /// Sockets are not read while the unprocessed events of a connection, or of a whole I/O thread, exceed these sizes.
-    static let connectionAheadMax = 256 << 10
-    static let loopAheadMax = 8 << 20
+    static let connectionPendingMax = 256 << 10
+    static let loopPendingMax = 8 << 20
     /// The main server dispatches no calls from an I/O thread while its unexecuted commands exceed this size.
-    static let ordersAheadMax = 8 << 20
+    static let pendingCommandBytesMax = 8 << 20
 
     /// An event for the main server's observers.
-    enum Remark {
+    enum Observation {
         case failure(Int32, GRPCCode)
         case duration(Int32, UInt64)
         case rejection(address: String, serverName: String, reason: String)
@@ -80,18 +80,18 @@ final class LoopPost: Sendable {
     }
 
     struct Content {
-        var news: [LoopNews] = []
-        var remarks: [Remark] = []
+        var events: [IOEventBatch] = []
+        var remarks: [Observation] = []
         /// The I/O thread's counters, published before the corresponding responses are flushed.
-        var totals = GRPCServer.Totals()
-        var ordersAhead = 0
+        var totals = HTTPServer.Totals()
+        var pendingCommandBytes = 0
     }
 
     let content = Mutex(Content())
 }
 
 /// Transfers an object to another thread. The sender must keep no reference, and `take` clears the one held here.
-final class Handover<Value>: @unchecked Sendable {
+final class OwnershipTransfer<Value>: @unchecked Sendable {
     private var value: Value?
 
     init(_ value: Value) { self.value = value }

@@ -1,4 +1,4 @@
-// Tracks one connection's resources and frees them on request; see `GRPCServer.makeRoom` and `reserve`.
+// Tracks one connection's resources and frees them on request; see `HTTPServer.evictConnections` and `reserve`.
 
 import GRPC
 import HTTP2
@@ -6,7 +6,7 @@ import Primitives
 
 extension ServerConnection {
     /// The activity of a connection, which determines its eviction order.
-    enum Use {
+    enum Activity {
         /// The connection has never made a request.
         case none
         /// No call is open on the connection.
@@ -15,18 +15,18 @@ extension ServerConnection {
     }
 
     /// The connection's activity, and roughly since when. Bytes that do not form a request do not make an unused connection more recent.
-    var use: (use: Use, since: UInt64) {
+    var use: (use: Activity, since: UInt64) {
         switch wire {
         case .unknown: (.none, openedAt)
         case .http1(let exchange):
-            exchange.isAnswering ? (.calls, lastRead) : exchange.hasAnswered ? (.idle, lastRead) : (.none, openedAt)
+            exchange.isResponding ? (.calls, lastRead) : exchange.hasResponded ? (.idle, lastRead) : (.none, openedAt)
         case .http2(let session):
             session.openStreams > 0 ? (.calls, lastRead) : session.highestStreamID > 0 ? (.idle, lastRead) : (.none, openedAt)
         }
     }
 
     /// Closes the connection to free its descriptor. HTTP/2 clients get a GOAWAY, so they know that no call was lost.
-    func giveWay() {
+    func evict() {
         if case .http2(let session) = wire {
             session.goAway(HTTP2ErrorCode.noError)
             flush()
@@ -87,7 +87,7 @@ extension ServerConnection {
     }
 }
 
-extension GRPCServer.Limits {
+extension HTTPServer.Limits {
     /// How long a message or body may take to arrive, given how much of it is here.
     func arrivalTime(_ bytes: Int) -> UInt64 { arrivalTimeout + UInt64(bytes >> 14) * 1_000_000_000 }
 }

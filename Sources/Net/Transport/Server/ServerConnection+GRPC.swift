@@ -11,14 +11,14 @@ private let routeUnanswerable: Int32 = -1
 private let routeHTTP: Int32 = -2
 
 /// The objects that a stream needs while a streaming or observed call lives. A plain unary call needs none.
-final class CallObjects {
+final class CallHandlers {
     var handler: (any StreamHandler)?
     var observer: (any CallObserver)?
-    var source: (any AnswerSource)?
+    var source: (any ResponseSource)?
 }
 
 extension ServerStream {
-    var objects: CallObjects? { object.map { unsafe unsafeDowncast($0, to: CallObjects.self) } }
+    var objects: CallHandlers? { object.map { unsafe unsafeDowncast($0, to: CallHandlers.self) } }
 }
 
 extension ServerConnection: ServerSessionOwner {
@@ -56,7 +56,7 @@ extension ServerConnection: ServerSessionOwner {
         guard isPost else {
             return finish(call(slot, session), GRPCStatus(.internal, "the method of a gRPC call must be POST"))
         }
-        if hasTimeout, !takeTimeout(slot, session) { return }
+        if hasTimeout, !parseTimeout(slot, session) { return }
         if case .stream(let open) = server.router.handlers[Int(route)].handler {
             let call = call(slot, session)
             let deadline = session.withStream(slot) { stream in
@@ -64,7 +64,7 @@ extension ServerConnection: ServerSessionOwner {
                 stream.tag = 1
                 return stream.deadline
             }
-            let handler = open(CallContext(call: call, deadline: deadline, source: .near(self)))
+            let handler = open(CallContext(call: call, deadline: deadline, source: .local(self)))
             if session.isCurrent(slot, call.serial), session.withStream(slot, { $0.trailers == nil }) {
                 objects(slot, session).handler = handler
             }
@@ -72,7 +72,7 @@ extension ServerConnection: ServerSessionOwner {
     }
 
     /// Parses grpc-timeout. Returns false, after failing the call, if the header is malformed.
-    private func takeTimeout(_ slot: Int, _ session: ServerSession) -> Bool {
+    private func parseTimeout(_ slot: Int, _ session: ServerSession) -> Bool {
         guard let timeout = session.withStream(slot, { GRPCTimeout.parse($0.timeout) }) else {
             let text = session.withStream(slot) { String(decoding: $0.timeout, as: UTF8.self) }
             finish(call(slot, session), GRPCTimeout.malformed(text))
@@ -88,8 +88,8 @@ extension ServerConnection: ServerSessionOwner {
     func requestBody(_ slot: Int, _ bytes: RawSpan) {
         guard let session else { return }
         session.consume(slot, bytes.byteCount)
-        let (route, isAnswered) = session.withStream(slot) { ($0.route, $0.trailers != nil) }
-        if isAnswered { return }
+        let (route, needsResponse) = session.withStream(slot) { ($0.route, $0.trailers != nil) }
+        if needsResponse { return }
         if route == routeHTTP { return gatherHTTP(slot, session, bytes) }
         guard route >= 0 else { return }
         messages(slot, session, route, bytes)
@@ -101,8 +101,8 @@ extension ServerConnection: ServerSessionOwner {
         let serial = session.withStream(slot) { $0.serial }
         var at = 0
         while at < bytes.byteCount && session.isCurrent(slot, serial) {
-            let (gathered, isAnswered) = session.withStream(slot) { ($0.inbound.count, $0.trailers != nil) }
-            if isAnswered { return }
+            let (gathered, needsResponse) = session.withStream(slot) { ($0.inbound.count, $0.trailers != nil) }
+            if needsResponse { return }
             if gathered == 0 && bytes.byteCount - at >= GRPCFraming.headerSize {
                 let length = messageLength(bytes, at)
                 guard accepts(slot, session, flag: bytes[byte: at], length: length) else { return }
@@ -149,7 +149,7 @@ extension ServerConnection: ServerSessionOwner {
         }
         server.release(whole.count, of: self)
         if session.withStream(slot, { $0.keepsWindow }) {
-            session.settle(slot)
+            session.releaseWindow(slot)
             endLarge(slot, session)
         }
         let route = session.withStream(slot) { $0.route }
@@ -203,7 +203,7 @@ extension ServerConnection: ServerSessionOwner {
             }
             guard !again else { return }  // a second message on a unary call
             let call = Call(connection: index, slot: Int32(slot), serial: serial)
-            handler(CallContext(call: call, deadline: deadline, source: .near(self)), message)
+            handler(CallContext(call: call, deadline: deadline, source: .local(self)), message)
         case .stream:
             server.callCounts[Int(route)].streamReceived &+= 1
             session.withStream(slot) { $0.objects?.handler }?.message(message)
@@ -212,10 +212,10 @@ extension ServerConnection: ServerSessionOwner {
 
     func requestEnded(_ slot: Int) {
         guard let session else { return }
-        let (route, tag, isAnswered, cut) = session.withStream(slot) {
+        let (route, tag, needsResponse, cut) = session.withStream(slot) {
             ($0.route, $0.tag, $0.trailers != nil, !$0.inbound.isEmpty)
         }
-        if isAnswered { return }
+        if needsResponse { return }
         if route == routeHTTP { return deliverHTTP(slot, session) }
         guard route >= 0 else { return }
         if cut { return refuse(slot, session, GRPCDeframer.truncated) }
@@ -228,12 +228,12 @@ extension ServerConnection: ServerSessionOwner {
 
     func streamClosed(_ slot: Int, errorCode: UInt32) {
         guard let session else { return }
-        let (isAnswered, held, route, isLarge) = session.withStream(slot) {
+        let (needsResponse, held, route, isLarge) = session.withStream(slot) {
             ($0.trailers != nil, $0.inbound.count, $0.route, $0.keepsWindow)
         }
         if held > 0 { server.release(held, of: self) }
         if isLarge { endLarge(slot, session) }
-        if !isAnswered || route == routeHTTP { abandon(slot, session) }
+        if !needsResponse || route == routeHTTP { abandon(slot, session) }
     }
 
     /// Called when the connection is gone.
@@ -246,12 +246,12 @@ extension ServerConnection: ServerSessionOwner {
 
     private func abandon(_ slot: Int, _ session: ServerSession) {
         let call = call(slot, session)
-        let (route, objects, isAnswered) = session.withStream(slot) { stream in
-            let isAnswered = stream.trailers != nil
+        let (route, objects, needsResponse) = session.withStream(slot) { stream in
+            let needsResponse = stream.trailers != nil
             stream.trailers = ServerStream.Trailers.none
-            return (stream.route, stream.objects, isAnswered)
+            return (stream.route, stream.objects, needsResponse)
         }
-        if isAnswered { return }
+        if needsResponse { return }
         server.relay?.ended(call)
         if route >= 0 {
             server.observeFailure?(route, .cancelled)
@@ -266,21 +266,21 @@ extension ServerConnection: ServerSessionOwner {
         observer?.cancelled(call)
     }
 
-    func roomAvailable(_ slot: Int) {
-        if let relay = server.relay, let session { return relay.roomAvailable(call(slot, session)) }
+    func canSendMore(_ slot: Int) {
+        if let relay = server.relay, let session { return relay.canSendMore(call(slot, session)) }
         guard let objects = session?.withStream(slot, { $0.objects }) else { return }
         objects.handler?.writable()
-        objects.source?.roomAvailable()
+        objects.source?.canSendMore()
     }
 
     func pingReceived() { if let session { notePing(session) } }
 
     func pingAcknowledged() {}
 
-    func objects(_ slot: Int, _ session: ServerSession) -> CallObjects {
+    func objects(_ slot: Int, _ session: ServerSession) -> CallHandlers {
         session.withStream(slot) { stream in
             if let objects = stream.objects { return objects }
-            let objects = CallObjects()
+            let objects = CallHandlers()
             stream.object = objects
             return objects
         }
@@ -295,7 +295,7 @@ extension ServerConnection: ServerSessionOwner {
     }
 
     func notifyWritable(_ call: Call) {
-        session?.askForRoom(Int(call.slot))
+        session?.requestWritable(Int(call.slot))
         server.markDirty(self)
     }
 
@@ -319,13 +319,13 @@ extension ServerConnection: ServerSessionOwner {
             GRPCFraming.setLength(headerAt: start, in: &stream.outbound)
             server.sentBytes &+= UInt64(stream.outbound.count - start - GRPCFraming.headerSize)
             let queued = stream.queuedBytes
-            if queued > server.limits.highWater { stream.wantsRoom = true }
+            if queued > server.limits.highWater { stream.wantsWritable = true }
             if stream.route >= 0 { server.callCounts[Int(stream.route)].streamSent &+= 1 }
             return (false, queued)
         }
         if isOver { return queued }
         session.respondGRPC(slot)
-        forgivePings()
+        resetPingStrikes()
         server.markDirty(self)
         return queued
     }
@@ -358,7 +358,7 @@ extension ServerConnection: ServerSessionOwner {
             server.countSuccess(route)
             server.noteEnd(route, call.serial)
         }
-        forgivePings()
+        resetPingStrikes()
         server.markDirty(self)
     }
 
@@ -418,7 +418,7 @@ extension ServerConnection: ServerSessionOwner {
         objects?.handler = nil
         objects?.observer = nil
         objects?.source = nil
-        forgivePings()
+        resetPingStrikes()
         server.markDirty(self)
     }
 
@@ -447,7 +447,7 @@ extension ServerConnection: ServerSessionOwner {
             }
             // Part of the message has been sent. A status now would make the response appear truncated to the client.
             if isUnderWay && objects?.handler == nil {
-                let end = deadline + server.limits.lateAnswerTimeout
+                let end = deadline + server.limits.lateResponseTimeout
                 if end > now {
                     next = min(next, end)
                     continue
@@ -531,9 +531,9 @@ extension ServerConnection: ServerSessionOwner {
         server.markDirty(self)
     }
 
-    func startPieces(_ call: Call, status: Int, headers: [(name: String, value: String)]) {
+    func startChunks(_ call: Call, status: Int, headers: [(name: String, value: String)]) {
         switch wire {
-        case .http1(let exchange): exchange.startPieces(call, status: status, headers: headers)
+        case .http1(let exchange): exchange.startChunks(call, status: status, headers: headers)
         case .http2(let session):
             guard session.isCurrent(Int(call.slot), call.serial) else { return }
             session.respond(Int(call.slot), head: .fields([(":status", String(status)), ("date", server.date)] + lowerCased(headers)))
@@ -549,13 +549,13 @@ extension ServerConnection: ServerSessionOwner {
 
     func startEndless(_ call: Call, status: Int, headers: [(name: String, value: String)]) {
         guard case .http1(let exchange) = wire else { return }
-        exchange.startPieces(call, status: status, headers: headers)
+        exchange.startChunks(call, status: status, headers: headers)
         exchange.endsWithInput = true
         server.markDirty(self)
     }
 
-    func sendPiece(_ call: Call, _ make: (inout [UInt8]) -> Void) -> Int? {
-        guard case .http1(let exchange) = wire, let count = exchange.sendPiece(call, make) else { return nil }
+    func sendChunk(_ call: Call, _ make: (inout [UInt8]) -> Void) -> Int? {
+        guard case .http1(let exchange) = wire, let count = exchange.sendChunk(call, make) else { return nil }
         server.markDirty(self)
         return count + backlogBytes
     }
@@ -584,10 +584,10 @@ extension ServerConnection: ServerSessionOwner {
         server.markDirty(self)
     }
 
-    func sendPiece(_ call: Call, _ bytes: [UInt8]) -> Int? {
+    func sendChunk(_ call: Call, _ bytes: [UInt8]) -> Int? {
         defer { server.markDirty(self) }
         switch wire {
-        case .http1(let exchange): return exchange.sendPiece(call, bytes)
+        case .http1(let exchange): return exchange.sendChunk(call, bytes)
         case .http2(let session):
             let slot = Int(call.slot)
             guard session.isCurrent(slot, call.serial) else { return nil }
@@ -603,9 +603,9 @@ extension ServerConnection: ServerSessionOwner {
         }
     }
 
-    func endPieces(_ call: Call) {
+    func endChunks(_ call: Call) {
         switch wire {
-        case .http1(let exchange): exchange.endPieces(call)
+        case .http1(let exchange): exchange.endChunks(call)
         case .http2(let session):
             guard session.isCurrent(Int(call.slot), call.serial) else { return }
             session.withStream(Int(call.slot)) { stream in

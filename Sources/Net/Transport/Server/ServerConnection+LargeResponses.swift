@@ -1,31 +1,31 @@
 // Streams a response that is too large to build at once. Its first part waits in the stream's queue until the total length is known. It is
 // then sent, and the source supplies the next chunk whenever the queue runs short:
 //
-//     replyOrFail -> false    announceRest(bytes)    appendRest, appendRest, ... appendRest(isLast)
+//     replyOrFail -> false    setRemainingLength(bytes)    appendRemainder, appendRemainder, ... appendRemainder(isLast)
 //
 // The messages of a stream can be sent in the same way. Until one is complete, no other may begin:
 //
-//     begin(rest: bytes)    writable -> sendRest    writable -> sendRest ...
+//     begin(rest: bytes)    writable -> sendRemainder    writable -> sendRemainder ...
 
 import GRPC
 import HTTP2
 import Primitives
 
 /// Produces the remainder of a large response. `cancelled` is called if the call ends before the response is complete.
-package protocol AnswerSource: CallObserver {
-    /// Called when the queue is short, so that `appendRest` may be called now or later.
-    func roomAvailable()
+package protocol ResponseSource: CallObserver {
+    /// Called when the queue is short, so that `appendRemainder` may be called now or later.
+    func canSendMore()
 }
 
 extension ServerConnection {
-    func follow(_ call: Call, _ source: any AnswerSource) {
+    func setResponseSource(_ call: Call, _ source: any ResponseSource) {
         guard let session else { return }
         let objects = objects(Int(call.slot), session)
         objects.observer = source
         objects.source = source
     }
 
-    func announceRest(_ call: Call, bytes: Int) {
+    func setRemainingLength(_ call: Call, bytes: Int) {
         guard let session else { return }
         let slot = Int(call.slot)
         let isOver = session.withStream(slot) { stream in
@@ -37,11 +37,11 @@ extension ServerConnection {
         }
         if isOver { return }
         session.respondGRPC(slot)
-        session.askForRoom(slot)
+        session.requestWritable(slot)
         server.markDirty(self)
     }
 
-    func appendRest(_ call: Call, _ make: (inout [UInt8]) throws(GRPCStatus) -> Bool) throws(GRPCStatus) {
+    func appendRemainder(_ call: Call, _ make: (inout [UInt8]) throws(GRPCStatus) -> Bool) throws(GRPCStatus) {
         guard let session else { return }
         let slot = Int(call.slot)
         var failure: GRPCStatus?
@@ -62,11 +62,11 @@ extension ServerConnection {
         if isOver { return }
         if isLast { return succeeded(call, session, route) }
         session.respondGRPC(slot)
-        session.askForRoom(slot)
+        session.requestWritable(slot)
         server.markDirty(self)
     }
 
-    func begin(_ call: Call, rest: Int, _ encode: (inout [UInt8]) -> Void) {
+    func beginMessage(_ call: Call, rest: Int, _ encode: (inout [UInt8]) -> Void) {
         sendPart(call) { stream in
             let start = GRPCFraming.reserveHeader(in: &stream.outbound)
             encode(&stream.outbound)
@@ -77,7 +77,7 @@ extension ServerConnection {
         }
     }
 
-    func sendRest(_ call: Call, _ part: RawSpan) { sendPart(call) { $0.outbound.append(part) } }
+    func sendRemainder(_ call: Call, _ part: RawSpan) { sendPart(call) { $0.outbound.append(part) } }
 
     private func sendPart(_ call: Call, _ append: (inout ServerStream) -> Void) {
         guard let session else { return }
@@ -90,26 +90,28 @@ extension ServerConnection {
         }
         if isOver { return }
         session.respondGRPC(slot)
-        session.askForRoom(slot)
-        forgivePings()
+        session.requestWritable(slot)
+        resetPingStrikes()
         server.markDirty(self)
     }
 }
 
-extension GRPCServer {
+extension HTTPServer {
     /// Sets the source for the remainder of a response that `replyOrFail` has started.
-    package func follow(_ call: Call, _ source: any AnswerSource) { carrier(call)?.follow(call, source) }
+    package func setResponseSource(_ call: Call, _ source: any ResponseSource) { carrier(call)?.setResponseSource(call, source) }
 
     /// Supplies the length of the remainder, which lets the first part of the response be sent.
-    package func announceRest(_ call: Call, bytes: Int) { carrier(call)?.announceRest(call, bytes: bytes) }
+    package func setRemainingLength(_ call: Call, bytes: Int) { carrier(call)?.setRemainingLength(call, bytes: bytes) }
 
     /// Sends the next chunk. `make` returns true for the last one. If it throws, the error is rethrown and the call stays open.
-    package func appendRest(_ call: Call, _ make: (inout [UInt8]) throws(GRPCStatus) -> Bool) throws(GRPCStatus) {
-        try carrier(call)?.appendRest(call, make)
+    package func appendRemainder(_ call: Call, _ make: (inout [UInt8]) throws(GRPCStatus) -> Bool) throws(GRPCStatus) {
+        try carrier(call)?.appendRemainder(call, make)
     }
 
-    /// Sends the first part of a stream message. `rest` more bytes must follow through `sendRest`.
-    package func begin(_ call: Call, rest: Int, _ encode: (inout [UInt8]) -> Void) { carrier(call)?.begin(call, rest: rest, encode) }
+    /// Sends the first part of a stream message. `rest` more bytes must follow through `sendRemainder`.
+    package func beginMessage(_ call: Call, rest: Int, _ encode: (inout [UInt8]) -> Void) {
+        carrier(call)?.beginMessage(call, rest: rest, encode)
+    }
 
-    package func sendRest(_ call: Call, _ part: RawSpan) { carrier(call)?.sendRest(call, part) }
+    package func sendRemainder(_ call: Call, _ part: RawSpan) { carrier(call)?.sendRemainder(call, part) }
 }

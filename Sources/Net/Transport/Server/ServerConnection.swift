@@ -12,7 +12,7 @@ import HTTP2
 import Linux
 import Primitives
 
-final class ServerConnection: SocketOwner, CallCarrier {
+final class ServerConnection: SocketOwner, CallConnection {
     enum Wire {
         /// No bytes have arrived yet.
         case unknown
@@ -21,8 +21,8 @@ final class ServerConnection: SocketOwner, CallCarrier {
     }
 
     // The server outlives its connections, because it closes them first.
-    private unowned(unsafe) var owner: GRPCServer
-    var server: GRPCServer { unsafe owner }
+    private unowned(unsafe) var owner: HTTPServer
+    var server: HTTPServer { unsafe owner }
     /// Queued output above this size is sent before the end of the loop iteration.
     private static let queuedSoonMax = 128 << 10
 
@@ -40,15 +40,15 @@ final class ServerConnection: SocketOwner, CallCarrier {
     /// Everything was sent, and the socket closes when the peer has read it.
     private var isEnding = false
     /// Called once TLS is established. Incoming data waits for its decision.
-    var admission: GRPCServer.Admission?
+    var admission: HTTPServer.Admission?
     private var isHeld = false
     private var heldBytes: [UInt8] = []
-    /// Requests that were read but deferred, because the connection has used up its time slice (`TurnShares`).
+    /// Requests that were read but deferred, because the connection has used up its time slice (`FairScheduler`).
     private var postponed: (bytes: [UInt8], start: Int) = ([], 0)
     private var share: (turn: UInt64, began: UInt64) = (0, 0)
-    private var waitsForShare = false
+    private var waitsForSlice = false
     /// On an I/O thread: the bytes of this connection's events that the main server has not processed yet.
-    var newsAhead = 0
+    var pendingEventBytes = 0
     /// The method of the last call, for reporting what exceeded the time slice.
     var lastRoute: Int32 = -1
     /// The ID of this connection in the server's `CertificateObserver`.
@@ -56,7 +56,7 @@ final class ServerConnection: SocketOwner, CallCarrier {
     /// The size of incomplete messages and bodies, and the arrival time of the oldest as of the last check.
     var unfinishedBytes = 0
     var unfinishedSince = UInt64.max
-    var largeMessages = LargeMessages()
+    var largeMessages = LargeMessageLimiter()
     /// The response bytes that the peer has not read, as of the last write.
     var unsentBytes = 0
     let openedAt: UInt64
@@ -64,8 +64,8 @@ final class ServerConnection: SocketOwner, CallCarrier {
     private var pingSentAt: UInt64 = 0
     private var lastPing: UInt64 = 0
     private var pingStrikes = 0
-    /// The session's `turnsTaken` at the last ping.
-    private var turnsAtPing: UInt64 = 0
+    /// The session's `sendCount` at the last ping.
+    private var sendCountAtPing: UInt64 = 0
 
     /// The serial number of the last request. Each connection has its own range, so a `Call` that outlives its connection never matches a
     /// call of the next connection with the same index.
@@ -85,7 +85,7 @@ final class ServerConnection: SocketOwner, CallCarrier {
         return transferred &- transferredBefore
     }
 
-    init(server: GRPCServer, index: Int32, _ accepted: AcceptedSocket) {
+    init(server: HTTPServer, index: Int32, _ accepted: AcceptedSocket) {
         unsafe owner = server
         self.index = index
         serial = server.nextSerials()
@@ -99,20 +99,20 @@ final class ServerConnection: SocketOwner, CallCarrier {
 
     func start() throws(SystemError) { try socket.start(self) }
 
-    /// Detaches the socket from this loop (`MovingConnection`). Returns nil if an operation in progress prevents the move.
-    func leave(_ distant: DistantConnection) -> AcceptedSocket? {
+    /// Detaches the socket from this loop (`ConnectionMigration`). Returns nil if an operation in progress prevents the move.
+    func detach(_ distant: ConnectionProxy) -> AcceptedSocket? {
         guard !isClosed, !isEnding, !closesAfterFlush, !isHeld, !isDirty, let released = socket.release() else { return nil }
         distant.certificateNumber = certificateNumber.take()
         distant.transferred = (transferred, transferredBefore)
         return released
     }
 
-    func join(_ server: GRPCServer, _ released: AcceptedSocket) {
+    func attach(_ server: HTTPServer, _ released: AcceptedSocket) {
         unsafe owner = server
         socket = ServerSocket(released, number: index, loop: server.loop, input: server.input)
         do throws(SystemError) { try start() } catch { return close() }
         server.noteDeadline(expireDeadlines(server.loop.now))
-        (share, waitsForShare) = ((0, 0), false)
+        (share, waitsForSlice) = ((0, 0), false)
         readAgain()
     }
 
@@ -123,7 +123,7 @@ final class ServerConnection: SocketOwner, CallCarrier {
     // MARK: The socket
 
     func mayRead() -> Bool {
-        guard hasEnough else { return true }
+        guard shouldPauseReading else { return true }
         // The next flush removes the read interest.
         server.markDirty(self)
         return false
@@ -136,9 +136,9 @@ final class ServerConnection: SocketOwner, CallCarrier {
         if isHeld { heldBytes.append(bytes) } else { deliver(bytes) }
     }
 
-    func roomAvailable() { if !isClosed { server.markDirty(self) } }
+    func canSendMore() { if !isClosed { server.markDirty(self) } }
 
-    func happened(_ event: SocketEvent) {
+    func handleSocketEvent(_ event: SocketEvent) {
         if isClosed { return }
         server.markDirty(self)
         switch event {
@@ -165,7 +165,7 @@ final class ServerConnection: SocketOwner, CallCarrier {
         }
     }
 
-    private func secured(_ other: SecuredPeer) {
+    private func secured(_ other: TLSHandshakeResult) {
         peer.commonName = other.commonName
         peer.issuer = other.issuer
         peer.isHost = other.isHost
@@ -173,10 +173,10 @@ final class ServerConnection: SocketOwner, CallCarrier {
             certificateNumber = observer.began(certificate, from: peer.address)
         }
         if other.applicationProtocol == "h2" { startHTTP2() }
-        if let admission { ask(admission) }
+        if let admission { requestAdmission(admission) }
     }
 
-    private func ask(_ admission: GRPCServer.Admission) {
+    private func requestAdmission(_ admission: HTTPServer.Admission) {
         isHeld = true
         self.admission = nil
         admission(peer) { [weak self] isAdmitted in
@@ -205,40 +205,40 @@ final class ServerConnection: SocketOwner, CallCarrier {
     /// Feeds requests to the session. Large responses are flushed before the next request is read, while they are still in the CPU cache
     /// and so that their memory can be reused. Returns the offset at which to resume in a later iteration; nil if nothing is left.
     private func deliver(_ bytes: RawSpan, from start: Int, to session: ServerSession) -> Int? {
-        if share.turn != server.loop.turns { share = (server.loop.turns, Clock.monotonic()) }
+        if share.turn != server.loop.iterations { share = (server.loop.iterations, Clock.monotonic()) }
         var at = start
         while !isClosed && !isEnding {
             // The socket is full, so everything has to wait anyway.
             let queuedMax = socket.waitingBytes > 0 ? .max : ServerConnection.queuedSoonMax
-            at = session.receive(bytes, from: at, untilQueued: queuedMax, stepsMax: 3 * TurnShares.callsUntimed)
+            at = session.receive(bytes, from: at, untilQueued: queuedMax, stepsMax: 3 * FairScheduler.callsPerClockRead)
             if at < bytes.byteCount && session.queuedBytes > queuedMax { flush() }
             let took = Clock.monotonic() &- share.began
-            if took > TurnShares.share { server.noteShareTaken(by: peer, lastRoute, took) }
+            if took > FairScheduler.timeSlice { server.reportSliceExceeded(by: peer, lastRoute, took) }
             if at == bytes.byteCount { break }
-            if took > TurnShares.share || isTooFarAhead { return at }
+            if took > FairScheduler.timeSlice || needsBackpressure { return at }
         }
         if session.isFinished { closesAfterFlush = true }
         return nil
     }
 
     private var hasPostponed: Bool { !postponed.bytes.isEmpty }
-    private var isTooFarAhead: Bool { server.relay?.isTooFarAhead(self) ?? false }
+    private var needsBackpressure: Bool { server.relay?.needsBackpressure(self) ?? false }
 
     /// Called when the condition that paused reading may have cleared.
     func readAgain() {
         server.markDirty(self)
-        if hasPostponed && !waitsForShare { server.shares.add(index) }
-        waitsForShare = hasPostponed
+        if hasPostponed && !waitsForSlice { server.scheduler.add(index) }
+        waitsForSlice = hasPostponed
     }
 
     /// Processes deferred requests for one time slice. Returns true if more remain.
-    func goOn() -> Bool {
-        waitsForShare = false
-        guard hasPostponed, !isTooFarAhead, let session else { return false }
+    func processDeferred() -> Bool {
+        waitsForSlice = false
+        guard hasPostponed, !needsBackpressure, let session else { return false }
         server.markDirty(self)
         let bytes = postponed.bytes
         postponed = deliver(bytes.rawSpan, from: postponed.start, to: session).map { (bytes, $0) } ?? ([], 0)
-        waitsForShare = hasPostponed
+        waitsForSlice = hasPostponed
         return hasPostponed
     }
 
@@ -266,7 +266,7 @@ final class ServerConnection: SocketOwner, CallCarrier {
         limits.maxConcurrentStreams = server.limits.maxConcurrentStreams
         limits.metadataRead = server.limits.metadataRead
         let session = ServerSession(
-            owner: self, limits: limits, firstSerial: serial + 1, spares: server.spares, streamRoom: server.streamRoom)
+            owner: self, limits: limits, firstSerial: serial + 1, spares: server.spares, streamBudget: server.streamBudget)
         wire = .http2(session)
         if server.isDraining { session.goAway(0) }
     }
@@ -295,7 +295,7 @@ final class ServerConnection: SocketOwner, CallCarrier {
                 output.removeAll(keepingCapacity: true)
                 swap(&output, &exchange.output)
                 if !socket.write(output.rawSpan) { break }
-                exchange.goOn()
+                exchange.resumeParsing()
             }
             // Keep the buffer for the next iteration, unless it is large or the next response has already started.
             if exchange.output.isEmpty && output.capacity <= 1 << 20 {
@@ -317,7 +317,7 @@ final class ServerConnection: SocketOwner, CallCarrier {
             if isClosed { return }
         }
         let hasMuch = waiting > 0 && waiting + protocolQueue > server.limits.backlogMax
-        socket.read(!closesAfterFlush && !hasMuch && !hasEnough && !isHeld)
+        socket.read(!closesAfterFlush && !hasMuch && !shouldPauseReading && !isHeld)
     }
 
     // MARK: Closing
@@ -376,7 +376,7 @@ final class ServerConnection: SocketOwner, CallCarrier {
         case .unknown:
             if now > openedAt + limits.headTimeout { close() }
         case .http1(let exchange):
-            if exchange.isLate(now, lastRead: lastRead) { return close() }
+            if exchange.hasTimedOut(now, lastRead: lastRead) { return close() }
             if limits.idleTimeout > 0, exchange.isIdle, now > lastRead + limits.idleTimeout { close() }
         case .http2(let session):
             if now > lastRead + 10_000_000_000 { session.shrink() }
@@ -396,9 +396,9 @@ final class ServerConnection: SocketOwner, CallCarrier {
 
     func notePing(_ session: ServerSession) {
         // A client that receives a large response pings often to estimate the bandwidth. That is allowed.
-        if session.turnsTaken != turnsAtPing {
-            turnsAtPing = session.turnsTaken
-            forgivePings()
+        if session.sendCount != sendCountAtPing {
+            sendCountAtPing = session.sendCount
+            resetPingStrikes()
         }
         let now = server.loop.now
         // Without an open call there is nothing to keep alive. Like other gRPC servers, this one then allows a ping every two
@@ -415,14 +415,14 @@ final class ServerConnection: SocketOwner, CallCarrier {
     }
 
     /// Called when data is sent. This shows that the connection is in use, so pings are allowed again.
-    func forgivePings() {
+    func resetPingStrikes() {
         pingStrikes = 0
         lastPing = 0
     }
 
     /// Whether reading should pause, because more input could not be processed yet.
-    private var hasEnough: Bool {
-        if case .http1(let exchange) = wire { exchange.isFull } else { hasPostponed || isTooFarAhead }
+    private var shouldPauseReading: Bool {
+        if case .http1(let exchange) = wire { exchange.isFull } else { hasPostponed || needsBackpressure }
     }
 
     /// The number of bytes that wait inside the protocol.
@@ -443,7 +443,7 @@ final class ServerConnection: SocketOwner, CallCarrier {
     }
 
     /// Restarts the read timeout after a pause on this side, so that the peer is not blamed for it.
-    func forgiveSilence() { lastRead = server.loop.now }
+    func restartReadTimeout() { lastRead = server.loop.now }
 
     func nextSerial() -> UInt64 {
         serial += 1

@@ -19,21 +19,22 @@ package final class Listener: EventHandler {
     /// Closes other connections to free a descriptor for a new one from this address. Returns false if none can be closed.
     private let makeRoom: (SocketAddress?) -> Bool
     /// Connections with descriptors from this number on are refused.
-    private let line: Int32
+    private let descriptorLimit: Int32
     private var registration: EventLoop.Registration?
     private var lastReport: UInt64 = 0
 
     /// `accepted` takes over each new descriptor. `paused`: connections wait in the kernel until `resume` is called.
     package init(
         _ address: SocketAddress, loop: EventLoop, options: Socket.ListenOptions = Socket.ListenOptions(),
-        paused: Bool = false, share: DescriptorLimit.Share = .strangers, makeRoom: @escaping (SocketAddress?) -> Bool = { _ in false },
+        paused: Bool = false, share: DescriptorLimit.ConnectionKind = .clients,
+        makeRoom: @escaping (SocketAddress?) -> Bool = { _ in false },
         report: @escaping (String) -> Void = { _ in }, accepted: @escaping (Int32) -> Void
     ) throws(SystemError) {
         self.loop = loop
         self.accepted = accepted
         self.report = report
         self.makeRoom = makeRoom
-        line = DescriptorLimit.line(share)
+        descriptorLimit = DescriptorLimit.threshold(share)
         descriptor = try Socket.listen(address, options)
         self.address = Socket.local(descriptor) ?? address
         registration = try loop.register(descriptor, self)
@@ -55,19 +56,19 @@ package final class Listener: EventHandler {
 
     package func ready(readable: Bool, writable: Bool) {
         var refused: Set<String> = []
-        defer { if !refused.isEmpty { rest() } }
+        defer { if !refused.isEmpty { pauseAccepting() } }
         for _ in 0..<Self.acceptedMax {
             let connection = covey_accept(descriptor)
             if connection >= 0 {
                 // Other connections may wait behind a refused one.
-                if let kept = belowLine(connection, &refused) { accepted(kept) }
+                if let kept = keepBelowLimit(connection, &refused) { accepted(kept) }
                 continue
             }
             switch errno {
             // All descriptors of the process or the machine are in use. Ending a connection now lets the next one in.
             case EMFILE, ENFILE, ENOBUFS, ENOMEM:
                 _ = makeRoom(nil)
-                return rest()
+                return pauseAccepting()
             case EINTR, ECONNABORTED: continue
             default: return
             }
@@ -75,25 +76,25 @@ package final class Listener: EventHandler {
     }
 
     /// Returns a descriptor below the limit for the connection. If there is none, closes the connection and returns nil.
-    private func belowLine(_ connection: Int32, _ refused: inout Set<String>) -> Int32? {
-        if connection < line { return connection }
+    private func keepBelowLimit(_ connection: Int32, _ refused: inout Set<String>) -> Int32? {
+        if connection < descriptorLimit { return connection }
         defer { close(connection) }
         let peer = Socket.peer(connection)
         let host = peer?.host ?? ""
         if !refused.contains(host) && makeRoom(peer) {
             let lower = fcntl(connection, F_DUPFD_CLOEXEC, 0)
-            if lower >= 0 && lower < line { return lower }
+            if lower >= 0 && lower < descriptorLimit { return lower }
             if lower >= 0 { close(lower) }
         }
         refused.insert(host)
         return nil
     }
 
-    private func rest() {
+    private func pauseAccepting() {
         if lastReport == 0 || loop.now > lastReport + 10_000_000_000 {
             lastReport = loop.now
             report(
-                "connections to \(address) are refused: all \(line) file descriptors for them are in use; "
+                "connections to \(address) are refused: all \(descriptorLimit) file descriptors for them are in use; "
                     + "raise the limit (LimitNOFILE=), or find the client that holds so many connections")
         }
         guard let registration else { return }

@@ -36,7 +36,7 @@ final class ServerSocket: EventHandler {
     /// kernel would send a reset, which can overtake the last bytes, for example an error page.
     private var lingersUntil: UInt64 = 0
     /// A handshake thread currently owns `tls`. Incoming data stays in the socket meanwhile.
-    private var isShakingHands = false
+    private var isHandshakeOffloaded = false
     private var hasBegunHandshake = false
     /// The owner has been notified that the peer's CA is no longer trusted.
     private var isDistrusted = false
@@ -60,14 +60,14 @@ final class ServerSocket: EventHandler {
 
     func ready(readable: Bool, writable: Bool) {
         // Read interest is off, so this event is a hang-up. It would be reported repeatedly until the handshake step runs.
-        if isShakingHands && readable { return tell(.gone) }
+        if isHandshakeOffloaded && readable { return notifyOwner(.gone) }
         // No read will report the hang-up, and no response can reach the peer: release the connection now.
-        if readable, readsPaused || inputEnded, !isClosed, Socket.hasHungUp(descriptor) { return tell(.gone) }
-        if writable { owner?.roomAvailable() }
+        if readable, readsPaused || inputEnded, !isClosed, Socket.hasHungUp(descriptor) { return notifyOwner(.gone) }
+        if writable { owner?.canSendMore() }
         guard readable else { return }
         var turns = 0
         // Polling is level-triggered: unread data is reported again after other connections have been served.
-        while turns < 4 && !isClosed && !readsPaused && !inputEnded && !isShakingHands {
+        while turns < 4 && !isClosed && !readsPaused && !inputEnded && !isHandshakeOffloaded {
             // While the socket lingers, input is read and discarded.
             if lingersUntil == 0, owner?.mayRead() != true { break }
             turns += 1
@@ -81,7 +81,7 @@ final class ServerSocket: EventHandler {
             } else if errno == EINTR {
                 continue
             } else {
-                if errno != EAGAIN { owner?.happened(.gone) }
+                if errno != EAGAIN { owner?.handleSocketEvent(.gone) }
                 break
             }
         }
@@ -89,9 +89,9 @@ final class ServerSocket: EventHandler {
 
     private func endOfInput() {
         // Everything was sent and read. An open socket would be reported as readable again and again.
-        if lingersUntil != 0 { return tell(.gone) }
+        if lingersUntil != 0 { return notifyOwner(.gone) }
         inputEnded = true
-        tell(.inputEnded)
+        notifyOwner(.inputEnded)
     }
 
     private func received(_ count: Int) {
@@ -105,7 +105,7 @@ final class ServerSocket: EventHandler {
             // This byte begins a TLS handshake. No HTTP request begins with it.
             if span[byte: 0] != 0x16 {
                 tls = nil
-                tell(.cleartext)
+                notifyOwner(.cleartext)
             }
         }
         if let tls { decrypt(span, tls) } else { owner?.received(span) }
@@ -113,16 +113,16 @@ final class ServerSocket: EventHandler {
 
     private func decrypt(_ bytes: RawSpan, _ tls: any TransportSecurity) {
         let wasEstablished = tls.isEstablished
-        if !wasEstablished, let handshakes = Handshakes.shared {
-            isShakingHands = true
+        if !wasEstablished, let handshakes = TLSHandshakePool.shared {
+            isHandshakeOffloaded = true
             updateInterest()
             defer { hasBegunHandshake = true }
-            return handshakes.run(Handshakes.Step(self, tls, [UInt8](bytes), isFirst: !hasBegunHandshake), loop.mailbox)
+            return handshakes.run(TLSHandshakePool.Step(self, tls, [UInt8](bytes), isFirst: !hasBegunHandshake), loop.mailbox)
         }
         var plain: [UInt8] = []
-        let goesOn = tls.receive(bytes, plain: &plain, cipher: &backlog)
-        let peer = !wasEstablished && tls.isEstablished ? SecuredPeer(tls) : nil
-        took(plain, tls, wasEstablished: wasEstablished, peer, goesOn: goesOn)
+        let shouldContinue = tls.receive(bytes, plain: &plain, cipher: &backlog)
+        let peer = !wasEstablished && tls.isEstablished ? TLSHandshakeResult(tls) : nil
+        deliverDecrypted(plain, tls, wasEstablished: wasEstablished, peer, shouldContinue: shouldContinue)
     }
 
     /// Whether the peer has closed its side and everything before that was read. May be called from any thread.
@@ -132,39 +132,41 @@ final class ServerSocket: EventHandler {
     }
 
     /// Called on the loop when a handshake step has completed.
-    func tookStep(_ step: Handshakes.Step) {
-        isShakingHands = false
+    func finishHandshakeStep(_ step: TLSHandshakePool.Step) {
+        isHandshakeOffloaded = false
         guard !isClosed else { return }
         backlog += step.cipher
-        took(step.plain, step.tls, wasEstablished: false, step.peer, goesOn: step.goesOn)
+        deliverDecrypted(step.plain, step.tls, wasEstablished: false, step.peer, shouldContinue: step.shouldContinue)
         if lingersUntil == 0 { updateInterest() }
     }
 
     /// Delivers the result of decryption. `peer`: the peer's identity, if the handshake has just completed.
-    private func took(_ plain: [UInt8], _ tls: any TransportSecurity, wasEstablished: Bool, _ peer: SecuredPeer?, goesOn: Bool) {
-        if let peer { tell(.secured(peer)) }
+    private func deliverDecrypted(
+        _ plain: [UInt8], _ tls: any TransportSecurity, wasEstablished: Bool, _ peer: TLSHandshakeResult?, shouldContinue: Bool
+    ) {
+        if let peer { notifyOwner(.secured(peer)) }
         owner?.received(plain.rawSpan)
-        if !goesOn {
+        if !shouldContinue {
             if !tls.isEstablished && !wasEstablished, let reason = tls.failure {
-                tell(.refused(reason: reason, serverName: tls.requestedServerName ?? ""))
+                notifyOwner(.refused(reason: reason, serverName: tls.requestedServerName ?? ""))
             } else {
-                tell(.tlsEnded)
+                notifyOwner(.tlsEnded)
             }
         }
-        if waitingBytes > 0 { owner?.roomAvailable() }
+        if waitingBytes > 0 { owner?.canSendMore() }
     }
 
-    private func tell(_ event: SocketEvent) { owner?.happened(event) }
+    private func notifyOwner(_ event: SocketEvent) { owner?.handleSocketEvent(event) }
 
     // MARK: Writing
 
     var waitingBytes: Int { backlog.count - backlogStart }
 
-    /// Sends bytes, and keeps what does not leave at once. False when more should wait until `roomAvailable`.
+    /// Sends bytes, and keeps what does not leave at once. False when more should wait until `canSendMore`.
     func write(_ plain: RawSpan) -> Bool {
         if let tls {
-            guard tls.seal(plain, cipher: &backlog) else {
-                tell(.gone)
+            guard tls.encrypt(plain, cipher: &backlog) else {
+                notifyOwner(.gone)
                 return false
             }
             return drain()
@@ -186,7 +188,7 @@ final class ServerSocket: EventHandler {
     /// Writes the backlog. Returns true if it is empty afterwards.
     func drain() -> Bool {
         // A handshake thread owns the TLS session, so the caller must not write more.
-        if isShakingHands { return false }
+        if isHandshakeOffloaded { return false }
         guard backlogStart < backlog.count else { return true }
         let sent = unsafe backlog.withUnsafeBytes { bytes in
             unsafe writeSome(UnsafeRawBufferPointer(rebasing: bytes[backlogStart...]))
@@ -200,7 +202,7 @@ final class ServerSocket: EventHandler {
             waitingSince = 0
             return true
         }
-        backlog.forgetFront(&backlogStart)
+        backlog.dropSentPrefix(&backlogStart)
         return false
     }
 
@@ -217,7 +219,7 @@ final class ServerSocket: EventHandler {
             } else if errno == EAGAIN {
                 break
             } else {
-                tell(.gone)
+                notifyOwner(.gone)
                 return -1
             }
         }
@@ -234,14 +236,14 @@ final class ServerSocket: EventHandler {
 
     private func updateInterest() {
         guard let registration else { return }
-        loop.change(registration, readable: !readsPaused && !inputEnded && !isShakingHands, writable: backlogStart < backlog.count)
+        loop.change(registration, readable: !readsPaused && !inputEnded && !isHandshakeOffloaded, writable: backlogStart < backlog.count)
     }
 
     // MARK: Closing
 
     /// Closes the connection gracefully after all output. The owner gets `SocketEvent.gone` when that is done.
     func end() {
-        if inputEnded || lingersUntil != 0 { return tell(.gone) }
+        if inputEnded || lingersUntil != 0 { return notifyOwner(.gone) }
         lingersUntil = loop.now + 1_000_000_000
         if let tls {
             tls.shutdown(cipher: &backlog)
@@ -263,7 +265,7 @@ final class ServerSocket: EventHandler {
 
     /// Detaches the socket so that another loop can serve it. Returns nil if it cannot be moved right now.
     func release() -> AcceptedSocket? {
-        guard let registration, !isShakingHands, !takesCleartext, tls?.isEstablished != false else { return nil }
+        guard let registration, !isHandshakeOffloaded, !takesCleartext, tls?.isEstablished != false else { return nil }
         guard lingersUntil == 0, !inputEnded, waitingBytes == 0 else { return nil }
         isClosed = true
         loop.deregister(registration)
@@ -274,16 +276,16 @@ final class ServerSocket: EventHandler {
 
     func tick(_ now: UInt64) {
         if lingersUntil != 0 {
-            if now > lingersUntil { tell(.gone) }
+            if now > lingersUntil { notifyOwner(.gone) }
             return
         }
-        guard !isShakingHands, let tls else { return }
-        if tls.isRevoked { return tell(.gone) }
+        guard !isHandshakeOffloaded, let tls else { return }
+        if tls.isRevoked { return notifyOwner(.gone) }
         guard tls.isDistrusted else { return }
         // The owner has had a second to finish its open calls.
-        if isDistrusted { return tell(.gone) }
+        if isDistrusted { return notifyOwner(.gone) }
         isDistrusted = true
-        tell(.distrusted)
+        notifyOwner(.distrusted)
     }
 }
 

@@ -10,15 +10,15 @@ protocol SocketOwner: AnyObject {
     /// The bytes are valid only during the call. They are empty if the peer sent only TLS protocol data.
     func received(_ bytes: RawSpan)
     /// The socket has pending output or has become writable: call `drain`.
-    func roomAvailable()
-    func happened(_ event: SocketEvent)
+    func canSendMore()
+    func handleSocketEvent(_ event: SocketEvent)
 }
 
 enum SocketEvent: Sendable {
     /// The first byte shows that the peer does not use TLS.
     case cleartext
     /// TLS is established.
-    case secured(SecuredPeer)
+    case secured(TLSHandshakeResult)
     /// The TLS handshake failed. The peer is sent an alert.
     case refused(reason: String, serverName: String)
     /// The peer has closed its TLS session, so nothing more can be sent to it.
@@ -32,11 +32,11 @@ enum SocketEvent: Sendable {
 }
 
 /// The peer's identity and protocol, as established by a TLS handshake.
-struct SecuredPeer: Sendable {
+struct TLSHandshakeResult: Sendable {
     var commonName: String?
     var issuer: String?
     var isHost: Bool
-    var certificate: ShownCertificate?
+    var certificate: VerifiedClientCertificate?
     /// The protocol that both sides have agreed on (ALPN).
     var applicationProtocol: String?
 
@@ -44,7 +44,7 @@ struct SecuredPeer: Sendable {
         commonName = tls.peerCommonName
         issuer = tls.peerIssuer
         isHost = tls.peerIsHost
-        certificate = tls.shownCertificate
+        certificate = tls.verifiedCertificate
         applicationProtocol = tls.negotiatedProtocol
     }
 }

@@ -9,7 +9,7 @@ package protocol TransportSecurity: AnyObject {
     /// is over.
     func receive(_ bytes: RawSpan, plain: inout [UInt8], cipher: inout [UInt8]) -> Bool
     /// Encrypts `plain` and appends the result to `cipher`.
-    func seal(_ plain: RawSpan, cipher: inout [UInt8]) -> Bool
+    func encrypt(_ plain: RawSpan, cipher: inout [UInt8]) -> Bool
     var isEstablished: Bool { get }
     /// Why the session failed, for the log.
     var failure: String? { get }
@@ -23,15 +23,15 @@ package protocol TransportSecurity: AnyObject {
     /// The peer's CA was trusted at the handshake, but no longer is.
     var isDistrusted: Bool { get }
     /// The verified certificate. It is read once, when the connection begins.
-    var shownCertificate: ShownCertificate? { get }
+    var verifiedCertificate: VerifiedClientCertificate? { get }
     /// The server name that the client requested (SNI).
     var requestedServerName: String? { get }
     func shutdown(cipher: inout [UInt8])
 }
 
 extension TLSSession: TransportSecurity {
-    package var shownCertificate: ShownCertificate? {
-        guard let peer = peer(), peer.isVerified, let leaf = peer.chain.first, let authority = peer.chain.last else { return nil }
-        return ShownCertificate(subject: leaf.subject, issuer: leaf.issuer, authority: authority.subject, notAfter: leaf.notAfter)
+    package var verifiedCertificate: VerifiedClientCertificate? {
+        guard let peer = peer(), peer.isVerified, let leaf = peer.chain.first, let ca = peer.chain.last else { return nil }
+        return VerifiedClientCertificate(subject: leaf.subject, issuer: leaf.issuer, ca: ca.subject, notAfter: leaf.notAfter)
     }
 }

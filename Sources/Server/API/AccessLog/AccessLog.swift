@@ -12,7 +12,7 @@ import Transport
 
 package final class AccessLog: AccessRecorder {
     /// Selects the calls to record.
-    package struct Wanted: Sendable, Equatable {
+    package struct Filter: Sendable, Equatable {
         package var reads: Bool
         package var writes: Bool
         /// Empty: all keys.
@@ -41,7 +41,7 @@ package final class AccessLog: AccessRecorder {
     package struct Settings: Sendable, Equatable {
         /// A file path or the journal. Empty disables the log.
         package var output = ""
-        package var wanted = Wanted()
+        package var filter = Filter()
         package var rotation = LogRotation()
 
         package init() {}
@@ -50,28 +50,28 @@ package final class AccessLog: AccessRecorder {
     /// How long a record is buffered before it is handed to the writer thread.
     private static let delay: UInt64 = 50_000_000
 
-    let wanted: Wanted
+    let filter: Filter
     /// Identifies the callers and provides the store's revision.
     unowned var member: ReplicaServer?
     private let loop: EventLoop
-    private let writer: AccessWriter
-    private var notes: AccessNotes
+    private let writer: AccessLogWriter
+    private var notes: InFlightAccesses
     private var refusalBudget: RefusalBudget
     /// Refused calls that were only counted, since the start, and how many of them the log has reported.
     package private(set) var omittedRefusals = 0
     private var reportedRefusals = 0
     private var isFlushScheduled = false
     /// Clock readings, cached for the loop iteration in which the last call completed.
-    private var turn: UInt64 = 0
+    private var iterationStart: UInt64 = 0
     private var monotonic: UInt64 = 0
     private var wall: UInt64 = 0
 
     package init(_ settings: Settings, _ loop: EventLoop) throws(SystemError) {
-        wanted = settings.wanted
-        notes = AccessNotes(wanted)
+        filter = settings.filter
+        notes = InFlightAccesses(filter)
         refusalBudget = RefusalBudget(fileMegabytes: settings.rotation.maxSizeMegabytes)
         self.loop = loop
-        writer = try AccessWriter(to: settings.output, settings.rotation)
+        writer = try AccessLogWriter(to: settings.output, settings.rotation)
     }
 
     /// The number of records dropped because the disk was too slow.
@@ -79,37 +79,37 @@ package final class AccessLog: AccessRecorder {
 
     /// Starts a record, or returns nil if the filter matches none of the keys. `isEarly`: the keys are only known when the call completes.
     /// `read` extracts the keys from the request.
-    func note(
-        _ method: AccessedMethod, _ caller: Caller, _ reply: Reply, byteCount: Int = 0, isEarly: Bool = false,
+    func beginRecord(
+        _ method: AccessLogMethod, _ caller: Caller, _ reply: Reply, byteCount: Int = 0, isEarly: Bool = false,
         _ read: (inout AccessedKeys) -> Void = { _ in }
-    ) -> AccessNote? {
+    ) -> AccessLogHandle? {
         guard let note = notes.open(isEarly: isEarly, read) else { return nil }
         let call = reply.call ?? caller.call
         // The peer's identity is resolved once per connection.
-        if let call, notes.isStranger(call) { notes.introduce(call, member?.server?.peer(of: call)) }
+        if let call, notes.isUnregistered(call) { notes.register(call, member?.server?.peer(of: call)) }
         notes.begin(note, method, caller, call, started: loop.now, byteCount: byteCount)
         return note
     }
 
-    package func end(_ note: AccessNote, answerBytes: Int, hasChanges: Bool, _ failure: GRPCStatus?) {
-        end(note, answerBytes: answerBytes, hasChanges: hasChanges, areChangesNoted: false, failure)
+    package func end(_ note: AccessLogHandle, responseBytes: Int, hasChanges: Bool, _ failure: GRPCStatus?) {
+        end(note, responseBytes: responseBytes, hasChanges: hasChanges, areChangesNoted: false, failure)
     }
 
-    func end(_ note: AccessNote, answerBytes: Int, hasChanges: Bool, areChangesNoted: Bool, _ failure: GRPCStatus?) {
+    func end(_ note: AccessLogHandle, responseBytes: Int, hasChanges: Bool, areChangesNoted: Bool, _ failure: GRPCStatus?) {
         defer { notes.close(note) }
         guard let member else { return }
         if hasChanges, !areChangesNoted { addChangedKeys(to: note, member.state.kv) }
         guard notes.hasKeys(note) else { return }
         if !isFlushScheduled { scheduleFlush() }
-        if turn != loop.now || wall == 0 {
-            turn = loop.now
+        if iterationStart != loop.now || wall == 0 {
+            iterationStart = loop.now
             monotonic = Linux.Clock.monotonic()
             wall = Linux.Clock.wall()
         }
         // An invalid token yields no user name. The outcome field shows the rejection.
-        let user = notes.claim(note).flatMap { member.state.auth.isEnabled ? try? member.state.identify($0).user : nil } ?? []
+        let user = notes.credentials(note).flatMap { member.state.auth.isEnabled ? try? member.state.identify($0).user : nil } ?? []
         let words = failure.map { Bytes(($0.message.isEmpty ? $0.code.name : $0.message).utf8) } ?? []
-        if let failure, isRefusal(failure, of: notes.claim(note), member) {
+        if let failure, isRefusal(failure, of: notes.credentials(note), member) {
             guard refusalBudget.admitRefusal(textBytes: notes.keyBytes(note) + user.count + words.count) else {
                 omittedRefusals += 1
                 return
@@ -120,7 +120,7 @@ package final class AccessLog: AccessRecorder {
         let revision = failure == nil ? member.state.kv.currentRevision : 0
         func write() -> Bool {
             notes.write(
-                note, answerBytes: answerBytes, revision: revision, isChange: hasChanges && failure == nil, monotonic: monotonic,
+                note, responseBytes: responseBytes, revision: revision, isChange: hasChanges && failure == nil, monotonic: monotonic,
                 wall: wall, user: user, failure: words)
         }
         if write() { return }
@@ -137,7 +137,7 @@ package final class AccessLog: AccessRecorder {
     }
 
     /// Adds the keys deleted with a lease, which are only known after the deletion.
-    func addChangedKeys(to note: AccessNote, _ kv: KeyValueStore) {
+    func addChangedKeys(to note: AccessLogHandle, _ kv: KeyValueStore) {
         if notes.hasKeys(note) { return }
         for change in kv.changes {
             kv.withChange(change) { key, _ in notes.add(note, change.isDelete ? .delete : .put, key) }

@@ -21,20 +21,20 @@ struct AccessLogInterceptor {
     func install(_ log: AccessLog) {
         log.member = member
         member.accessLog = log
-        follow(RPC.KV.range.path, .range, log, isRead: true) { $0.range($1) }
-        follow(RPC.KV.put.path, .put, log) { $0.put($1) }
-        follow(RPC.KV.deleteRange.path, .deleteRange, log) { $0.deleteRange($1) }
-        follow(RPC.KV.txn.path, .txn, log) { $0.txn($1) }
-        follow(RPC.Changes.read.path, .read, log, isRead: true) { keys, _ in keys.addEverything(.get) }
-        follow(stream: RPC.KV.rangeStream.path, .rangeStream, log) { message in
+        wrap(RPC.KV.range.path, .range, log, isRead: true) { $0.range($1) }
+        wrap(RPC.KV.put.path, .put, log) { $0.put($1) }
+        wrap(RPC.KV.deleteRange.path, .deleteRange, log) { $0.deleteRange($1) }
+        wrap(RPC.KV.txn.path, .txn, log) { $0.txn($1) }
+        wrap(RPC.Changes.read.path, .read, log, isRead: true) { keys, _ in keys.addEverything(.get) }
+        wrap(stream: RPC.KV.rangeStream.path, .rangeStream, log) { message in
             (try? RangeRequest(decoding: message)).map { ($0.key, $0.rangeEnd) }
         }
-        follow(stream: RPC.Maintenance.snapshot.path, .snapshot, log, for: .administrator) { _ in ([0], [0]) }
-        follow(stream: RPC.Watch.watch.path, .watch, log) { message in
+        wrap(stream: RPC.Maintenance.snapshot.path, .snapshot, log, for: .administrator) { _ in ([0], [0]) }
+        wrap(stream: RPC.Watch.watch.path, .watch, log) { message in
             guard case .createRequest(let create)? = (try? WatchRequest(decoding: message))?.requestUnion else { return nil }
             return (create.key.isEmpty ? [0] : create.key, create.rangeEnd)
         }
-        if log.wanted.writes { followLeases(log) }
+        if log.filter.writes { wrapLeases(log) }
         // Locks and elections make internal KV calls, which are attributed to the original caller.
         for (method, serve) in methods.unary where method.hasPrefix("/v3lockpb.") || method.hasPrefix("/v3electionpb.") {
             methods.replace(method) { caller, message, reply in
@@ -45,8 +45,8 @@ struct AccessLogInterceptor {
         }
     }
 
-    private func follow(
-        _ path: String, _ method: AccessedMethod, _ log: AccessLog, isRead: Bool = false,
+    private func wrap(
+        _ path: String, _ method: AccessLogMethod, _ log: AccessLog, isRead: Bool = false,
         _ read: @escaping (inout AccessedKeys, RawSpan) -> Void
     ) {
         guard let serve = methods.unary[path] else { unreachable("no method \(path)") }
@@ -54,65 +54,69 @@ struct AccessLogInterceptor {
             // The server's internal calls are not logged.
             if caller.isInternal { return serve(caller, message, reply) }
             let byteCount = isRead ? 0 : message.byteCount
-            guard let note = log.note(method, caller, reply, byteCount: byteCount, { read(&$0, message) }) else {
+            guard let note = log.beginRecord(method, caller, reply, byteCount: byteCount, { read(&$0, message) }) else {
                 return serve(caller, message, reply)
             }
-            if case .call(let call) = reply { return serve(caller, message, .noted(call, note)) }
-            serve(caller, message, .told(AccessedCall(log, note, reply)))
+            if case .call(let call) = reply { return serve(caller, message, .logged(call, note)) }
+            serve(caller, message, .intercepted(AccessLoggedCall(log, note, reply)))
         }
     }
 
     // MARK: Leases
 
     /// Records the keys deleted because their lease was revoked or expired.
-    private func followLeases(_ log: AccessLog) {
+    private func wrapLeases(_ log: AccessLog) {
         let revoke = RPC.Lease.leaseRevoke.path
         guard let serve = methods.unary[revoke] else { unreachable("no method \(revoke)") }
         methods.replace(revoke) { caller, message, reply in
-            guard let note = log.note(.leaseRevoke, caller, reply, isEarly: true) else { return serve(caller, message, reply) }
-            serve(caller, message, .told(AccessedCall(log, note, reply)))
+            guard let note = log.beginRecord(.leaseRevoke, caller, reply, isEarly: true) else { return serve(caller, message, reply) }
+            serve(caller, message, .intercepted(AccessLoggedCall(log, note, reply)))
         }
-        member.followExpiry = {
-            log.note(.leaseExpired, .inner, .nobody, isEarly: true).map { .told(AccessedCall(log, $0, .nobody)) } ?? .nobody
+        member.makeLeaseExpiryReply = {
+            log.beginRecord(.leaseExpired, .internalCaller, .discard, isEarly: true).map {
+                .intercepted(AccessLoggedCall(log, $0, .discard))
+            } ?? .discard
         }
     }
 
     // MARK: Streams
 
     /// Records each request on a stream when it arrives, and whether it was authorized. Response bytes are not counted.
-    private func follow(
-        stream path: String, _ method: AccessedMethod, _ log: AccessLog, for admission: MethodTable.Admission = .user,
+    private func wrap(
+        stream path: String, _ method: AccessLogMethod, _ log: AccessLog, for admission: MethodTable.Admission = .user,
         _ read: @escaping (RawSpan) -> (key: Bytes, end: Bytes)?
     ) {
-        guard log.wanted.reads, let open = methods.streams[path] else { return }
+        guard log.filter.reads, let open = methods.streams[path] else { return }
         methods.replace(stream: path) { [member] caller, outlet in
             var caller = caller
             if let outlet = outlet as? GRPCOutlet { caller.call = outlet.call }
-            return ToldStream(open(caller, outlet)) { [caller] message in
+            return AccessLoggedStream(open(caller, outlet)) { [caller] message in
                 guard !caller.isInternal, let range = read(message) else { return }
-                guard let note = log.note(method, caller, .nobody, { $0.add(.get, range.key.rawSpan, range.end.rawSpan) }) else { return }
+                guard let note = log.beginRecord(method, caller, .discard, { $0.add(.get, range.key.rawSpan, range.end.rawSpan) }) else {
+                    return
+                }
                 do throws(GRPCStatus) {
                     let identity = try member.state.identify(caller)
                     try member.state.auth.check(identity, .read, key: range.key, rangeEnd: range.end)
                     if admission == .administrator { try member.state.auth.checkAdmin(identity) }
-                    log.end(note, answerBytes: 0)
-                } catch { log.end(note, answerBytes: 0, error) }
+                    log.end(note, responseBytes: 0)
+                } catch { log.end(note, responseBytes: 0, error) }
             }
         }
     }
 }
 
-private final class ToldStream: ServiceStream {
+private final class AccessLoggedStream: ServiceStream {
     private let stream: any ServiceStream
-    private let tell: (RawSpan) -> Void
+    private let record: (RawSpan) -> Void
 
     init(_ stream: any ServiceStream, _ tell: @escaping (RawSpan) -> Void) {
         self.stream = stream
-        self.tell = tell
+        self.record = tell
     }
 
     func message(_ message: RawSpan) {
-        tell(message)
+        record(message)
         stream.message(message)
     }
 

@@ -6,12 +6,12 @@ import Protobuf
 import Telemetry
 
 struct AccessedKeys {
-    let wanted: AccessLog.Wanted
-    private(set) var list = AccessKeys()
+    let wanted: AccessLog.Filter
+    private(set) var list = AccessLogKeys()
     /// The number of keys that match the filter, including those truncated from the line.
     private(set) var count = 0
 
-    init(_ wanted: AccessLog.Wanted) { self.wanted = wanted }
+    init(_ wanted: AccessLog.Filter) { self.wanted = wanted }
 
     /// Resets the list for the next request.
     mutating func removeAll() {
@@ -20,14 +20,14 @@ struct AccessedKeys {
     }
 
     /// `end`: empty for a single key, as in requests.
-    mutating func add(_ verb: AccessKeys.Verb, _ key: RawSpan, _ end: RawSpan) {
+    mutating func add(_ verb: AccessLogKeys.Verb, _ key: RawSpan, _ end: RawSpan) {
         guard verb.isRead ? wanted.reads : wanted.writes, wanted.touches(key, end) else { return }
         list.append(verb, key, end)
         count += 1
     }
 
     /// Adds the range that covers all keys.
-    mutating func addEverything(_ verb: AccessKeys.Verb) {
+    mutating func addEverything(_ verb: AccessLogKeys.Verb) {
         let zero: Bytes = [0]
         add(verb, zero.rawSpan, zero.rawSpan)
     }

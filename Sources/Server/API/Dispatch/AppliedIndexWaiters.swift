@@ -23,7 +23,7 @@ final class AppliedIndexWaiters {
     static let waitingBytesMax = 64 << 20
 
     /// Calls `serve` with the message once this member has applied everything that was acknowledged anywhere before now.
-    func later(_ message: RawSpan, _ reply: Reply, _ serve: @escaping (RawSpan) -> Void) {
+    func afterReadIndex(_ message: RawSpan, _ reply: Reply, _ serve: @escaping (RawSpan) -> Void) {
         let bytes = message.byteCount
         guard waitingBytes + bytes <= Self.waitingBytesMax else {
             return member.respond(reply, .failure(EtcdError.tooManyRequests))
@@ -48,12 +48,12 @@ final class AppliedIndexWaiters {
 
     /// Fails the call. If the reason may be out of date, this member first catches up and calls `again`.
     func refuse(_ error: GRPCStatus, _ message: RawSpan, _ reply: Reply, _ isSettled: Bool, again: @escaping (RawSpan) -> Void) {
-        guard !isSettled, !member.readsAtOnce, Self.mayBeStale(error) else { return member.respond(reply, .failure(error)) }
-        later(message, reply, again)
+        guard !isSettled, !member.canReadLocally, Self.mayBeStale(error) else { return member.respond(reply, .failure(error)) }
+        afterReadIndex(message, reply, again)
     }
 
     /// A simple token ends with the index of the entry that created it. This member knows the token only after applying that entry.
-    func isAhead(_ caller: Caller) -> Bool {
+    func hasUnappliedToken(_ caller: Caller) -> Bool {
         guard let token = caller.token, state.auth.isEnabled, let index = SimpleTokens.index(of: token.rawSpan) else {
             return false
         }
@@ -62,7 +62,7 @@ final class AppliedIndexWaiters {
 }
 
 /// A stream whose caller has a token that this member does not know yet. Its messages are kept until the token can be checked.
-final class LateStream: ServiceStream {
+final class DeferredStream: ServiceStream {
     private static let keptBytesMax = 1 << 20
 
     private let outlet: any StreamOutlet
@@ -89,7 +89,7 @@ final class LateStream: ServiceStream {
         if let stream { return stream.message(message) }
         guard !isOver else { return }
         keptBytes += message.byteCount
-        guard keptBytes <= LateStream.keptBytesMax else {
+        guard keptBytes <= DeferredStream.keptBytesMax else {
             isOver = true
             kept = []
             return outlet.finish(EtcdError.tooManyRequests)

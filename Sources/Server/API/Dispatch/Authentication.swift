@@ -47,7 +47,7 @@ extension Caller {
     init(_ context: CallContext) {
         self.init()
         // A host certificate never identifies a user (except the agent's), so compromising an issuing host does not grant a user's rights.
-        commonName = context.peer.isHost && context.peer.commonName != Self.ofAgents ? nil : context.peer.commonName
+        commonName = context.peer.isHost && context.peer.commonName != Self.agentCommonName ? nil : context.peer.commonName
         if context.hasNoMetadata { return }
         token = (context.metadata("token") ?? context.metadata("authorization")).map(Caller.withoutBearer)
         requiresLeader = context.metadata("hasleader") == Bytes("true".utf8)
@@ -58,7 +58,7 @@ extension Caller {
     package static let metadataRead = ["token", "authorization", "hasleader", "grpcgateway-accept", "client-api-version"]
 
     /// The name with which a host's agent checks its member. A user with this name may be created for it.
-    private static let ofAgents = "covey-health"
+    private static let agentCommonName = "covey-health"
 
     package static func withoutBearer(_ value: Bytes) -> Bytes {
         value.starts(with: Array("Bearer ".utf8)) ? Bytes(value.dropFirst(7)) : value

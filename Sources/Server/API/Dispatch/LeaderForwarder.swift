@@ -42,8 +42,8 @@ final class LeaderForwarder {
             leader.peerURLs, path, method: "POST", body: body, contentType: "application/protobuf",
             timeout: min(deadline - now, 1_000_000_000))
         request.token = token
-        transport.fetch(request) { answer in
-            switch answer {
+        transport.fetch(request) { reply in
+            switch reply {
             case .failure: again()
             case .success(let response) where response.status == 408 || response.text == "not a primary lessor": again()
             case .success(let response): done(.success(response))

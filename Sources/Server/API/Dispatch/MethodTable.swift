@@ -39,14 +39,16 @@ package final class MethodTable {
 
     func add(_ method: String, _ serve: @escaping Unary) {
         unary[method] = { [unowned self] caller, message, reply in
-            if caller.token != nil, waiters.isAhead(caller) { return waiters.later(message, reply) { serve(caller, $0, reply) } }
+            if caller.token != nil, waiters.hasUnappliedToken(caller) {
+                return waiters.afterReadIndex(message, reply) { serve(caller, $0, reply) }
+            }
             serve(caller, message, reply)
         }
     }
 
     func add(stream method: String, _ open: @escaping Open) {
         streams[method] = { [unowned self] caller, outlet in
-            waiters.isAhead(caller) ? LateStream(member, caller, outlet, open) : open(caller, outlet)
+            waiters.hasUnappliedToken(caller) ? DeferredStream(member, caller, outlet, open) : open(caller, outlet)
         }
     }
 
@@ -100,7 +102,7 @@ package final class MethodTable {
             case .administrator: try state.auth.checkAdmin(identity)
             }
             let request = try decodeRequest(Message.self, bytes)
-            if method.freshness == .linearizable, !isSettled, !member.readsAtOnce { return waiters.later(bytes, reply, again) }
+            if method.freshness == .linearizable, !isSettled, !member.canReadLocally { return waiters.afterReadIndex(bytes, reply, again) }
             try method.serve(caller, identity, request, reply)
         } catch { waiters.refuse(error, bytes, reply, isSettled, again: again) }
     }

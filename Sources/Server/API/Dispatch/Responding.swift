@@ -33,8 +33,8 @@ extension ReplicaServer {
     }
 
     /// Refuses a write that would exceed the quota. The first refusal raises the alarm.
-    func spend(_ cost: Int) throws(GRPCStatus) {
-        guard cost > 0, !hasRoom(for: cost) else { return }
+    func checkSpace(_ cost: Int) throws(GRPCStatus) {
+        guard cost > 0, !fitsQuota(for: cost) else { return }
         raiseNoSpace()
         throw EtcdError.noSpace
     }

@@ -20,14 +20,14 @@ package protocol StreamOutlet: AnyObject {
     /// How many bytes wait for the peer.
     var queuedBytes: Int { get }
     /// The largest chunk that this transport can process without blocking the loop. Larger messages should be sent in chunks.
-    var pieceBytes: Int { get }
-    /// Sends the beginning of a message. `rest` more bytes follow through `sendRest`.
+    var chunkBytes: Int { get }
+    /// Sends the beginning of a message. `rest` more bytes follow through `sendRemainder`.
     func begin(rest: Int, _ encode: (inout Bytes) -> Void)
-    func sendRest(_ part: RawSpan)
+    func sendRemainder(_ part: RawSpan)
 }
 
 extension StreamOutlet {
-    package var pieceBytes: Int { ReplicaServer.largePieceWeight }
+    package var chunkBytes: Int { ReplicaServer.largeChunkWeight }
 }
 
 /// The service's end of a stream.
@@ -40,19 +40,19 @@ package protocol ServiceStream: AnyObject {
 
 /// gRPC's end of a stream.
 final class GRPCOutlet: StreamOutlet {
-    private unowned let server: GRPCServer
+    private unowned let server: HTTPServer
     let call: Call
     /// Observes the status with which the server ends the stream.
     var ended: ((GRPCStatus) -> Void)?
 
-    init(_ server: GRPCServer, _ call: Call) {
+    init(_ server: HTTPServer, _ call: Call) {
         self.server = server
         self.call = call
     }
 
     func send(_ encode: (inout Bytes) -> Void) -> Int? { server.send(call, encode) }
-    func begin(rest: Int, _ encode: (inout Bytes) -> Void) { server.begin(call, rest: rest, encode) }
-    func sendRest(_ part: RawSpan) { server.sendRest(call, part) }
+    func begin(rest: Int, _ encode: (inout Bytes) -> Void) { server.beginMessage(call, rest: rest, encode) }
+    func sendRemainder(_ part: RawSpan) { server.sendRemainder(call, part) }
     func finish(_ status: GRPCStatus) {
         ended?(status)
         server.finish(call, status)

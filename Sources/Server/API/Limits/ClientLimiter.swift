@@ -11,18 +11,18 @@ import Transport
 
 package final class ClientLimiter {
     private let member: ReplicaServer
-    private let server: GRPCServer
-    private let longReads: LongReads
-    private var limits: ClientLimits?
+    private let server: HTTPServer
+    private let longReads: LongReadScheduler
+    private var limits: ClientRateBuckets?
     /// Whether any limit is configured.
     let isEnabled: Bool
 
-    init(_ rules: ClientLimitRules, member: ReplicaServer, server: GRPCServer, longReads: LongReads) {
+    init(_ rules: ClientLimitRules, member: ReplicaServer, server: HTTPServer, longReads: LongReadScheduler) {
         self.member = member
         self.server = server
         self.longReads = longReads
         isEnabled = !rules.isEmpty
-        limits = isEnabled ? ClientLimits(rules) : nil
+        limits = isEnabled ? ClientRateBuckets(rules) : nil
     }
 
     /// Applies the client's rate limits. The cluster's own hosts are exempt, because they manage the cluster.
@@ -30,7 +30,7 @@ package final class ClientLimiter {
         guard limits != nil, let peer = server.peer(of: call), !peer.isHost else { return nil }
         let user = member.state.auth.isEnabled && caller.token != nil ? (try? member.state.identify(caller))?.user : nil
         let client = user.map { String(decoding: $0, as: UTF8.self) } ?? peer.commonName ?? peer.host
-        return limits?.take(client, bytes: server.takeTransferred(of: call), now: member.loop.now)
+        return limits?.charge(client, bytes: server.takeTransferred(of: call), now: member.loop.now)
     }
 
     /// `admitLargeRead` for a call through the JSON gateway. Internal reads are not limited.

@@ -15,7 +15,7 @@ final class AuthService {
     private let hasher: any PasswordHasher
     private let passwords: PasswordQueue
 
-    init(member: ReplicaServer, server: GRPCServer, hasher: any PasswordHasher) {
+    init(member: ReplicaServer, server: HTTPServer, hasher: any PasswordHasher) {
         self.member = member
         self.hasher = hasher
         passwords = PasswordQueue(member, server)
@@ -108,11 +108,11 @@ final class AuthService {
         }
     }
 
-    private func withHash(of password: AnyText, _ caller: Caller, _ reply: Reply, _ done: @escaping (AnyText) -> Void) {
+    private func withHash(of password: ByteString, _ caller: Caller, _ reply: Reply, _ done: @escaping (ByteString) -> Void) {
         let hasher = hasher
         passwords.run(caller, reply, { hasher.hash(password.bytes) }) { [unowned self] (hash: Bytes?) in
             guard let hash else { return member.respond(reply, .failure(EtcdError.passwordTooLong)) }
-            done(AnyText(Base64.encode(hash)))
+            done(ByteString(Base64.encode(hash)))
         }
     }
 

@@ -25,7 +25,7 @@ package final class ClusterService {
 
     func register(in methods: MethodTable) {
         methods.add("/etcdserverpb.Cluster/MemberList") { [unowned self] caller, message, reply in
-            listMembers(caller, message, reply, isSettled: member.readsAtOnce)
+            listMembers(caller, message, reply, isSettled: member.canReadLocally)
         }
         methods.add("/etcdserverpb.Cluster/MemberAdd", for: .administrator, MemberAddRequest.self) {
             [unowned self] (_, request, reply) throws(GRPCStatus) in
@@ -44,7 +44,7 @@ package final class ClusterService {
             [unowned self] (_, request, reply) throws(GRPCStatus) in
             let change = Membership.Change.remove(MemberID(request.id))
             try check(change)
-            unseat(change.id) { [unowned self] in
+            transferLeadershipAway(change.id) { [unowned self] in
                 do throws(GRPCStatus) {
                     try propose(change, reply) { [unowned self] in
                         var response = MemberRemoveResponse()
@@ -91,7 +91,7 @@ package final class ClusterService {
             guard try decodeRequest(MemberListRequest.self, message).linearizable, !isSettled else {
                 return member.respond(reply, with: memberListResponse())
             }
-            waiters.later(message, reply) { [unowned self] in listMembers(caller, $0, reply, isSettled: true) }
+            waiters.afterReadIndex(message, reply) { [unowned self] in listMembers(caller, $0, reply, isSettled: true) }
         }
     }
 
@@ -115,10 +115,10 @@ package final class ClusterService {
     package func promote(_ id: MemberID, token: String? = nil, _ done: @escaping (Result<Bytes, GRPCStatus>) -> Void) {
         guard member.isLeader else {
             let locally = { [unowned self] in promote(id, done) }
-            return forwarder.forward("/members/promote/\(id.rawValue)", body: [], token: token, ifElected: locally) { answer in
-                switch answer {
-                case .success(let answer) where answer.status == 200: done(.success(answer.body))
-                case .success(let answer): done(.failure(Self.promotionFailure(answer)))
+            return forwarder.forward("/members/promote/\(id.rawValue)", body: [], token: token, ifElected: locally) { response in
+                switch response {
+                case .success(let response) where response.status == 200: done(.success(response.body))
+                case .success(let response): done(.failure(Self.promotionFailure(response)))
                 case .failure(let status): done(.failure(status))
                 }
             }
@@ -142,13 +142,13 @@ package final class ClusterService {
     }
 
     /// Converts the leader's HTTP response to the error that it stands for.
-    private static func promotionFailure(_ answer: PeerResponse) -> GRPCStatus {
+    private static func promotionFailure(_ response: PeerResponse) -> GRPCStatus {
         let texts: [(String, GRPCStatus)] = [
             ("ID not found", EtcdError.memberNotFound), ("in sync with leader", EtcdError.learnerNotReady),
             ("can only promote a learner member", EtcdError.memberNotLearner),
             ("re-configuration failed", EtcdError.notEnoughStartedMembers), ("unhealthy", EtcdError.unhealthy),
         ]
-        return texts.first { answer.text.contains($0.0) }?.1 ?? GRPCStatus(.unknown, answer.text)
+        return texts.first { response.text.contains($0.0) }?.1 ?? GRPCStatus(.unknown, response.text)
     }
 
     private func check(_ change: Membership.Change) throws(GRPCStatus) {
@@ -160,7 +160,7 @@ package final class ClusterService {
 
     /// Transfers leadership away from a member that is about to be removed. Peers ignore a removed member, so otherwise proposals would be
     /// lost and writes would stall for an election timeout.
-    private func unseat(_ id: MemberID, _ then: @escaping () -> Void) {
+    private func transferLeadershipAway(_ id: MemberID, _ then: @escaping () -> Void) {
         guard member.leader == id, let successor = member.successor(of: id) else { return then() }
         member.transferLeadership(to: successor)
         let deadline = member.loop.now + member.settings.electionTimeout

@@ -10,10 +10,10 @@ import Transport
 
 final class ElectionService {
     let member: ReplicaServer
-    let server: GRPCServer
+    let server: HTTPServer
     let client: LocalClient
 
-    init(member: ReplicaServer, server: GRPCServer, client: LocalClient) {
+    init(member: ReplicaServer, server: HTTPServer, client: LocalClient) {
         self.member = member
         self.server = server
         self.client = client
@@ -22,7 +22,7 @@ final class ElectionService {
     func register(in methods: MethodTable) {
         let service = "/v3electionpb.Election/"
         methods.add(service + "Campaign", CampaignRequest.self) { [unowned self] (caller, request, reply) throws(GRPCStatus) in
-            Campaign(self, try client.begin(caller, lease: request.lease), request, reply).start()
+            ElectionCampaign(self, try client.begin(caller, lease: request.lease), request, reply).start()
         }
         methods.add(service + "Proclaim", ProclaimRequest.self) { [unowned self] (caller, request, reply) throws(GRPCStatus) in
             guard let leader = request.leader else { throw EtcdError.leaderFieldMissing }
@@ -46,7 +46,7 @@ final class ElectionService {
             var delete = DeleteRangeRequest()
             delete.key = leader.key
             let txn = TxnRequest(
-                compare: [isStill(leader)], success: [RequestOp(request: .requestDeleteRange(delete))], failure: [])
+                compare: [ownsKey(leader)], success: [RequestOp(request: .requestDeleteRange(delete))], failure: [])
             client.call("/etcdserverpb.KV/Txn", txn, caller, TxnResponse.self) { [unowned self] result in
                 member.respond(
                     reply, result.map { ResignResponse(header: $0.header).encoded() }.mapError(LocalClient.asUnknown))
@@ -55,7 +55,7 @@ final class ElectionService {
         methods.add(stream: service + "Observe") { [unowned self] caller, outlet in ObserveStream(self, caller, outlet) }
     }
 
-    func isStill(_ leader: LeaderKey) -> Compare {
+    func ownsKey(_ leader: LeaderKey) -> Compare {
         var compare = Compare()
         compare.key = leader.key
         compare.target = .create
@@ -71,7 +71,7 @@ final class ElectionService {
         put.key = leader.key
         put.value = value
         put.lease = leader.lease
-        let txn = TxnRequest(compare: [isStill(leader)], success: [RequestOp(request: .requestPut(put))], failure: [])
+        let txn = TxnRequest(compare: [ownsKey(leader)], success: [RequestOp(request: .requestPut(put))], failure: [])
         client.call("/etcdserverpb.KV/Txn", txn, caller, TxnResponse.self) { result in
             done(
                 result.mapError(LocalClient.asUnknown).flatMap { response in
@@ -99,12 +99,12 @@ final class ElectionService {
 }
 
 /// One candidate, from the creation of its key until it wins. If the call ends earlier, the key is deleted.
-final class Campaign: CallObserver {
+final class ElectionCampaign: CallObserver {
     private let election: ElectionService
     private let caller: Caller
     private let request: CampaignRequest
     private let reply: Reply
-    private var position: QueuePosition?
+    private var position: PredecessorWait?
     private var leader = LeaderKey()
     private var isOver = false
 
@@ -148,7 +148,8 @@ final class Campaign: CallObserver {
 
     private func wait(_ header: ResponseHeader) {
         if isOver { return withdraw() }
-        position = QueuePosition(election.client, caller, prefix: request.name + Bytes("/".utf8), revision: leader.rev) { [self] failure in
+        position = PredecessorWait(election.client, caller, prefix: request.name + Bytes("/".utf8), revision: leader.rev) {
+            [self] failure in
             position = nil
             if let failure { return end(.failure(LocalClient.asUnknown(failure))) }
             end(.success(CampaignResponse(header: header, leader: leader).encoded()))
@@ -173,7 +174,7 @@ final class Campaign: CallObserver {
         var delete = DeleteRangeRequest()
         delete.key = leader.key
         let txn = TxnRequest(
-            compare: [election.isStill(leader)], success: [RequestOp(request: .requestDeleteRange(delete))], failure: [])
+            compare: [election.ownsKey(leader)], success: [RequestOp(request: .requestDeleteRange(delete))], failure: [])
         election.client.call("/etcdserverpb.KV/Txn", txn, caller, TxnResponse.self) { _ in }
     }
 }
@@ -203,10 +204,10 @@ final class ObserveStream: ServiceStream {
             isOver = true
             return outlet.finish(LocalClient.asUnknown(error))
         }
-        look()
+        findLeader()
     }
 
-    private func look() {
+    private func findLeader() {
         election.findLeader(Bytes(prefix.dropLast()), caller) { [self] result in
             guard !isOver else { return }
             switch result {
@@ -214,7 +215,7 @@ final class ObserveStream: ServiceStream {
                 isOver = true
                 outlet.finish(status)
             case .success(let found):
-                if let pair = found.pair { tell(found.header, pair) }
+                if let pair = found.pair { sendLeader(found.header, pair) }
                 leaderKey = found.pair?.key
                 follow(from: found.header.revision + 1)
             }
@@ -228,24 +229,24 @@ final class ObserveStream: ServiceStream {
         create.key = leaderKey ?? prefix
         create.rangeEnd = leaderKey == nil ? rangeEnd(ofPrefix: prefix) : []
         create.startRevision = revision
-        watch = LocalWatch(election.client, caller, create) { [weak self] response in self?.take(response) }
+        watch = LocalWatch(election.client, caller, create) { [weak self] response in self?.handle(response) }
     }
 
-    private func take(_ response: WatchResponse) {
+    private func handle(_ response: WatchResponse) {
         guard !isOver else { return }
-        if response.canceled { return look() }
+        if response.canceled { return findLeader() }
         for event in response.events {
             guard let pair = event.kv else { continue }
             if event.type == .delete || leaderKey == nil {
                 watch?.close()
                 watch = nil
-                return look()
+                return findLeader()
             }
-            tell(response.header ?? ResponseHeader(), pair)
+            sendLeader(response.header ?? ResponseHeader(), pair)
         }
     }
 
-    private func tell(_ header: ResponseHeader, _ pair: KeyValue) {
+    private func sendLeader(_ header: ResponseHeader, _ pair: KeyValue) {
         let response = LeaderResponse(header: header, kv: pair)
         _ = outlet.send { response.append(to: &$0) }
     }

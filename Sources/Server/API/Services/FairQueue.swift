@@ -12,14 +12,14 @@ struct FairQueue<Element> {
         var connection: Int32
     }
 
-    private struct Line {
+    private struct ConnectionQueue {
         let connection: Int32
         var waiting = Deque<Element>()
     }
 
     private struct Host {
         let name: String
-        var lines: [Line]
+        var lines: [ConnectionQueue]
         var count = 0
     }
 
@@ -35,7 +35,7 @@ struct FairQueue<Element> {
         let host = hosts.firstIndex { $0.name == origin.host } ?? hosts.endIndex
         if host == hosts.endIndex { hosts.append(Host(name: origin.host, lines: [])) }
         let line = hosts[host].lines.firstIndex { $0.connection == origin.connection } ?? hosts[host].lines.endIndex
-        if line == hosts[host].lines.endIndex { hosts[host].lines.append(Line(connection: origin.connection)) }
+        if line == hosts[host].lines.endIndex { hosts[host].lines.append(ConnectionQueue(connection: origin.connection)) }
         hosts[host].lines[line].waiting.append(element)
         hosts[host].count += 1
         count += 1

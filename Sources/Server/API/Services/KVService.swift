@@ -15,15 +15,15 @@ import Transport
 package final class KVService {
     let member: ReplicaServer
     let waiters: AppliedIndexWaiters
-    let longReads: LongReads
+    let longReads: LongReadScheduler
     let limiter: ClientLimiter
-    private let server: GRPCServer
+    private let server: HTTPServer
     private let quotas: QuotaService
     /// Samples how long ranges take.
-    package var rangeTimes = SampledTimes()
+    package var rangeTimes = DurationSampler()
 
     init(
-        member: ReplicaServer, waiters: AppliedIndexWaiters, longReads: LongReads, limiter: ClientLimiter, server: GRPCServer,
+        member: ReplicaServer, waiters: AppliedIndexWaiters, longReads: LongReadScheduler, limiter: ClientLimiter, server: HTTPServer,
         quotas: QuotaService
     ) {
         self.member = member
@@ -53,7 +53,7 @@ package final class KVService {
     private func undecodable(_ error: WireError) -> GRPCStatus { EtcdError.undecodableRequest("\(error)") }
 
     private func range(_ caller: Caller, _ message: RawSpan, _ reply: Reply) {
-        if member.readsAtOnce { return rangeNow(caller, message, reply) }
+        if member.canReadLocally { return rangeNow(caller, message, reply) }
         member.failing(reply) { () throws(GRPCStatus) in
             let isSerializable: Bool
             do {
@@ -66,35 +66,35 @@ package final class KVService {
             if isSerializable { return rangeNow(caller, message, reply) }
             // An unauthenticated caller must not be able to trigger a ReadIndex request.
             if state.auth.isEnabled, try state.identify(caller) == .anonymous, !caller.isInternal { throw EtcdError.userEmpty }
-            waiters.later(message, reply) { [unowned self] message in rangeNow(caller, message, reply) }
+            waiters.afterReadIndex(message, reply) { [unowned self] message in rangeNow(caller, message, reply) }
         }
     }
 
     private func rangeNow(_ caller: Caller, _ message: RawSpan, _ reply: Reply) {
-        if longReads.hasAnsweredEnough, let page = LatePage(self, caller, message, reply) { return longReads.resume(page) }
-        answerNow(caller, message, reply)
+        if longReads.isBudgetExhausted, let page = DeferredRange(self, caller, message, reply) { return longReads.resume(page) }
+        serveRangeNow(caller, message, reply)
     }
 
-    func answerNow(_ caller: Caller, _ message: RawSpan, _ reply: Reply) {
-        if case .told(let told) = reply { told.tellAll { $0.reading() } }
+    func serveRangeNow(_ caller: Caller, _ message: RawSpan, _ reply: Reply) {
+        if case .intercepted(let told) = reply { told.notifyAll { $0.willRead() } }
         read(caller, reply, isLarge: hasRangeEnd(message)) { (output) throws(GRPCStatus) in
-            try answerRange(caller, message, weightMax: longReads.beginningWeight, &output)
+            try responseRange(caller, message, weightMax: longReads.beginningWeight, &output)
         }
     }
 
     /// Sends what `make` appends, then the remainder that it returns, provided the client's limit on large reads allows it.
     @inline(__always)
-    private func read(_ caller: Caller, _ reply: Reply, isLarge: Bool, _ make: (inout Bytes) throws(GRPCStatus) -> AnswerRest?) {
+    private func read(_ caller: Caller, _ reply: Reply, isLarge: Bool, _ make: (inout Bytes) throws(GRPCStatus) -> ResponseCursor?) {
         guard let call = reply.call else {
             return member.failing(reply) { () throws(GRPCStatus) in
                 var output: Bytes = []
                 guard let rest = try make(&output) else { return member.respond(reply, .success(output)) }
                 try limiter.admitLargeRead(caller)
-                reply.began(member.accessLog, answerBytes: output.count, nil)
+                reply.began(member.accessLog, responseBytes: output.count, nil)
                 longReads.send(reply, output, rest)
             }
         }
-        var (rest, bytes): (AnswerRest?, Int) = (nil, 0)
+        var (rest, bytes): (ResponseCursor?, Int) = (nil, 0)
         var (failure, isWanted): (GRPCStatus?, Bool) = (nil, false)
         server.replyOrFail(call, isLarge: isLarge) { (output) throws(GRPCStatus) in
             let start = output.count
@@ -109,10 +109,10 @@ package final class KVService {
             }
             return rest == nil
         }
-        if isLarge { longReads.noteAnswered(bytes) }
-        if let rest { longReads.begin(LargeAnswer(longReads, call, rest)) }
+        if isLarge { longReads.countServed(bytes) }
+        if let rest { longReads.begin(ChunkedResponse(longReads, call, rest)) }
         if case .call = reply { return }
-        reply.began(member.accessLog, answerBytes: bytes, isWanted ? failure : GRPCStatus(.cancelled, "context canceled"))
+        reply.began(member.accessLog, responseBytes: bytes, isWanted ? failure : GRPCStatus(.cancelled, "context canceled"))
     }
 
     /// A cheap guess based on the usual encoding: a key followed by a range end. Other field orders are valid, and return false.
@@ -122,9 +122,9 @@ package final class KVService {
         return message.byteCount > next && message[byte: next] == 0x12
     }
 
-    private func answerRange(
+    private func responseRange(
         _ caller: Caller, _ message: RawSpan, weightMax: Int, _ output: inout Bytes
-    ) throws(GRPCStatus) -> AnswerRest? {
+    ) throws(GRPCStatus) -> ResponseCursor? {
         guard let start = rangeTimes.begin() else { return try readRange(caller, message, weightMax: weightMax, &output) }
         var ok = false
         defer {
@@ -138,12 +138,12 @@ package final class KVService {
 
     private func readRange(
         _ caller: Caller, _ message: RawSpan, weightMax: Int, _ output: inout Bytes
-    ) throws(GRPCStatus) -> AnswerRest? {
+    ) throws(GRPCStatus) -> ResponseCursor? {
         do {
             let request = try RangeRequestView(decoding: message)
             try RequestChecks.range(request)
             if caller.isInternal {
-                return try state.answerRange(request, weightMax: weightMax, into: &output)
+                return try state.serveRange(request, weightMax: weightMax, into: &output)
             } else {
                 return try state.range(request, try state.identify(caller), weightMax: weightMax, into: &output)
             }
@@ -159,8 +159,8 @@ package final class KVService {
             let put = try CheckedPut(message)
             let identity = try state.identify(caller)
             try state.auth.check(identity, .write, key: put.request.key, rangeEnd: message.extracting(first: 0))
-            try member.spend(QuotaCost.put(keyBytes: put.request.key.byteCount, valueBytes: put.request.value.byteCount))
-            if !member.quotas.isEmpty, let promised = try quotas.promiseRoom(member.quotas.growth(ofPut: put.request, state.kv), reply) {
+            try member.checkSpace(QuotaCost.put(keyBytes: put.request.key.byteCount, valueBytes: put.request.value.byteCount))
+            if !member.quotas.isEmpty, let promised = try quotas.reserve(member.quotas.growth(ofPut: put.request, state.kv), reply) {
                 return member.propose(put.checked, identity: identity, promised)
             }
             member.propose(put.checked, identity: identity, reply)
@@ -181,7 +181,9 @@ package final class KVService {
     }
 
     /// `compares`: the result of compares over many keys, which were evaluated incrementally beforehand.
-    private func txn(_ caller: Caller, _ message: RawSpan, _ reply: Reply, isSettled: Bool = false, compares: SettledCompares? = nil) {
+    private func txn(
+        _ caller: Caller, _ message: RawSpan, _ reply: Reply, isSettled: Bool = false, compares: IncrementalCompareEvaluator? = nil
+    ) {
         do throws(GRPCStatus) {
             guard let read = try CheckedTxn(message, operationsMax: member.settings.maxTxnOperations) else {
                 let plain = try decodeRequest(TxnRequest.self, message).encoded()
@@ -189,15 +191,16 @@ package final class KVService {
             }
             let identity = try state.identify(caller)
             let facts = read.facts
-            if facts.isReadOnly, !isSettled, !member.readsAtOnce, !facts.isSerializable {
+            if facts.isReadOnly, !isSettled, !member.canReadLocally, !facts.isSerializable {
                 try state.authoriseTxn(message, identity, atApply: false)
-                return waiters.later(message, reply) { [unowned self] in txn(caller, $0, reply, isSettled: true) }
+                return waiters.afterReadIndex(message, reply) { [unowned self] in txn(caller, $0, reply, isSettled: true) }
             }
             if facts.comparesRanges, facts.isReadOnly || facts.readsHistory, compares == nil,
-                state.keysVisited(byTxn: message) >= LongEntry.keysMin
+                state.keysVisited(byTxn: message) >= IncrementalApply.keysMin
             {
                 try state.authoriseTxn(message, identity, atApply: false)
-                let work = try LongCompares(member, waiters, reply.call ?? caller.call, message) { [unowned self] message, compares in
+                let work = try IncrementalCompares(member, waiters, reply.call ?? caller.call, message) {
+                    [unowned self] message, compares in
                     txn(caller, message, reply, isSettled: isSettled, compares: compares)
                 }
                 return longReads.resume(work)
@@ -208,14 +211,14 @@ package final class KVService {
                 }
             }
             try state.checkTxnProposal(message, identity, facts, compares: compares)
-            try member.spend(read.facts.cost)
+            try member.checkSpace(read.facts.cost)
             // Members of etcd before 3.5.33, 3.6.14 and 3.7.1 would apply a nested put that all others refuse, so it stays out of the log.
             if facts.cost > 0, state.alarms.isOutOfSpace, !state.alarms.isCorrupt {
-                if isSettled || member.readsAtOnce { throw EtcdError.noSpace }
+                if isSettled || member.canReadLocally { throw EtcdError.noSpace }
                 // The alarm may have been disarmed at another member.
-                return waiters.later(message, reply) { [unowned self] in txn(caller, $0, reply, isSettled: true) }
+                return waiters.afterReadIndex(message, reply) { [unowned self] in txn(caller, $0, reply, isSettled: true) }
             }
-            if !member.quotas.isEmpty, let promised = try quotas.promiseRoom(member.quotas.growth(ofTxn: message, state.kv), reply) {
+            if !member.quotas.isEmpty, let promised = try quotas.reserve(member.quotas.growth(ofTxn: message, state.kv), reply) {
                 return member.propose(read.checked, identity: identity, promised)
             }
             member.propose(read.checked, identity: identity, reply)

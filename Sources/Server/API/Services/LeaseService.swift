@@ -14,13 +14,14 @@ import Transport
 package final class LeaseService {
     let member: ReplicaServer
     let forwarder: LeaderForwarder
-    let longReads: LongReads
+    let longReads: LongReadScheduler
     let limiter: ClientLimiter
     private let waiters: AppliedIndexWaiters
     private let scans: Worker
 
     init(
-        member: ReplicaServer, forwarder: LeaderForwarder, longReads: LongReads, limiter: ClientLimiter, waiters: AppliedIndexWaiters,
+        member: ReplicaServer, forwarder: LeaderForwarder, longReads: LongReadScheduler, limiter: ClientLimiter,
+        waiters: AppliedIndexWaiters,
         scans: Worker
     ) {
         self.member = member
@@ -36,7 +37,7 @@ package final class LeaseService {
     func register(in methods: MethodTable) {
         methods.add("/etcdserverpb.Lease/LeaseGrant", for: .user, LeaseGrantRequest.self) {
             [unowned self] (identity, request, reply) throws(GRPCStatus) in
-            try member.spend(QuotaCost.leaseGrant)
+            try member.checkSpace(QuotaCost.leaseGrant)
             var request = request
             if request.id == 0 { request.id = freshLeaseID() }
             member.propose(request, identity: identity, reply)
@@ -94,9 +95,9 @@ package final class LeaseService {
         guard waiters.waitingBytes < AppliedIndexWaiters.waitingBytesMax / 2 else { return done(.failure(EtcdError.tooManyRequests)) }
         let bytes = min(16 * count, AppliedIndexWaiters.waitingBytesMax / 4)
         waiters.waitingBytes += bytes
-        scans.run(member.loop, { Result(catching: make) }) { [waiters] answer in
+        scans.run(member.loop, { Result(catching: make) }) { [waiters] response in
             waiters.waitingBytes -= bytes
-            done(answer)
+            done(response)
         }
     }
 
@@ -104,10 +105,10 @@ package final class LeaseService {
     func forwardRenewal(_ id: LeaseID, ifElected: @escaping () -> Void, _ done: @escaping (Result<Int64, GRPCStatus>) -> Void) {
         forwarder.forward("/leases", body: LeaseKeepAliveRequest(id: id.rawValue).encoded(), ifElected: ifElected) { result in
             done(
-                result.flatMap { answer in
-                    if answer.status == 404 { return .success(0) }
-                    guard answer.status == 200, let response = try? LeaseKeepAliveResponse(decoding: answer.body) else {
-                        return .failure(GRPCStatus(.unavailable, answer.text))
+                result.flatMap { reply in
+                    if reply.status == 404 { return .success(0) }
+                    guard reply.status == 200, let response = try? LeaseKeepAliveResponse(decoding: reply.body) else {
+                        return .failure(GRPCStatus(.unavailable, reply.text))
                     }
                     return .success(response.ttl)
                 })
@@ -161,7 +162,9 @@ final class KeepAliveStream: ServiceStream {
             if service.member.state.auth.isEnabled {
                 try service.member.state.authoriseLeaseRenewal(id, try service.member.state.identify(caller))
             }
-            if waiting.isEmpty, service.member.readsAtOnce, case .renewed(let ttl, _) = service.member.renew(id) { return answer(id, ttl) }
+            if waiting.isEmpty, service.member.canReadLocally, case .renewed(let ttl, _) = service.member.renew(id) {
+                return respond(id, ttl)
+            }
             guard waiting.count < Self.waitingMax else { throw EtcdError.tooManyRequests }
             service.member.extend(id)
             waiting.append(id)
@@ -183,8 +186,8 @@ final class KeepAliveStream: ServiceStream {
     private func renewAsLeader(_ count: Int) {
         for id in Array(waiting.prefix(count)) where !isOver {
             switch service.member.renew(id) {
-            case .renewed(let ttl, _): answer(id, ttl)
-            case .unknown: answer(id, 0)
+            case .renewed(let ttl, _): respond(id, ttl)
+            case .unknown: respond(id, 0)
             case .notLeader, .expiring:
                 // The revocation may also be lost with the leadership, so there is no event to wait for.
                 service.member.loop.schedule(after: Self.pollInterval) { [weak self] in self?.resume() }
@@ -200,14 +203,14 @@ final class KeepAliveStream: ServiceStream {
             guard let self, !isOver else { return }
             switch result {
             case .failure(let status): return end(status)
-            case .success(let ttl): answer(id, ttl)
+            case .success(let ttl): respond(id, ttl)
             }
             waiting.removeFirst()
             resume()
         }
     }
 
-    private func answer(_ id: LeaseID, _ ttl: Int64) {
+    private func respond(_ id: LeaseID, _ ttl: Int64) {
         _ = outlet.send { output in
             service.member.state.appendHeader(to: &output)
             output.appendWire(2, id.rawValue)

@@ -47,8 +47,8 @@ final class LocalClient {
             .body { result in
                 switch result {
                 case .failure(let status): done(.failure(status))
-                case .success(let answer):
-                    guard let response = try? Response(decoding: answer) else { unreachable("\(method) answers as declared") }
+                case .success(let reply):
+                    guard let response = try? Response(decoding: reply) else { unreachable("\(method) answers as declared") }
                     done(.success(response))
                 }
             })
@@ -100,7 +100,7 @@ final class LocalClient {
 }
 
 /// Waits until no key under a prefix is older than the caller's own. Elections and locks queue this way.
-final class QueuePosition {
+final class PredecessorWait {
     private let client: LocalClient
     private let caller: Caller
     private let prefix: Bytes
@@ -115,7 +115,7 @@ final class QueuePosition {
         self.prefix = prefix
         self.revision = revision
         self.done = done
-        look()
+        waitForPredecessor()
     }
 
     func cancel() {
@@ -124,7 +124,7 @@ final class QueuePosition {
     }
 
     /// Finds the newest key that is older than ours, waits until it is deleted, and repeats.
-    private func look() {
+    private func waitForPredecessor() {
         var range = RangeRequest()
         range.key = prefix
         range.rangeEnd = rangeEnd(ofPrefix: prefix)
@@ -140,7 +140,7 @@ final class QueuePosition {
                 guard let older = response.kvs.first else { return end(nil) }
                 watch = DeletionWatch(client, caller, key: older.key, from: (response.header?.revision ?? 0) + 1) { [self] in
                     watch = nil
-                    if !isOver { look() }
+                    if !isOver { waitForPredecessor() }
                 }
             }
         }
@@ -157,14 +157,14 @@ final class QueuePosition {
 final class LocalWatch: StreamOutlet {
     private let client: LocalClient
     private var stream: WatchStream?
-    private let take: (WatchResponse) -> Void
+    private let onResponse: (WatchResponse) -> Void
     private(set) var isClosed = false
     /// A message that comes in parts, and how many of its bytes are missing.
     private var gathered: (bytes: Bytes, rest: Int) = ([], 0)
 
     init(_ client: LocalClient, _ caller: Caller, _ create: WatchCreateRequest, _ take: @escaping (WatchResponse) -> Void) {
         self.client = client
-        self.take = take
+        self.onResponse = take
         let stream = WatchStream(client.watches, caller, self)
         self.stream = stream
         stream.message(WatchRequest(requestUnion: .createRequest(create)).encoded().rawSpan)
@@ -176,7 +176,7 @@ final class LocalWatch: StreamOutlet {
         guard let response = try? WatchResponse(decoding: bytes) else { unreachable("a watch answers as declared") }
         // Deferred to the next loop iteration, because the watch hub is not reentrant.
         client.member.loop.schedule(after: 0) { [weak self] in
-            if let self, !isClosed { take(response) }
+            if let self, !isClosed { onResponse(response) }
         }
         return 0
     }
@@ -187,7 +187,7 @@ final class LocalWatch: StreamOutlet {
         sendIfWhole()
     }
 
-    func sendRest(_ part: RawSpan) {
+    func sendRemainder(_ part: RawSpan) {
         gathered.bytes.append(part)
         gathered.rest -= part.byteCount
         sendIfWhole()

@@ -9,10 +9,10 @@ import Transport
 
 final class LockService {
     private let member: ReplicaServer
-    private let server: GRPCServer
+    private let server: HTTPServer
     private let client: LocalClient
 
-    init(member: ReplicaServer, server: GRPCServer, client: LocalClient) {
+    init(member: ReplicaServer, server: HTTPServer, client: LocalClient) {
         self.member = member
         self.server = server
         self.client = client
@@ -36,15 +36,15 @@ final class LockService {
 
 final class LockWaiter: CallObserver {
     private let client: LocalClient
-    private let server: GRPCServer
+    private let server: HTTPServer
     private let caller: Caller
     private let request: LockRequest
     private let reply: Reply
-    private var position: QueuePosition?
+    private var position: PredecessorWait?
     private var key: Bytes = []
     private var isOver = false
 
-    init(_ client: LocalClient, _ server: GRPCServer, _ caller: Caller, _ request: LockRequest, _ reply: Reply) {
+    init(_ client: LocalClient, _ server: HTTPServer, _ caller: Caller, _ request: LockRequest, _ reply: Reply) {
         self.client = client
         self.server = server
         self.caller = caller
@@ -71,7 +71,7 @@ final class LockWaiter: CallObserver {
                 self.key = key
                 if isOver { return withdraw() }
                 let revision = existing?.createRevision ?? header.revision
-                position = QueuePosition(
+                position = PredecessorWait(
                     client, caller, prefix: request.name + Bytes("/".utf8), revision: revision
                 ) { [self] failure in
                     position = nil

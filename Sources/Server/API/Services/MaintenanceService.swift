@@ -80,12 +80,12 @@ package final class MaintenanceService {
     /// The versions of this server, of the cluster, and of the store.
     package var versions: String {
         let cluster = state.membership.version.map { "\($0)" } ?? "not_decided"
-        let storage = member.level.hasStorageVersion ? ",\"storage\":\"\(storageVersion ?? "unknown")\"" : ""
+        let storage = member.compatibilityVersion.hasStorageVersion ? ",\"storage\":\"\(storageVersion ?? "unknown")\"" : ""
         return "{\"etcdserver\":\"\(member.serverVersion)\",\"etcdcluster\":\"\(cluster)\"\(storage)}"
     }
 
     /// Follows the cluster's version. Up to 3.5 a store does not record its own, and is reported as 3.5.
-    var storageVersion: String? { state.membership.version.map { "\($0.storageVersion ?? Level.v3_5.version)" } }
+    var storageVersion: String? { state.membership.version.map { "\($0.storageVersion ?? CompatibilityVersion.v3_5.version)" } }
 
     func status() -> StatusResponse {
         var response = StatusResponse()
@@ -104,7 +104,7 @@ package final class MaintenanceService {
                 "memberID:\(alarm.member) alarm:\(alarm.type == .nospace ? "NOSPACE" : alarm.type == .corrupt ? "CORRUPT" : "NONE") "
             }
         response.dbSizeQuota = Int64(member.settings.quotaBytes ?? 0)
-        if member.level.hasStorageVersion { response.storageVersion = storageVersion ?? "" }
+        if member.compatibilityVersion.hasStorageVersion { response.storageVersion = storageVersion ?? "" }
         var downgrade = DowngradeInfo()
         downgrade.enabled = state.membership.downgrade.isEnabled
         downgrade.targetVersion = state.membership.downgrade.target
@@ -170,22 +170,22 @@ package final class MaintenanceService {
                 throw EtcdError.invalidDowngradeTargetVersion
             }
             guard !state.membership.downgrade.isEnabled else { throw EtcdError.downgradeInProgress }
-            let answer = DowngradeResponse(header: state.responseHeader, version: member.level.shown(current))
-            guard request.action == .enable else { return member.respond(reply, with: answer) }
-            setDowngrade(enabled: true, "\(target.release)", reply, answer)
+            let response = DowngradeResponse(header: state.responseHeader, version: member.compatibilityVersion.formatted(current))
+            guard request.action == .enable else { return member.respond(reply, with: response) }
+            setDowngrade(enabled: true, "\(target.release)", reply, response)
         case .cancel:
-            let version = state.membership.version.map { member.level.shown($0) } ?? ""
-            let answer = DowngradeResponse(header: state.responseHeader, version: version)
-            guard state.membership.downgrade.isEnabled else { return member.respond(reply, with: answer) }
-            setDowngrade(enabled: false, "", reply, answer)
+            let version = state.membership.version.map { member.compatibilityVersion.formatted($0) } ?? ""
+            let response = DowngradeResponse(header: state.responseHeader, version: version)
+            guard state.membership.downgrade.isEnabled else { return member.respond(reply, with: response) }
+            setDowngrade(enabled: false, "", reply, response)
         default: throw EtcdError.unknownMethod
         }
     }
 
-    private func setDowngrade(enabled: Bool, _ target: String, _ reply: Reply, _ answer: DowngradeResponse) {
+    private func setDowngrade(enabled: Bool, _ target: String, _ reply: Reply, _ response: DowngradeResponse) {
         var request = MembershipPB.DowngradeInfoSetRequest()
         request.enabled = enabled
         request.ver = target
-        member.propose(request, .body { [unowned self] result in member.respond(reply, result.map { _ in answer.encoded() }) })
+        member.propose(request, .body { [unowned self] result in member.respond(reply, result.map { _ in response.encoded() }) })
     }
 }

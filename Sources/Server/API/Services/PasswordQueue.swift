@@ -19,12 +19,12 @@ final class PasswordQueue {
     private static let waitingMax = 1_000
 
     private unowned let member: ReplicaServer
-    private unowned let server: GRPCServer
+    private unowned let server: HTTPServer
     private let worker = Worker(name: "passwords")
     private var waiting = FairQueue<Job>(countMax: PasswordQueue.waitingMax)
     private var isBusy = false
 
-    init(_ member: ReplicaServer, _ server: GRPCServer) {
+    init(_ member: ReplicaServer, _ server: HTTPServer) {
         self.member = member
         self.server = server
     }

@@ -37,22 +37,22 @@ final class QuotaService {
 
     /// Reserves quota for a write, and returns a reply that releases the reservation. Returns nil if the write grows no prefix with a
     /// quota.
-    func promiseRoom(_ growth: PrefixQuotas.Growth, _ reply: Reply) throws(GRPCStatus) -> Reply? {
+    func reserve(_ growth: PrefixQuotas.Growth, _ reply: Reply) throws(GRPCStatus) -> Reply? {
         if growth.isEmpty { return nil }
         if let full = member.quotas.refusal(growth) {
             // Uses a status code that clients do not retry.
             throw GRPCStatus(
                 .failedPrecondition,
-                "covey: quota exceeded: keys below \(AccessKeyText.text(full.prefix)) take \(full.used) of \(full.limit) bytes; "
+                "covey: quota exceeded: keys below \(AccessLogKeyEscaping.text(full.prefix)) take \(full.used) of \(full.limit) bytes; "
                     + "delete some, or see: covey quota set")
         }
-        member.quotas.promise(growth)
-        return .told(PromisedRoom(member.quotas, growth, reply))
+        member.quotas.reserve(growth)
+        return .intercepted(QuotaReservation(member.quotas, growth, reply))
     }
 }
 
 /// Holds a write's quota reservation until the write is applied or fails.
-private final class PromisedRoom: ToldCall {
+private final class QuotaReservation: CallInterceptor {
     let reply: Reply
     private let quotas: PrefixQuotas
     private let growth: PrefixQuotas.Growth
@@ -63,5 +63,5 @@ private final class PromisedRoom: ToldCall {
         self.reply = reply
     }
 
-    func end(answerBytes: Int, _ failure: GRPCStatus?) { quotas.release(growth) }
+    func end(responseBytes: Int, _ failure: GRPCStatus?) { quotas.release(growth) }
 }

@@ -9,24 +9,24 @@ import StateMachine
 
 final class RangeStream: ServiceStream, LongRead {
     private let member: ReplicaServer
-    private let longReads: LongReads
+    private let longReads: LongReadScheduler
     private let limiter: ClientLimiter
     private let caller: Caller
     private let outlet: any StreamOutlet
-    private var pieces: AnswerPieces?
+    private var chunks: ChunkReader?
     /// A large response that cannot be split into messages.
-    private var single: AnswerInParts?
+    private var single: ChunkedStreamMessage?
     /// The store's revision when the read began, which all parts of the response show.
     private var shownRevision: Int64 = 0
     private var keysMax = 10
     private var hasStarted = false
     private var isOver = false
     /// Guards against spurious `writable` calls while the next chunk is already scheduled.
-    private var waitsForRoom = false
+    private var waitsForWritable = false
 
     private static let queuedMax = 256 << 10
 
-    init(_ member: ReplicaServer, _ longReads: LongReads, _ limiter: ClientLimiter, _ caller: Caller, _ outlet: any StreamOutlet) {
+    init(_ member: ReplicaServer, _ longReads: LongReadScheduler, _ limiter: ClientLimiter, _ caller: Caller, _ outlet: any StreamOutlet) {
         self.member = member
         self.longReads = longReads
         self.limiter = limiter
@@ -36,9 +36,9 @@ final class RangeStream: ServiceStream, LongRead {
 
     var connection: Int32 { outlet.connection }
     var queuedBytes: Int { outlet.queuedBytes }
-    var revision: Int64? { pieces?.rest.revision }
+    var revision: Int64? { chunks?.cursor.revision }
     /// The weight of one message; see `RangeOptions.weight`.
-    private var pieceWeight: Int { min(outlet.pieceBytes, longReads.pieceWeight) }
+    private var chunkWeight: Int { min(outlet.chunkBytes, longReads.chunkWeight) }
 
     func message(_ message: RawSpan) {
         guard !hasStarted else { return }
@@ -55,7 +55,7 @@ final class RangeStream: ServiceStream, LongRead {
             {
                 throw GRPCStatus(.unimplemented, "RangeStream does not support revision filters")
             }
-            if request.serializable || member.readsAtOnce { return try begin(request, options) }
+            if request.serializable || member.canReadLocally { return try begin(request, options) }
             // An unauthenticated caller must not be able to trigger a ReadIndex request.
             if member.state.auth.isEnabled, try member.state.identify(caller) == .anonymous { throw EtcdError.userEmpty }
             let copy = Bytes(message)
@@ -69,21 +69,21 @@ final class RangeStream: ServiceStream, LongRead {
 
     private func begin(_ request: borrowing RangeRequestView, _ options: RangeOptions) throws {
         try member.state.authoriseRange(request, try member.state.identify(caller))
-        if options.countOnly || options.target != .key { return try answerInOne(request) }
+        if options.countOnly || options.target != .key { return try sendSingleMessage(request) }
         try limiter.admitLargeRead(from: connection)
         shownRevision = member.state.kv.visibleRevision
-        let rest = AnswerRest(try member.state.kv.openRange(request.key, request.rangeEnd, options))
+        let rest = ResponseCursor(try member.state.kv.openRange(request.key, request.rangeEnd, options))
         // The size of one message decides how many keys the next has.
-        pieces = AnswerPieces(longReads, rest, for: self, aheadMax: 1)
+        chunks = ChunkReader(longReads, rest, for: self, aheadMax: 1)
         longReads.begin(self)
     }
 
     /// Answers in one message: a count, or pairs whose order is known only after the last one was read.
-    private func answerInOne(_ request: borrowing RangeRequestView) throws(GRPCStatus) {
+    private func sendSingleMessage(_ request: borrowing RangeRequestView) throws(GRPCStatus) {
         var body: Bytes = []
-        if let rest = try member.state.answerRange(request, weightMax: pieceWeight, into: &body) {
+        if let rest = try member.state.serveRange(request, weightMax: chunkWeight, into: &body) {
             try limiter.admitLargeRead(from: connection)
-            single = AnswerInParts(longReads, outlet, body, rest) { [weak self] in self?.end($0) }
+            single = ChunkedStreamMessage(longReads, outlet, body, rest) { [weak self] in self?.end($0) }
         } else if outlet.send({ output in output.appendWire(1, message: body.rawSpan) }) != nil {
             end(.ok)
         }
@@ -95,21 +95,21 @@ final class RangeStream: ServiceStream, LongRead {
         }
     }
 
-    func goOn() -> Bool {
-        guard !isOver, let pieces else { return false }
-        let pairs = pieces.take()
+    func runStep() -> Bool {
+        guard !isOver, let chunks else { return false }
+        let pairs = chunks.takeChunk()
         if let bytes = pairs?.count {
             if bytes < member.settings.maxRequestBytes / 2 { keysMax = min(keysMax * 2, 1 << 20) }
             if bytes > member.settings.maxRequestBytes * 2 { keysMax = max(1, keysMax / 2) }
         }
-        do throws(GRPCStatus) { try pieces.readAhead(weightMax: pieceWeight, keysMax: keysMax) } catch {
+        do throws(GRPCStatus) { try chunks.readAhead(weightMax: chunkWeight, keysMax: keysMax) } catch {
             end(error)
             return false
         }
         guard var pairs else { return false }
         // The last chunk ends with `more` and `count`.
         var head = RangeResponse()
-        if pieces.isFinished {
+        if chunks.isFinished {
             head.header = member.state.responseHeader
             head.header?.revision = shownRevision
         }
@@ -120,18 +120,18 @@ final class RangeStream: ServiceStream, LongRead {
             output += pairs
         }
         guard let queued else { return false }
-        pieces.reuse(&pairs)
-        if pieces.isFinished {
+        chunks.reuse(&pairs)
+        if chunks.isFinished {
             end(.ok)
             return false
         }
         if queued <= RangeStream.queuedMax { return true }
-        waitsForRoom = true
+        waitsForWritable = true
         outlet.notifyWritable()
         return false
     }
 
-    func giveUp() { end(EtcdError.readTooSlowly) }
+    func abort() { end(EtcdError.readTooSlowly) }
 
     private func end(_ status: GRPCStatus) {
         guard !isOver else { return }
@@ -144,15 +144,15 @@ final class RangeStream: ServiceStream, LongRead {
     func cancelled() {
         isOver = true
         // Compactions no longer have to keep this revision.
-        pieces = nil
+        chunks = nil
         single.take()?.cancel()
         longReads.end(self)
     }
 
     func writable() {
         single?.writable()
-        guard waitsForRoom, !isOver else { return }
-        waitsForRoom = false
+        guard waitsForWritable, !isOver else { return }
+        waitsForWritable = false
         longReads.resume(self)
     }
 }

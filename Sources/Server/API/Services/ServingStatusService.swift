@@ -28,7 +28,7 @@ package final class ServingStatusService {
     package func setServing(_ serving: Bool) {
         guard serving != isServing else { return }
         isServing = serving
-        for stream in streams { stream.tell() }
+        for stream in streams { stream.sendStatus() }
     }
 }
 
@@ -51,10 +51,10 @@ final class HealthStream: ServiceStream {
         // A health stream has one request and many responses. A second request replaces the first.
         if !isRegistered { service.streams.append(self) }
         isRegistered = true
-        tell()
+        sendStatus()
     }
 
-    func tell() {
+    func sendStatus() {
         let response = HealthPB.HealthCheckResponse(
             status: !isKnown ? .serviceUnknown : service.isServing ? .serving : .notServing)
         _ = outlet.send { response.append(to: &$0) }

@@ -11,8 +11,8 @@ import Replica
 import StateMachine
 
 final class SnapshotStream: ServiceStream {
-    private static let pieceBytes = 32 * 1024
-    private static let piecesAhead = 32
+    private static let chunkBytes = 32 * 1024
+    private static let chunksAhead = 32
 
     private let member: ReplicaServer
     private let scans: Worker
@@ -23,7 +23,7 @@ final class SnapshotStream: ServiceStream {
     private var startedAt: UInt64 = 0
     private var isOver = false
     /// Runs while the client's send queue is full. If it fires before the client reads more, the stream fails.
-    private var patience: TimerID?
+    private var timeout: TimerID?
 
     init(_ member: ReplicaServer, _ scans: Worker, _ caller: Caller, _ outlet: any StreamOutlet) {
         self.member = member
@@ -40,34 +40,34 @@ final class SnapshotStream: ServiceStream {
             guard let self, !isOver else { return }
             producer = SnapshotProducer(member, scans)
             startedAt = Linux.Clock.monotonic()
-            more()
+            readMore()
         }
     }
 
-    private func more() {
-        producer?.pieces(SnapshotStream.piecesAhead, of: SnapshotStream.pieceBytes) { [weak self] result in
-            self?.take(result)
+    private func readMore() {
+        producer?.chunks(SnapshotStream.chunksAhead, of: SnapshotStream.chunkBytes) { [weak self] result in
+            self?.sendChunks(result)
         }
     }
 
-    private func take(_ result: Result<[SnapshotProducer.Piece], StoreError>) {
+    private func sendChunks(_ result: Result<[SnapshotProducer.Chunk], StoreError>) {
         guard !isOver else { return }
         switch result {
         case .failure(let error): end(GRPCStatus(.internal, "cannot read the store: \(error)"))
-        case .success(let pieces):
+        case .success(let chunks):
             // The stores of 3.5 have no version.
             let version = member.state.membership.version?.storageVersion.map { "\($0)" } ?? ""
             var queued = 0
-            for piece in pieces {
+            for chunk in chunks {
                 var response = SnapshotResponse()
-                response.remainingBytes = UInt64(piece.remaining)
-                response.blob = piece.bytes
+                response.remainingBytes = UInt64(chunk.remaining)
+                response.blob = chunk.bytes
                 response.version = version
                 guard let waiting = outlet.send({ response.append(to: &$0) }) else { return cancelled() }
                 queued = waiting
             }
-            if pieces.isEmpty || pieces[pieces.count - 1].isLast { return end(.ok) }
-            if queued > SnapshotStream.waitingBytesMax { waitForClient() } else { more() }
+            if chunks.isEmpty || chunks[chunks.count - 1].isLast { return end(.ok) }
+            if queued > SnapshotStream.waitingBytesMax { waitForClient() } else { readMore() }
         }
     }
 
@@ -75,8 +75,8 @@ final class SnapshotStream: ServiceStream {
 
     private func waitForClient() {
         outlet.notifyWritable()
-        let seconds = member.settings.snapshotPatience / 1_000_000_000
-        patience = member.loop.schedule(after: member.settings.snapshotPatience) { [weak self] in
+        let seconds = member.settings.snapshotTimeout / 1_000_000_000
+        timeout = member.loop.schedule(after: member.settings.snapshotTimeout) { [weak self] in
             guard let self, !isOver else { return }
             member.warn("closing snapshot stream because the client stopped reading", [("waited", "\(seconds)s")])
             end(GRPCStatus(.deadlineExceeded, "the snapshot was not read for \(seconds) s; request it again"))
@@ -84,15 +84,15 @@ final class SnapshotStream: ServiceStream {
     }
 
     private func stopWaiting() {
-        if let patience { member.loop.cancel(patience) }
-        patience = nil
+        if let timeout { member.loop.cancel(timeout) }
+        timeout = nil
     }
 
     func writable() {
         // Ignore spurious calls while the next chunks are already being read.
-        guard patience != nil else { return }
+        guard timeout != nil else { return }
         stopWaiting()
-        if !isOver { more() }
+        if !isOver { readMore() }
     }
     func halfClosed() {}
 
@@ -114,7 +114,7 @@ final class SnapshotStream: ServiceStream {
 
 /// Builds the chunks on the scanning thread.
 final class SnapshotProducer {
-    struct Piece: Sendable {
+    struct Chunk: Sendable {
         var bytes: Bytes
         var remaining: Int
         var isLast: Bool
@@ -134,30 +134,30 @@ final class SnapshotProducer {
         self.scans = scans
     }
 
-    func pieces(_ count: Int, of bytes: Int, _ done: @escaping (Result<[Piece], StoreError>) -> Void) {
+    func chunks(_ count: Int, of bytes: Int, _ done: @escaping (Result<[Chunk], StoreError>) -> Void) {
         let store = member.store
         let box = box
-        scans.run(member.loop, { SnapshotProducer.take(store, box, count, bytes) }, done)
+        scans.run(member.loop, { SnapshotProducer.readChunks(store, box, count, bytes) }, done)
     }
 
-    private static func take(_ store: LMDBStore, _ box: Box, _ count: Int, _ bytes: Int) -> Result<[Piece], StoreError> {
+    private static func readChunks(_ store: LMDBStore, _ box: Box, _ count: Int, _ bytes: Int) -> Result<[Chunk], StoreError> {
         do throws(StoreError) {
             if box.image == nil { box.image = try store.snapshot() }
         } catch { return .failure(error) }
         guard let image = box.image else { return .success([]) }
-        return .success(take(image, count, bytes))
+        return .success(readChunks(image, count, bytes))
     }
 
     /// The digest is sent in a message of its own.
-    private static func take(_ image: SnapshotImage, _ count: Int, _ bytes: Int) -> [Piece] {
-        var pieces: [Piece] = []
+    private static func readChunks(_ image: SnapshotImage, _ count: Int, _ bytes: Int) -> [Chunk] {
+        var chunks: [Chunk] = []
         let digestBytes = image.fileBytes - image.imageBytes
-        while pieces.count < count {
+        while chunks.count < count {
             let data = image.remainingBytes - digestBytes
-            guard let piece = image.next(data > 0 ? min(bytes, data) : digestBytes) else { break }
-            pieces.append(
-                Piece(bytes: piece, remaining: max(0, image.remainingBytes - digestBytes), isLast: image.remainingBytes == 0))
+            guard let chunk = image.next(data > 0 ? min(bytes, data) : digestBytes) else { break }
+            chunks.append(
+                Chunk(bytes: chunk, remaining: max(0, image.remainingBytes - digestBytes), isLast: image.remainingBytes == 0))
         }
-        return pieces
+        return chunks
     }
 }

@@ -21,11 +21,11 @@ struct TimeToLiveCall {
     func start() {
         service.member.linearizableAcrossElections { failure in
             if let failure { return service.member.respond(reply, .failure(failure)) }
-            if let response = service.timeToLive(id) { finish(response) } else { askLeader() }
+            if let response = service.timeToLive(id) { finish(response) } else { queryLeader() }
         }
     }
 
-    private func askLeader() {
+    private func queryLeader() {
         var asked = LeasePB.LeaseInternalRequest()
         asked.leaseTimeToLiveRequest = LeaseTimeToLiveRequest(id: request.id)
         // A member that has just been elected knows the time only once it has applied the first entry of its term.
@@ -37,11 +37,11 @@ struct TimeToLiveCall {
         }
     }
 
-    private func response(in answer: PeerResponse) throws(GRPCStatus) -> LeaseTimeToLiveResponse {
+    private func response(in reply: PeerResponse) throws(GRPCStatus) -> LeaseTimeToLiveResponse {
         // This is not an error: a lease that does not exist has no time left.
-        if answer.status == 404 { return LeaseTimeToLiveResponse(id: request.id, ttl: -1) }
-        guard answer.status == 200, let response = (try? LeasePB.LeaseInternalResponse(decoding: answer.body))?.leaseTimeToLiveResponse
-        else { throw GRPCStatus(.unknown, answer.text) }
+        if reply.status == 404 { return LeaseTimeToLiveResponse(id: request.id, ttl: -1) }
+        guard reply.status == 200, let response = (try? LeasePB.LeaseInternalResponse(decoding: reply.body))?.leaseTimeToLiveResponse
+        else { throw GRPCStatus(.unknown, reply.text) }
         return response
     }
 
@@ -62,8 +62,8 @@ struct TimeToLiveCall {
         if let call = reply.call ?? caller.call { try service.limiter.admitLargeRead(from: call.connection) }
         response.header = service.member.state.responseHeader
         let beginning = response.encoded()
-        reply.began(service.member.accessLog, answerBytes: beginning.count, nil)
-        service.longReads.send(reply, beginning, AnswerRest(keys: keys.parts, field: 0x2a))
+        reply.began(service.member.accessLog, responseBytes: beginning.count, nil)
+        service.longReads.send(reply, beginning, ResponseCursor(keys: keys.parts, field: 0x2a))
     }
 
     private func send(_ response: LeaseTimeToLiveResponse) {

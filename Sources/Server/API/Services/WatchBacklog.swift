@@ -23,7 +23,7 @@ final class WatchBacklog: LongRead {
     /// The memory of an item without its events.
     private static let itemBytes = 256
 
-    private unowned let longReads: LongReads
+    private unowned let longReads: LongReadScheduler
     private let outlet: any StreamOutlet
     private var items = Deque<(head: Bytes, events: Events, bytes: Int)>()
     /// The memory that the items keep alive.
@@ -37,7 +37,7 @@ final class WatchBacklog: LongRead {
     /// Called when everything was sent, or with the reason why it cannot be.
     private var done: ((GRPCStatus?) -> Void)?
 
-    init(_ longReads: LongReads, _ outlet: any StreamOutlet, _ done: @escaping (GRPCStatus?) -> Void) {
+    init(_ longReads: LongReadScheduler, _ outlet: any StreamOutlet, _ done: @escaping (GRPCStatus?) -> Void) {
         self.longReads = longReads
         self.outlet = outlet
         self.done = done
@@ -72,7 +72,7 @@ final class WatchBacklog: LongRead {
         longReads.resume(self)
     }
 
-    func goOn() -> Bool {
+    func runStep() -> Bool {
         // Small messages leave together, but what was measured or read from the store is enough for one step.
         for _ in 0..<64 {
             guard let (head, events, _) = items.first else { return end(nil) }
@@ -81,44 +81,44 @@ final class WatchBacklog: LongRead {
                 outlet.notifyWritable()
                 return false
             }
-            let pieceBytes = min(outlet.pieceBytes, longReads.pieceWeight)
+            let chunkBytes = min(outlet.chunkBytes, longReads.chunkWeight)
             switch events {
             case .none:
                 _ = outlet.send { $0 += head }
                 dropFirst()
             case .encoded(let block, let ends):
                 let bytes = block.bytes
-                send(bytes.rawSpan.extracting(sent..<min(ends[message], sent + pieceBytes)), head, ends)
+                send(bytes.rawSpan.extracting(sent..<min(ends[message], sent + chunkBytes)), head, ends)
             case .stored(let stored):
-                do throws(GRPCStatus) { try goOn(with: stored, head, pieceBytes) } catch { return end(error) }
+                do throws(GRPCStatus) { try runStep(with: stored, head, chunkBytes) } catch { return end(error) }
                 return true
             }
         }
         return true
     }
 
-    private func goOn(with stored: StoredEvents, _ head: Bytes, _ pieceBytes: Int) throws(GRPCStatus) {
-        let piece: Bytes
+    private func runStep(with stored: StoredEvents, _ head: Bytes, _ chunkBytes: Int) throws(GRPCStatus) {
+        let chunk: Bytes
         do throws(KeyValueError) {
             guard try stored.measure(longReads.member.state.kv) else { return }
-            piece = try stored.read(longReads.member.state.kv, bytesMax: min(pieceBytes, stored.ends[message] - sent)).bytes
+            chunk = try stored.read(longReads.member.state.kv, bytesMax: min(chunkBytes, stored.ends[message] - sent)).bytes
         } catch { throw GRPCStatus(.unavailable, "covey: this member restored a snapshot while sending events; retry the watch") }
         let size = head.count + stored.ends[message] - sent
-        guard size <= Int(Int32.max) else { throw EtcdError.answerTooLarge(size) }
-        if !piece.isEmpty { send(piece.rawSpan, head, stored.ends) }
+        guard size <= Int(Int32.max) else { throw EtcdError.responseTooLarge(size) }
+        if !chunk.isEmpty { send(chunk.rawSpan, head, stored.ends) }
     }
 
-    private func send(_ piece: RawSpan, _ head: Bytes, _ ends: [Int]) {
+    private func send(_ chunk: RawSpan, _ head: Bytes, _ ends: [Int]) {
         if sent == (message == 0 ? 0 : ends[message - 1]) {
-            outlet.begin(rest: ends[message] - sent - piece.byteCount) { output in
+            outlet.begin(rest: ends[message] - sent - chunk.byteCount) { output in
                 output += head
                 if message < ends.count - 1 { WatchStream.markFragment(&output) }
-                output.append(piece)
+                output.append(chunk)
             }
         } else {
-            outlet.sendRest(piece)
+            outlet.sendRemainder(chunk)
         }
-        sent += piece.byteCount
+        sent += chunk.byteCount
         if sent == ends[message] { message += 1 }
         if message == ends.count { dropFirst() }
     }
@@ -130,7 +130,7 @@ final class WatchBacklog: LongRead {
         revisions[stored.revision] = count == 1 ? nil : count - 1
     }
 
-    func giveUp() { _ = end(EtcdError.readTooSlowly) }
+    func abort() { _ = end(EtcdError.readTooSlowly) }
 
     /// Discards the remaining items.
     func cancel() {

@@ -16,17 +16,17 @@ package final class WatchService: WatchSink {
     static let queueBytesMax = 4 << 20
 
     let member: ReplicaServer
-    fileprivate let longReads: LongReads
+    fileprivate let longReads: LongReadScheduler
     /// Indexed by tag. A tag can be reused, because the hub resets it to 0 when it closes the stream. Tag 0 is never assigned.
     private var streams: [WatchStream?] = [nil]
     private var freeTags: [UInt64] = []
     /// A member may deliver a million events a second.
-    private var times = SampledTimes()
+    private var times = DurationSampler()
 
     /// The event bytes copied to streams in the current loop iteration.
     private var copied = (turn: UInt64(0), bytes: 0)
 
-    init(member: ReplicaServer, longReads: LongReads) {
+    init(member: ReplicaServer, longReads: LongReadScheduler) {
         self.member = member
         self.longReads = longReads
     }
@@ -49,7 +49,7 @@ package final class WatchService: WatchSink {
     /// Whether this loop iteration has budget left to copy `bytes` of events. Small events are cheaper to copy than to defer.
     func mayCopy(_ bytes: Int) -> Bool {
         if bytes < 4 << 10 { return true }
-        if copied.turn != member.loop.turns { copied = (member.loop.turns, 0) }
+        if copied.turn != member.loop.iterations { copied = (member.loop.iterations, 0) }
         copied.bytes += bytes
         return copied.bytes <= 1 << 20
     }
@@ -78,7 +78,7 @@ package final class WatchService: WatchSink {
     }
 
     /// Times `body` without sampling. Only for infrequent operations.
-    func measured<Result>(_ family: KeyPath<DebuggingFamilies, Histogram>, _ body: () -> Result) -> Result {
+    func measured<Result>(_ family: KeyPath<DebuggingMetrics, Histogram>, _ body: () -> Result) -> Result {
         let start = Linux.Clock.monotonic()
         defer { member.families?.debugging[keyPath: family].observe(nanoseconds: Linux.Clock.monotonic() - start) }
         return body()
@@ -96,7 +96,7 @@ final class WatchStream: ServiceStream {
     private var isOver = false
     /// While a backlog exists, all messages go through it to preserve their order.
     private var backlog: WatchBacklog?
-    private let pieceBytes: Int
+    private let chunkBytes: Int
     private var progressTimer: TimerID?
     /// The user of this stream, once authenticated. The token may expire, but the permission to read stays.
     private var user: Bytes?
@@ -106,7 +106,7 @@ final class WatchStream: ServiceStream {
         member = service.member
         self.caller = caller
         self.outlet = outlet
-        pieceBytes = outlet.pieceBytes
+        chunkBytes = outlet.chunkBytes
         number = 0
         tag = service.add(self)
         number = member.hub.open(tag: tag)
@@ -128,7 +128,7 @@ final class WatchStream: ServiceStream {
         case .createRequest(let create): self.create(create)
         case .cancelRequest(let cancel):
             if member.hub.cancel(cancel.watchId, on: number) {
-                answer {
+                respond {
                     $0.watchId = cancel.watchId; $0.canceled = true
                 }
             }
@@ -144,10 +144,10 @@ final class WatchStream: ServiceStream {
         } catch { return refuse("\(error)") }
         do throws(WatchError) {
             let id = try member.hub.create(WatcherRequest(create), on: number, member.state.kv)
-            answer {
+            respond {
                 $0.watchId = id; $0.created = true
             }
-            if member.hub.hasLagging { member.loop.turnAgain() }
+            if member.hub.hasLagging { member.loop.iterateAgain() }
         } catch {
             switch error {
             case .duplicateID: refuse(WatchCancelReason.duplicateID)
@@ -173,7 +173,7 @@ final class WatchStream: ServiceStream {
         for watch in member.hub.ranges(number) {
             do throws(GRPCStatus) { try authorise(key: watch.key, rangeEnd: watch.end) } catch {
                 _ = member.hub.cancel(watch.id, on: number)
-                answer {
+                respond {
                     $0.watchId = watch.id
                     $0.canceled = true
                     $0.cancelReason = "\(error)"
@@ -183,7 +183,7 @@ final class WatchStream: ServiceStream {
     }
 
     private func refuse(_ reason: String) {
-        answer {
+        respond {
             $0.watchId = -1
             $0.created = true
             $0.canceled = true
@@ -191,7 +191,7 @@ final class WatchStream: ServiceStream {
         }
     }
 
-    private func answer(_ fill: (inout WatchResponse) -> Void) {
+    private func respond(_ fill: (inout WatchResponse) -> Void) {
         var response = WatchResponse()
         response.header = member.state.responseHeader
         fill(&response)
@@ -207,7 +207,7 @@ final class WatchStream: ServiceStream {
 
     func deliver(_ delivery: WatchDelivery) -> Bool {
         guard !isOver else { return true }
-        guard backlog == nil ? queued < WatchService.queueBytesMax : backlogHasRoom(for: delivery) else {
+        guard backlog == nil ? queued < WatchService.queueBytesMax : backlogAccepts(for: delivery) else {
             // The queue may have emptied in the meantime.
             outlet.notifyWritable()
             return false
@@ -225,7 +225,7 @@ final class WatchStream: ServiceStream {
         case .stored(let events): postpone(delivery, .stored(events))
         case .events(let block, let cuts):
             let bytes = block.bytes
-            guard backlog == nil, bytes.count <= pieceBytes, service.mayCopy(bytes.count) else {
+            guard backlog == nil, bytes.count <= chunkBytes, service.mayCopy(bytes.count) else {
                 postpone(delivery, .encoded(block, ends: cuts + [bytes.count]))
                 break
             }
@@ -257,7 +257,7 @@ final class WatchStream: ServiceStream {
 
     static func markFragment(_ output: inout Bytes) { output.appendWire(7, UInt64(1)) }
 
-    private func backlogHasRoom(for delivery: WatchDelivery) -> Bool {
+    private func backlogAccepts(for delivery: WatchDelivery) -> Bool {
         guard let backlog else { return true }
         if case .events(let block, _) = delivery.content, backlog.endsWith(block) { return true }
         return backlog.bytes < WatchService.queueBytesMax
@@ -285,7 +285,7 @@ final class WatchStream: ServiceStream {
         queued = 0
         if member.hub.isBlocked(number) {
             member.hub.resume(number)
-            member.loop.turnAgain()
+            member.loop.iterateAgain()
         }
     }
 

@@ -9,9 +9,9 @@ import Transport
 package struct CallTracing {
     let tracer: Tracer?
     private let member: ReplicaServer
-    private let server: GRPCServer
+    private let server: HTTPServer
 
-    init(tracer: Tracer?, member: ReplicaServer, server: GRPCServer) {
+    init(tracer: Tracer?, member: ReplicaServer, server: HTTPServer) {
         self.tracer = tracer
         self.member = member
         self.server = server
@@ -28,7 +28,7 @@ package struct CallTracing {
 
     private func traced(_ span: TraceSpan?, _ method: String, _ message: RawSpan, _ reply: Reply) -> Reply {
         guard let tracer, let span else { return reply }
-        return .told(TracedCall(tracer, member, span, TracedWork(method, message), reply))
+        return .intercepted(TracedCall(tracer, member, span, TracedOperation(method, message), reply))
     }
 
     private func begin(_ method: String, _ caller: Caller) -> TraceSpan? {

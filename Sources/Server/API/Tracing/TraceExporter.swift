@@ -67,7 +67,7 @@ package final class TraceExporter {
         var request = CallRequest(path: Self.path, message: framed)
         request.deadline = .after(.seconds(10))
         lastID += 1
-        pool.submit(lastID, request, Delivery { [weak self] in self?.sent(batch, $0) })
+        pool.submit(lastID, request, ExportCallSink { [weak self] in self?.sent(batch, $0) })
     }
 
     private func sent(_ batch: [Bytes], _ status: GRPCStatus) {
@@ -96,7 +96,7 @@ package final class TraceExporter {
     private func message(_ spans: [Bytes]) -> Bytes {
         var scope: Bytes = []
         scope.appendText(1, "covey")
-        scope.appendText(2, ProgramVersion.covey)
+        scope.appendText(2, ReleaseVersion.covey)
         var group: Bytes = []
         group.appendMessage(1, scope)
         for span in spans { group.appendMessage(2, span) }
@@ -111,7 +111,7 @@ package final class TraceExporter {
     func close() { pool.close() }
 }
 
-private final class Delivery: CallSink {
+private final class ExportCallSink: CallSink {
     private let done: (GRPCStatus) -> Void
 
     init(_ done: @escaping (GRPCStatus) -> Void) { self.done = done }

@@ -10,7 +10,7 @@ enum TraceValue {
     /// A key, or another name that can have any bytes.
     case bytes(Bytes)
     case integer(Int64)
-    case truth(Bool)
+    case bool(Bool)
 }
 
 typealias TraceAttributes = [(name: String, value: TraceValue)]
@@ -22,7 +22,7 @@ struct TraceSpan {
     let id: UInt64
     /// The parent span's ID; 0 for none.
     let parent: UInt64
-    var isParentElsewhere = false
+    var isParentRemote = false
     var name: String
     var kind = Kind.inside
     /// Monotonic nanoseconds.
@@ -54,7 +54,7 @@ struct TraceSpan {
         }
         // Span flags: sampled (0x1), "is remote" is known (0x100), and the parent is remote (0x200).
         bytes.appendVarint(16 << 3 | 5)
-        bytes.appendLittleEndian(0x101 | (isParentElsewhere ? 0x200 : 0) as UInt32)
+        bytes.appendLittleEndian(0x101 | (isParentRemote ? 0x200 : 0) as UInt32)
         return bytes
     }
 }
@@ -71,7 +71,7 @@ extension Bytes {
             // The field has to be valid UTF-8.
             case .bytes(let bytes):
                 value.appendText(1, String(decoding: bytes.prefix(Self.valueBytesMax), as: UTF8.self), isRequired: true)
-            case .truth(let truth):
+            case .bool(let truth):
                 value.appendVarint(2 << 3)
                 value.append(truth ? 1 : 0)
             case .integer(let number):

@@ -6,19 +6,19 @@ import Linux
 import Primitives
 import Replica
 
-final class TracedCall: ToldCall {
+final class TracedCall: CallInterceptor {
     let reply: Reply
     private let tracer: Tracer
     private unowned let member: ReplicaServer
     private var span: TraceSpan
     private var work: TraceSpan?
-    private let asksOthers: Bool
+    private let isLinearizableRead: Bool
 
-    init(_ tracer: Tracer, _ member: ReplicaServer, _ span: TraceSpan, _ work: TracedWork?, _ reply: Reply) {
+    init(_ tracer: Tracer, _ member: ReplicaServer, _ span: TraceSpan, _ work: TracedOperation?, _ reply: Reply) {
         self.tracer = tracer
         self.member = member
         self.span = span
-        asksOthers = work?.asksOthers ?? false
+        isLinearizableRead = work?.isLinearizableRead ?? false
         if let work {
             self.work = tracer.part(work.name, of: span, from: span.start)
             self.work?.attributes = work.attributes
@@ -31,7 +31,7 @@ final class TracedCall: ToldCall {
         tracer.finish(tracer.part(name, of: work ?? span, from: start, to: end))
     }
 
-    func reading() { if asksOthers, !member.readsAtOnce { note("agreement", span.start, Linux.Clock.monotonic()) } }
+    func willRead() { if isLinearizableRead, !member.canReadLocally { note("agreement", span.start, Linux.Clock.monotonic()) } }
 
     func applied(hasChanges: Bool) {
         let now = Linux.Clock.monotonic()
@@ -46,7 +46,7 @@ final class TracedCall: ToldCall {
         note("apply", committed, now)
     }
 
-    func end(answerBytes: Int, _ failure: GRPCStatus?) {
+    func end(responseBytes: Int, _ failure: GRPCStatus?) {
         let now = Linux.Clock.monotonic()
         if var work {
             work.end = now

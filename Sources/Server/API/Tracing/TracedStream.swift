@@ -30,7 +30,7 @@ package final class TracedStream: StreamHandler, ServiceStream {
 
     package func message(_ message: RawSpan) {
         let start = Linux.Clock.monotonic()
-        let work = TracedWork(method, message)
+        let work = TracedOperation(method, message)
         stream.message(message)
         guard let work else { return }
         var part = tracer.part(work.name, of: span, from: start, to: Linux.Clock.monotonic())

@@ -49,7 +49,7 @@ package final class Tracer {
         let name = method.drop { $0 == "/" }
         var span = TraceSpan(
             trace: caller?.trace ?? TraceID(high: random.next(), low: random.next() | 1), id: newID(), parent: caller?.span ?? 0,
-            isParentElsewhere: caller != nil, name: String(name), kind: .server, start: start)
+            isParentRemote: caller != nil, name: String(name), kind: .server, start: start)
         span.attributes = [("rpc.system.name", .text("grpc")), ("rpc.method", .text(String(name)))]
         guard let peer = peer() else { return span }
         span.attributes.append(("client.address", .text(peer.host)))

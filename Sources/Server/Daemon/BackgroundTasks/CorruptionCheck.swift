@@ -6,7 +6,7 @@
 //
 // The last check is cheap, because every member computed the hash when it compacted. A mismatch found at run time raises the CORRUPT alarm,
 // because an inconsistent cluster must not keep running silently. In every check the majority decides which member is corrupt
-// (`CompactionHashRule`); no single member is the reference.
+// (`HashMajority`); no single member is the reference.
 
 import API
 import GRPC
@@ -27,7 +27,7 @@ package final class CorruptionCheck {
         var compactRevision: Int64
     }
 
-    private enum Occasion { case stores, compactions }
+    private enum CheckKind { case stores, compactions }
 
     /// Log messages that are written as warnings.
     static let mismatch = "Detected compaction hash mismatch"
@@ -39,7 +39,7 @@ package final class CorruptionCheck {
     private unowned let member: ReplicaServer
     private unowned let maintenance: MaintenanceService
     private let report: (String, [(String, String)]) -> Void
-    private var underWay: Set<Occasion> = []
+    private var underWay: Set<CheckKind> = []
     /// The last compaction at which all members had the same hash. Older ones need no check.
     private var checkedRevision: Int64 = 0
     private var initialRetries = 0
@@ -55,20 +55,20 @@ package final class CorruptionCheck {
     package func compareStores(every interval: UInt64) { schedule(interval, .stores) }
     package func compareCompactions(every interval: UInt64) { schedule(interval, .compactions) }
 
-    private func schedule(_ interval: UInt64, _ occasion: Occasion) {
+    private func schedule(_ interval: UInt64, _ occasion: CheckKind) {
         member.loop.schedule(after: interval) { [weak self] in
             guard let self, !member.isStopped else { return }
             if member.isLeader, underWay.insert(occasion).inserted {
                 switch occasion {
-                case .stores: look()
-                case .compactions: lookAtCompactions()
+                case .stores: checkCurrentRevision()
+                case .compactions: checkCompactions()
                 }
             }
             schedule(interval, occasion)
         }
     }
 
-    private func end(_ occasion: Occasion) { underWay.remove(occasion) }
+    private func end(_ occasion: CheckKind) { underWay.remove(occasion) }
 
     // MARK: Before serving
 
@@ -84,8 +84,8 @@ package final class CorruptionCheck {
         maintenance.hash(0) { [self] own in
             // A compaction or a snapshot has interrupted the hashing.
             guard case .success(let own) = own else { return retryInitial(done) }
-            ask(at: own.revision) { [self] answers in
-                let rule = rule(own, answers)
+            fetchHashes(at: own.revision) { [self] responses in
+                let rule = rule(own, responses)
                 reportFirstMismatch(rule, at: own.revision)
                 switch rule.verdict {
                 case .corrupt(let members) where members.contains(member.identity.member): done(Self.inconsistent)
@@ -120,7 +120,7 @@ package final class CorruptionCheck {
         poll()
     }
 
-    private func reportFirstMismatch(_ rule: CompactionHashRule, at revision: Int64) {
+    private func reportFirstMismatch(_ rule: HashMajority, at revision: Int64) {
         guard rule.holders.count > 1, !hasSeenMismatch else { return }
         hasSeenMismatch = true
         for id in rule.holders.dropFirst().flatMap(\.members) {
@@ -129,21 +129,21 @@ package final class CorruptionCheck {
         if !rule.hasMajority, !rule.skipped.isEmpty { report(Self.undecided, rule.skipped.map { ("\($0.member)", $0.reason) }) }
     }
 
-    private func rule(_ own: StoreHash, _ answers: [Answered]) -> CompactionHashRule {
-        CompactionHashRule(leader: member.identity.member, own, answers.map { ($0.id, $0.answer.forRule) })
+    private func rule(_ own: StoreHash, _ responses: [PeerHash]) -> HashMajority {
+        HashMajority(leader: member.identity.member, own, responses.map { ($0.id, $0.response.forRule) })
     }
 
     // MARK: While leading, at the current revision
 
-    private func look() {
+    private func checkCurrentRevision() {
         member.linearizable { [self] failure in
             guard failure == nil else { return end(.stores) }
             maintenance.hash(0) { [self] own in
                 guard case .success(let own) = own else { return end(.stores) }
                 let revision = member.state.kv.currentRevision
-                ask(at: own.revision) { answers in
+                fetchHashes(at: own.revision) { responses in
                     self.member.linearizable { failure in
-                        if failure == nil { self.compare(own, revision, answers) }
+                        if failure == nil { self.compare(own, revision, responses) }
                         self.end(.stores)
                     }
                 }
@@ -151,31 +151,31 @@ package final class CorruptionCheck {
         }
     }
 
-    private func compare(_ own: StoreHash, _ revision: Int64, _ answers: [Answered]) {
+    private func compare(_ own: StoreHash, _ revision: Int64, _ responses: [PeerHash]) {
         // This is read after the others have answered, so an intact member cannot be ahead of it.
         let latest = max(revision, member.state.kv.currentRevision)
-        for (id, answer) in answers {
-            guard case .success(let answer) = answer else { continue }
+        for (id, response) in responses {
+            guard case .success(let response) = response else { continue }
             let reason: String
-            if answer.revision > latest {
+            if response.revision > latest {
                 reason = "revision from the future"
-            } else if answer.compactRevision > member.state.kv.compactedRevision {
+            } else if response.compactRevision > member.state.kv.compactedRevision {
                 reason = "compacted beyond the leader"
             } else {
                 continue
             }
-            accuse(id, at: own.revision, reason)
+            raiseAlarm(id, at: own.revision, reason)
         }
-        switch rule(own, answers).verdict {
-        case .alike, .partly: break
-        case .corrupt(let members): for id in members { accuse(id, at: own.revision, "different hash") }
-        case .undecided: accuse(.none, at: own.revision, "no hash has a majority")
+        switch rule(own, responses).verdict {
+        case .allMatch, .comparedMatch: break
+        case .corrupt(let members): for id in members { raiseAlarm(id, at: own.revision, "different hash") }
+        case .undecided: raiseAlarm(.none, at: own.revision, "no hash has a majority")
         }
     }
 
     // MARK: While leading, at the last compactions
 
-    private func lookAtCompactions() {
+    private func checkCompactions() {
         report("starting compact hash check", [("local-member-id", "\(member.identity.member)"), ("timeout", "7s")])
         let hashes = member.state.kv.rememberedHashes.filter { $0.revision > checkedRevision }.sorted { $0.revision > $1.revision }
         compareNext(hashes[...], asked: 0)
@@ -188,41 +188,41 @@ package final class CorruptionCheck {
             end(.compactions)
         }
         guard let own = hashes.first, !others.isEmpty else { return finish(asked) }
-        ask(at: own.revision) { [self] answers in
+        fetchHashes(at: own.revision) { [self] responses in
             // A member that no longer leads leaves this to the next leader.
             guard member.isLeader, !member.isStopped else { return end(.compactions) }
-            if judge(own, answers) { finish(asked + 1) } else { compareNext(hashes.dropFirst(), asked: asked + 1) }
+            if judge(own, responses) { finish(asked + 1) } else { compareNext(hashes.dropFirst(), asked: asked + 1) }
         }
     }
 
     /// False when older compactions should be checked as well.
-    private func judge(_ own: StoreHash, _ answers: [Answered]) -> Bool {
-        let rule = rule(own, answers)
+    private func judge(_ own: StoreHash, _ responses: [PeerHash]) -> Bool {
+        let rule = rule(own, responses)
         let revisions = [("revision", "\(own.revision)"), ("compactRevision", "\(own.compactRevision)")]
         for (id, reason) in rule.skipped {
             report(
                 CorruptionCheck.skipped,
-                [("number-of-peers", "\(answers.count)"), ("peer-id", "\(id)"), ("reason", reason)] + revisions)
+                [("number-of-peers", "\(responses.count)"), ("peer-id", "\(id)"), ("reason", reason)] + revisions)
         }
         let compared = ("number-of-peers-checked", "\(rule.compared)")
         switch rule.verdict {
-        case .alike:
+        case .allMatch:
             report("successfully checked hash on whole cluster", [compared] + revisions)
             checkedRevision = max(checkedRevision, own.revision)
-        case .partly:
+        case .comparedMatch:
             report("successfully checked hash in part of the cluster", [compared] + revisions)
             return false
         case .corrupt(let members):
             reportMismatch(rule, revisions)
-            for id in members { accuse(id, at: own.revision, "different hash of a compaction") }
+            for id in members { raiseAlarm(id, at: own.revision, "different hash of a compaction") }
         case .undecided:
             reportMismatch(rule, revisions)
-            accuse(.none, at: own.revision, "no compaction hash has a majority")
+            raiseAlarm(.none, at: own.revision, "no compaction hash has a majority")
         }
         return true
     }
 
-    private func reportMismatch(_ rule: CompactionHashRule, _ revisions: [(String, String)]) {
+    private func reportMismatch(_ rule: HashMajority, _ revisions: [(String, String)]) {
         let hashes = rule.holders.map { "\($0.hash): \($0.members.map(\.description).joined(separator: " "))" }
         report(CorruptionCheck.mismatch, [("hashes", hashes.joined(separator: ", "))] + revisions)
     }
@@ -230,34 +230,34 @@ package final class CorruptionCheck {
     // MARK: The alarm
 
     /// `.none` means that some member has wrong data, but nobody knows which one.
-    private func accuse(_ id: MemberID, at revision: Int64, _ reason: String) {
+    private func raiseAlarm(_ id: MemberID, at revision: Int64, _ reason: String) {
         member.journal(.warn, .hashMismatch, [("remote-peer-id", "\(id)"), ("revision", "\(revision)"), ("reason", reason)])
         guard !member.state.alarms.list(.corrupt).contains(where: { $0.member == id.rawValue }) else { return }
         var request = AlarmRequest()
         request.action = .activate
         request.memberID = id.rawValue
         request.alarm = .corrupt
-        member.propose(request, identity: member.rootIdentity, .nobody)
+        member.propose(request, identity: member.rootIdentity, .discard)
     }
 
     // MARK: Fetching hashes
 
-    typealias Answered = (id: MemberID, answer: Result<Hash, PeerFailure>)
+    typealias PeerHash = (id: MemberID, response: Result<Hash, PeerFailure>)
 
     private var others: [MemberRecord] { member.state.membership.members.filter { $0.id != member.identity.member } }
 
     /// Fetches the other members' hashes at a revision. Each result is a hash or an error.
-    private func ask(at revision: Int64, _ done: @escaping ([Answered]) -> Void) {
+    private func fetchHashes(at revision: Int64, _ done: @escaping ([PeerHash]) -> Void) {
         let others = others
         guard let transport = member.transport, !others.isEmpty else { return done([]) }
-        var answers: [Answered] = []
+        var responses: [PeerHash] = []
         for other in others {
             let request = PeerRequest(
                 other.peerURLs, "/members/hashkv", body: Bytes("{\"revision\":\(revision)}".utf8),
                 contentType: "application/json", cluster: member.identity.cluster, timeout: 7_000_000_000)
             transport.fetch(request) { result in
-                answers.append((other.id, result.flatMap { CorruptionCheck.hash(in: $0) }))
-                if answers.count == others.count { done(answers) }
+                responses.append((other.id, result.flatMap { CorruptionCheck.hash(in: $0) }))
+                if responses.count == others.count { done(responses) }
             }
         }
     }
@@ -276,7 +276,7 @@ package final class CorruptionCheck {
 }
 
 extension Result<CorruptionCheck.Hash, PeerFailure> {
-    fileprivate var forRule: CompactionHashRule.Answer {
+    fileprivate var forRule: HashMajority.PeerHashResult {
         switch self {
         case .success(let hash): .hash(hash.hash, compactRevision: hash.compactRevision)
         case .failure(let failure): .none(reason: failure.description)

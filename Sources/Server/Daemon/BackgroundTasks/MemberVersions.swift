@@ -19,16 +19,16 @@ package final class MemberVersions {
     }
 
     /// The versions of all members including this one, in no particular order.
-    package func ask(_ done: @escaping ([ClusterVersion?]) -> Void) {
+    package func fetch(_ done: @escaping ([ClusterVersion?]) -> Void) {
         let members = member.state.membership.members
         var versions: [ClusterVersion?] = []
-        func answered(_ version: ClusterVersion?) {
+        func responded(_ version: ClusterVersion?) {
             versions.append(version)
             if versions.count == members.count { done(versions) }
         }
         for other in members {
             guard other.id != member.identity.member, let transport = member.transport else {
-                answered(member.level.release)
+                responded(member.compatibilityVersion.release)
                 continue
             }
             transport.fetch(PeerRequest(other.peerURLs, "/version", timeout: MemberVersions.timeout)) { [report] result in
@@ -36,7 +36,7 @@ package final class MemberVersions {
                     report("failed to reach the peer URL", [("remote-member-id", "\(other.id)"), ("error", "\(failure)")])
                 }
                 // A failed request has already been reported.
-                answered((try? result.get()).flatMap { MemberVersions.version("etcdserver", in: $0) })
+                responded((try? result.get()).flatMap { MemberVersions.version("etcdserver", in: $0) })
             }
         }
     }

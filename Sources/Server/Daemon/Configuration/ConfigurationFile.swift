@@ -137,7 +137,7 @@ struct ConfigurationFile {
         case (.text, .text(let text)), (.list, .text(let text)): try store(option, text, field)
         case (.bool, .bool(let value)): values.set(option.name, .bool(value), from: .file)
         case (.integer, .number(let text)), (.unsigned, .number(let text)):
-            do throws(ValueError) { try values.set(option, text, from: .file) } catch {
+            do throws(OptionValueError) { try values.set(option, text, from: .file) } catch {
                 throw mismatch(node, field: field, type: goType(option), number: text)
             }
         case (.duration, .number(let text)):
@@ -150,7 +150,7 @@ struct ConfigurationFile {
     }
 
     private mutating func store(_ option: Option, _ text: String, _ field: String) throws(Failure) {
-        do throws(ValueError) { try values.set(option, text, from: .file) } catch {
+        do throws(OptionValueError) { try values.set(option, text, from: .file) } catch {
             if ConfigurationFile.urlLists.contains(option.name) {
                 throw .plain("unexpected error setting up \(option.name): \(error.short)")
             }

@@ -43,7 +43,8 @@ package enum ServerCommandLine {
             if error == .help { return .print(help(program)) }
             return .usageError(error.description + "\n" + usage(program))
         }
-        let level = Level(named: values.isSet("api-level") ? values.text("api-level") : environment.value("ETCD_API_LEVEL") ?? "")
+        let level = CompatibilityVersion(
+            named: values.isSet("api-level") ? values.text("api-level") : environment.value("ETCD_API_LEVEL") ?? "")
         if let level, level != .v3_5, values.isSet("v2-deprecation"), values.text("v2-deprecation") == "not-yet" {
             // An explicit --api-level also applies that release's validation: "not-yet" would mean that the v2 API is still served.
             return .usageError(
@@ -51,9 +52,9 @@ package enum ServerCommandLine {
                     + "leave the flag out)\n" + usage(program))
         }
         if let stray = rest.first {
-            return refused("\((level ?? .usual) == .v3_5 ? "'\(stray)'" : GoText.quote(stray)) is not a valid flag", &notices)
+            return refused("\((level ?? .standard) == .v3_5 ? "'\(stray)'" : GoText.quote(stray)) is not a valid flag", &notices)
         }
-        if values.bool("version") { return .print(versionText(level ?? .usual)) }
+        if values.bool("version") { return .print(versionText(level ?? .standard)) }
         do throws(Stop) {
             let path = try configurationPath(values, environment)
             if path.isEmpty {
@@ -245,12 +246,12 @@ package enum ServerCommandLine {
 
     // MARK: Texts
 
-    private static func versionText(_ level: Level) -> String {
+    private static func versionText(_ level: CompatibilityVersion) -> String {
         """
         etcd Version: \(level.release)
-        Git SHA: covey-\(ProgramVersion.covey)
+        Git SHA: covey-\(ReleaseVersion.covey)
         Go Version: none (Covey is written in Swift)
-        Go OS/Arch: linux/\(ProgramVersion.architecture)
+        Go OS/Arch: linux/\(ReleaseVersion.architecture)
 
         """
     }

@@ -29,8 +29,9 @@ extension ServerConfiguration {
         guard (0...1_000_000).contains(rate) else {
             throw ConfigurationError("distributed tracing sampling rate must be between 0 and 1000000 (set to \(rate))")
         }
-        guard loops <= UInt64(LoopCount.most) else {
-            throw ConfigurationError("--io-threads must be at most \(LoopCount.most) (set to \(loops)); 0 leaves the choice to the server")
+        guard ioThreads <= UInt64(IOThreadCount.most) else {
+            throw ConfigurationError(
+                "--io-threads must be at most \(IOThreadCount.most) (set to \(ioThreads)); 0 leaves the choice to the server")
         }
     }
 
@@ -141,7 +142,7 @@ extension ServerConfiguration {
             throw ConfigurationError(
                 "cannot bind both --listen-client-urls and --listen-client-http-urls on the same url \(url)")
         }
-        if wantsV2AndNot { throw ConfigurationError("--enable-v2 and --v2-deprecation=write-only are mutually exclusive") }
+        if hasConflictingV2Flags { throw ConfigurationError("--enable-v2 and --v2-deprecation=write-only are mutually exclusive") }
         guard AuthTokenOptions(authToken) != nil else { throw ConfigurationError("auth: invalid auth options") }
     }
 

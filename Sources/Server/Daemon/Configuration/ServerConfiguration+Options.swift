@@ -30,9 +30,9 @@ extension ServerConfiguration {
         dataDirectory = dataDirectoryIsDefault ? values.text("name") + ".etcd" : values.text("data-dir")
         walDirectory = values.text("wal-dir")
         walDirectIO = values.bool("wal-direct-io")
-        level = Level(named: values.text("api-level"))
+        compatibilityVersion = CompatibilityVersion(named: values.text("api-level"))
         let snapshotCount = values.isSet("snapshot-count") ? values.unsigned("snapshot-count") : 0
-        self.snapshotCount = snapshotCount == 0 ? (level ?? .usual).snapshotCount : snapshotCount
+        self.snapshotCount = snapshotCount == 0 ? (compatibilityVersion ?? .standard).snapshotCount : snapshotCount
         snapshotCatchupEntries = values.unsigned("snapshot-catchup-entries")
         heartbeatMilliseconds = values.unsigned("heartbeat-interval")
         electionMilliseconds = values.unsigned("election-timeout")
@@ -48,16 +48,16 @@ extension ServerConfiguration {
         requestBytesMax = values.unsigned("max-request-bytes")
         concurrentStreamsMax = UInt32(values.unsigned("max-concurrent-streams"))
         clientAdmissionFile = values.text("client-admission-file")
-        do throws(ClientLimitRules.Misread) { clientLimits = try ClientLimitRules(list("client-limits")) } catch {
+        do throws(ClientLimitRules.ParseError) { clientLimits = try ClientLimitRules(list("client-limits")) } catch {
             throw ConfigurationError("--client-limits: \(error)")
         }
         keepAlive = KeepAlive(
             minimumInterval: values.duration("grpc-keepalive-min-time"),
             interval: values.duration("grpc-keepalive-interval"), timeout: values.duration("grpc-keepalive-timeout"))
-        loops = values.unsigned("io-threads")
+        ioThreads = values.unsigned("io-threads")
         reusePort = values.bool("socket-reuse-port")
         expectedMember = try Self.identifier("expected-member-id", values).map { MemberID($0) }
-        promiseFile = values.text("ack-watermark-file")
+        ackWatermarkFile = values.text("ack-watermark-file")
         importsEtcdData = values.bool("import-etcd-data")
         expectedCluster = try Self.identifier("expected-cluster-id", values).map { ClusterID($0) }
 
@@ -76,7 +76,7 @@ extension ServerConfiguration {
         autoCompaction = AutoCompaction(mode: mode, retentionText: values.text("auto-compaction-retention"))
         discovery = ServerConfiguration.discovery(values, list("discovery-endpoints"))
         forceNewCluster = values.bool("force-new-cluster")
-        wantsV2AndNot =
+        hasConflictingV2Flags =
             values.bool("enable-v2") && values.isSet("v2-deprecation") && values.text("v2-deprecation") == "write-only"
 
         clientTLS = TLS(
@@ -198,7 +198,7 @@ extension ServerConfiguration {
         var settings = AccessLog.Settings()
         settings.output = values.text("access-log")
         let calls = values.text("access-log-calls")
-        settings.wanted = AccessLog.Wanted(reads: calls != "writes", writes: calls != "reads", prefixes: prefixes.map { Bytes($0.utf8) })
+        settings.filter = AccessLog.Filter(reads: calls != "writes", writes: calls != "reads", prefixes: prefixes.map { Bytes($0.utf8) })
         settings.rotation.maxSizeMegabytes = Int(clamping: values.unsigned("access-log-max-size"))
         settings.rotation.maxBackups = Int(clamping: values.unsigned("access-log-max-files")) - 1
         guard settings.output.isEmpty else { return settings }
@@ -225,14 +225,14 @@ extension ServerConfiguration {
         if values.bool("enable-log-rotation") {
             settings.rotation = LogRotation()
             // The number of outputs is checked before the options are read.
-            do throws(LogSettings.Refused) { try settings.verify() } catch {
+            do throws(LogSettings.ValidationError) { try settings.verify() } catch {
                 throw ConfigurationError(error.description)
             }
-            do throws(LogRotation.Refused) {
+            do throws(LogRotation.ParseError) {
                 settings.rotation = try LogRotation(json: values.text("log-rotation-config-json"))
             } catch { throw ConfigurationError(error.description) }
         }
-        do throws(LogSettings.Refused) { try settings.verify() } catch { throw ConfigurationError(error.description) }
+        do throws(LogSettings.ValidationError) { try settings.verify() } catch { throw ConfigurationError(error.description) }
         return settings
     }
 }

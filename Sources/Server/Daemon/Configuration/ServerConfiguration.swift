@@ -88,13 +88,13 @@ package struct ServerConfiguration: Sendable {
     package var clientLimits: ClientLimitRules
     package var keepAlive: KeepAlive
     /// The number of I/O threads; 0 chooses by the number of processors.
-    package var loops: UInt64
+    package var ioThreads: UInt64
     package var reusePort: Bool
-    /// The member to which the data must belong; nil: see `DataOwner`.
+    /// The member to which the data must belong; nil: see `DataOwnershipCheck`.
     package var expectedMember: MemberID?
     package var expectedCluster: ClusterID?
     /// The path of the ack watermark file, outside the data directory; empty for none.
-    package var promiseFile: String
+    package var ackWatermarkFile: String
     /// Whether to convert the data of an etcd server.
     package var importsEtcdData: Bool
 
@@ -110,9 +110,9 @@ package struct ServerConfiguration: Sendable {
     package var discovery: Discovery
     package var forceNewCluster: Bool
     /// The etcd compatibility version; nil to follow the cluster version.
-    package var level: Level?
+    package var compatibilityVersion: CompatibilityVersion?
     /// The v2 API was both requested and excluded.
-    package var wantsV2AndNot = false
+    package var hasConflictingV2Flags = false
 
     // Security
     package var clientTLS: TLS

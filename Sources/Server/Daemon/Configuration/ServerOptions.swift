@@ -178,10 +178,10 @@ package enum ServerOptions {
             of: ["exit", "proxy"], "discovery-fallback", "exit", "What to do when discovery fails: exit, whatever is given.",
             group: "Clustering"),
         one(
-            of: ["auto"] + Level.all.map(\.name), "api-level", "auto",
+            of: ["auto"] + CompatibilityVersion.all.map(\.name), "api-level", "auto",
             "etcd compatibility version: 3.5, 3.6, 3.7, or auto to follow the cluster version, which is the lowest of all members.",
             group: "Clustering",
-            reason: { "\(GoText.quote($0)) is none of auto, \(Level.all.map(\.name).joined(separator: ", "))" }),
+            reason: { "\(GoText.quote($0)) is none of auto, \(CompatibilityVersion.all.map(\.name).joined(separator: ", "))" }),
         Option("enable-v2", .bool, "Accepted for compatibility.", group: "Clustering"),
         one(
             of: ["not-yet", "write-only", "write-only-skip-check", "write-only-drop-data", "gone"], "v2-deprecation",
@@ -289,7 +289,7 @@ package enum ServerOptions {
             "access-log", .text,
             "Log which clients access which keys (never values) to this file or to 'systemd/journal'. Empty disables the log.",
             group: "Logging",
-            check: { $0.isEmpty || $0.hasPrefix("/") || $0 == AccessWriter.journal ? nil : "want an absolute path, or systemd/journal" }),
+            check: { $0.isEmpty || $0.hasPrefix("/") || $0 == AccessLogWriter.journal ? nil : "want an absolute path, or systemd/journal" }),
         one(
             of: ["writes", "reads", "all"], "access-log-calls", "writes", "Which calls the access log records: writes, reads or all.",
             group: "Logging"),

@@ -21,7 +21,7 @@ final class ClusterDiscovery: Sendable {
         static let stopped = Failure(description: "discovery: stopped")
     }
 
-    struct Seen: Sendable, Equatable {
+    struct RegistryState: Sendable, Equatable {
         struct Member: Sendable, Equatable {
             /// The last part of the member's key.
             var id: String
@@ -85,42 +85,42 @@ final class ClusterDiscovery: Sendable {
 
     /// Registers this member, waits for the others, and returns the cluster in the form of --initial-cluster.
     func join() async throws(Failure) -> String {
-        do throws(Failure) { return try await meet() } catch {
+        do throws(Failure) { return try await registerAndWait() } catch {
             advise(error)
             throw error
         }
     }
 
-    private func meet() async throws(Failure) -> String {
-        var seen = try await persistently("cluster status check") { try await self.registry.look() }
+    private func registerAndWait() async throws(Failure) -> String {
+        var seen = try await retrying("cluster status check") { try await self.registry.read() }
         if seen.place(of: ownID) == nil {
             if seen.isFull { throw .full }
-            try await persistently("register member") { try await self.registry.register() }
+            try await retrying("register member") { try await self.registry.register() }
             report("registered self with discovery service", [("self", ownID)], false)
-            seen = try await persistently("cluster status check") { try await self.registry.look() }
+            seen = try await retrying("cluster status check") { try await self.registry.read() }
         }
         try checkPlace(seen)
         report("found self from discovery server", [("self", ownID)], false)
-        tell(seen)
+        logPeers(seen)
         while !seen.isFull {
             let known = seen
-            seen = try await persistently("wait for nodes") {
+            seen = try await retrying("wait for nodes") {
                 try await self.registry.change(after: known)
-                return try await self.registry.look()
+                return try await self.registry.read()
             }
             // Somebody may have deleted this member's key to keep it out of the cluster.
             try checkPlace(seen)
-            if seen.members != known.members { tell(seen) }
+            if seen.members != known.members { logPeers(seen) }
         }
         return try seen.cluster()
     }
 
     /// Checks that the other members have not filled the cluster in the meantime.
-    private func checkPlace(_ seen: Seen) throws(Failure) {
+    private func checkPlace(_ seen: RegistryState) throws(Failure) {
         guard let place = seen.place(of: ownID), place < seen.size else { throw .full }
     }
 
-    private func tell(_ seen: Seen) {
+    private func logPeers(_ seen: RegistryState) {
         if seen.isFull { return report("found all needed peers from discovery server", [("found-peers", "\(seen.size)")], false) }
         for member in seen.members where member.id != ownID {
             report("found peer from discovery server", [("peer", member.id), ("urls", member.text)], false)
@@ -146,9 +146,9 @@ final class ClusterDiscovery: Sendable {
     }
 
     /// Retries a request with exponential backoff until the registry responds.
-    private func persistently<Answer: Sendable>(
-        _ what: String, _ body: @Sendable () async throws -> Answer
-    ) async throws(Failure) -> Answer {
+    private func retrying<Response: Sendable>(
+        _ what: String, _ body: @Sendable () async throws -> Response
+    ) async throws(Failure) -> Response {
         var pause: UInt64 = 2
         while true {
             do { return try await body() } catch let failure as Failure { throw failure } catch {

@@ -27,16 +27,16 @@ final class TokenRegistry: Sendable {
 
     deinit { client.close() }
 
-    func look() async throws -> ClusterDiscovery.Seen {
+    func read() async throws -> ClusterDiscovery.RegistryState {
         guard let text = try await client.get(Blob(prefix + "/_config/size"))?.value.text else {
             throw ClusterDiscovery.Failure.noSize
         }
-        let size = try ClusterDiscovery.Seen.size(text)
+        let size = try ClusterDiscovery.RegistryState.size(text)
         let listing = try await client.list(.prefix(Blob(prefix + "/members/")), limit: ClusterDiscovery.membersMax)
-        return ClusterDiscovery.Seen(
+        return ClusterDiscovery.RegistryState(
             size: size,
             members: listing.pairs.map { pair in
-                ClusterDiscovery.Seen.Member(
+                ClusterDiscovery.RegistryState.Member(
                     id: pair.key.text.split(separator: "/").last.map(String.init) ?? "", text: pair.value.text,
                     createRevision: pair.createRevision)
             }, revision: listing.revision)
@@ -45,7 +45,7 @@ final class TokenRegistry: Sendable {
     func register() async throws { _ = try await client.put(ownKey, ownValue) }
 
     /// Returns when the registry may have changed since `seen`.
-    func change(after seen: ClusterDiscovery.Seen) async throws {
+    func change(after seen: ClusterDiscovery.RegistryState) async throws {
         let watch = try await client.watch(.prefix(Blob(prefix + "/members/")), from: seen.revision.map { $0 + 1 })
         defer { watch.cancel() }
         while let event = try await watch.next() {

@@ -6,18 +6,18 @@ import Linux
 import Replica
 import Transport
 
-extension GRPCServer {
+extension HTTPServer {
     /// `report` is called if the additional I/O threads cannot be started.
     convenience init(forClients configuration: ServerConfiguration, _ loop: EventLoop, report: (String) -> Void) {
         self.init(loop: loop, router: GRPCRouter(), limits: Limits(configuration))
-        let loops = LoopCount.chosen(configuration.loops, processors: ProcessControl.processorCount)
-        do throws(SystemError) { try addLoops(loops - 1, takeNew: configuration.loops > 0) } catch {
+        let loops = IOThreadCount.chosen(configuration.ioThreads, processors: ProcessControl.processorCount)
+        do throws(SystemError) { try addLoops(loops - 1, takeNew: configuration.ioThreads > 0) } catch {
             report("failed to start I/O threads; serving clients on the main thread only: \(error)")
         }
     }
 }
 
-extension GRPCServer.Limits {
+extension HTTPServer.Limits {
     fileprivate init(_ configuration: ServerConfiguration) {
         self.init()
         // The length of a gRPC message has only four bytes.

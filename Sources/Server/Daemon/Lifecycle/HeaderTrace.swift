@@ -9,7 +9,7 @@ import Transport
 enum HeaderTrace {
     private static let secrets = ["authorization", "token", "cookie"]
 
-    static func begin(on server: GRPCServer) {
+    static func begin(on server: HTTPServer) {
         guard isWanted(ProcessControl.variable("GODEBUG") ?? "") else { return }
         server.observeHead = { ProcessControl.printError(text($0)) }
     }

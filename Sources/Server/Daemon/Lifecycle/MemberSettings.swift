@@ -28,15 +28,15 @@ extension ServerConfiguration {
         settings.strictReconfiguration = strictReconfigCheck
         settings.advancesFirstElection = initialElectionTickAdvance
         settings.leaseCheckpoints = gates["LeaseCheckpoint"]
-        settings.level = level
+        settings.compatibilityVersion = compatibilityVersion
         settings.joinedAt = version
-        settings.promiseFile = promiseFile
+        settings.ackWatermarkFile = ackWatermarkFile
         return settings
     }
 
     /// The member to which the data directory must belong.
-    var dataOwner: DataOwner {
-        var owner = DataOwner()
+    var dataOwner: DataOwnershipCheck {
+        var owner = DataOwnershipCheck()
         owner.directory = dataDirectory
         owner.name = name
         owner.peerURLs = advertisePeerURLs.map(\.description)

@@ -30,15 +30,15 @@ final class RunningServer {
     let loop: EventLoop
     let logger: Logger
     private let arguments: [String]
-    private let takeOver: DataTakeOver
+    private let takeOver: EtcdDataImporter
     private var signals: SignalWatch?
     private var tls: ServerTLS?
     private var directory: BootDirectory?
     private var signer: (any TokenSigner)?
     private var probe: PeerTransport?
-    private let nobody = NobodyAtHome()
-    private var joining: Joining?
-    private(set) lazy var storeCare = StoreCare(loop, logger)
+    private let notReadyHandler = NotReadyPeerHandler()
+    private var joining: JoinValidator?
+    private(set) lazy var storeIntegrity = StoreIntegrity(loop, logger)
     private var joinedMembers: [MemberRecord] = []
     private var joinedVersion: ClusterVersion?
     private var discovery: Task<Void, Never>?
@@ -49,15 +49,15 @@ final class RunningServer {
     private var api: ClientAPI?
     private var peerEndpoints: PeerEndpoints?
     private var http: HTTPService?
-    private let operators = OperatorPages()
-    private var server: GRPCServer?
-    private var httpServer: GRPCServer?
-    private var metricsServer: GRPCServer?
-    private var feed: MetricsFeed?
-    private var report: ServiceReport?
+    private let operators = OperatorEndpoints()
+    private var server: HTTPServer?
+    private var httpServer: HTTPServer?
+    private var metricsServer: HTTPServer?
+    private var feed: MetricsCollector?
+    private var report: SystemdReporter?
     private var clientListeners: [Listener] = []
     private var otherListeners: [Listener] = []
-    private var duties: [AnyObject] = []
+    private var backgroundTasks: [AnyObject] = []
     private var isStopping = false
     private var isServing = false
     private lazy var dialAddress = DialAddress.choose(configuration, logger)
@@ -65,7 +65,7 @@ final class RunningServer {
     private(set) var endedBySignal: Int32?
 
     init(
-        _ configuration: ServerConfiguration, _ loop: EventLoop, _ logger: Logger, arguments: [String], takeOver: @escaping DataTakeOver
+        _ configuration: ServerConfiguration, _ loop: EventLoop, _ logger: Logger, arguments: [String], takeOver: @escaping EtcdDataImporter
     ) {
         self.configuration = configuration
         self.loop = loop
@@ -75,7 +75,7 @@ final class RunningServer {
     }
 
     private func log(_ message: String, _ fields: [(String, String)], level: LogLevel? = nil) {
-        let level = level ?? (Self.worrying.contains(message) ? .warn : .info)
+        let level = level ?? (Self.warningMessages.contains(message) ? .warn : .info)
         logger.log(level, message, list: fields.map { ($0.0, .text($0.1)) })
     }
 
@@ -84,7 +84,7 @@ final class RunningServer {
     }
 
     /// Messages that are logged as warnings although their components report them without a severity.
-    private static let worrying: Set = [
+    private static let warningMessages: Set = [
         CorruptionCheck.mismatch, CorruptionCheck.skipped,
         CorruptionCheck.undecided, CorruptionCheck.unchecked, "found different hash values from remote peer",
         "failed auto compaction", "apply request took too long", "failed to reach the peer URL",
@@ -92,7 +92,7 @@ final class RunningServer {
     ]
 
     /// Transport messages that are informational. All others are warnings.
-    private static let expected: Set = [
+    private static let infoMessages: Set = [
         "receiving database snapshot", "established TCP streaming connection with remote peer",
     ]
 
@@ -114,19 +114,19 @@ final class RunningServer {
     }
 
     private func refuse(_ reason: String) -> Bool {
-        let reason = FullDisk.explain(SystemWords.asGo(reason), configuration)
+        let reason = FullDiskHint.explain(GoErrorText.asGo(reason), configuration)
         // Always uses etcd's messages, because scripts wait for them. The error field has the cause.
         logger.warn("failed to start etcd", ["error": .text(reason)])
         logger.log(.fatal, .startFailed, list: [("error", .text(reason))])
-        ServiceReport.failed(reason)
+        SystemdReporter.failed(reason)
         exitCode = 1
         return false
     }
 
     private func fail(_ reason: String, exitCode code: Int32 = 1) {
-        let reason = FullDisk.explain(reason, configuration)
+        let reason = FullDiskHint.explain(reason, configuration)
         logger.log(.error, .fatalFailure, list: [("error", .text(reason))])
-        ServiceReport.failed(reason)
+        SystemdReporter.failed(reason)
         exitCode = code
         shutDown()
     }
@@ -146,11 +146,11 @@ final class RunningServer {
             tls = try ServerTLS(configuration) { text in logger.info("\(text)") }
             if let options = AuthTokenOptions(configuration.authToken), options.type == "jwt" {
                 do throws(JWTTokens.Failure) { signer = try JWTTokens(options.options) } catch {
-                    logger.error("problem loading JWT options", ["error": .text(SystemWords.asGo("\(error)"))])
+                    logger.error("problem loading JWT options", ["error": .text(GoErrorText.asGo("\(error)"))])
                     return refuse("auth: invalid auth options")
                 }
             }
-            if let refusal = DataOfEtcd(configuration, configuration.dataOwner, logger).takeOver(by: takeOver) {
+            if let refusal = EtcdDataImport(configuration, configuration.dataOwner, logger).takeOver(by: takeOver) {
                 return refusal.isForGood ? refuse(forGood: refusal.reason, "cannot import the etcd data directory") : refuse(refusal.reason)
             }
             var logOptions = LogOptions()
@@ -159,8 +159,8 @@ final class RunningServer {
                 configuration.dataDirectory, wal: configuration.walDirectory.isEmpty ? nil : configuration.walDirectory,
                 logOptions: logOptions)
         } catch let error as ServerTLS.Failure where error.isOfClients {
-            logger.log(.fatal, "listener failed", list: [("error", .text(SystemWords.asGo(error.description)))])
-            ServiceReport.failed(error.description)
+            logger.log(.fatal, "listener failed", list: [("error", .text(GoErrorText.asGo(error.description)))])
+            SystemdReporter.failed(error.description)
             exitCode = 1
             return false
         } catch let error as BootError {
@@ -181,7 +181,7 @@ final class RunningServer {
                 return refuse("cannot open the access log: \(error)")
             }
         }
-        do throws(SystemError) { try bindClients(includingMetrics: true) } catch { return refuse(error.inWordsOfEtcd) }
+        do throws(SystemError) { try bindClients(includingMetrics: true) } catch { return refuse(error.etcdDescription) }
         guard directory.isNew else {
             logger.info(
                 "server has been already initialized",
@@ -201,8 +201,8 @@ final class RunningServer {
     private func firstBoot(_ directory: BootDirectory, _ configuration: ServerConfiguration) -> Bool {
         var configuration = configuration
         if !configuration.discovery.srvDomain.isEmpty {
-            do throws(ServiceDiscovery.Failure) {
-                configuration.initialCluster = try ServiceDiscovery(configuration).cluster(discovered)
+            do throws(SRVDiscovery.Failure) {
+                configuration.initialCluster = try SRVDiscovery(configuration).cluster(discovered)
             } catch { return refuse("error setting up initial cluster: \(error)") }
             logger.info("got bootstrap from DNS for etcd-server", ["initial-cluster": .text(configuration.initialCluster)])
         }
@@ -217,16 +217,16 @@ final class RunningServer {
         } catch { return refuse(error.description) }
         let probe = PeerTransport(
             loop: loop, identity: LogIdentity(member: .none, cluster: ClusterID(0)), settings: transportSettings(),
-            tlsClient: tls?.toPeers, owner: nobody)
+            tlsClient: tls?.toPeers, owner: notReadyHandler)
         self.probe = probe
-        let joining = Joining(loop, probe, configuration, cluster) { [weak self] in self?.log($0, $1, level: .warn) }
+        let joining = JoinValidator(loop, probe, configuration, cluster) { [weak self] in self?.log($0, $1, level: .warn) }
         self.joining = joining
         if configuration.initialClusterState == .new {
             let new = BootstrapCluster(
                 token: configuration.initialClusterToken,
                 members: cluster.members.map { ($0.name, $0.urls.map(\.description)) }, ownName: configuration.name)
             guard let own = new.members.firstIndex(where: { $0.name == new.ownName }) else { return refuse("no local name") }
-            let level = configuration.level ?? .usual
+            let level = configuration.compatibilityVersion ?? .standard
             joining.checkNew(own: new.ids[own]) { [weak self] failure in
                 self?.created(failure?.description) { () throws(BootError) in try directory.create(new, level: level) }
             }
@@ -280,7 +280,7 @@ final class RunningServer {
         return true
     }
 
-    private func discovered(_ finding: ServiceDiscovery.Finding) {
+    private func discovered(_ finding: SRVDiscovery.QueryResult) {
         log(
             "get cluster for \(finding.service) SRV",
             [
@@ -309,10 +309,10 @@ final class RunningServer {
 
     private func open() -> Bool {
         guard let directory else { return false }
-        let damage: DamageWatch
+        let damage: DamageReporter
         do throws(BootError) {
-            if try mendStore(directory) { return true }
-            damage = try storeCare.watch(directory)
+            if try repairStore(directory) { return true }
+            damage = try storeIntegrity.watch(directory)
         } catch { return refuse("\(error)") }
         let hasher = Bcrypt(cost: configuration.bcryptCost)
         if signer == nil { logger.warn("simple token is not cryptographically signed") }
@@ -320,10 +320,10 @@ final class RunningServer {
         let configuration = configuration
         let member: ReplicaServer
         do throws(BootError) {
-            member = try Boot.open(
+            member = try MemberBoot.open(
                 directory, settings: settings,
-                parts: StateParts(hasher: hasher, signer: signer) { state in
-                    state.serverVersion = (settings.level ?? .newest).version
+                parts: StateMachineInputs(hasher: hasher, signer: signer) { state in
+                    state.serverVersion = (settings.compatibilityVersion ?? .newest).version
                     state.lease.electionTimeout = Nanoseconds(settings.electionTimeout)
                     state.lease.minimumTTL = Lessor.Settings.minimumTTL(
                         electionTicks: settings.electionTicks, heartbeat: Nanoseconds(settings.heartbeat))
@@ -338,10 +338,10 @@ final class RunningServer {
         } catch .foreign(let reason) {
             return refuse(forGood: reason, .foreignData)
         } catch .lost(let reason) { return refuse(forGood: reason, .fenced) } catch {
-            storeCare.restartIfUnexamined(after: error)
+            storeIntegrity.restartIfUnexamined(after: error)
             return refuse("\(error)")
         }
-        if let loss = member.lossForGood { return refuse(forGood: loss, .fenced) }
+        if let loss = member.unrecoverableLoss { return refuse(forGood: loss, .fenced) }
         self.member = member
         logger.info(
             "opened the write-ahead log", ["path": .text(member.log.directory), "direct-io": .bool(member.log.bypassesCache)])
@@ -349,7 +349,7 @@ final class RunningServer {
         member.warn = { [weak self] in self?.log($0, $1, level: .warn) }
         member.journal = { [weak self] in self?.journal($0, $1, $2) }
         member.onHalt = { [weak self, unowned member] reason in
-            self?.fail("the member stops: \(reason)", exitCode: member.needsHelp ? ExitCode.configuration : 1)
+            self?.fail("the member stops: \(reason)", exitCode: member.needsOperator ? ExitCode.configuration : 1)
         }
         member.onRemoved = { [weak self] reason in
             self?.logger.warn("server error", ["error": .text(reason)])
@@ -362,32 +362,32 @@ final class RunningServer {
             tlsClient: tls?.toPeers, owner: member)
         self.transport = transport
         transport.journal = member.journal
-        transport.neighbours = { [weak self] in [self?.server, self?.metricsServer].compactMap { $0 } }
+        transport.otherServers = { [weak self] in [self?.server, self?.metricsServer].compactMap { $0 } }
         for other in joinedMembers { transport.addRemote(other.id, listedAt: other.peerURLs) }
         // Problems with other members. The transport reports the same one at most every half minute.
-        transport.report = { [weak self] in self?.log($0, $1, level: Self.expected.contains($0) ? .info : .warn) }
+        transport.report = { [weak self] in self?.log($0, $1, level: Self.infoMessages.contains($0) ? .info : .warn) }
         do throws(SystemError) {
             for url in configuration.listenPeerURLs {
                 try transport.listen("\(url)")
                 logger.info("serving peer traffic", ["address": .text(url.address)])
             }
-        } catch { return refuse(error.inWordsOfEtcd) }
+        } catch { return refuse(error.etcdDescription) }
         logger.info(
             "starting local member",
             ["local-member-id": .id(member.identity.member), "cluster-id": .id(member.identity.cluster)])
         member.start(transport)
-        let publication = Publication(
+        let publication = MemberPublisher(
             member, name: configuration.name, clientURLs: configuration.advertiseClientURLs.map(\.description)
         ) { [weak self] in self?.published() }
-        duties.append(publication)
+        backgroundTasks.append(publication)
         publication.start()
         return true
     }
 
     /// True when the store must be repaired first. The member is opened afterwards.
-    private func mendStore(_ directory: BootDirectory) throws(BootError) -> Bool {
+    private func repairStore(_ directory: BootDirectory) throws(BootError) -> Bool {
         guard
-            try storeCare.mend(
+            try storeIntegrity.repair(
                 directory,
                 transport: { identity, owner in
                     let transport = PeerTransport(
@@ -408,23 +408,23 @@ final class RunningServer {
         for listener in clientListeners { listener.stop() }
         clientListeners = []
         do throws(SystemError) { for url in configuration.listenPeerURLs { try probe?.listen("\(url)") } } catch {
-            throw .refused(error.inWordsOfEtcd)
+            throw .refused(error.etcdDescription)
         }
         return true
     }
 
     private func openRepaired() -> Bool {
-        do throws(SystemError) { try bindClients(includingMetrics: false) } catch { return refuse(error.inWordsOfEtcd) }
+        do throws(SystemError) { try bindClients(includingMetrics: false) } catch { return refuse(error.etcdDescription) }
         return open()
     }
 
     private func transportSettings() -> PeerTransport.Settings {
         var settings = PeerTransport.Settings()
-        settings.serverVersion = member?.serverVersion ?? "\((configuration.level ?? .usual).release)"
+        settings.serverVersion = member?.serverVersion ?? "\((configuration.compatibilityVersion ?? .standard).release)"
         settings.peerURLs = configuration.advertisePeerURLs.map(\.description)
         settings.snapshotDirectory = directory?.snapshotDirectory ?? ""
         settings.storePath = directory?.storePath
-        settings.storeHasSums = directory?.directory.storeHasSums ?? true
+        settings.storeHasChecksums = directory?.directory.storeHasChecksums ?? true
         settings.electionTimeout = configuration.electionMilliseconds * 1_000_000
         settings.metrics = feed?.metrics.network
         settings.skipsAddressCheck = configuration.peerTLS.skipsClientSANVerification
@@ -436,7 +436,7 @@ final class RunningServer {
 
     private func serve(_ member: ReplicaServer, _ hasher: any PasswordHasher) {
         tracer = configuration.traces.map { Tracer($0, loop) { [weak self] in self?.log($0, $1) } }
-        let server = GRPCServer(forClients: configuration, loop) { [logger] in logger.warn("\($0)") }
+        let server = HTTPServer(forClients: configuration, loop) { [logger] in logger.warn("\($0)") }
         self.server = server
         HeaderTrace.begin(on: server)
         server.observeRejection = { [weak self] address, name, reason in
@@ -447,7 +447,7 @@ final class RunningServer {
         self.api = api
         let peers = PeerEndpoints(member: member, cluster: api.cluster, maintenance: api.maintenance, leases: api.leases)
         peerEndpoints = peers
-        member.servePage = { [unowned peers] page, answer in peers.serve(page, answer) }
+        member.servePeerEndpoint = { [unowned peers] page, response in peers.serve(page, response) }
         var settings = HTTPService.Settings()
         settings.origins = configuration.corsOrigins
         settings.hosts = configuration.hostWhitelist
@@ -465,23 +465,23 @@ final class RunningServer {
             } catch { return .failure(.init(description: "\(error)")) }
         }
         http.gateway.refusesNamedCertificates = configuration.clientTLS.requiresClientCertificate
-        let feed = MetricsFeed(configuration, api, streams: Set(api.methods.streams.keys), logger)
+        let feed = MetricsCollector(configuration, api, streams: Set(api.methods.streams.keys), logger)
         self.feed = feed
-        http.metrics = { [unowned feed] in feed.page(showsKeys: $0, $1) }
+        http.metrics = { [unowned feed] in feed.render(showsKeys: $0, $1) }
         http.checked = { [unowned feed] in feed.checked($0, $1, $2) }
         feed.lostAccesses = { [accessLog] in accessLog?.lostCount ?? 0 }
         feed.omittedRefusals = { [accessLog] in accessLog?.omittedRefusals ?? 0 }
         feed.clientCertificates = { [operators] in operators.counts }
         feed.healthChecks = { [unowned http] in (http.healthSuccesses, http.healthFailures) }
-        let version = ClusterVersionDuty(member, downgradeInterval: UInt64(max(0, configuration.downgradeCheckInterval))) {
+        let version = ClusterVersionMonitor(member, downgradeInterval: UInt64(max(0, configuration.downgradeCheckInterval))) {
             [weak self] in self?.log($0, $1)
         }
-        duties.append(version)
-        member.onLeaderChanged = { [unowned version, unowned member] in if member.leadsForSure { version.look() } }
+        backgroundTasks.append(version)
+        member.onLeaderChanged = { [unowned version, unowned member] in if member.isEstablishedLeader { version.poll() } }
         if let retention = try? configuration.retention(), retention > 0 {
-            let rule: AutoCompaction.Rule =
+            let rule: AutoCompactor.Rule =
                 configuration.autoCompaction.mode == .periodic ? .periodic(UInt64(retention)) : .revisions(retention)
-            duties.append(AutoCompaction(member, rule) { [weak self] in self?.log($0, $1) })
+            backgroundTasks.append(AutoCompactor(member, rule) { [weak self] in self?.log($0, $1) })
         }
         member.onCompacted = { [weak self] revision in
             self?.log("finished scheduled compaction", [("compact-revision", "\(revision)")])
@@ -521,7 +521,7 @@ final class RunningServer {
     ) {
         guard let server else { return ProcessControl.close(descriptor) }
         let session = session(url)
-        var judge: GRPCServer.Admission?
+        var judge: HTTPServer.Admission?
         if !admission.isOpen {
             let remote = Socket.peer(descriptor)?.host ?? ""
             // A client without a certificate can only be admitted by its address, not by its name.
@@ -544,12 +544,12 @@ final class RunningServer {
     private func session(_ url: MemberURL) -> TLSSession? { url.usesTLS ? tls?.clients?.makeServerSession() : nil }
 
     /// The servers whose connections share the descriptors.
-    private var servers: [GRPCServer] { [server, metricsServer, transport?.server].compactMap { $0 } }
+    private var servers: [HTTPServer] { [server, metricsServer, transport?.server].compactMap { $0 } }
 
-    private func metrics() -> GRPCServer {
+    private func metrics() -> HTTPServer {
         if let metricsServer { return metricsServer }
         let router = GRPCRouter()
-        let server = GRPCServer(loop: loop, router: router, limits: GRPCServer.Limits())
+        let server = HTTPServer(loop: loop, router: router, limits: HTTPServer.Limits())
         router.http = { [weak self, unowned server] request, call, peer in
             guard let http = self?.http else {
                 return server.respond(call, status: 503, headers: [], body: Bytes("not ready\n".utf8))
@@ -571,7 +571,7 @@ final class RunningServer {
             self[keyPath: list].append(
                 try Listener(
                     address, loop: loop, options: options, paused: list == \.clientListeners,
-                    makeRoom: { [weak self] in GRPCServer.makeRoom(in: self?.servers ?? [], for: $0) },
+                    makeRoom: { [weak self] in HTTPServer.evictConnections(in: self?.servers ?? [], for: $0) },
                     report: { [weak self] in self?.log($0, [], level: .warn) }, accepted: accepted))
         }
     }
@@ -584,7 +584,7 @@ final class RunningServer {
         if configuration.gates["CompactHashCheck"] {
             check.compareCompactions(every: UInt64(configuration.compactHashCheckInterval))
         }
-        duties.append(check)
+        backgroundTasks.append(check)
         guard configuration.gates["InitialCorruptCheck"] else { return serveClients() }
         check.initial { [weak self] failure in
             if let failure { self?.fail(failure) } else { self?.serveClients() }
@@ -630,7 +630,7 @@ final class RunningServer {
                 logger.info("serving client traffic insecurely; this is strongly discouraged!", ["address": .text(url.address)])
             }
         }
-        let report = ServiceReport(member, [tls?.clients, tls?.peers].compactMap { $0 })
+        let report = SystemdReporter(member, [tls?.clients, tls?.peers].compactMap { $0 })
         self.report = report
         logger.info("notifying init daemon")
         if let error = report.ready() {
@@ -638,8 +638,8 @@ final class RunningServer {
         } else {
             logger.info("successfully notified init daemon")
         }
-        storeCare.begin(member, scrubInterval: UInt64(max(0, configuration.scrubInterval))) { [weak self] in self?.shutDown() }
-        duties += [MappedMemory(member), ActivityPeriods(member)]
+        storeIntegrity.begin(member, scrubInterval: UInt64(max(0, configuration.scrubInterval))) { [weak self] in self?.shutDown() }
+        backgroundTasks += [MemoryTrimmer(member), PrefixActivityTimer(member)]
     }
 
     // MARK: Stop
@@ -660,7 +660,7 @@ final class RunningServer {
         api?.servingStatus.setServing(false)
         if isServing { log("grpc service status changed", [("service", ""), ("status", "NOT_SERVING")]) }
         guard let member, !member.isStopped else { return drain() }
-        member.handOver { [weak self] in self?.drain() }
+        member.transferLeadershipBeforeStop { [weak self] in self?.drain() }
     }
 
     private func drain() {
@@ -680,7 +680,7 @@ final class RunningServer {
         discovery?.cancel()
         probe?.stop()
         member?.stop()
-        storeCare.end()
+        storeIntegrity.end()
         transport?.stop()
         server?.closeAll()
         metricsServer?.closeAll()

@@ -8,8 +8,8 @@ extension ServerConfiguration {
         logger.info(
             "starting an etcd server",
             [
-                "etcd-version": .text("\((level ?? .usual).release)"), "covey-version": .text(ProgramVersion.covey),
-                "go-os": "linux", "go-arch": .text(ProgramVersion.architecture), "name": .text(name),
+                "etcd-version": .text("\((compatibilityVersion ?? .standard).release)"), "covey-version": .text(ReleaseVersion.covey),
+                "go-os": "linux", "go-arch": .text(ReleaseVersion.architecture), "name": .text(name),
                 "data-dir": .text(dataDirectory), "wal-dir": .text(walDirectory),
                 "heartbeat-interval": .text("\(heartbeatMilliseconds)ms"),
                 "election-timeout": .text("\(electionMilliseconds)ms"),

@@ -23,12 +23,12 @@ extension GatewaySink {
 }
 
 /// Sends lines as the chunks of one HTTP response.
-final class GatewayPieces: GatewaySink {
-    private unowned let server: GRPCServer
+final class GatewayHTTPSink: GatewaySink {
+    private unowned let server: HTTPServer
     private let call: Call
     private let common: [(name: String, value: String)]
 
-    init(_ server: GRPCServer, _ call: Call, _ common: [(name: String, value: String)]) {
+    init(_ server: HTTPServer, _ call: Call, _ common: [(name: String, value: String)]) {
         self.server = server
         self.call = call
         self.common = common
@@ -38,16 +38,16 @@ final class GatewayPieces: GatewaySink {
         var headers = common
         headers.append(("Content-Type", "application/json"))
         if status == 200 { headers.append(("Grpc-Metadata-Content-Type", "application/grpc")) }
-        server.startPieces(call, status: status, headers: headers)
+        server.startChunks(call, status: status, headers: headers)
     }
 
-    func part(_ text: Bytes, isLast: Bool) -> Int? { server.sendPiece(call, isLast ? text + [0x0a] : text) }
-    func end() { server.endPieces(call) }
+    func part(_ text: Bytes, isLast: Bool) -> Int? { server.sendChunk(call, isLast ? text + [0x0a] : text) }
+    func end() { server.endChunks(call) }
 }
 
 /// Counts a call through the gateway as a call of its gRPC method.
-struct GatewayCount {
-    private let server: GRPCServer
+struct GatewayCallMetrics {
+    private let server: HTTPServer
     private let route: Int32?
     private let serial: UInt64
     private let isStream: Bool
@@ -69,18 +69,18 @@ final class GatewayStream: StreamOutlet, CallObserver {
     private let api: ClientAPI
     private let method: MethodDescriptor
     private let call: Call
-    private let form: GatewayForm
+    private let form: GatewayDialect
     private let sink: any GatewaySink
     private var stream: (any ServiceStream)?
     private var trace: TracedStream?
-    private var count: GatewayCount?
+    private var count: GatewayCallMetrics?
     private var hasHead = false
     private var lastQueued = -1
     /// A message that is sent in parts, and how many of its bytes are missing.
-    private var partial: (json: PiecewiseJSON, rest: Int)?
+    private var partial: (json: StreamingJSONConverter, rest: Int)?
     private var isOver = false
 
-    init(_ api: ClientAPI, _ method: MethodDescriptor, _ call: Call, _ form: GatewayForm, sink: any GatewaySink) {
+    init(_ api: ClientAPI, _ method: MethodDescriptor, _ call: Call, _ form: GatewayDialect, sink: any GatewaySink) {
         self.api = api
         self.method = method
         self.call = call
@@ -91,7 +91,7 @@ final class GatewayStream: StreamOutlet, CallObserver {
     /// Reads a whole body and sends its messages, up to the first error. `failed` is called when not even the first one can be
     /// read.
     func start(
-        _ body: Bytes, _ reader: GatewayReader, _ caller: Caller, _ deadline: UInt64, _ failed: @escaping (GRPCStatus) -> Void
+        _ body: Bytes, _ reader: GatewayCodec, _ caller: Caller, _ deadline: UInt64, _ failed: @escaping (GRPCStatus) -> Void
     ) {
         api.server.observe(call, self)
         let isTaken = reader.read(body, as: method.request, form.rules, all: true) { [self] read in
@@ -103,12 +103,12 @@ final class GatewayStream: StreamOutlet, CallObserver {
             for message in messages { receive(message) }
             halfClosed()
         }
-        if !isTaken { failed(GatewayReader.isBusy) }
+        if !isTaken { failed(GatewayCodec.isBusy) }
     }
 
     func open(_ caller: Caller, _ deadline: UInt64) {
         guard let open = api.methods.streams[method.path] else { unreachable("no service for \(method.path)") }
-        count = GatewayCount(api, method, call)
+        count = GatewayCallMetrics(api, method, call)
         if let refusal = api.limiter.overLimit(caller, call) { return finish(refusal) }
         let service = open(caller, self)
         // It may have ended already.
@@ -137,14 +137,14 @@ final class GatewayStream: StreamOutlet, CallObserver {
         var message: Bytes = []
         encode(&message)
         var line = Bytes("{\"result\":".utf8)
-        line.append(contentsOf: Gateway.json(message, method.response))
+        line.append(contentsOf: JSONGateway.json(message, method.response))
         line.append(UInt8(ascii: "}"))
         count?.sent(message.count)
         sendHead(200)
         return sink.line(line)
     }
 
-    var pieceBytes: Int { GatewayList.pieceBytes }
+    var chunkBytes: Int { GatewayChunkedResponse.chunkBytes }
 
     func begin(rest: Int, _ encode: (inout Bytes) -> Void) {
         guard !isOver, rest > 0 else { return _ = send(encode) }
@@ -152,12 +152,12 @@ final class GatewayStream: StreamOutlet, CallObserver {
         encode(&beginning)
         count?.sent(beginning.count + rest)
         sendHead(200)
-        var json = PiecewiseJSON(method.response)
+        var json = StreamingJSONConverter(method.response)
         _ = sink.part(Bytes("{\"result\":".utf8) + json.text(beginning.rawSpan, isLast: false), isLast: false)
         partial = (json, rest)
     }
 
-    func sendRest(_ part: RawSpan) {
+    func sendRemainder(_ part: RawSpan) {
         guard !isOver, var (json, rest) = partial.take() else { return }
         rest -= part.byteCount
         var text = json.text(part, isLast: rest == 0)

@@ -42,7 +42,7 @@ final class KeyIndex {
     /// False if the tree's structure has changed since the last descent.
     private var hasPath = false
     /// Never read. It keeps the compiler from optimizing away the loads in `warm`.
-    var warmth: UInt64 = 0
+    var prefetchSink: UInt64 = 0
 
     private static let fanout = KeyNodes.fanout
     private static let leafBytes = KeyNodes.bytes
@@ -170,16 +170,16 @@ final class KeyIndex {
     /// For long scans: prefetches the remaining entries of the leaf into the CPU cache. Keys written at different times lie far apart in
     /// memory. A tight loop overlaps about a dozen cache misses, whereas the scan would stall on each one in sequence.
     @inline(__always)
-    func warm(_ scan: inout Scan) {
+    func prefetch(_ scan: inout Scan) {
         guard scan.warmed != scan.position.leaf else { return }
         scan.warmed = scan.position.leaf
-        warm(scan.position)
+        prefetch(scan.position)
     }
 
-    private func warm(_ from: Position) {
+    private func prefetch(_ from: Position) {
         var sum: UInt64 = 0
         for slot in stride(from: from.slot, to: nodes.count(from.leaf), by: 1) { sum &+= arena.load64(entry(from.leaf, slot), 8) }
-        warmth = sum
+        prefetchSink = sum
     }
 
     /// Removes and returns the last entry of a scan; 0 if the scan is empty.
@@ -518,12 +518,12 @@ final class KeyIndex {
         let below: UInt64 = (1 << UInt64(slot)) - 1
         arena.store64(leaf, 16, (bits & below) | ((bits >> 1) & ~below))
         if size > 1 && slot == 0 { setSmallest(entry(leaf, 0)) }
-        if size - 1 < KeyIndex.fewEntries { thin(level: height) }
+        if size - 1 < KeyIndex.fewEntries { mergeIfSparse(level: height) }
     }
 
     /// Called when the node below this level of the last descent has few entries left. Joins it with a neighbour under the same
     /// parent if both easily fit into one node, and removes it when it is empty.
-    private func thin(level: Int) {
+    private func mergeIfSparse(level: Int) {
         if level == 0 {
             while height > 0 && arena.load32(root, 0) == 1 {
                 let only = arena.load32(root, KeyIndex.childrenOffset)
@@ -555,7 +555,7 @@ final class KeyIndex {
                 return
             }
         }
-        if Int(arena.load32(parent, 0)) < KeyIndex.fewEntries { thin(level: level - 1) }
+        if Int(arena.load32(parent, 0)) < KeyIndex.fewEntries { mergeIfSparse(level: level - 1) }
     }
 
     private func canJoin(_ parent: Ref, _ left: Int) -> Bool {

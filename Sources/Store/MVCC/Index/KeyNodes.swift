@@ -121,8 +121,8 @@ struct KeyNodes {
         arena.store32(right, KeyNodes.prefixOffset, arena.load32(node, KeyNodes.prefixOffset))
         arena.store32(node, 0, UInt32(kept))
         arena.store32(right, 0, UInt32(moved))
-        sharpen(node)
-        sharpen(right)
+        extendPrefix(node)
+        extendPrefix(right)
     }
 
     /// Appends the content of the right neighbour.
@@ -135,7 +135,7 @@ struct KeyNodes {
     }
 
     /// If the heads hardly differ, computes them again with a longer prefix.
-    private func sharpen(_ node: Ref) {
+    private func extendPrefix(_ node: Ref) {
         let count = count(node)
         if count > 1 && (head(node, 0) ^ head(node, count - 1)) >> 16 == 0 { rebuild(node) }
     }

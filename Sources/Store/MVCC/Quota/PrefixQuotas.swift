@@ -11,7 +11,7 @@ import Primitives
 import Protobuf
 
 package final class PrefixQuotas {
-    package static let home = Bytes("covey.io/quotas/".utf8)
+    package static let rulePrefix = Bytes("covey.io/quotas/".utf8)
     /// Rules beyond this number are not enforced, because each change of a key is compared with all rules.
     package static let countMax = 256
 
@@ -20,7 +20,7 @@ package final class PrefixQuotas {
         package var limit: Int
         package var used = 0
         /// Bytes reserved by requests in flight.
-        package var promised = 0
+        package var reserved = 0
     }
 
     package private(set) var quotas: [Quota] = []
@@ -39,8 +39,8 @@ package final class PrefixQuotas {
     /// Counting may yield. Until it is done, requests are checked against the previous rules and may still reserve space.
     private func readRules(_ kv: KeyValueStore, counted: [Quota]) {
         var (rules, unfit) = ([Quota](), [Bytes]())
-        kv.forEachPair(below: Self.home) { key, value in
-            let prefix = Bytes(key.extracting(Self.home.count..<key.byteCount))
+        kv.forEachPair(below: Self.rulePrefix) { key, value in
+            let prefix = Bytes(key.extracting(Self.rulePrefix.count..<key.byteCount))
             guard rules.count < Self.countMax, let limit = Self.limit(value) else { return unfit.append(prefix) }
             rules.append(Quota(prefix: prefix, limit: limit))
         }
@@ -48,7 +48,7 @@ package final class PrefixQuotas {
             let prefix = rules[place].prefix
             rules[place].used = counted.first { $0.prefix == prefix }?.used ?? kv.bytesStored(below: prefix)
         }
-        for place in rules.indices { rules[place].promised = quotas.first { $0.prefix == rules[place].prefix }?.promised ?? 0 }
+        for place in rules.indices { rules[place].reserved = quotas.first { $0.prefix == rules[place].prefix }?.reserved ?? 0 }
         (quotas, ignored) = (rules, unfit)
     }
 
@@ -98,7 +98,7 @@ package final class PrefixQuotas {
         }
     }
 
-    package static func isRule(_ key: RawSpan) -> Bool { isBelow(key, home) }
+    package static func isRule(_ key: RawSpan) -> Bool { isBelow(key, rulePrefix) }
 
     /// Whether an encoded put may write a quota rule. This runs for every put, so it reads only a byte or two of the key, which clients
     /// encode first. A rule that is encoded differently still takes effect, but its usage is counted without yielding.
@@ -109,7 +109,7 @@ package final class PrefixQuotas {
     /// How many keys have to be counted when this put is applied.
     package static func keysCounted(for put: RawSpan, _ kv: KeyValueStore) -> Int {
         guard mayBeRule(put: put), let request = try? PutRequestView(decoding: put), isRule(request.key) else { return 0 }
-        let prefix = Bytes(request.key.extracting(home.count..<request.key.byteCount))
+        let prefix = Bytes(request.key.extracting(rulePrefix.count..<request.key.byteCount))
         let end = rangeEnd(ofPrefix: prefix)
         return kv.count(from: prefix.rawSpan, to: end.rawSpan)
     }
@@ -192,19 +192,19 @@ package final class PrefixQuotas {
     package func refusal(_ growth: Growth) -> Quota? {
         for (prefix, bytes) in growth.byPrefix {
             guard let quota = quotas.first(where: { $0.prefix == prefix }) else { continue }
-            if quota.used + quota.promised + bytes > quota.limit { return quota }
+            if quota.used + quota.reserved + bytes > quota.limit { return quota }
         }
         return nil
     }
 
     /// Reserves space for a request in flight, until `release`.
-    package func promise(_ growth: Growth) { change(growth, by: 1) }
+    package func reserve(_ growth: Growth) { change(growth, by: 1) }
     package func release(_ growth: Growth) { change(growth, by: -1) }
 
     private func change(_ growth: Growth, by sign: Int) {
         for (prefix, bytes) in growth.byPrefix {
             guard let place = quotas.firstIndex(where: { $0.prefix == prefix }) else { continue }
-            quotas[place].promised = max(0, quotas[place].promised + sign * bytes)
+            quotas[place].reserved = max(0, quotas[place].reserved + sign * bytes)
         }
     }
 }

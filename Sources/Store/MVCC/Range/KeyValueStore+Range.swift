@@ -57,7 +57,7 @@ package struct RangeResult {
     /// The number of pairs that were appended.
     package var pairs = 0
     /// The remainder of the response, if the weight limit was reached. It then also supplies `count` and `more`.
-    package var rest: RangeRest?
+    package var remainder: RangeRemainder?
 
     /// Appends what follows the pairs in the response.
     package func appendCounts(to bytes: inout [UInt8]) {
@@ -67,7 +67,7 @@ package struct RangeResult {
 }
 
 /// A class, so that results without a cursor stay small.
-package final class RangeRest {
+package final class RangeRemainder {
     package let cursor: RangeCursor
     init(_ cursor: RangeCursor) { self.cursor = cursor }
 }
@@ -112,7 +112,7 @@ extension KeyValueStore {
         // Inside a transaction, naming the current revision means the state before the transaction.
         let main = options.revision > 0 && (options.revision < currentRevision || isWriting) ? options.revision : newest
         if options.countOnly { return counted(key, end, at: main, options, weightMax) }
-        if weightMax == 0 { return RangeResult(rest: RangeRest(postponed(key, end, at: main, options))) }
+        if weightMax == 0 { return RangeResult(remainder: RangeRemainder(postponed(key, end, at: main, options))) }
         if end.byteCount == 0 { return one(key, at: main, options, tag, &bytes) }
         if options.keepsKeyOrder && !options.filters { return inOrder(key, end, at: main, options, tag, weightMax, &bytes) }
         return beginning(of: postponed(key, end, at: main, options), tag, weightMax, &bytes)
@@ -121,18 +121,18 @@ extension KeyValueStore {
     /// Appends the pairs that a write to these keys is about to replace (`prev_kv`). Returns a cursor for those beyond `weightMax`.
     package func listPrevious(
         _ key: RawSpan, _ end: RawSpan, field tag: UInt8, weightMax: Int = .max, into bytes: inout [UInt8]
-    ) -> AnswerRest? {
-        if weightMax == 0 { return AnswerRest(pairs: postponed(key, end, at: newest, RangeOptions()), field: tag) }
+    ) -> ResponseCursor? {
+        if weightMax == 0 { return ResponseCursor(pairs: postponed(key, end, at: newest, RangeOptions()), field: tag) }
         let result =
             end.byteCount == 0
             ? one(key, at: newest, RangeOptions(), tag, &bytes) : inOrder(key, end, at: newest, RangeOptions(), tag, weightMax, &bytes)
-        return result.rest.map { AnswerRest(pairs: $0.cursor, field: tag) }
+        return result.remainder.map { ResponseCursor(pairs: $0.cursor, field: tag) }
     }
 
     private func postponed(_ key: RawSpan, _ end: RawSpan, at main: Int64, _ options: RangeOptions) -> RangeCursor {
         if options.target == .key { return cursor(key, end, options, at: main) }
         let end = end.byteCount == 0 ? [UInt8](key) + [0] : [UInt8](end)
-        return cursor(over: RangeSearch(key, end.rawSpan, options, in: sortingRoom), options, at: main)
+        return cursor(over: SortedRangeSearch(key, end.rawSpan, options, in: sortBudget), options, at: main)
     }
 
     /// Converts a weight limit into a number of keys to visit. Visiting a key costs about as much as copying 256 bytes.
@@ -142,13 +142,13 @@ extension KeyValueStore {
         _ key: RawSpan, _ end: RawSpan, at main: Int64, _ options: RangeOptions, _ weightMax: Int
     ) -> RangeResult {
         if main == .max || end.byteCount == 0 { return RangeResult(count: Int64(count(key, end, at: main))) }
-        if let known = knownCounts.find(main, key, end) { return RangeResult(count: known) }
+        if let known = countCache.find(main, key, end) { return RangeResult(count: known) }
         var scan = index.scan(from: key, to: end, isOpen: KeyValueStore.isOpenEnd(end))
         var result = RangeResult()
         while let (ref, _) = next(&scan, at: main) {
             result.count += 1
             if result.count < Self.stepsMax(weightMax) { continue }
-            result.rest = RangeRest(cursor(after: ref, key, end, options, at: main, given: 0, walked: result.count))
+            result.remainder = RangeRemainder(cursor(after: ref, key, end, options, at: main, given: 0, walked: result.count))
             break
         }
         return result
@@ -178,7 +178,7 @@ extension KeyValueStore {
         let limit = options.limit > 0 ? Int(options.limit) : Int.max
         var result = RangeResult()
         var scan = index.scan(from: key, to: end, isOpen: KeyValueStore.isOpenEnd(end))
-        var pairs = Gathering(self, options, tag)
+        var pairs = PairFetcher(self, options, tag)
         var given = 0
         var last: KeyIndex.Ref = 0
         var weightLeft = weightMax
@@ -199,14 +199,14 @@ extension KeyValueStore {
         pairs.finish(self, &bytes)
         result.pairs = given
         if cutAt != 0 {
-            result.rest = RangeRest(cursor(after: cutAt, key, end, options, at: main, given: given, walked: Int64(given)))
+            result.remainder = RangeRemainder(cursor(after: cutAt, key, end, options, at: main, given: given, walked: Int64(given)))
             return result
         }
         if result.pairs < limit {
             result.count = Int64(result.pairs)
         } else if main == .max {
             result.count = Int64(count(key, end, at: main))
-        } else if let known = knownCounts.find(main, key, end) {
+        } else if let known = countCache.find(main, key, end) {
             result.count = known
         } else {
             result.count = Int64(result.pairs)
@@ -216,19 +216,19 @@ extension KeyValueStore {
                 steps -= 1
                 if steps > 0 { continue }
                 let rest = cursor(after: ref, key, end, options, at: main, given: given, walked: result.count, last: last)
-                result.rest = RangeRest(rest)
+                result.remainder = RangeRemainder(rest)
                 return result
             }
         }
         result.more = result.count > Int64(result.pairs)
-        if result.more, !isInside { notePage(min(main, currentRevision), last, end, result.count - Int64(given)) }
+        if result.more, !isInsideWrite { notePage(min(main, currentRevision), last, end, result.count - Int64(given)) }
         return result
     }
 
     /// Caches the number of remaining keys, in case the client requests the page after `last`.
     private func notePage(_ revision: Int64, _ last: KeyIndex.Ref, _ end: RawSpan, _ left: Int64) {
         let index = index
-        knownCounts.note(revision, after: index.key(last), end, left)
+        countCache.note(revision, after: index.key(last), end, left)
     }
 
     /// Appends one pair, with or without its value.
@@ -243,7 +243,7 @@ extension KeyValueStore {
 
     /// Appends pairs in order. Consecutive pairs are fetched from the store in groups, because most of the cost is the overhead of each
     /// lookup.
-    struct Gathering {
+    struct PairFetcher {
         /// The largest group, and so the most disk reads between two checks for a disk wait. The first groups are smaller.
         private static let keysMax = 16
 
@@ -260,7 +260,7 @@ extension KeyValueStore {
             self.tag = tag
             firstPending = store.firstPending
             swap(&keys, &store.gatheredKeys)
-            if keys.isEmpty { keys = [UInt8](repeating: 0, count: Gathering.keysMax * RevisionKey.putCount) }
+            if keys.isEmpty { keys = [UInt8](repeating: 0, count: PairFetcher.keysMax * RevisionKey.putCount) }
         }
 
         /// Returns true if reading had to wait for the disk.
@@ -275,8 +275,8 @@ extension KeyValueStore {
             gatheredBytes += RevisionKey.putCount
             if gatheredBytes < groupBytes { return false }
             read(store, &bytes)
-            groupBytes = min(2 * groupBytes, Gathering.keysMax * RevisionKey.putCount)
-            return store.breather.look()
+            groupBytes = min(2 * groupBytes, PairFetcher.keysMax * RevisionKey.putCount)
+            return store.breather.checkDiskStall()
         }
 
         mutating func finish(_ store: KeyValueStore, _ bytes: inout [UInt8]) {
@@ -335,7 +335,7 @@ extension KeyValueStore {
     private func beginning(of whole: consuming RangeCursor, _ tag: UInt8, _ weightMax: Int, _ bytes: inout [UInt8]) -> RangeResult {
         var (cursor, result) = (whole, RangeResult())
         let options = cursor.options
-        var pairs = Gathering(self, options, tag)
+        var pairs = PairFetcher(self, options, tag)
         var weightLeft = weightMax
         repeat {
             let steps = weightMax == .max ? 1_024 : Self.stepsMax(weightMax)
@@ -348,7 +348,11 @@ extension KeyValueStore {
             if !cursor.isFinished { breather.step(by: steps) }
         } while !cursor.isFinished && weightMax == .max
         pairs.finish(self, &bytes)
-        if cursor.isFinished { (result.count, result.more) = (cursor.count, cursor.more) } else { result.rest = RangeRest(cursor) }
+        if cursor.isFinished {
+            (result.count, result.more) = (cursor.count, cursor.more)
+        } else {
+            result.remainder = RangeRemainder(cursor)
+        }
         return result
     }
 }

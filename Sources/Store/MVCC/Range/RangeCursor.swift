@@ -1,12 +1,12 @@
 // Reads a range in chunks, so that neither the response nor the work has to fit into one loop iteration. Together the chunks form the
-// response at one revision: later writes are not seen, and compaction keeps what is still to be read (`HeldRevisions`).
+// response at one revision: later writes are not seen, and compaction keeps what is still to be read (`PinnedRevisions`).
 //
 //     range(weightMax:) -> the first pairs, and a cursor behind them     openRange -> a cursor at the beginning
 //     measure(&copy) until finished -> bytes of all pairs to come, their count        (needs the index only)
-//     find(&cursor) until finished  -> the pairs (`FoundPairs`)
+//     find(&cursor) until finished  -> the pairs (`LocatedPairs`)
 //
 // When sorted by key, in either direction and with or without filters, a cursor holds only its position, so its size is independent of the
-// response. Any other sort order needs a search first (`RangeSearch`), which takes 24 bytes per pair unless the limit is small.
+// response. Any other sort order needs a search first (`SortedRangeSearch`), which takes 24 bytes per pair unless the limit is small.
 
 import Primitives
 
@@ -19,7 +19,7 @@ package struct RangeCursor {
     package private(set) var count: Int64 = 0
 
     let options: RangeOptions
-    private let hold: RevisionHold
+    private let hold: RevisionPin
     private var source: Source
     private var remaining: Int
     /// The number of pairs that were returned, and of keys that were counted after the limit.
@@ -35,11 +35,11 @@ package struct RangeCursor {
         /// The keys from `from` up to `to`, or to the end of the index if `isOpen`.
         case keys(from: [UInt8], to: [UInt8], isOpen: Bool)
         /// Copies of the cursor share the search, and any of them may advance it.
-        case search(RangeSearch, next: Int)
+        case search(SortedRangeSearch, next: Int)
     }
 
     fileprivate init(
-        _ source: [UInt8], to end: [UInt8], isOpen: Bool, _ options: RangeOptions, _ hold: RevisionHold, given: Int, walked: Int64,
+        _ source: [UInt8], to end: [UInt8], isOpen: Bool, _ options: RangeOptions, _ hold: RevisionPin, given: Int, walked: Int64,
         last: [UInt8]? = nil, total: Int64?
     ) {
         self.source = .keys(from: source, to: end, isOpen: isOpen)
@@ -52,7 +52,7 @@ package struct RangeCursor {
         self.total = total
     }
 
-    fileprivate init(_ search: RangeSearch, _ options: RangeOptions, _ hold: RevisionHold) {
+    fileprivate init(_ search: SortedRangeSearch, _ options: RangeOptions, _ hold: RevisionPin) {
         source = .search(search, next: 0)
         self.options = options
         self.hold = hold
@@ -60,15 +60,15 @@ package struct RangeCursor {
     }
 
     /// Takes over the counts of a copy that went ahead, so that keys are counted only once.
-    package mutating func learn(from ahead: RangeCursor) {
+    package mutating func adoptCounts(from ahead: RangeCursor) {
         invariant(ahead.isFinished, "a count is known at the end")
         (total, more) = (ahead.count, ahead.more)
     }
 
     func check(_ store: KeyValueStore) throws(KeyValueError) {
         // The store was replaced by another member's, in which this revision may be incomplete.
-        if hold.held !== store.held { throw .compacted }
-        if case .search(let search, _) = source { try search.checkRoom() }
+        if hold.pinned !== store.pinned { throw .compacted }
+        if case .search(let search, _) = source { try search.checkBudget() }
     }
 
     /// Visits the next pairs until `take` has enough, or until this many keys were visited.
@@ -85,9 +85,9 @@ package struct RangeCursor {
             if !search.isDone { search.step(store, hold, budget: stepsMax) }
             guard search.isDone else { return }
             let end = min(search.pairCount, next + stepsMax)
-            var goesOn = true
-            while goesOn && next < end {
-                goesOn = take(search[next])
+            var shouldContinue = true
+            while shouldContinue && next < end {
+                shouldContinue = take(search[next])
                 next += 1
             }
             source = .search(search, next: next)
@@ -111,9 +111,9 @@ package struct RangeCursor {
             if remaining == 0 && total != nil && (!filters || more) { return nil }
             let ref = !ascends ? index.previous(&scan) : isNow ? index.nextAlive(&scan) : index.next(&scan)
             if ref == 0 { return nil }
-            if ascends { index.warm(&scan) }
+            if ascends { index.prefetch(&scan) }
             steps += 1
-            var goesOn = true
+            var shouldContinue = true
             if let version = index.entries.version(ref, at: main, changes: changes), !version.isTombstone {
                 walked += 1
                 let isWanted = !filters || (remaining > 0 || !more) && passes(version, store, &steps)
@@ -121,12 +121,12 @@ package struct RangeCursor {
                     remaining -= 1
                     given += 1
                     if remaining == 0 && ascends && !filters { last = [UInt8](index.key(ref)) }
-                    goesOn = take(version)
+                    shouldContinue = take(version)
                 } else if isWanted {
                     more = true
                 }
             }
-            if !goesOn || steps >= stepsMax || filters && store.breather.hasWaitedForDisk() { return ref }
+            if !shouldContinue || steps >= stepsMax || filters && store.breather.hasWaitedForDisk() { return ref }
         }
     }
 
@@ -140,12 +140,12 @@ package struct RangeCursor {
         isFinished = true
         count = total ?? walked
         more = (options.filters ? more : count > given) && !options.countOnly
-        if more, hold.changes == 0, let last { store.knownCounts.note(revision, after: last.rawSpan, end.rawSpan, count - given) }
+        if more, hold.changes == 0, let last { store.countCache.note(revision, after: last.rawSpan, end.rawSpan, count - given) }
     }
 }
 
 /// A version in a response, without the fields that only sorting needed.
-struct ListedVersion {
+struct PackedVersion {
     private let main: Int64
     private let sub: UInt32
     private let storedBytes: UInt16
@@ -192,7 +192,7 @@ extension KeyValueStore {
     }
 
     /// A cursor for a response that is not sorted by key.
-    func cursor(over search: RangeSearch, _ options: RangeOptions, at main: Int64) -> RangeCursor {
+    func cursor(over search: SortedRangeSearch, _ options: RangeOptions, at main: Int64) -> RangeCursor {
         RangeCursor(search, options, hold(main))
     }
 

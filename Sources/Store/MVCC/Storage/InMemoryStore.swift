@@ -46,13 +46,13 @@ package final class InMemoryStore: OrderedStore {
 
     /// Stores what `body` writes as the saved index. Everything up to the saved revision must be committed.
     package func saveIndex(_ body: (any SavedIndexWriter) -> Void) {
-        let saved = SavedBytes()
+        let saved = InMemorySavedIndex()
         body(saved)
         index = (saved.portions, [])
         keepsIndex = true
     }
 
-    package func savedIndex() -> SavedIndexFile? { index.map { SavedIndexFile(SavedBytes($0.portions), forgotten: $0.forgotten) } }
+    package func savedIndex() -> SavedIndexFile? { index.map { SavedIndexFile(InMemorySavedIndex($0.portions), forgotten: $0.forgotten) } }
 
     package func keepSavedIndex() -> Bool {
         keepsIndex = true
@@ -70,7 +70,7 @@ package final class InMemoryStore: OrderedStore {
                 tables[Int(table.rawValue)].put(Array(batch.bytes[key]), Array(batch.bytes[value]), append: append)
             case .delete(let table, let key): tables[Int(table.rawValue)].delete(Array(batch.bytes[key]))
             case .clear(let table): tables[Int(table.rawValue)] = Table()
-            case .forget(let deletion): index?.forgotten += batch.bytes[deletion]
+            case .compactedTombstone(let deletion): index?.forgotten += batch.bytes[deletion]
             }
         }
     }
@@ -180,7 +180,7 @@ package final class InMemoryStore: OrderedStore {
 }
 
 /// A saved index in memory.
-package final class SavedBytes: SavedIndexWriter, SavedIndexReader {
+package final class InMemorySavedIndex: SavedIndexWriter, SavedIndexReader {
     package private(set) var portions: [[UInt8]]
     private var next = 0
 

@@ -29,7 +29,7 @@ package struct StoreBatch: Sendable {
         case delete(StoreTable, key: Range<Int>)
         case clear(StoreTable)
         /// See `forget`.
-        case forget(Range<Int>)
+        case compactedTombstone(Range<Int>)
     }
 
     package internal(set) var bytes: [UInt8] = []
@@ -64,9 +64,9 @@ package struct StoreBatch: Sendable {
     package mutating func clear(_ table: StoreTable) { operations.append(.clear(table)) }
 
     /// Reserves capacity for `more` deletions at 128 bytes each, which few exceed. Memory that is never written costs nothing.
-    mutating func makeRoom(for more: Int) {
-        operations.makeRoom(for: more)
-        bytes.makeRoom(for: more * 128)
+    mutating func reserveAdditionalCapacity(for more: Int) {
+        operations.reserveAdditionalCapacity(for: more)
+        bytes.reserveAdditionalCapacity(for: more * 128)
     }
 
     private mutating func write(_ span: RawSpan) -> Range<Int> {
@@ -113,11 +113,11 @@ extension StoreView {
 }
 
 /// Reads a store from start to end, one chunk at a time.
-package protocol PieceReader: Sendable {
-    associatedtype Piece: Sendable
+package protocol StoreChunkReader: Sendable {
+    associatedtype Chunk: Sendable
 
     /// The next chunk; nil at the end.
-    mutating func next(_ view: any StoreView) -> Piece?
+    mutating func next(_ view: any StoreView) -> Chunk?
 }
 
 package protocol OrderedStore: AnyObject {
@@ -126,7 +126,7 @@ package protocol OrderedStore: AnyObject {
 
     /// Calls `take` for each chunk until it returns false. A store may read chunks ahead on another thread.
     /// - Parameter waiting: called every few milliseconds while the next chunk is not there yet.
-    func read<Reader: PieceReader>(_ reader: Reader, waiting: () -> Void, _ take: (Reader.Piece) -> Bool)
+    func read<Reader: StoreChunkReader>(_ reader: Reader, waiting: () -> Void, _ take: (Reader.Chunk) -> Bool)
 
     /// The saved index; nil if there is none, or if the store was since written without maintaining it.
     func savedIndex() -> SavedIndexFile?
@@ -150,16 +150,16 @@ extension OrderedStore {
     package func savedIndex() -> SavedIndexFile? { nil }
     package func keepSavedIndex() -> Bool { false }
 
-    package func read<Reader: PieceReader>(_ reader: Reader, waiting: () -> Void, _ take: (Reader.Piece) -> Bool) {
+    package func read<Reader: StoreChunkReader>(_ reader: Reader, waiting: () -> Void, _ take: (Reader.Chunk) -> Bool) {
         var reader = reader
         let view = view()
-        while let piece = reader.next(view), take(piece) {}
+        while let chunk = reader.next(view), take(chunk) {}
     }
 }
 
 extension Array {
     /// Reserves capacity for `more` additional elements. Grows by at least a factor of two, so repeated calls stay cheap.
-    mutating func makeRoom(for more: Int) {
+    mutating func reserveAdditionalCapacity(for more: Int) {
         if count + more > capacity { reserveCapacity(Swift.max(count + more, 2 * capacity)) }
     }
 }

@@ -1,4 +1,4 @@
-// How an `OrderedStore` stores and returns a saved key index. `SavedIndex` and `SavedKeys` define the content.
+// How an `OrderedStore` stores and returns a saved key index. `SavedIndex` and `OnlineIndexFormat` define the content.
 
 import Primitives
 
@@ -16,12 +16,12 @@ package protocol SavedIndexReader: AnyObject {
 /// A saved index that matches the store, with the deletions that the store's revisions no longer show.
 package struct SavedIndexFile {
     package var reader: any SavedIndexReader
-    /// The records of `StoreBatch.forget`, concatenated. Some may be older than the index, or still be in the store.
-    package var forgotten: [UInt8]
+    /// The records of `StoreBatch.recordCompactedTombstone`, concatenated. Some may be older than the index, or still be in the store.
+    package var compactedTombstones: [UInt8]
 
     package init(_ reader: any SavedIndexReader, forgotten: [UInt8]) {
         self.reader = reader
-        self.forgotten = forgotten
+        self.compactedTombstones = forgotten
     }
 }
 

@@ -10,18 +10,18 @@ import Protobuf
 
 /// How to treat the top-level ranges of a logged transaction. On members that send no response to the client, this depends on the cluster
 /// version (docs/spec/apply.md#logged-ranges).
-package struct TxnRanges: Sendable {
+package struct TxnRangePolicy: Sendable {
     /// If a range names a revision that cannot be read, the whole transaction fails before it writes anything.
     package var areChecked = true
     /// Whether a client waits for the response.
-    package var areAnswered = true
+    package var needResponses = true
 
-    /// Pairs beyond this weight are left for later (`TxnOutcome.rest`).
+    /// Pairs beyond this weight are left for later (`TxnOutcome.remainder`).
     package var weightMax = Int.max
 
-    package init(areChecked: Bool = true, areAnswered: Bool = true, weightMax: Int = .max) {
+    package init(areChecked: Bool = true, needResponses: Bool = true, weightMax: Int = .max) {
         self.areChecked = areChecked
-        self.areAnswered = areAnswered
+        self.needResponses = needResponses
         self.weightMax = weightMax
     }
 }
@@ -33,7 +33,7 @@ package struct TxnOutcome {
     /// A range that was not checked could not be read. The writes were done, and the client receives this error.
     package var rangeError: KeyValueError?
     /// The remainder of the response, after the part that was appended.
-    package var rest: AnswerRest?
+    package var remainder: ResponseCursor?
 }
 
 extension KeyValueStore {
@@ -41,7 +41,7 @@ extension KeyValueStore {
     /// done.
     /// `changed`: called before the end of a transaction that has changed something.
     package func txn(
-        _ request: RawSpan, ranges: TxnRanges = TxnRanges(), leaseExists: (Int64) -> Bool, changed: () -> Void = {},
+        _ request: RawSpan, ranges: TxnRangePolicy = TxnRangePolicy(), leaseExists: (Int64) -> Bool, changed: () -> Void = {},
         into body: inout [UInt8]
     ) throws(KeyValueError) -> TxnOutcome {
         // Compares run inside the write transaction, so that it can yield during compares over very many keys.
@@ -50,26 +50,26 @@ extension KeyValueStore {
         var run = try checkedRun(request, ranges, nil, leaseExists)
         let rest = run.execute(request, self, &body)
         if !changes.isEmpty { changed() }
-        return TxnOutcome(succeeded: run.path[0], changed: !changes.isEmpty, rangeError: run.rangeError, rest: rest)
+        return TxnOutcome(succeeded: run.path[0], changed: !changes.isEmpty, rangeError: run.rangeError, remainder: rest)
     }
 
     /// Runs a read-only transaction. This is allowed while a write transaction has yielded. With `compares`, the response is as of their
     /// revision.
     package func readOnlyTxn(
-        _ request: RawSpan, compares: SettledCompares? = nil, weightMax: Int = .max, into body: inout [UInt8]
+        _ request: RawSpan, compares: IncrementalCompareEvaluator? = nil, weightMax: Int = .max, into body: inout [UInt8]
     ) throws(KeyValueError) -> TxnOutcome {
-        var run = try checkedRun(request, TxnRanges(weightMax: weightMax), compares) { _ in true }
+        var run = try checkedRun(request, TxnRangePolicy(weightMax: weightMax), compares) { _ in true }
         run.revision = compares?.revision
         let before = operations.sum
         let rest = run.execute(request, self, &body)
         if operations.sum > before + 1 { operations.transactions += 1 }
-        return TxnOutcome(succeeded: run.path[0], changed: false, rangeError: run.rangeError, rest: rest)
+        return TxnOutcome(succeeded: run.path[0], changed: false, rangeError: run.rangeError, remainder: rest)
     }
 
     private func checkedRun(
-        _ request: RawSpan, _ ranges: TxnRanges, _ compares: SettledCompares?, _ leaseExists: (Int64) -> Bool
+        _ request: RawSpan, _ ranges: TxnRangePolicy, _ compares: IncrementalCompareEvaluator?, _ leaseExists: (Int64) -> Bool
     ) throws(KeyValueError) -> TxnRun {
-        let path = compares?.path ?? Comparing(self, at: newest).path(request)
+        let path = compares?.path ?? CompareEvaluator(self, at: newest).path(request)
         var run = TxnRun(path: path, ranges: ranges)
         // The puts of the whole path are checked before its ranges. The order decides which error the client sees.
         try run.checkPuts(request, self, leaseExists)
@@ -82,9 +82,9 @@ extension KeyValueStore {
     /// Lets a proposer check whether the ranges directly in the branch that would run now can be read. A put that will be refused
     /// comes first, because its error is the one the client receives when the entry is applied.
     package func checkDirectRanges(
-        _ request: RawSpan, compares: SettledCompares? = nil, leaseExists: (Int64) -> Bool
+        _ request: RawSpan, compares: IncrementalCompareEvaluator? = nil, leaseExists: (Int64) -> Bool
     ) throws(KeyValueError) {
-        var run = TxnRun(path: compares?.path ?? Comparing(self, at: newest).path(request), ranges: TxnRanges())
+        var run = TxnRun(path: compares?.path ?? CompareEvaluator(self, at: newest).path(request), ranges: TxnRangePolicy())
         do throws(KeyValueError) { try run.checkPuts(request, self, leaseExists) } catch { return }
         run.step = 0
         try run.checkDirectRanges(request, self)
@@ -94,7 +94,7 @@ extension KeyValueStore {
 /// One execution of a transaction along its chosen path.
 private struct TxnRun {
     let path: [Bool]
-    let ranges: TxnRanges
+    let ranges: TxnRangePolicy
     /// The next transaction on the path.
     var step = 0
     /// For a read-only transaction: the revision that it treats as current.
@@ -102,9 +102,9 @@ private struct TxnRun {
     private var weightLeft: Int
     var rangeError: KeyValueError?
     /// Reusable buffers. The response of each operation is built in one first, because its length precedes it.
-    private var room: [[UInt8]] = []
+    private var buffers: [[UInt8]] = []
 
-    init(path: [Bool], ranges: TxnRanges) {
+    init(path: [Bool], ranges: TxnRangePolicy) {
         self.path = path
         self.ranges = ranges
         weightLeft = ranges.weightMax
@@ -167,14 +167,14 @@ private struct TxnRun {
     // MARK: Operations
 
     /// Returns the remainder of the response after `body`. It starts at the first operation whose pairs are deferred.
-    mutating func execute(_ request: RawSpan, _ store: KeyValueStore, _ body: inout [UInt8]) -> AnswerRest? {
+    mutating func execute(_ request: RawSpan, _ store: KeyValueStore, _ body: inout [UInt8]) -> ResponseCursor? {
         if path[step] { FieldWriter.number(0x10, 1, &body) }
-        var rest: AnswerRest?
+        var rest: ResponseCursor?
         var operations = next(request)
         while let bytes = operations.next() {
             let operation = TxnDecoding.operation(bytes)
-            var response = room.popLast() ?? []
-            var inner: AnswerRest?
+            var response = buffers.popLast() ?? []
+            var inner: ResponseCursor?
             switch operation.requestField {
             case 1: inner = range(operation.requestRange, store, &response)
             case 2: inner = put(operation.requestPut, store, &response)
@@ -186,17 +186,17 @@ private struct TxnRun {
                 inner = execute(operation.requestTxn, store, &response)
             default: break
             }
-            if inner != nil { (rest, weightLeft) = (rest ?? AnswerRest(), 0) }
+            if inner != nil { (rest, weightLeft) = (rest ?? ResponseCursor(), 0) }
             if let rest {
                 rest.begin(operation.requestField == 0 ? [0x1a] : [0x1a, UInt8(operation.requestField << 3 | 2)])
                 rest.add(response)
                 if let inner { rest.add(inner) }
                 rest.end()
-            } else if ranges.areAnswered {
+            } else if ranges.needResponses {
                 TxnRun.append(operation.requestField, response, &body)
             }
             response.removeAll(keepingCapacity: response.capacity <= 1 << 16)
-            room.append(response)
+            buffers.append(response)
         }
         return rest
     }
@@ -205,8 +205,8 @@ private struct TxnRun {
         if weightLeft != .max { weightLeft = store.breather.hasWaitedForDisk() ? 0 : max(0, weightLeft - weight) }
     }
 
-    private mutating func range(_ request: RawSpan, _ store: KeyValueStore, _ response: inout [UInt8]) -> AnswerRest? {
-        guard ranges.areAnswered else { return nil }
+    private mutating func range(_ request: RawSpan, _ store: KeyValueStore, _ response: inout [UInt8]) -> ResponseCursor? {
+        guard ranges.needResponses else { return nil }
         let range = TxnDecoding.range(request)
         var options = RangeOptions(range)
         appendHeader(store, &response)
@@ -216,7 +216,7 @@ private struct TxnRun {
                 if options.revision <= 0 { options.revision = revision }
             }
             let result = try store.range(range.key, range.rangeEnd, options, weightMax: weightLeft, into: &response)
-            if let rest = result.rest { return AnswerRest(rest.cursor) }
+            if let rest = result.remainder { return ResponseCursor(rest.cursor) }
             result.appendCounts(to: &response)
             spend(response.count + 256 * (options.visitsAll ? Int(result.count) : result.pairs), store)
         } catch {
@@ -225,12 +225,12 @@ private struct TxnRun {
         return nil
     }
 
-    private mutating func put(_ request: RawSpan, _ store: KeyValueStore, _ response: inout [UInt8]) -> AnswerRest? {
+    private mutating func put(_ request: RawSpan, _ store: KeyValueStore, _ response: inout [UInt8]) -> ResponseCursor? {
         let put = TxnDecoding.put(request)
         // A put cannot fail here, so the revision is the next one.
         TxnRun.appendHeader(store.currentRevision + 1, &response)
-        var rest: AnswerRest?
-        if put.prevKv && ranges.areAnswered {
+        var rest: ResponseCursor?
+        if put.prevKv && ranges.needResponses {
             rest = store.listPrevious(put.key, request.extracting(first: 0), field: 0x12, weightMax: weightLeft, into: &response)
             spend(response.count, store)
         }
@@ -238,11 +238,11 @@ private struct TxnRun {
         return rest
     }
 
-    private mutating func delete(_ request: RawSpan, _ store: KeyValueStore, _ response: inout [UInt8]) -> AnswerRest? {
+    private mutating func delete(_ request: RawSpan, _ store: KeyValueStore, _ response: inout [UInt8]) -> ResponseCursor? {
         let delete = TxnDecoding.delete(request)
-        var previous = room.popLast() ?? []
-        var rest: AnswerRest?
-        if delete.prevKv && ranges.areAnswered {
+        var previous = buffers.popLast() ?? []
+        var rest: ResponseCursor?
+        if delete.prevKv && ranges.needResponses {
             rest = store.listPrevious(delete.key, delete.rangeEnd, field: 0x1a, weightMax: weightLeft, into: &previous)
             spend(previous.count, store)
         }
@@ -251,7 +251,7 @@ private struct TxnRun {
         FieldWriter.number(0x10, Int64(count), &response)
         response += previous
         previous.removeAll(keepingCapacity: true)
-        room.append(previous)
+        buffers.append(previous)
         return rest
     }
 

@@ -18,7 +18,7 @@ package enum TxnRefusal: Error, Equatable {
 }
 
 /// What one pass over a whole transaction finds out.
-package struct TxnFacts: Sendable, Equatable {
+package struct TxnSummary: Sendable, Equatable {
     /// The request contains nothing but the fields that were read. Unknown fields must not get into the log.
     package var isExact = true
     /// Whether both branches contain only plain ranges, so that nothing has to be replicated.
@@ -40,8 +40,8 @@ package enum TxnRules {
 
     /// Checks the whole tree with both branches (docs/spec/requests.md#transactions).
     @discardableResult
-    package static func check(_ request: RawSpan, operationsMax: Int) throws(TxnRefusal) -> TxnFacts {
-        var reading = Reading()
+    package static func check(_ request: RawSpan, operationsMax: Int) throws(TxnRefusal) -> TxnSummary {
+        var reading = Validator()
         let refusal: TxnRefusal?
         do throws(WireError) { refusal = try reading.refusal(of: request, operationsMax, depth: 1) } catch { throw .malformed(error) }
         if let refusal { throw refusal }
@@ -56,8 +56,8 @@ package enum TxnRules {
     // MARK: Operations
 
     /// Reads the whole tree once. Determines its size, and checks each operation like a separate call.
-    private struct Reading {
-        var facts = TxnFacts()
+    private struct Validator {
+        var facts = TxnSummary()
         /// A branch with a single operation has no conflicts, unless that is a transaction itself.
         var mayClash = false
         /// The lowest key from which an operation has deleted everything.

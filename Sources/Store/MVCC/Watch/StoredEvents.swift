@@ -15,7 +15,7 @@ package final class StoredEvents {
     package var revision: Int64 { hold.revision }
 
     /// The revision before that of the events, which has their previous pairs.
-    private let hold: RevisionHold
+    private let hold: RevisionPin
     private let watcher: WatchHub.Watcher
     private let withPrevious: Bool
     private let messageBytesMax: Int
@@ -25,7 +25,7 @@ package final class StoredEvents {
     private var measuredBytes = 0
 
     /// `messageBytesMax`: events are split before they reach it.
-    init(_ watcher: WatchHub.Watcher, _ changes: Range<Int64>, _ hold: RevisionHold, messageBytesMax: Int, _ store: KeyValueStore) {
+    init(_ watcher: WatchHub.Watcher, _ changes: Range<Int64>, _ hold: RevisionPin, messageBytesMax: Int, _ store: KeyValueStore) {
         self.watcher = watcher
         self.hold = hold
         self.messageBytesMax = messageBytesMax
@@ -80,7 +80,7 @@ package final class StoredEvents {
         _ changes: Range<Int64>, _ store: KeyValueStore, _ take: (_ isDelete: Bool, _ stored: RawSpan, _ previous: KeyVersion?) -> Bool
     ) throws(KeyValueError) -> Range<Int64> {
         // The store was replaced by another member's, in which this revision may be incomplete.
-        if hold.held !== store.held { throw .compacted }
+        if hold.pinned !== store.pinned { throw .compacted }
         let main = hold.revision + 1
         var weight = 0
         return store.scanChanges(changes, of: main) { _, isDelete, stored, parts in

@@ -3,7 +3,7 @@
 // reached the current revision is synced; the others wait for the next pass.
 //
 // A slice ends between revisions, so that the events of one revision stay together. It also ends before a revision that is larger than a
-// whole slice. The following calls scan that revision (`Passage`), and its events stay in the store until they are sent.
+// whole slice. The following calls scan that revision (`CatchUpScan`), and its events stay in the store until they are sent.
 
 import Primitives
 
@@ -12,8 +12,8 @@ extension WatchHub {
     /// How many different revisions one message of history may contain.
     private static var messageRevisionsMax: Int { 1000 }
 
-    struct Passage {
-        var survey: RevisionSurvey
+    struct CatchUpScan {
+        var survey: LargeRevisionScan
         var index: WatcherIndex
         /// The watchers that wait for the scan. They are lagging, but not in the queue.
         var waiting: [(watcher: Number, ticket: Int32)] = []
@@ -22,8 +22,8 @@ extension WatchHub {
     /// Makes one pass over about `budget` records of history. True when there is nothing left to do now.
     @discardableResult
     package func catchUp(_ store: KeyValueStore, _ sink: some WatchSink, budget: Int = 10_000) -> Bool {
-        if passage != nil {
-            goOnWithPassage(store, sink)
+        if catchUpScan != nil {
+            continueCatchUpScan(store, sink)
             return !hasLagging
         }
         let picked = pick(store, sink)
@@ -33,10 +33,12 @@ extension WatchHub {
         return !hasLagging
     }
 
-    private func goOnWithPassage(_ store: KeyValueStore, _ sink: some WatchSink) {
-        guard var passage = passage.take() else { return }
-        let isSameStore = passage.survey.hold.held === store.held
-        if isSameStore, !passage.survey.step(store, passage.index, watchers, weightMax: sliceWeight / 4) { return self.passage = passage }
+    private func continueCatchUpScan(_ store: KeyValueStore, _ sink: some WatchSink) {
+        guard var passage = catchUpScan.take() else { return }
+        let isSameStore = passage.survey.hold.pinned === store.pinned
+        if isSameStore, !passage.survey.step(store, passage.index, watchers, weightMax: sliceWeight / 4) {
+            return self.catchUpScan = passage
+        }
         for (number, ticket) in passage.waiting where watchers[Int(number)].state == .lagging && watchers[Int(number)].place == ticket {
             removeLagging(number)
             if isSameStore {
@@ -47,11 +49,13 @@ extension WatchHub {
         }
     }
 
-    private func addToPassage(_ number: Number, _ store: KeyValueStore) {
+    private func addToCatchUpScan(_ number: Number, _ store: KeyValueStore) {
         let (watcher, ticket) = (watchers[Int(number)], markLagging(number))
-        if passage == nil { passage = Passage(survey: RevisionSurvey(watcher.next, store), index: WatcherIndex(seed: seed &+ 2)) }
-        _ = passage?.index.insert(number, key: watcher.key, end: watcher.end)
-        passage?.waiting.append((number, ticket))
+        if catchUpScan == nil {
+            catchUpScan = CatchUpScan(survey: LargeRevisionScan(watcher.next, store), index: WatcherIndex(seed: seed &+ 2))
+        }
+        _ = catchUpScan?.index.insert(number, key: watcher.key, end: watcher.end)
+        catchUpScan?.waiting.append((number, ticket))
     }
 
     /// Takes the watchers for a pass from the front of the queue. Skips those whose stream is blocked or whose history was compacted.
@@ -195,7 +199,7 @@ extension WatchHub {
             if watchers[Int(number)].next > store.currentRevision {
                 addSynced(number)
             } else if slice.endsEarly && watchers[Int(number)].next == slice.through + 1 {
-                addToPassage(number, store)
+                addToCatchUpScan(number, store)
             } else {
                 addLagging(number)
             }

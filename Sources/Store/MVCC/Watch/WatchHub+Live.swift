@@ -1,68 +1,72 @@
 // Notifies synced watchers of the last transaction. This nearly always happens at once, and watchers that want the same events share their
-// encoding. More than one slice of work is deferred as `News`, and the owner serves other requests in between:
+// encoding. More than one slice of work is deferred as `PendingNotifications`, and the owner serves other requests in between:
 //
-//     very many watchers                       the first are notified at once, the others by `tellMore`
-//     very many changes, large or cold pairs   `tellMore` finds the matching watchers, and delivers references to their stored events
+//     very many watchers                       the first are notified at once, the others by `continueNotifying`
+//     very many changes, large or cold pairs   `continueNotifying` finds the matching watchers, and delivers references to their stored events
 
 import Primitives
 
 extension WatchHub {
-    struct News {
+    struct PendingNotifications {
         let revision: Int64
-        var survey: RevisionSurvey?
+        var survey: LargeRevisionScan?
         var isSurveying = false
         /// The watchers still to be notified, with their events. A nil block means that the events are in the survey.
-        var untold: [(watcher: Number, block: WatchEventBlock?)] = []
+        var remaining: [(watcher: Number, block: WatchEventBlock?)] = []
     }
 
     /// Whether notifications are pending. No other transaction may run until they are done.
-    package var isTelling: Bool { news != nil }
+    package var isNotifying: Bool { pendingNotifications != nil }
 
-    private var toldAtOnceMax: Int { max(1, sliceWeight >> 10) }
+    private var notifiedAtOnceMax: Int { max(1, sliceWeight >> 10) }
 
     package func notify(_ store: KeyValueStore, _ sink: some WatchSink) {
-        invariant(news == nil, "watchers are notified of one transaction before the next one runs")
+        invariant(pendingNotifications == nil, "watchers are notified of one transaction before the next one runs")
         guard synced.count > 0, let main = store.changes.first?.revision.main else { return }
         guard findHits(store, main) else {
-            news = News(revision: main, survey: RevisionSurvey(main, store), isSurveying: true)
+            pendingNotifications = PendingNotifications(revision: main, survey: LargeRevisionScan(main, store), isSurveying: true)
             return
         }
         var blocks = LiveBlocks()
-        var (i, left) = (0, toldAtOnceMax)
+        var (i, left) = (0, notifiedAtOnceMax)
         var untold: [(watcher: Number, block: WatchEventBlock?)] = []
         while i < hits.count {
             let number = hits[i].watcher
             var j = i + 1
             while j < hits.count && hits[j].watcher == number { j += 1 }
             let block = blocks.block(hits[i..<j], watchers[Int(number)].options.contains(.previousPairs), store)
-            if left > 0 { told(number, main, deliver(block, to: number, revision: main, sink)) } else { untold.append((number, block)) }
+            if left > 0 {
+                recordDelivery(number, main, deliver(block, to: number, revision: main, sink))
+            } else {
+                untold.append((number, block))
+            }
             (i, left) = (j, left - 1)
         }
-        if !untold.isEmpty { news = News(revision: main, untold: untold) }
+        if !untold.isEmpty { pendingNotifications = PendingNotifications(revision: main, remaining: untold) }
     }
 
     /// Continues the pending notifications for a fraction of a slice.
-    package func tellMore(_ store: KeyValueStore, _ sink: some WatchSink) {
-        guard var news = news.take() else { return }
-        defer { if news.isSurveying || !news.untold.isEmpty { self.news = news } }
+    package func continueNotifying(_ store: KeyValueStore, _ sink: some WatchSink) {
+        guard var news = pendingNotifications.take() else { return }
+        defer { if news.isSurveying || !news.remaining.isEmpty { self.pendingNotifications = news } }
         if news.isSurveying {
             guard news.survey?.step(store, synced, watchers, weightMax: sliceWeight / 4) == true else { return }
             news.isSurveying = false
-            news.untold = news.survey?.shares.keys.sorted(by: >).map { ($0, nil) } ?? []
+            news.remaining = news.survey?.shares.keys.sorted(by: >).map { ($0, nil) } ?? []
         }
-        for _ in 0...toldAtOnceMax / 4 {
-            guard let (number, block) = news.untold.popLast() else { return }
+        for _ in 0...notifiedAtOnceMax / 4 {
+            guard let (number, block) = news.remaining.popLast() else { return }
             // The watcher may have ended meanwhile, and its number may have been reused.
             guard watchers[Int(number)].state == .synced, watchers[Int(number)].next <= news.revision else { continue }
             if let block {
-                told(number, news.revision, deliver(block, to: number, revision: news.revision, sink))
+                recordDelivery(number, news.revision, deliver(block, to: number, revision: news.revision, sink))
             } else if let survey = news.survey, let share = survey.shares[number] {
-                told(number, news.revision, deliver(share, survey.hold, to: number, store, sink))
+                recordDelivery(number, news.revision, deliver(share, survey.hold, to: number, store, sink))
             }
         }
     }
 
-    private func told(_ number: Number, _ revision: Int64, _ hadRoom: Bool) {
+    private func recordDelivery(_ number: Number, _ revision: Int64, _ hadRoom: Bool) {
         // For a synced watcher, `next` matters only while it is in the future.
         if hadRoom { watchers[Int(number)].next = revision + 1 } else { unsync(number, next: revision) }
     }
@@ -84,7 +88,7 @@ extension WatchHub {
                 wanted.formUnion(watchers[Int(number)].options)
             }
             guard !isOne, wanted.contains(.previousPairs) else { continue }
-            store.withChange(change) { key, _ in weight += store.lookAtPrevious(key, main) }
+            store.withChange(change) { key, _ in weight += store.probePreviousWeight(key, main) }
             if store.breather.hasWaitedForDisk() { return false }
         }
         if !isOne { hits.sort { $0.watcher != $1.watcher ? $0.watcher < $1.watcher : $0.change < $1.change } }

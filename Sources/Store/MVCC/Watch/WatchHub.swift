@@ -15,8 +15,8 @@
 // revision in one delivery; or one cancellation, if compaction removed what it needs. Everything before revision `next` was delivered, and
 // `next` advances only when the sink accepts a delivery. So nothing is lost, repeated or reordered, however often a stream is full.
 //
-// The owner calls `notify` after each transaction, `tellMore` while `isTelling`, and `catchUp` until it returns true. The hub has no clock:
-// the owner calls `progressTick` when a stream's interval has passed.
+// The owner calls `notify` after each transaction, `continueNotifying` while `isNotifying`, and `catchUp` until it returns true. The hub
+// has no clock: the owner calls `progressTick` when a stream's interval has passed.
 
 import Primitives
 import Protobuf
@@ -118,7 +118,7 @@ package final class WatchHub {
 
     var synced: WatcherIndex
     /// The queue of lagging watchers. An entry with an outdated ticket is ignored.
-    private var turns = PagedList<(watcher: Number, ticket: Int32)>()
+    private var laggingQueue = PagedList<(watcher: Number, ticket: Int32)>()
     private var lastTicket: Int32 = 0
     private(set) var laggingCount = 0
     /// The watchers of the current pass by key, and their places there. Empty between passes.
@@ -126,9 +126,9 @@ package final class WatchHub {
     var passPlaces: [Number: Int32] = [:]
 
     /// The scan of a large revision that some lagging watchers have reached.
-    var passage: Passage?
+    var catchUpScan: CatchUpScan?
     /// The notifications of the last transaction that are still pending.
-    var news: News?
+    var pendingNotifications: PendingNotifications?
     let seed: UInt64
 
     // Reused memory.
@@ -149,7 +149,7 @@ package final class WatchHub {
     /// The number of watchers that have not received everything yet.
     package var slowWatcherCount: Int { watcherCount - synced.count }
     package var streamCount: Int { streams.count - freeStreams.count }
-    package var hasLagging: Bool { laggingCount > 0 || passage != nil }
+    package var hasLagging: Bool { laggingCount > 0 || catchUpScan != nil }
 
     // MARK: Streams
 
@@ -259,7 +259,7 @@ package final class WatchHub {
     package func progressRequest(_ stream: StreamNumber, _ store: KeyValueStore, _ sink: some WatchSink) {
         check(stream)
         let state = streams[Int(stream)]
-        if state.watchers.isEmpty || state.unsynced > 0 || state.isBlocked || isTelling { return }
+        if state.watchers.isEmpty || state.unsynced > 0 || state.isBlocked || isNotifying { return }
         let current = store.currentRevision
         guard state.watchers.values.allSatisfy({ mayReportProgress(current, to: $0) }) else { return }
         send(WatchDelivery(stream: state.tag, watchID: -1, revision: current, content: .progress), stream, sink)
@@ -269,7 +269,7 @@ package final class WatchHub {
     /// since.
     package func progressTick(_ stream: StreamNumber, _ store: KeyValueStore, _ sink: some WatchSink) {
         check(stream)
-        if isTelling { return }
+        if isNotifying { return }
         for (id, number) in streams[Int(stream)].watchers.sorted(by: { $0.key < $1.key }) {
             let options = watchers[Int(number)].options
             guard options.contains(.progress) else { continue }
@@ -305,7 +305,7 @@ package final class WatchHub {
 
     /// The same for events that stay in the store.
     func deliver(
-        _ share: RevisionSurvey.Share, _ hold: RevisionHold, to number: Number, _ store: KeyValueStore, _ sink: some WatchSink
+        _ share: LargeRevisionScan.EventSpan, _ hold: RevisionPin, to number: Number, _ store: KeyValueStore, _ sink: some WatchSink
     ) -> Bool {
         let watcher = watchers[Int(number)]
         let bytesMax = watcher.options.contains(.fragments) ? messageBytesMax - envelopeBytes : .max
@@ -350,7 +350,7 @@ package final class WatchHub {
     }
 
     /// Adds a watcher at the end of the queue.
-    func addLagging(_ number: Number) { turns.append((number, markLagging(number))) }
+    func addLagging(_ number: Number) { laggingQueue.append((number, markLagging(number))) }
 
     /// Returns the ticket, which is valid until the watcher ends or is taken.
     func markLagging(_ number: Number) -> Int32 {
@@ -369,8 +369,8 @@ package final class WatchHub {
 
     /// Removes the next lagging watcher from the queue. It stays parked until it is added again.
     func takeLagging() -> Number? {
-        while let turn = turns.first {
-            turns.removeFirst()
+        while let turn = laggingQueue.first {
+            laggingQueue.removeFirst()
             let watcher = watchers[Int(turn.watcher)]
             guard watcher.state == .lagging, watcher.place == turn.ticket else { continue }
             removeLagging(turn.watcher)
@@ -417,7 +417,7 @@ extension KeyValueStore {
     }
 
     /// Like `previousWeight`, but reads the pair, so that the yield point notices whether it had to come from disk.
-    func lookAtPrevious(_ key: RawSpan, _ main: Int64) -> Int {
+    func probePreviousWeight(_ key: RawSpan, _ main: Int64) -> Int {
         guard let version = index.version(of: key, at: main - 1) else { return 0 }
         var bytes = 0
         withStored(version.revision) { bytes = $0.byteCount }

@@ -7,9 +7,9 @@ import Primitives
 package struct Applied: Equatable {
     package enum Outcome: Equatable, Sendable {
         /// Nobody waits for this entry here, or there is nothing to report.
-        case silent
+        case noResponse
         /// The encoded response was appended to the output.
-        case answered
+        case responded
         case failed(GRPCStatus)
     }
 
@@ -40,7 +40,7 @@ package struct Applied: Equatable {
     package var hasChanges: Bool
 
     package init(
-        requestID: UInt64 = 0, outcome: Outcome = .silent, effect: Effect = .none, hasChanges: Bool = false
+        requestID: UInt64 = 0, outcome: Outcome = .noResponse, effect: Effect = .none, hasChanges: Bool = false
     ) {
         self.requestID = requestID
         self.outcome = outcome
@@ -69,7 +69,7 @@ package enum HaltReason: Error, Equatable, Sendable, CustomStringConvertible {
         case .undecodableEntry(let index):
             "this release cannot read committed entry \(index), and nothing after it is applied. " + HaltReason.remedy
         case .unknownRequest(let index):
-            "committed entry \(index) holds a request that no release of etcd up to \(Level.newest) has, and nothing after it is applied. "
+            "committed entry \(index) holds a request that no release of etcd up to \(CompatibilityVersion.newest) has, and nothing after it is applied. "
                 + HaltReason.remedy
         case .badMembershipChange(let index):
             "committed entry \(index) is a membership change without a valid member, and nothing after it is applied. "

@@ -112,7 +112,7 @@ package struct CheckedDelete: ~Escapable {
 }
 
 package struct CheckedTxn: ~Escapable {
-    package let facts: TxnFacts
+    package let facts: TxnSummary
     package let checked: CheckedRequest
 
     /// Nil when the message contains more than the fields of a transaction. It must then be encoded again and checked again, because

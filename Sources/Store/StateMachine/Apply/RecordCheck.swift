@@ -11,7 +11,7 @@ package struct RecordCheck {
     package init() {}
 
     /// What is wrong with a record; nil when it is fine. The records of a table must be given in order.
-    package mutating func wrong(_ table: StoreTable, _ key: RawSpan, _ value: RawSpan) -> String? {
+    package mutating func problem(_ table: StoreTable, _ key: RawSpan, _ value: RawSpan) -> String? {
         if table == .key {
             do throws(RestoreError) { _ = try revisions.decode(key, value) } catch { return error.cause }
             return nil

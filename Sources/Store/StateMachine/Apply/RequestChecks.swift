@@ -23,7 +23,7 @@ package enum RequestChecks {
     }
 
     @discardableResult
-    package static func txn(_ request: RawSpan, operationsMax: Int) throws(GRPCStatus) -> TxnFacts {
+    package static func txn(_ request: RawSpan, operationsMax: Int) throws(GRPCStatus) -> TxnSummary {
         do {
             return try TxnRules.check(request, operationsMax: operationsMax)
         } catch {
@@ -37,7 +37,7 @@ package enum RequestChecks {
     }
 
     /// Refuses a password that bcrypt would cut off, or that the system's crypt cannot read to its end.
-    package static func password(_ password: AnyText) throws(GRPCStatus) {
+    package static func password(_ password: ByteString) throws(GRPCStatus) {
         guard password.bytes.count <= passwordBytesMax else { throw EtcdError.passwordTooLong }
         guard !password.bytes.contains(0) else { throw EtcdError.authFailed }
     }

@@ -48,7 +48,7 @@ extension StateMachine {
             if isAwaited { AuthRoleListResponse(header: responseHeader, roles: auth.roleList()).append(to: &output) }
         default:
             try changeAuth(kind, body, index: index)
-            answer(isAwaited, &output)
+            appendEmptyResponse(isAwaited, &output)
             return .permissionsChanged
         }
         return .none
@@ -90,7 +90,7 @@ extension StateMachine {
             try auth.roleRevokePermission(
                 name: request.role, key: request.key, rangeEnd: request.rangeEnd, into: &kv.batch)
         default:
-            throw Refusal.halt(.unknownRequest(index: index))
+            throw ApplyFailure.halt(.unknownRequest(index: index))
         }
     }
 }

@@ -31,7 +31,7 @@ extension StateMachine {
         return effect
     }
 
-    func applyClusterVersion(_ text: String, index: LogIndex) throws(Refusal) -> Applied.Effect {
+    func applyClusterVersion(_ text: String, index: LogIndex) throws(ApplyFailure) -> Applied.Effect {
         guard let version = ClusterVersion(text) else { throw .halt(.undecodableEntry(index: index)) }
         guard version.release <= settings.serverVersion.release else {
             throw .halt(.clusterVersionAboveOwn(cluster: version, own: settings.serverVersion))
@@ -90,12 +90,12 @@ extension StateMachine {
 }
 
 /// Entries that publish facts in the form that 3.4 needs. A member of 3.7 stops when it reads one, so they are written only while
-/// there may be a member of 3.4 (`MembershipForm`). All scalars are always written.
+/// there may be a member of 3.4 (`MembershipEncoding`). All scalars are always written.
 package struct LegacyEntry {
     package let data: Bytes
 
     /// Whether the data of a committed entry has the old form, wrapped or not.
-    package static func isOne(_ data: RawSpan) -> Bool {
+    package static func isLegacy(_ data: RawSpan) -> Bool {
         guard data.byteCount > 0 else { return false }
         guard let view = try? InternalRaftRequestView(decoding: data) else { return true }
         return view.kindField == RequestKind.legacy
@@ -111,7 +111,7 @@ package struct LegacyEntry {
 
     /// The key that a client of the v2 API changes with this entry; nil for all others. Such keys are not kept here.
     package static func keyOfClient(in data: RawSpan) -> String? {
-        guard isOne(data), let request = request(in: data), ["PUT", "POST", "DELETE"].contains(request.method) else { return nil }
+        guard isLegacy(data), let request = request(in: data), ["PUT", "POST", "DELETE"].contains(request.method) else { return nil }
         return request.path.hasPrefix("/1/") ? String(request.path.dropFirst(2)) : nil
     }
 

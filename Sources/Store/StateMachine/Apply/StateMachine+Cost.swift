@@ -1,5 +1,5 @@
 // Estimates, before an entry is applied, how many keys it deletes, compares, or counts for a new quota. These are the only ways in which a
-// small entry can cause much work. The member applies expensive entries incrementally (`LongEntry`).
+// small entry can cause much work. The member applies expensive entries incrementally (`IncrementalApply`).
 
 import MVCC
 import Primitives

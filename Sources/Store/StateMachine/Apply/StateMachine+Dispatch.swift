@@ -9,7 +9,7 @@ import Protobuf
 /// The field numbers of the request kinds in an entry.
 package enum RequestKind {
     /// Whether the request counts towards the quota.
-    package static func takesRoom(_ kind: UInt32) -> Bool { kind == put || kind == txn || kind == leaseGrant }
+    package static func countsTowardsQuota(_ kind: UInt32) -> Bool { kind == put || kind == txn || kind == leaseGrant }
 
     package static let legacy: UInt32 = 2
     package static let range: UInt32 = 3
@@ -45,7 +45,7 @@ package enum RequestKind {
 }
 
 /// Why an entry has no effect.
-enum Refusal: Error {
+enum ApplyFailure: Error {
     /// The client receives an error, but the entry counts as applied.
     case failed(GRPCStatus)
     case halt(HaltReason)
@@ -54,7 +54,7 @@ enum Refusal: Error {
 extension StateMachine {
     func dispatch(
         _ entry: borrowing InternalRaftRequestView, index: LogIndex, isAwaited: Bool, output: inout Bytes
-    ) throws(Refusal) -> Applied.Effect {
+    ) throws(ApplyFailure) -> Applied.Effect {
         let identity =
             auth.isEnabled
             ? Identity(user: Bytes(entry.header.username), authRevision: entry.header.authRevision) : .anonymous
@@ -65,7 +65,7 @@ extension StateMachine {
                 try applyPut(try PutRequestView(decoding: body), identity, isAwaited, &output)
             case RequestKind.txn:
                 // If a caller waits here, the transaction was checked here. Others were checked elsewhere, or nowhere.
-                guard isAwaited || TxnRules.isApplicable(body) else { throw Refusal.halt(.undecodableEntry(index: index)) }
+                guard isAwaited || TxnRules.isApplicable(body) else { throw ApplyFailure.halt(.undecodableEntry(index: index)) }
                 try applyTxn(body, identity, isAwaited, &output)
             case RequestKind.deleteRange:
                 try applyDeleteRange(try DeleteRangeRequestView(decoding: body), identity, isAwaited, &output)
@@ -94,11 +94,11 @@ extension StateMachine {
             case 1000..<1300:
                 return try dispatchAuth(entry.kindField, body, identity, index: index, isAwaited, &output)
             default:
-                throw Refusal.halt(.unknownRequest(index: index))
+                throw ApplyFailure.halt(.unknownRequest(index: index))
             }
         } catch let error as GRPCStatus {
             throw .failed(error)
-        } catch let refusal as Refusal {
+        } catch let refusal as ApplyFailure {
             throw refusal
         } catch {
             throw .halt(.undecodableEntry(index: index))
@@ -107,7 +107,7 @@ extension StateMachine {
     }
 
     /// Appends a response that consists only of a header.
-    func answer(_ isAwaited: Bool, _ output: inout Bytes) {
+    func appendEmptyResponse(_ isAwaited: Bool, _ output: inout Bytes) {
         if isAwaited { header.append(revision: kv.currentRevision, term: raftTerm, to: &output) }
     }
 

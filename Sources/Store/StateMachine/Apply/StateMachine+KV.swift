@@ -13,22 +13,22 @@ extension StateMachine {
     @discardableResult
     package func range(
         _ request: borrowing RangeRequestView, _ identity: Identity, weightMax: Int = .max, into output: inout Bytes
-    ) throws(GRPCStatus) -> AnswerRest? {
+    ) throws(GRPCStatus) -> ResponseCursor? {
         try auth.check(identity, .read, key: request.key, rangeEnd: request.rangeEnd)
-        return try answerRange(request, weightMax: weightMax, into: &output)
+        return try serveRange(request, weightMax: weightMax, into: &output)
     }
 
     /// The same without checking permissions.
     @discardableResult
-    package func answerRange(
+    package func serveRange(
         _ request: borrowing RangeRequestView, weightMax: Int = .max, into output: inout Bytes
-    ) throws(GRPCStatus) -> AnswerRest? {
+    ) throws(GRPCStatus) -> ResponseCursor? {
         let start = output.count
         header.append(revision: kv.visibleRevision, term: raftTerm, to: &output)
         do {
             let result = try kv.range(
                 request.key, request.rangeEnd, RangeOptions(request), weightMax: weightMax, into: &output)
-            if let rest = result.rest { return AnswerRest(rest.cursor) }
+            if let rest = result.remainder { return ResponseCursor(rest.cursor) }
             result.appendCounts(to: &output)
             return nil
         } catch {
@@ -67,9 +67,9 @@ extension StateMachine {
         var previous: Bytes = []
         swap(&previous, &scratch)
         kv.beginWrite()
-        var rest: AnswerRest?
+        var rest: ResponseCursor?
         if isAwaited && request.prevKv {
-            rest = kv.listPrevious(request.key, request.rangeEnd, field: 0x1a, weightMax: answerWeightMax, into: &previous)
+            rest = kv.listPrevious(request.key, request.rangeEnd, field: 0x1a, weightMax: responseWeightMax, into: &previous)
         }
         let deleted = kv.deleteRange(request.key, request.rangeEnd)
         attachLeases()
@@ -78,7 +78,7 @@ extension StateMachine {
             header.append(revision: kv.currentRevision, term: raftTerm, to: &output)
             FieldBytes.number(0x10, UInt64(deleted), &output)
             output.append(contentsOf: previous)
-            answerRest = rest
+            responseCursor = rest
         }
         previous.removeAll(keepingCapacity: previous.capacity <= 1 << 16)
         swap(&previous, &scratch)
@@ -99,15 +99,15 @@ extension StateMachine {
             throw EtcdError.noSpace
         }
         try authoriseTxn(request, identity, atApply: true)
-        let ranges = TxnRanges(areChecked: checksLoggedRanges, areAnswered: isAwaited, weightMax: answerWeightMax)
-        answerRest = try runTxn(isAnswered: isAwaited, &output) { body throws(KeyValueError) in
+        let ranges = TxnRangePolicy(areChecked: checksLoggedRanges, needResponses: isAwaited, weightMax: responseWeightMax)
+        responseCursor = try runTxn(needsResponse: isAwaited, &output) { body throws(KeyValueError) in
             try kv.txn(request, ranges: ranges, leaseExists: { lessor.contains(LeaseID($0)) }, changed: attachLeases, into: &body)
         }
     }
 
     private func runTxn(
-        isAnswered: Bool = true, revision: Int64? = nil, _ output: inout Bytes, _ run: (inout Bytes) throws(KeyValueError) -> TxnOutcome
-    ) throws(GRPCStatus) -> AnswerRest? {
+        needsResponse: Bool = true, revision: Int64? = nil, _ output: inout Bytes, _ run: (inout Bytes) throws(KeyValueError) -> TxnOutcome
+    ) throws(GRPCStatus) -> ResponseCursor? {
         var body: Bytes = []
         swap(&body, &scratch)
         defer {
@@ -116,23 +116,24 @@ extension StateMachine {
         }
         do throws(KeyValueError) {
             let outcome = try run(&body)
-            if isAnswered {
+            if needsResponse {
                 if let error = outcome.rangeError { throw error }
                 header.append(revision: revision ?? kv.currentRevision, term: raftTerm, to: &output)
                 output.append(contentsOf: body)
             }
-            return outcome.rest
+            return outcome.remainder
         } catch {
             throw GRPCStatus(error)
         }
     }
 
-    /// Serves a transaction that contains only ranges (`TxnFacts.isReadOnly`) from the applied state.
+    /// Serves a transaction that contains only ranges (`TxnSummary.isReadOnly`) from the applied state.
     /// `weightMax`: as in `range`.
     @discardableResult
     package func readOnlyTxn(
-        _ request: RawSpan, _ identity: Identity, compares: SettledCompares? = nil, weightMax: Int = .max, into output: inout Bytes
-    ) throws(GRPCStatus) -> AnswerRest? {
+        _ request: RawSpan, _ identity: Identity, compares: IncrementalCompareEvaluator? = nil, weightMax: Int = .max,
+        into output: inout Bytes
+    ) throws(GRPCStatus) -> ResponseCursor? {
         try authoriseTxn(request, identity, atApply: false)
         return try runTxn(revision: compares?.revision, &output) { body throws(KeyValueError) in
             try kv.readOnlyTxn(request, compares: compares, weightMax: weightMax, into: &body)
@@ -142,7 +143,9 @@ extension StateMachine {
     /// Lets a proposer check a transaction that was accepted by `TxnRules.check`: all permissions, and whether the ranges in the branch
     /// that would run now can be read. A future revision may only be unknown to this member, so wait for a linearizable read and check
     /// again before refusing it.
-    package func checkTxnProposal(_ request: RawSpan, _ identity: Identity, _ facts: TxnFacts, compares: SettledCompares? = nil)
+    package func checkTxnProposal(
+        _ request: RawSpan, _ identity: Identity, _ facts: TxnSummary, compares: IncrementalCompareEvaluator? = nil
+    )
         throws(GRPCStatus)
     {
         try authoriseTxn(request, identity, atApply: false)
@@ -173,7 +176,7 @@ extension StateMachine {
     ) throws(GRPCStatus) -> Applied.Effect {
         if alarms.isCorrupt { throw EtcdError.corrupt }
         do { try kv.compact(request.revision) } catch { throw GRPCStatus(error) }
-        answer(isAwaited, &output)
+        appendEmptyResponse(isAwaited, &output)
         return .compactionScheduled
     }
 
@@ -196,7 +199,7 @@ extension GRPCStatus {
         case .future: self = EtcdError.futureRevision
         case .keyNotFound: self = EtcdError.keyNotFound
         case .leaseNotFound: self = EtcdError.leaseNotFound
-        case .noRoomToSort: self = EtcdError.noRoomToSort
+        case .sortBudgetExceeded: self = EtcdError.sortBudgetExceeded
         }
     }
 }

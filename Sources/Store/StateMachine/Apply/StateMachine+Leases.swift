@@ -31,13 +31,13 @@ extension StateMachine {
         attachLeases()
         kv.endWrite()
         lessor.remove(lease, into: &kv.batch)
-        answer(isAwaited, &output)
+        appendEmptyResponse(isAwaited, &output)
         return .leaseRevoked(lease)
     }
 
     private func deleteKeys(of lease: LeaseID) {
         guard let keys = lessor.keys(of: lease) else { return }
-        kv.makeRoom(forDeleting: keys.count)
+        kv.reserveCapacity(forDeleting: keys.count)
         let none: Bytes = []
         for key in keys.all { _ = kv.deleteRange(key.rawSpan, none.rawSpan) }
     }
@@ -47,6 +47,6 @@ extension StateMachine {
             lessor.checkpoint(
                 LeaseID(checkpoint.id), remainingTTL: checkpoint.remainingTTL, now: clock.now, into: &kv.batch)
         }
-        answer(isAwaited, &output)
+        appendEmptyResponse(isAwaited, &output)
     }
 }

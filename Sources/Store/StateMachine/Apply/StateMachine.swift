@@ -23,7 +23,7 @@ package final class StateMachine {
         package var member: MemberID
         package var cluster: ClusterID
         /// The version that this server announces. The cluster's version must not be higher.
-        package var serverVersion = Level.newest.version
+        package var serverVersion = CompatibilityVersion.newest.version
         package var lease = Lessor.Settings()
         package var learnersMax = Membership.learnersMaxDefault
         package var authRules = AuthStore.Rules.current
@@ -51,11 +51,11 @@ package final class StateMachine {
     package var clock = ApplyClock()
     package var raftTerm: Term = 0
 
-    /// The response of an entry is cut off at this weight. A caller that lowers it must take `answerRest` after each awaited entry.
-    package var answerWeightMax = Int.max
-    package var answerRest: AnswerRest?
+    /// The response of an entry is cut off at this weight. A caller that lowers it must take `responseCursor` after each awaited entry.
+    package var responseWeightMax = Int.max
+    package var responseCursor: ResponseCursor?
 
-    package let header: AnswerHeader
+    package let header: ResponseHeaderEncoder
     /// Empty between calls.
     var scratch: Bytes = []
     private var hasUnsavedIndex = false
@@ -67,10 +67,10 @@ package final class StateMachine {
     /// Opens the state in a store. An empty store becomes that of a new member.
     package init(
         _ store: any OrderedStore, settings: Settings, hasher: any PasswordHasher, signer: (any TokenSigner)? = nil,
-        breather: Breather = Breather()
+        breather: YieldPoint = YieldPoint()
     ) throws(RestoreError) {
         self.settings = settings
-        header = AnswerHeader(cluster: settings.cluster, member: settings.member)
+        header = ResponseHeaderEncoder(cluster: settings.cluster, member: settings.member)
         let view = store.view()
         try RecordCheck.checkAllButRevisions(view)
         var lessor = Lessor(settings.lease)
@@ -124,13 +124,13 @@ package final class StateMachine {
     package var hasBatch: Bool { hasUnsavedIndex || !kv.batch.isEmpty }
 
     @discardableResult
-    package func batchCommitted(_ number: UInt64) -> LargeMemory? { kv.batchCommitted(number) }
+    package func batchCommitted(_ number: UInt64) -> RetiredBuffers? { kv.batchCommitted(number) }
 
     /// Saves what the next start would otherwise read from all revisions. Everything must be committed.
     package func saveIndex(to file: any SavedIndexWriter) { kv.save(lessor.keysWithLeases, to: file) }
 
     /// Saves the index of a running member, a few keys at a time.
-    package func saveIndex(_ walk: inout IndexWalk, keysMost: Int) {
+    package func saveIndex(_ walk: inout IndexSaveCursor, keysMost: Int) {
         let hasLeases = lessor.hasKeys
         kv.save(&walk, keysMost: keysMost) { hasLeases ? lessor.lease(of: Bytes($0)).rawValue : 0 }
     }
@@ -175,7 +175,7 @@ package final class StateMachine {
         index: LogIndex, term: Term, data: RawSpan, isAwaited: Bool, output: inout Bytes
     ) -> Applied {
         if let reason = check(index, term) { return Applied(effect: .halt(reason)) }
-        kv.hide()
+        kv.retractIndex()
         let applied = apply(data, index: index, isAwaited: isAwaited, output: &output)
         // An entry that stops the member does not count. After a restart it comes again, perhaps to a release that can apply it.
         if case .halt = applied.effect { return applied }
@@ -193,7 +193,7 @@ package final class StateMachine {
         let start = output.count
         do {
             applied.effect = try dispatch(entry, index: index, isAwaited: isAwaited, output: &output)
-            if isAwaited { applied.outcome = .answered }
+            if isAwaited { applied.outcome = .responded }
         } catch {
             output.removeSubrange(start...)
             switch error {
@@ -222,7 +222,7 @@ package final class StateMachine {
         if let reason = check(index, term) {
             return AppliedMembershipChange(requestID: 0, kind: 0, node: .none, change: nil, failure: nil, halt: reason, removesSelf: false)
         }
-        kv.hide()
+        kv.retractIndex()
         let applied = applyMembershipChange(data, index: index)
         if applied.halt == nil { advance(to: index, term: term) }
         return applied

@@ -6,7 +6,7 @@ import Primitives
 import Protobuf
 
 extension AuthStore {
-    package func roleAdd(name: AnyText, into batch: inout StoreBatch) throws(GRPCStatus) {
+    package func roleAdd(name: ByteString, into batch: inout StoreBatch) throws(GRPCStatus) {
         guard !name.isEmpty else { throw EtcdError.roleEmpty }
         let key = name.bytes
         guard roles[key] == nil else { throw EtcdError.roleAlreadyExist }
@@ -15,7 +15,7 @@ extension AuthStore {
     }
 
     /// Deletes a role and removes it from all users, which counts as one change.
-    package func roleDelete(name: AnyText, into batch: inout StoreBatch) throws(GRPCStatus) {
+    package func roleDelete(name: ByteString, into batch: inout StoreBatch) throws(GRPCStatus) {
         let key = name.bytes
         if isEnabled && key == AuthStore.root { throw EtcdError.invalidAuthManagement }
         guard roles[key] != nil else { throw EtcdError.roleNotFound }
@@ -31,7 +31,7 @@ extension AuthStore {
     /// The list is sorted only by key, so several ranges may start at the same key. If the first element at or after the granted
     /// key has the same range, the grant replaces its type. Otherwise the grant is added.
     package func roleGrantPermission(
-        name: AnyText, permission: Permission?, into batch: inout StoreBatch
+        name: ByteString, permission: Permission?, into batch: inout StoreBatch
     ) throws(GRPCStatus) {
         guard let permission else { throw EtcdError.permissionNotGiven }
         if rules.checksGrantedRanges { try AuthStore.checkGrantedRange(permission) }
@@ -64,7 +64,7 @@ extension AuthStore {
     }
 
     package func roleRevokePermission(
-        name: AnyText, key: Bytes, rangeEnd: Bytes, into batch: inout StoreBatch
+        name: ByteString, key: Bytes, rangeEnd: Bytes, into batch: inout StoreBatch
     ) throws(GRPCStatus) {
         let role = name.bytes
         guard let permissions = roles[role] else { throw EtcdError.roleNotFound }
@@ -76,7 +76,7 @@ extension AuthStore {
     }
 
     /// The permissions of a role. The role root is shown with the permission for all keys.
-    package func rolePermissions(name: AnyText) throws(GRPCStatus) -> [Permission] {
+    package func rolePermissions(name: ByteString) throws(GRPCStatus) -> [Permission] {
         let key = name.bytes
         guard let permissions = roles[key] else { throw EtcdError.roleNotFound }
         guard key == AuthStore.root else { return permissions }
@@ -86,5 +86,5 @@ extension AuthStore {
         return [everything]
     }
 
-    package func roleList() -> [AnyText] { AuthStore.sortedNames(roles.keys) }
+    package func roleList() -> [ByteString] { AuthStore.sortedNames(roles.keys) }
 }

@@ -7,7 +7,7 @@ import Protobuf
 
 extension AuthStore {
     package func userAdd(
-        name: AnyText, password: AnyText, hashedPassword: AnyText, noPassword: Bool, into batch: inout StoreBatch
+        name: ByteString, password: ByteString, hashedPassword: ByteString, noPassword: Bool, into batch: inout StoreBatch
     ) throws(GRPCStatus) {
         guard !name.isEmpty else { throw EtcdError.userEmpty }
         let key = name.bytes
@@ -17,7 +17,7 @@ extension AuthStore {
         commitRevision(into: &batch)
     }
 
-    package func userDelete(name: AnyText, into batch: inout StoreBatch) throws(GRPCStatus) {
+    package func userDelete(name: ByteString, into batch: inout StoreBatch) throws(GRPCStatus) {
         let key = name.bytes
         if isEnabled && key == AuthStore.root { throw EtcdError.invalidAuthManagement }
         guard users[key] != nil else { throw EtcdError.userNotFound }
@@ -27,7 +27,7 @@ extension AuthStore {
     }
 
     package func userChangePassword(
-        name: AnyText, password: AnyText, hashedPassword: AnyText, into batch: inout StoreBatch
+        name: ByteString, password: ByteString, hashedPassword: ByteString, into batch: inout StoreBatch
     ) throws(GRPCStatus) {
         let key = name.bytes
         guard let user = users[key] else { throw EtcdError.userNotFound }
@@ -37,7 +37,7 @@ extension AuthStore {
         commitRevision(into: &batch)
     }
 
-    package func userGrantRole(user name: AnyText, role: AnyText, into batch: inout StoreBatch) throws(GRPCStatus) {
+    package func userGrantRole(user name: ByteString, role: ByteString, into batch: inout StoreBatch) throws(GRPCStatus) {
         guard let user = users[name.bytes] else { throw EtcdError.userNotFound }
         let roleKey = role.bytes
         guard roleKey == AuthStore.root || roles[roleKey] != nil else { throw EtcdError.roleNotFound }
@@ -48,7 +48,7 @@ extension AuthStore {
         commitRevision(into: &batch)
     }
 
-    package func userRevokeRole(user name: AnyText, role: AnyText, into batch: inout StoreBatch) throws(GRPCStatus) {
+    package func userRevokeRole(user name: ByteString, role: ByteString, into batch: inout StoreBatch) throws(GRPCStatus) {
         let key = name.bytes
         let roleKey = role.bytes
         if isEnabled && key == AuthStore.root && roleKey == AuthStore.root { throw EtcdError.invalidAuthManagement }
@@ -60,21 +60,21 @@ extension AuthStore {
     }
 
     /// The names of a user's roles, sorted.
-    package func userRoles(name: AnyText) throws(GRPCStatus) -> [AnyText] {
+    package func userRoles(name: ByteString) throws(GRPCStatus) -> [ByteString] {
         guard let user = users[name.bytes] else { throw EtcdError.userNotFound }
-        return user.roles.map { AnyText($0) }
+        return user.roles.map { ByteString($0) }
     }
 
-    package func userList() -> [AnyText] { AuthStore.sortedNames(users.keys) }
+    package func userList() -> [ByteString] { AuthStore.sortedNames(users.keys) }
 
     /// Names in byte order.
-    static func sortedNames(_ names: some Sequence<Bytes>) -> [AnyText] {
-        names.sorted(by: precedes).map { AnyText($0) }
+    static func sortedNames(_ names: some Sequence<Bytes>) -> [ByteString] {
+        names.sorted(by: precedes).map { ByteString($0) }
     }
 
     /// Members of 3.5 and later propose the hash as base64 text. Older ones propose the password, and every member hashes it with
     /// its own salt.
-    private func passwordHash(_ password: AnyText, _ hashedPassword: AnyText) throws(GRPCStatus) -> Bytes {
+    private func passwordHash(_ password: ByteString, _ hashedPassword: ByteString) throws(GRPCStatus) -> Bytes {
         if !password.isEmpty && hashedPassword.isEmpty {
             // If a password cannot be hashed, nobody can log in as this user, on any member.
             return hasher.hash(password.bytes) ?? []

@@ -153,13 +153,13 @@ package final class AuthStore {
     }
 
     /// Only root and the user themselves may see a user.
-    package func checkUserGet(_ identity: Identity, name: AnyText) throws(GRPCStatus) {
+    package func checkUserGet(_ identity: Identity, name: ByteString) throws(GRPCStatus) {
         guard isEnabled, identity.user.isEmpty || identity.user != name.bytes else { return }
         try checkAdmin(identity)
     }
 
     /// Only root and users with the role may see a role.
-    package func checkRoleGet(_ identity: Identity, role: AnyText) throws(GRPCStatus) {
+    package func checkRoleGet(_ identity: Identity, role: ByteString) throws(GRPCStatus) {
         guard isEnabled else { return }
         if let user = users[identity.user], user.roles.contains(role.bytes) { return }
         try checkAdmin(identity)
@@ -202,7 +202,7 @@ package final class AuthStore {
 
     private static let hashOfNobody = Bytes("$2a$10$CwTycUXWue0Thq9StjUM0uJ8H7E7hV8uQ9vYlqm4nD1mZy7wqkM7S".utf8)
 
-    package func passwordCheck(for name: AnyText) throws(GRPCStatus) -> PasswordCheck {
+    package func passwordCheck(for name: ByteString) throws(GRPCStatus) -> PasswordCheck {
         guard isEnabled else { throw EtcdError.authNotEnabled }
         guard let user = users[name.bytes] else {
             return PasswordCheck(hash: AuthStore.hashOfNobody, authRevision: revision)
@@ -214,7 +214,7 @@ package final class AuthStore {
     /// Applies an authentication, whose password the proposer has checked. A simple token becomes valid on every member. A signed
     /// token is only created where the client waits (`isAwaited`), because members need not remember it.
     package func authenticate(
-        name: AnyText, tokenPrefix: String, index: LogIndex, isAwaited: Bool, clock: ApplyClock
+        name: ByteString, tokenPrefix: String, index: LogIndex, isAwaited: Bool, clock: ApplyClock
     ) throws(GRPCStatus) -> String {
         guard isEnabled else { throw EtcdError.authNotEnabled }
         guard let user = users[name.bytes] else { throw EtcdError.authFailed }
@@ -286,7 +286,7 @@ package final class AuthStore {
         var message = User()
         message.name = user.name
         message.password = user.passwordHash
-        message.roles = user.roles.map { AnyText($0) }
+        message.roles = user.roles.map { ByteString($0) }
         // This is always written, even when it is empty, because some releases crash without it when the password is changed.
         var options = UserAddOptions()
         options.noPassword = user.noPassword

@@ -6,7 +6,7 @@ import Primitives
 
 package struct LeaseListing: Sendable {
     let records: PagedList<Lessor.Record>
-    let leadership: Leadership?
+    let leadership: LeadershipPeriod?
 
     /// Sorted by remaining time on the leader, and by ID on other members, where leases have no deadline.
     package var ids: [LeaseID] {

@@ -9,7 +9,7 @@
 import Primitives
 
 /// One period of this member's leadership. Deadlines from earlier periods are invalid, so they need not be erased.
-struct Leadership: Sendable {
+struct LeadershipPeriod: Sendable {
     let number: UInt32
     /// The time from which the TTLs of existing leases count.
     let start: Nanoseconds
@@ -35,7 +35,7 @@ struct LeaseTakeover {
     var isFinished: Bool { unlisted.isEmpty && listed.count == 0 }
 
     /// Returns the next leases to schedule. Those that were renewed, revoked or granted since the promotion are left out.
-    mutating func step(_ records: PagedList<Lessor.Record>, _ leadership: Leadership) -> [(slot: UInt32, deadline: Nanoseconds)] {
+    mutating func step(_ records: PagedList<Lessor.Record>, _ leadership: LeadershipPeriod) -> [(slot: UInt32, deadline: Nanoseconds)] {
         func isWaiting(_ slot: Int) -> Bool { records[slot].isLive && !leadership.hasScheduled(records[slot]) }
 
         for slot in unlisted.prefix(Self.stepLeases) where isWaiting(slot) {

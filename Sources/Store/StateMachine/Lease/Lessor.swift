@@ -113,14 +113,14 @@ package struct Lessor {
     /// Whether `takeExpired` has left work for its next call, which should then follow soon.
     package var isBehind: Bool { takeover != nil || hasMoreToPass }
 
-    private var leadership: Leadership?
+    private var leadership: LeadershipPeriod?
     private var leaderships: UInt32 = 0
     private var takeover: LeaseTakeover?
-    private var slots = GrowingTable<Int64, UInt32>()
+    private var slots = LinearHashTable<Int64, UInt32>()
     private var records = PagedList<Record>()
     private var free = PagedList<UInt32>()
     /// The lease of each key that has one. The records contain the same keys.
-    private var leaseOfKey = GrowingTable<Bytes, Int64>()
+    private var leaseOfKey = LinearHashTable<Bytes, Int64>()
     /// On the leader, one valid entry for each lease, which is not later than its end or the next attempt to revoke it.
     private var deadlines = ExpiryQueue()
     private var checkpointTimes = ExpiryQueue()
@@ -232,15 +232,15 @@ package struct Lessor {
     package mutating func promote(now: Nanoseconds) {
         demote()
         leaderships += 1
-        leadership = Leadership(number: leaderships, start: now.adding(settings.electionTimeout))
+        leadership = LeadershipPeriod(number: leaderships, start: now.adding(settings.electionTimeout))
         takeover = LeaseTakeover(slots: records.count)
         takenInInterval = 0
         intervalStart = .min
-        goOnTakingOver(now: now)
+        continueTakeover(now: now)
     }
 
     /// Does a fraction of a millisecond of work. Only leases that were taken over expire.
-    private mutating func goOnTakingOver(now: Nanoseconds) {
+    private mutating func continueTakeover(now: Nanoseconds) {
         guard let leadership, var going = takeover.take() else { return }
         for (slot, deadline) in going.step(records, leadership) { schedule(slot, until: deadline, now: now) }
         if !going.isFinished { takeover = going }
@@ -257,7 +257,7 @@ package struct Lessor {
     /// limited across all calls.
     package mutating func takeExpired(now: Nanoseconds, max: Int) -> [LeaseID] {
         guard isLeader, max > 0 else { return [] }
-        goOnTakingOver(now: now)
+        continueTakeover(now: now)
         if intervalStart == .min || now - intervalStart >= Lessor.expiryInterval {
             intervalStart = now
             takenInInterval = 0

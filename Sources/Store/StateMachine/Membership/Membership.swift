@@ -162,10 +162,10 @@ package struct Membership {
     // MARK: strict reconfiguration: what a proposer checks beforehand (docs/spec/requests.md#members)
 
     /// This member's connection to another one: down, only recently established, or up for at least five seconds.
-    package enum Reach: Sendable { case away, recent, steady }
+    package enum Connectivity: Sendable { case away, recent, steady }
 
     /// `reach`: must be steady for the member itself.
-    package func checkReconfiguration(_ change: Change, reach: (MemberID) -> Reach) throws(GRPCStatus) {
+    package func checkReconfiguration(_ change: Change, reach: (MemberID) -> Connectivity) throws(GRPCStatus) {
         let voters = self.voters
         let started = voters.count(where: \.isStarted)
         let connected = voters.count { reach($0.id) == .steady }

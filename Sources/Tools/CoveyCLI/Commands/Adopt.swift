@@ -18,8 +18,8 @@ import Operations
 import Planner
 import Primitives
 
-extension Verb {
-    static let adopt = Verb(
+extension Subcommand {
+    static let adopt = Subcommand(
         Command(
             "adopt", "ENDPOINT...", "start managing a running etcd cluster, without restarting it",
             description: """
@@ -30,7 +30,7 @@ extension Verb {
                 --cacert, --cert or --key; its status will warn that it is unencrypted.
                 Exit codes: 0 done or possible, 1 failed, 2 usage error, 3 cannot be adopted in its current state, 4 stopped midway.
                 """,
-            options: Options.usual + [
+            options: CommonOptions.standard + [
                 Option("name", .text, default: "main", "Name for the cluster. Ignored if the inventory file already exists."),
                 Option("cacert", .text, "CA bundle that verifies the members' server certificates."),
                 Option("cert", .text, "Client certificate. If authentication is enabled, it must be root's."),
@@ -40,7 +40,7 @@ extension Verb {
                 Option("yes", .bool, "Adopt the cluster instead of only showing what would be done."),
             ])
     ) { typed in
-        do { return try AdoptCommand(typed).run() } catch let error as FleetFailure {
+        do { return try AdoptCommand(typed).run() } catch let error as OperationError {
             Output.problem(error.text, of: "adopt")
             return error.code
         } catch {
@@ -54,25 +54,25 @@ private struct AdoptCommand {
     let values: OptionValues
     let endpoints: [String]
     let path: String
-    let credentials: Credentials
+    let credentials: TLSCredentials
 
-    init(_ typed: ParsedCommand) throws(FleetFailure) {
+    init(_ typed: ParsedCommand) throws(OperationError) {
         values = typed.values
-        endpoints = typed.words.flatMap { $0.split(separator: ",").map(String.init) }
+        endpoints = typed.arguments.flatMap { $0.split(separator: ",").map(String.init) }
         path = typed.values.text("file")
-        credentials = Credentials(
+        credentials = TLSCredentials(
             trustedCA: typed.values.text("cacert"), certificate: typed.values.text("cert"), key: typed.values.text("key"))
         guard !endpoints.isEmpty else {
-            throw FleetFailure(code: 2, text: "specify an endpoint of the cluster, such as https://10.0.0.11:2379")
+            throw OperationError(code: 2, text: "specify an endpoint of the cluster, such as https://10.0.0.11:2379")
         }
         // http:// is for members that have no certificates.
-        if !endpoints.allSatisfy({ $0.hasPrefix("http://") }) { try needCredentials() }
+        if !endpoints.allSatisfy({ $0.hasPrefix("http://") }) { try requireCredentials() }
     }
 
-    private func needCredentials() throws(FleetFailure) {
+    private func requireCredentials() throws(OperationError) {
         let missing = ["cacert", "cert", "key"].filter { values.text($0).isEmpty }
         guard missing.isEmpty else {
-            throw FleetFailure(
+            throw OperationError(
                 code: 2,
                 text: "missing \(missing.map { "--" + $0 }.joined(separator: ", ")): a TLS cluster requires a client certificate; "
                     + "pass the same files as to etcdctl. For a cluster without TLS, use http:// endpoints")
@@ -82,10 +82,10 @@ private struct AdoptCommand {
     func run() throws -> Int32 {
         let there = FileSystem.exists(path) ? try InventoryFile.read(path).inventory : nil
         let name = there?.name ?? values.text("name")
-        guard isPlainName(name) else { throw FleetFailure(code: 2, text: "\"\(name)\" is not a valid name for a cluster") }
+        guard isPlainName(name) else { throw OperationError(code: 2, text: "\"\(name)\" is not a valid name for a cluster") }
         let draft = AdoptionDraft(name, try members())
-        if draft.clientsUseTLS { try needCredentials() }
-        let inventory = try there ?? written(draft)
+        if draft.clientsUseTLS { try requireCredentials() }
+        let inventory = try there ?? writeDraft(draft)
         show(draft, inventory, isOwn: there != nil)
         guard draft.refusals.isEmpty else {
             Output.problem("the cluster cannot be adopted in its current state. Nothing was changed on any host.", of: "adopt")
@@ -95,33 +95,33 @@ private struct AdoptCommand {
             Output.data("Nothing was changed on any host. Review \(path), then run the same command with --yes.\n")
             return 0
         }
-        return try takeIntoCare(draft)
+        return try adopt(draft)
     }
 
     // MARK: Looking
 
     private func members() throws -> [AdoptionDraft.Member] {
-        let answers = BlockingQueue<Result<[ClusterMember], ClientError>>()
+        let responses = BlockingQueue<Result<[ClusterMember], ClientError>>()
         var configuration = ClientConfiguration(endpoints: endpoints, timeout: .seconds(10))
         configuration.tls = credentials.tls
         let client = try Client(configuration)
         Task {
-            do throws(ClientError) { answers.push(.success(try await client.members())) } catch { answers.push(.failure(error)) }
+            do throws(ClientError) { responses.push(.success(try await client.members())) } catch { responses.push(.failure(error)) }
         }
-        let found = try answers.takeAll()?.first?.get() ?? []
+        let found = try responses.takeAll()?.first?.get() ?? []
         client.close()
-        let door = HostDoor(through: values.text("remote-shell"))
+        let door = SSHTransport(remoteShell: values.text("remote-shell"))
         return found.map { member in
             var seen = AdoptionDraft.Member(
                 name: member.name, peerURLs: member.peerURLs, clientURLs: member.clientURLs, isLearner: member.isLearner)
             do {
                 let host = Inventory.Host(name: member.name, address: seen.address, clientPort: 0, peerPort: 0)
-                let answer = try door.ask(host, ["adopt", "inspect"], .object([]))
-                let processes = (answer["processes"]?.array ?? []).compactMap { EtcdProcess($0) }
+                let response = try door.run(host, ["adopt", "inspect"], .object([]))
+                let processes = (response["processes"]?.array ?? []).compactMap { EtcdProcess($0) }
                 // Several may share a host; without a name etcd is called default.
                 seen.process = processes.first { ($0.settings["name"] ?? "default") == member.name }
                 if seen.process == nil { seen.problem = "no etcd process with that name is running on \(seen.address)" }
-            } catch { seen.problem = (error as? FleetFailure)?.text ?? "\(error)" }
+            } catch { seen.problem = (error as? OperationError)?.text ?? "\(error)" }
             return seen
         }
     }
@@ -129,18 +129,18 @@ private struct AdoptCommand {
     // MARK: Showing
 
     /// As a file of the operator's, to be corrected and kept.
-    private func written(_ draft: AdoptionDraft) throws -> Inventory {
+    private func writeDraft(_ draft: AdoptionDraft) throws -> Inventory {
         let inventory: Inventory
         do throws(InventoryFile.Failure) { inventory = try InventoryFile.parse(Array(draft.text.utf8), path).inventory } catch {
             let reasons = draft.refusals + error.lines
-            throw FleetFailure(
+            throw OperationError(
                 code: 3,
                 text: "cannot generate a valid inventory for this cluster:\n" + reasons.map { "  \($0)\n" }.joined()
                     + "Nothing was changed.")
         }
         // A draft has no hooks of its own, so these could only have been injected by a value that a host reported.
         guard inventory.hooks.isEmpty else {
-            throw FleetFailure(code: 3, text: "values reported by the hosts would inject hooks into the inventory. Nothing was changed.")
+            throw OperationError(code: 3, text: "values reported by the hosts would inject hooks into the inventory. Nothing was changed.")
         }
         // What is refused may never become one: nothing is left behind that looks like a cluster.
         if draft.refusals.isEmpty { try FileSystem.write(Array(draft.text.utf8), to: path, mode: 0o644) }
@@ -148,7 +148,7 @@ private struct AdoptCommand {
     }
 
     private func show(_ draft: AdoptionDraft, _ inventory: Inventory, isOwn: Bool) {
-        if Output.isForPrograms.isMarked {
+        if Output.isJSONMode.isSet {
             func list(_ lines: [String]) -> JSONValue { .array(lines.map { .string($0) }) }
             let hosts = inventory.hosts.map { host in
                 JSONValue.object([
@@ -167,7 +167,7 @@ private struct AdoptCommand {
                 ? [host.name, host.clientURL, "-", "enroll an agent (spare host, no member)"]
                 : [host.name, host.clientURL, host.unit ?? "?", "enroll an agent; the member is not touched"]
         }
-        Output.data(Columns.text([["HOST", "ENDPOINT", "RUN BY", "WHAT IS DONE"]] + rows))
+        Output.data(TextTable.text([["HOST", "ENDPOINT", "RUN BY", "WHAT IS DONE"]] + rows))
         for (mark, lines) in [("!", draft.refusals), ("?", draft.unknown), ("-", draft.remarks)] {
             Output.data(lines.map { "\(mark) \($0)\n" }.joined())
         }
@@ -175,51 +175,53 @@ private struct AdoptCommand {
 
     // MARK: Doing
 
-    private func takeIntoCare(_ draft: AdoptionDraft) throws -> Int32 {
+    private func adopt(_ draft: AdoptionDraft) throws -> Int32 {
         let file = try InventoryFile.read(path)
         let inventory = file.inventory
-        if let unknown = inventory.voters.first(where: { $0.unit == nil }), inventory.engine.program != nil {
-            throw FleetFailure(
+        if let unknown = inventory.voters.first(where: { $0.unit == nil }), inventory.engine.binary != nil {
+            throw OperationError(
                 code: 3,
                 text: "cannot determine which service runs the member on \(unknown.name): set unit: NAME.service for that host in \(path)")
         }
         let command = FleetCommand(name: "adopt", words: [], values: values, file: file)
-        if !inventory.clientCA.isNone { try keepCredentials(command.folder) }
-        let door = HostDoor(through: values.text("remote-shell"))
+        if !inventory.clientCA.isNone { try saveCredentials(command.directory) }
+        let door = SSHTransport(remoteShell: values.text("remote-shell"))
         let data = [inventory.dataDirectory] + (inventory.walDirectory.map { [$0] } ?? [])
         for host in inventory.voters {
             let files = (draft.certificates[host.name] ?? [:]).sorted { $0.key < $1.key }
-            _ = try door.ask(
+            _ = try door.run(
                 host, ["adopt", "prepare"],
                 .object([
-                    .init("cluster", .string(inventory.name)), .init("folder", .string(AdoptionDraft.folder(inventory.name))),
+                    .init("cluster", .string(inventory.name)), .init("folder", .string(AdoptionDraft.directory(inventory.name))),
                     .init("files", .object(files.map { .init($0.key, .string($0.value)) })),
                     .init("data", .array(data.map { .string($0) })),
                 ]))
         }
-        let enrolled = try EnrollCommand(file: file, folder: command.folder, hosts: [], through: values.text("remote-shell"), release: "")
-            .run()
+        let enrolled = try EnrollCommand(
+            file: file, directory: command.directory, hosts: [], remoteShell: values.text("remote-shell"), release: ""
+        )
+        .run()
         guard enrolled == 0 else { return enrolled }
-        return command.run { _, fleet throws(FleetFailure) in
+        return command.run { _, fleet throws(OperationError) in
             try await fleet.wait(seconds: 30, "not all agents are reachable") {
                 await fleet.agents.observe(fleet.inventory.hosts.map(\.name), fleet.cluster).count == fleet.inventory.hosts.count
             }
-            try await fleet.carryOut(Adoption())
-            let isPod = fleet.inventory.voters.contains(where: \.isOnlyWatched)
+            try await fleet.run(Adoption())
+            let isPod = fleet.inventory.voters.contains(where: \.isMonitoredOnly)
             let next = isPod ? "see docs/kubernetes.md" : "covey migrate --to covey"
-            fleet.events.tell("cluster adopted; check it: covey status. To migrate it to Covey: \(next)")
+            fleet.events.log("cluster adopted; check it: covey status. To migrate it to Covey: \(next)")
             return 0
         }
     }
 
     /// The operator is who has been the operator so far.
-    private func keepCredentials(_ folder: StateFolder) throws {
-        try FileSystem.makeDirectories(folder.client)
+    private func saveCredentials(_ directory: StateDirectory) throws {
+        try FileSystem.makeDirectories(directory.client)
         for (from, name, mode) in [
             (credentials.trustedCA, "ca.crt", UInt32(0o644)), (credentials.certificate, "client.crt", 0o644),
             (credentials.key, "client.key", 0o600),
         ] {
-            try FileSystem.write(try FileSystem.read(from), to: "\(folder.client)/\(name)", mode: mode)
+            try FileSystem.write(try FileSystem.read(from), to: "\(directory.client)/\(name)", mode: mode)
         }
     }
 }

@@ -13,17 +13,17 @@ import Planner
 import Primitives
 import Protobuf
 
-extension Verb {
-    static let audit = Verb.onFleet(
+extension Subcommand {
+    static let audit = Subcommand.onFleet(
         Command(
-            "audit", Options.inventory,
+            "audit", CommonOptions.inventory,
             "show who did what to the cluster, from where, and with what result",
             description: """
                 Each record contains the hash of the previous one. --verify checks the whole chain on this machine, compares it with
                 the last verification, and reports the first invalid record.
                 Exit codes: 0 all records are valid, 1 a record is invalid or a host is unreachable.
                 """,
-            options: Options.usual + [
+            options: CommonOptions.standard + [
                 Option("verify", .bool, "Verify the hash chains instead of showing records."),
                 Option("host", .text, "This host only."),
                 Option("op", .text, "Records of this operation only."),
@@ -32,12 +32,12 @@ extension Verb {
                     "dir", .text,
                     "Read audit-*.log from this directory instead of querying agents. On a host, it is /var/lib/covey-agent/NAME/audit."),
             ]),
-        pointless: [.beside("verify", "op", "last"), .beside("dir", "host")],
+        unusedOptions: [.conflicts("verify", "op", "last"), .conflicts("dir", "host")],
         alone: { typed in
-            let folder = typed.values.text("dir")
-            return folder.isEmpty ? nil : AuditCommand(typed.values).run(folder: folder)
+            let directory = typed.values.text("dir")
+            return directory.isEmpty ? nil : AuditCommand(typed.values).run(directory: directory)
         }
-    ) { command, fleet throws(FleetFailure) in try await AuditCommand(command.values).run(fleet) }
+    ) { command, fleet throws(OperationError) in try await AuditCommand(command.values).run(fleet) }
 }
 
 private struct AuditCommand {
@@ -57,17 +57,17 @@ private struct AuditCommand {
 
     // MARK: Files
 
-    func run(folder: String) -> Int32 {
-        guard !AuditReading.segments(folder).isEmpty else {
-            Output.problem("\(folder) contains no audit log (audit-*.log)", of: "audit")
+    func run(directory: String) -> Int32 {
+        guard !AuditLogReader.segments(directory).isEmpty else {
+            Output.problem("\(directory) contains no audit log (audit-*.log)", of: "audit")
             return 1
         }
         do throws(PKIError) {
             if !verifies {
-                show([(folder, try AuditReading.last(folder, last))])
+                show([(directory, try AuditLogReader.last(directory, last))])
                 return 0
             }
-            return tell([Found(host: folder, chain: try AuditReading.check(folder, nil))])
+            return printResults([HostResult(host: directory, chain: try AuditLogReader.check(directory, nil))])
         } catch {
             Output.problem("\(error)", of: "audit")
             return 1
@@ -76,7 +76,7 @@ private struct AuditCommand {
 
     // MARK: Hosts
 
-    func run(_ fleet: Fleet) async throws(FleetFailure) -> Int32 {
+    func run(_ fleet: Fleet) async throws(OperationError) -> Int32 {
         let names = host.isEmpty ? fleet.inventory.hosts.map(\.name) : [try fleet.host(host).name]
         return verifies ? await verify(fleet, names) : await list(fleet, names)
     }
@@ -85,15 +85,15 @@ private struct AuditCommand {
         var read: [(String, [UInt8])] = []
         var isComplete = true
         let last = UInt32(clamping: last)
-        let answers = await names.sideBySide { name -> Result<AgentPB.ReadAuditResponse, FleetFailure> in
-            do throws(FleetFailure) {
+        let responses = await names.concurrentMap { name -> Result<AgentPB.ReadAuditResponse, OperationError> in
+            do throws(OperationError) {
                 let request = AgentPB.ReadAuditRequest(cluster: fleet.cluster, last: last)
                 return .success(try await fleet.agents.call(name, RPC.Agent.readAudit, request, seconds: 5))
             } catch { return .failure(error) }
         }
-        for (name, answer) in zip(names, answers) {
-            switch answer {
-            case .success(let answer): read.append((name, answer.data))
+        for (name, response) in zip(names, responses) {
+            switch response {
+            case .success(let response): read.append((name, response.data))
             case .failure(let error):
                 isComplete = false
                 Output.problem("\(error)", of: "audit")
@@ -131,7 +131,7 @@ private struct AuditCommand {
                 text("phase"), text("result") + reason(record.json),
             ])
         }
-        Output.data(rows.count == 1 ? "no audit records\n" : Columns.text(rows))
+        Output.data(rows.count == 1 ? "no audit records\n" : TextTable.text(rows))
     }
 
     private func reason(_ json: JSONValue) -> String {
@@ -141,60 +141,60 @@ private struct AuditCommand {
 
     // MARK: Chains
 
-    private struct Found {
+    private struct HostResult {
         var host: String
         var chain: AuditChain
         var failure: String?
         /// What this machine knows about the log apart from its records.
-        var news: String?
-        var remarks: [String] { chain.remarks + [news].compactMap(\.self) }
+        var note: String?
+        var remarks: [String] { chain.remarks + [note].compactMap(\.self) }
     }
 
     private func verify(_ fleet: Fleet, _ names: [String]) async -> Int32 {
-        guard let folder = fleet.identity.folder else { unreachable("only operators verify audit logs") }
-        let memory = AuditMemory(folder)
-        var found: [Found] = []
+        guard let directory = fleet.identity.directory else { unreachable("only operators verify audit logs") }
+        let memory = AuditCheckpoints(directory)
+        var found: [HostResult] = []
         for name in names {
-            do throws(FleetFailure) {
+            do throws(OperationError) {
                 found.append(try await check(fleet, name, memory))
-            } catch { found.append(Found(host: name, chain: AuditChain(), failure: error.text)) }
+            } catch { found.append(HostResult(host: name, chain: AuditChain(), failure: error.text)) }
         }
-        memory.remember(found.filter { $0.failure == nil && $0.chain.broken == nil }.map { ($0.host, $0.chain) })
-        return tell(found)
+        memory.update(found.filter { $0.failure == nil && $0.chain.broken == nil }.map { ($0.host, $0.chain) })
+        return printResults(found)
     }
 
-    private func check(_ fleet: Fleet, _ host: String, _ memory: AuditMemory) async throws(FleetFailure) -> Found {
+    private func check(_ fleet: Fleet, _ host: String, _ memory: AuditCheckpoints) async throws(OperationError) -> HostResult {
         let chain = try await read(fleet, host, memory.anchor(host))
-        guard chain.broken != nil, memory.wasEnrolledAgain(host) else { return Found(host: host, chain: chain) }
+        guard chain.broken != nil, memory.wasEnrolledAgain(host) else { return HostResult(host: host, chain: chain) }
         let anew = try await read(fleet, host, nil)
-        guard anew.broken == nil, let before = memory.anchor(host) else { return Found(host: host, chain: chain) }
-        return Found(
+        guard anew.broken == nil, let before = memory.anchor(host) else { return HostResult(host: host, chain: chain) }
+        return HostResult(
             host: host, chain: anew,
-            news: "the log was restarted: the host was enrolled again, and \(before.record + 1) previously verified records are gone")
+            note: "the log was restarted: the host was enrolled again, and \(before.record + 1) previously verified records are gone")
     }
 
-    private func read(_ fleet: Fleet, _ host: String, _ anchor: AuditChain.Anchor?) async throws(FleetFailure) -> AuditChain {
+    private func read(_ fleet: Fleet, _ host: String, _ anchor: AuditChain.Anchor?) async throws(OperationError) -> AuditChain {
         var chain = AuditChain(of: .init(host: host, cluster: fleet.cluster), anchor: anchor)
         var request = AgentPB.ReadAuditRequest(cluster: fleet.cluster)
         var segment: [UInt8] = []
         while true {
-            let answer: AgentPB.ReadAuditResponse = try await fleet.agents.call(host, RPC.Agent.readAudit, request)
-            segment += answer.data
-            if answer.isEnd || answer.nextSegment != answer.segment {
-                if !(answer.isEnd && answer.data.isEmpty && segment.isEmpty) {
-                    chain.take(segment: answer.segment, segment, isLast: answer.isEnd)
+            let response: AgentPB.ReadAuditResponse = try await fleet.agents.call(host, RPC.Agent.readAudit, request)
+            segment += response.data
+            if response.isEnd || response.nextSegment != response.segment {
+                if !(response.isEnd && response.data.isEmpty && segment.isEmpty) {
+                    chain.append(segment: response.segment, segment, isLast: response.isEnd)
                 }
                 segment = []
             }
-            if answer.isEnd { break }
-            request.segment = answer.nextSegment
-            request.offset = answer.nextOffset
+            if response.isEnd { break }
+            request.segment = response.nextSegment
+            request.offset = response.nextOffset
         }
         chain.end()
         return chain
     }
 
-    private func tell(_ found: [Found]) -> Int32 {
+    private func printResults(_ found: [HostResult]) -> Int32 {
         let isGood = found.allSatisfy { $0.failure == nil && $0.chain.broken == nil }
         if asJSON {
             let hosts = found.map { found in
@@ -224,7 +224,7 @@ private struct AuditCommand {
                 Output.data("\(found.host)  intact  \(chain.count) records\(begin), the last one \(chain.head?.prefix(12) ?? "")\n")
             }
             for remark in found.remarks { Output.data("  - \(remark)\n") }
-            if chain.torn > 0 { Output.data("  - \(chain.torn) bytes of an unfinished record at the end\n") }
+            if chain.tornBytes > 0 { Output.data("  - \(chain.tornBytes) bytes of an unfinished record at the end\n") }
         }
         return isGood ? 0 : 1
     }

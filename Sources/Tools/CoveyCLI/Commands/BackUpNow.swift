@@ -10,37 +10,37 @@ import Operations
 import Planner
 import Primitives
 
-extension Verb {
-    static let backUpNow = Verb.onFleet(
+extension Subcommand {
+    static let backUpNow = Subcommand.onFleet(
         Command(
-            "now", Options.inventory, "take a full backup, and wait until a trial restore has verified it",
-            options: Options.usual + [
+            "now", CommonOptions.inventory, "take a full backup, and wait until a trial restore has verified it",
+            options: CommonOptions.standard + [
                 Option("timeout", .duration, default: "1h0m0s", "How long to wait. The backup continues after the timeout.")
             ]
         )
-    ) { command, fleet throws(FleetFailure) in
-        let (taker, before) = try await fleet.backupTaker()
-        let authorities = try command.sealedAuthorities()
-        try await fleet.hold(BackUpNow.name, []) { held throws(FleetFailure) in
-            do throws(FleetFailure) {
-                if let authorities { for host in held.hosts { try await fleet.order(authorities, held, on: host) } }
-                try await fleet.order(BackUpNow(), held, on: taker)
+    ) { command, fleet throws(OperationError) in
+        let (taker, before) = try await fleet.backupHost()
+        let caSet = try command.encryptedCAs()
+        try await fleet.withLock(BackupNowCommand.name, []) { held throws(OperationError) in
+            do throws(OperationError) {
+                if let caSet { for host in held.hosts { try await fleet.execute(caSet, held, on: host) } }
+                try await fleet.execute(BackupNowCommand(), held, on: taker)
             } catch {
                 // Nothing is left unfinished that somebody would have to continue.
-                throw FleetFailure(code: 3, text: error.text)
+                throw OperationError(code: 3, text: error.text)
             }
         }
-        fleet.events.tell(taker, "taking a backup")
-        let news = BackupNews(before)
+        fleet.events.log(taker, "taking a backup")
+        let news = BackupProgressTracker(before)
         try await fleet.wait(
             seconds: Int(command.values.duration("timeout") / GoDuration.second), "the backup is not verified", every: .milliseconds(500)
         ) {
             // An agent may briefly not answer; it is asked again.
-            guard let json = try? await fleet.ask(AskForBackups(), of: taker), let report = BackupReport(json) else { return false }
-            return news.saw(report) { fleet.events.tell(taker, $0) }
+            guard let json = try? await fleet.query(BackupStatusQuery(), of: taker), let report = BackupReport(json) else { return false }
+            return news.update(report) { fleet.events.log(taker, $0) }
         }
         let failures = news.failures
-        guard failures.isEmpty else { throw FleetFailure(text: failures.joined(separator: "\n")) }
+        guard failures.isEmpty else { throw OperationError(text: failures.joined(separator: "\n")) }
         return 0
     }
 }
@@ -48,37 +48,37 @@ extension Verb {
 extension FleetCommand {
     /// The authorities, sealed to the recipients of backups; nil when this machine does not have them or there are no recipients.
     /// Every later backup includes them.
-    fileprivate func sealedAuthorities() throws(FleetFailure) -> KeepAuthorities? {
-        let recipients = (inventory.backup?.recipients ?? []).compactMap { Recipient($0) }
-        guard !recipients.isEmpty, FleetAuthorities.areHere(folder) else { return nil }
+    fileprivate func encryptedCAs() throws(OperationError) -> StoreCAArchiveCommand? {
+        let recipients = (inventory.backup?.recipients ?? []).compactMap { AgeRecipient($0) }
+        guard !recipients.isEmpty, ClusterCAs.areOnThisMachine(directory) else { return nil }
         do throws(PKIError) {
-            return KeepAuthorities(sealed: AuthorityArchive.sealed(try AuthorityArchive.files(of: folder), to: recipients))
-        } catch { throw FleetFailure(text: "\(error)") }
+            return StoreCAArchiveCommand(sealed: CAArchive.encrypted(try CAArchive.files(of: directory), to: recipients))
+        } catch { throw OperationError(text: "\(error)") }
     }
 }
 
 extension Fleet {
     /// The host whose turn it is, and the state of its backups.
-    fileprivate func backupTaker() async throws(FleetFailure) -> (host: String, report: BackupReport) {
+    fileprivate func backupHost() async throws(OperationError) -> (host: String, report: BackupReport) {
         guard inventory.backup != nil else {
-            throw FleetFailure(code: 3, text: "the inventory has no backup target; add one to spec.backup.targets")
+            throw OperationError(code: 3, text: "the inventory has no backup target; add one to spec.backup.targets")
         }
         var last = "no agent is reachable"
         for host in inventory.hosts {
-            do throws(FleetFailure) {
-                guard let report = BackupReport(try await ask(AskForBackups(), of: host.name)) else {
+            do throws(OperationError) {
+                guard let report = BackupReport(try await query(BackupStatusQuery(), of: host.name)) else {
                     last = "no host is taking backups yet; if you have just added targets to the inventory, run: covey apply"
                     continue
                 }
                 if report.isTaking { return (host.name, report) }
             } catch { last = error.text }
         }
-        throw FleetFailure(code: 3, text: last)
+        throw OperationError(code: 3, text: last)
     }
 }
 
 /// The progress of a backup since it was requested.
-private final class BackupNews: Sendable {
+private final class BackupProgressTracker: Sendable {
     private struct State: Sendable {
         var phase = ""
         var failures: [String] = []
@@ -91,7 +91,7 @@ private final class BackupNews: Sendable {
     init(_ before: BackupReport) { self.before = before }
 
     /// True when every target has either a new verified backup or an error.
-    func saw(_ report: BackupReport, tell: (String) -> Void) -> Bool {
+    func update(_ report: BackupReport, tell: (String) -> Void) -> Bool {
         let isNew = state.withLock { state in
             defer { state.phase = report.phase }
             return state.phase != report.phase
@@ -101,7 +101,7 @@ private final class BackupNews: Sendable {
         for target in report.targets {
             let old = before.targets.first { $0.name == target.name }
             if let verified = target.verified, verified != old?.verified { continue }
-            if let trouble = target.trouble, target.failures != old?.failures {
+            if let trouble = target.failure, target.failures != old?.failures {
                 failures.append("\(target.name): \(trouble)")
             } else {
                 open = true

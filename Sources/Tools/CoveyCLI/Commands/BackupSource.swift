@@ -11,7 +11,7 @@ import Operations
 import Primitives
 
 struct BackupSource {
-    struct Unclear: Error, CustomStringConvertible { var description: String }
+    struct UsageError: Error, CustomStringConvertible { var description: String }
 
     let values: OptionValues
     let targets: [TargetSettings]
@@ -19,8 +19,8 @@ struct BackupSource {
     let cluster: String?
 
     /// The settings for a place given on the command line; nil when a target's name or nothing was given.
-    static func typed(_ values: OptionValues) -> TargetSettings? {
-        guard let place = TargetSettings.place(values.text("target")) else { return nil }
+    static func explicitTarget(_ values: OptionValues) -> TargetSettings? {
+        guard let place = TargetSettings.location(values.text("target")) else { return nil }
         var settings = TargetSettings(name: "given", place: place)
         func given(_ name: String) -> String? { values.text(name).isEmpty ? nil : values.text(name) }
         (settings.endpoint, settings.trustedCA, settings.credentials) = (given("endpoint"), given("trusted-ca"), given("credentials"))
@@ -29,34 +29,34 @@ struct BackupSource {
     }
 
     /// `inventory` may be nil when a place is given on the command line.
-    init(_ values: OptionValues, _ inventory: Inventory?) throws(Unclear) {
+    init(_ values: OptionValues, _ inventory: Inventory?) throws(UsageError) {
         self.values = values
         cluster = inventory?.name ?? (values.text("cluster").isEmpty ? nil : values.text("cluster"))
-        if let typed = Self.typed(values) {
+        if let typed = Self.explicitTarget(values) {
             targets = [typed]
             return
         }
         let (wanted, known) = (values.text("target"), inventory?.backup?.targets ?? [])
         guard !known.isEmpty else {
-            throw Unclear(description: "the inventory has no backup target (spec.backup.targets); specify one: --target LOCATION")
+            throw UsageError(description: "the inventory has no backup target (spec.backup.targets); specify one: --target LOCATION")
         }
         targets = wanted.isEmpty ? known : known.filter { $0.name == wanted }
         guard !targets.isEmpty else {
             let names = known.map(\.name).joined(separator: ", ")
-            throw Unclear(
+            throw UsageError(
                 description: "\(wanted) is neither a target in the inventory (\(names)) nor a valid location: \(TargetSettings.allowed)")
         }
     }
 
     /// Opens the first target that answers and has backups.
     func open() throws -> (BackupArchive, BackupArchive.Contents) {
-        var last: any Error = Unclear(description: "no backup target is configured")
+        var last: any Error = UsageError(description: "no backup target is configured")
         for settings in targets {
             do {
                 let archive = BackupArchive(try Targets.open(settings))
                 let contents = try archive.contents(of: cluster)
                 if !contents.manifests.isEmpty { return (archive, contents) }
-                last = Unclear(description: "\(archive.target.title) has no backups" + (cluster.map { " of \($0)" } ?? ""))
+                last = UsageError(description: "\(archive.target.title) has no backups" + (cluster.map { " of \($0)" } ?? ""))
             } catch {
                 if targets.count > 1 { Output.error("\(error)\n") }
                 last = error
@@ -76,27 +76,27 @@ struct BackupSource {
         _ contents: BackupArchive.Contents, _ word: String?, usually: (BackupArchive.Contents) throws -> RestoreChain
     ) throws -> RestoreChain {
         let acceptsUnverified = values.bool("accept-unverified")
-        guard let wish = try wish() else {
+        guard let wish = try restorePoint() else {
             guard let word else { return try usually(contents) }
             return try contents.chain(.backup(try contents.find(word).name))
         }
-        if let word { throw Unclear(description: "--at and --revision select the backup automatically; omit \(word)") }
+        if let word { throw UsageError(description: "--at and --revision select the backup automatically; omit \(word)") }
         return try contents.chain(wish, acceptsUnverified: acceptsUnverified)
     }
 
-    private func wish() throws -> RestoreChain.Wish? {
+    private func restorePoint() throws -> RestoreChain.RestorePoint? {
         let (revision, text) = (values.integer("revision"), values.text("at"))
         guard !text.isEmpty else { return revision > 0 ? .revision(revision) : nil }
         guard let moment = Moment.parse(text) else {
-            throw Unclear(
+            throw UsageError(
                 description: "\"\(text)\" is not a valid time; include the time zone: 2026-12-18T14:03:20Z, or 2026-12-18T15:03:20+01:00")
         }
         return .moment(moment)
     }
 }
 
-extension Options {
-    static let backupPlace = [
+extension CommonOptions {
+    static let backupLocation = [
         Option(
             "target", .text,
             "Backup target: a name from the inventory, or a location: /DIRECTORY, s3://BUCKET/PREFIX, sftp://USER@HOST/PATH."),
@@ -107,7 +107,7 @@ extension Options {
     ]
     static let backupIdentity = Option(
         "identity", .text, shorthand: "i", "Identity file that decrypts backups, as written by `age-keygen`.")
-    static let backupMoment = [
+    static let backupPointInTime = [
         Option("at", .text, "Recover the data as of this point in time, for example 2026-12-18T14:03:20Z."),
         Option("revision", .integer(bits: 64), "Recover the data as of this revision."),
         Option("accept-unverified", .bool, "Accept a backup that has not been verified by a trial restore."),

@@ -14,9 +14,9 @@ import Operations
 import Primitives
 import Protobuf
 
-extension Verb {
+extension Subcommand {
     static let listBackups = onTargets(
-        Command("ls", "", "list backups and the latest point in time that can be restored", options: place)
+        Command("ls", "", "list backups and the latest point in time that can be restored", options: backupLocationOptions)
     ) { try $0.list() }
 
     static let getBackup = onTargets(
@@ -27,15 +27,15 @@ extension Verb {
                 before that point is taken, and later changes are added up to it. The file that --to writes can be restored with `covey
                 util snapshot restore` or etcdutl.
                 """,
-            options: place + [
-                Options.backupIdentity, Option("key", .text, "Print this key."),
+            options: backupLocationOptions + [
+                CommonOptions.backupIdentity, Option("key", .text, "Print this key."),
                 Option("prefix", .text, "Print all keys with this prefix."),
                 Option("to", .text, "Write everything to this snapshot file instead of printing keys."),
                 Option("inventory", .bool, "Print only the inventory stored in the backup."), scratch,
-            ] + Options.backupMoment),
-        pointless: [
-            .beside("to", "key", "prefix", "scratch"), .beside("at", "revision"), .beside("key", "prefix"),
-            .beside("inventory", "key", "prefix", "to", "scratch"),
+            ] + CommonOptions.backupPointInTime),
+        unusedOptions: [
+            .conflicts("to", "key", "prefix", "scratch"), .conflicts("at", "revision"), .conflicts("key", "prefix"),
+            .conflicts("inventory", "key", "prefix", "to", "scratch"),
         ]
     ) { try $0.get() }
 
@@ -44,26 +44,27 @@ extension Verb {
             "verify", "[BACKUP]", "verify a backup: start a member from it, and compare its data with the recorded hash",
             description:
                 "Works on any machine that has a decryption key. The cluster verifies each backup in the same way when it takes it.",
-            options: place + [Options.backupIdentity, scratch])
+            options: backupLocationOptions + [CommonOptions.backupIdentity, scratch])
     ) { try $0.verify() }
 
     static let pruneBackups = onTargets(
         Command(
             "prune", "", "remove backups that are outside the inventory's retention policy",
             description: "The host that takes backups also does this, after each verified backup.",
-            options: place + [Option("dry-run", .bool, "Only show what would be removed.")])
+            options: backupLocationOptions + [Option("dry-run", .bool, "Only show what would be removed.")])
     ) { try $0.prune() }
 
-    private static let place =
-        [Option("file", .text, default: "cluster.yaml", shorthand: "f", "The inventory that names the targets.")] + Options.backupPlace
+    private static let backupLocationOptions =
+        [Option("file", .text, default: "cluster.yaml", shorthand: "f", "The inventory that names the targets.")]
+        + CommonOptions.backupLocation
         + [Option("cluster", .text, "Only backups of this cluster, when --target is a location.")]
     private static let scratch = Option("scratch", .text, default: "/var/tmp", "Directory with space for a temporary copy of the data.")
 
     private static func onTargets(
-        _ definition: Command, pointless: [Pointless] = [], _ act: @escaping @Sendable (BackupDesk) throws -> Int32
-    ) -> Verb {
-        Verb(definition, pointless: pointless) { typed in
-            do { return try act(try BackupDesk(typed)) } catch {
+        _ definition: Command, unusedOptions: [UnusedOptionCheck] = [], _ act: @escaping @Sendable (BackupCommand) throws -> Int32
+    ) -> Subcommand {
+        Subcommand(definition, unusedOptions: unusedOptions) { typed in
+            do { return try act(try BackupCommand(typed)) } catch {
                 Output.problem("\(error)", of: typed.name)
                 return 1
             }
@@ -71,10 +72,10 @@ extension Verb {
     }
 }
 
-private typealias Unclear = BackupSource.Unclear
+private typealias BackupUsageError = BackupSource.UsageError
 
 /// One command, and the targets it works on.
-private struct BackupDesk {
+private struct BackupCommand {
     let command: ParsedCommand
     let inventory: Inventory?
     let source: BackupSource
@@ -83,7 +84,7 @@ private struct BackupDesk {
 
     init(_ command: ParsedCommand) throws {
         self.command = command
-        let isTyped = BackupSource.typed(command.values) != nil
+        let isTyped = BackupSource.explicitTarget(command.values) != nil
         inventory = isTyped ? nil : try InventoryFile.read(command.values.text("file")).inventory
         source = try BackupSource(command.values, inventory)
     }
@@ -93,7 +94,7 @@ private struct BackupDesk {
     // MARK: ls
 
     func list() throws -> Int32 {
-        var listing = Listing(["BACKUP", "TAKEN", "KEYS", "SIZE", "STATE", "READABLE BY", "TARGET"])
+        var listing = TableOutput(["BACKUP", "TAKEN", "KEYS", "SIZE", "STATE", "READABLE BY", "TARGET"])
         var lines: [String] = []
         for settings in targets {
             let contents = try BackupArchive(Targets.open(settings)).contents(of: cluster)
@@ -102,7 +103,7 @@ private struct BackupDesk {
                     [
                         manifest.name.short, "\(manifest.name.taken)", "\(manifest.facts.keys)",
                         ByteSize.format(UInt64(clamping: manifest.stored.bytes)),
-                        manifest.state.word, manifest.isSealed ? "\(manifest.recipients.count) keys" : "everybody", settings.name,
+                        manifest.state.word, manifest.isEncrypted ? "\(manifest.recipients.count) keys" : "everybody", settings.name,
                     ],
                     ["target": .string(settings.name), "manifest": manifest.json])
                 if case .suspect(let why) = manifest.state { lines.append("\(manifest.name.short) is suspect: \(why)") }
@@ -130,13 +131,13 @@ private struct BackupDesk {
 
     func get() throws -> Int32 {
         let (archive, contents) = try source.open()
-        let chain = try source.chain(contents, command.words.first) { try $0.chain(.backup(try $0.find("latest").name)) }
+        let chain = try source.chain(contents, command.arguments.first) { try $0.chain(.backup(try $0.find("latest").name)) }
         if case .suspect(let why) = chain.base.state { Output.error("this backup is suspect: \(why)\n") }
         let identities = try source.identities()
         if command.values.bool("inventory") {
             let files = try archive.operatorFiles(of: chain.base, with: identities)
             guard let file = files.first(where: { $0.name == BundledFile.inventory }) else {
-                throw Unclear(description: "\(chain.base.name.short) contains no inventory")
+                throw BackupUsageError(description: "\(chain.base.name.short) contains no inventory")
             }
             let stored = String(decoding: file.bytes, as: UTF8.self)
             let text = InventoryFile.disablingHooks(in: stored)
@@ -147,7 +148,7 @@ private struct BackupDesk {
             return 0
         }
         if let path = given("to") {
-            guard !FileSystem.exists(path) else { throw Unclear(description: "\(path) exists; choose another name, or remove it") }
+            guard !FileSystem.exists(path) else { throw BackupUsageError(description: "\(path) exists; choose another name, or remove it") }
             let restored = try archive.restore(chain, with: identities, to: path)
             if command.values.asJSON {
                 Output.json([
@@ -158,7 +159,7 @@ private struct BackupDesk {
             Output.error("\(path): \(chain.base.name.history.cluster) at revision \(restored.revision), as of \(restored.moment)\n")
             return 0
         }
-        return try inScratch { path in
+        return try withScratchFile { path in
             let restored = try archive.restore(chain, with: identities, to: path)
             return try show(path, restored.revision)
         }
@@ -200,15 +201,15 @@ private struct BackupDesk {
 
     func verify() throws -> Int32 {
         let (archive, contents) = try source.open()
-        let manifest = try contents.find(command.words.first ?? "latest")
+        let manifest = try contents.find(command.arguments.first ?? "latest")
         let identities = try source.identities()
-        guard let program = MemberProcess.ownProgram() else {
-            throw Unclear(description: "cannot find the covey binary through /proc/self/exe")
+        guard let program = MemberProcess.ownBinary() else {
+            throw BackupUsageError(description: "cannot find the covey binary through /proc/self/exe")
         }
-        return try inScratch { path in
+        return try withScratchFile { path in
             let restored = try archive.restore(try contents.chain(.backup(manifest.name)), with: identities, to: path)
-            let trial = TrialRestore(program: program, folder: path + ".trial")
-            let outcome = try waiting { () async throws(TrialRestore.Failure) in
+            let trial = TestRestore(program: program, directory: path + ".trial")
+            let outcome = try blockOn { () async throws(TestRestore.Failure) in
                 try await trial.run(
                     restored.path, revision: manifest.facts.revision, compactRevision: manifest.facts.compactRevision,
                     usesAuth: manifest.facts.usesAuth)
@@ -236,7 +237,7 @@ private struct BackupDesk {
     func prune() throws -> Int32 {
         let dryRun = command.values.bool("dry-run")
         guard let order = inventory?.backup else {
-            throw Unclear(description: "pruning needs the inventory's retention policy; specify -f FILE")
+            throw BackupUsageError(description: "pruning needs the inventory's retention policy; specify -f FILE")
         }
         var facts: [JSONValue] = []
         for settings in targets {
@@ -266,7 +267,7 @@ private struct BackupDesk {
     // MARK: Parts
 
     /// Blocks this thread, which has nothing else to do.
-    private func waiting<Value: Sendable, Failure: Error>(
+    private func blockOn<Value: Sendable, Failure: Error>(
         _ body: @escaping @Sendable () async throws(Failure) -> Value
     ) throws(Failure) -> Value {
         let queue = BlockingQueue<Result<Value, Failure>>()
@@ -277,7 +278,7 @@ private struct BackupDesk {
         return try result.get()
     }
 
-    private func inScratch<Result>(_ body: (String) throws -> Result) throws -> Result {
+    private func withScratchFile<Result>(_ body: (String) throws -> Result) throws -> Result {
         let path = command.values.text("scratch") + "/covey-backup-\(Hexadecimal.encode(SecureRandom.bytes(4))).db"
         defer { _ = unsafe unlink(path) }
         return try body(path)

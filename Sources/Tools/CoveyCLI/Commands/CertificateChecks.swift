@@ -10,8 +10,8 @@ extension FleetCommand {
         _ fleet: Fleet, _ host: String, _ agent: AgentPB.ObserveResponse, _ now: Int64
     ) -> [AgentPB.Check] {
         let rules = RenewalRules(inventory, host)
-        let renewsItself = LeafKind.inUse(inventory).allSatisfy {
-            !$0.authority.settings(inventory).holders.isEmpty || GivenLeaf.folder($0, inventory) != nil
+        let renewsItself = CertificateKind.inUse(inventory).allSatisfy {
+            !$0.ca.settings(inventory).issuers.isEmpty || ExternalCertificate.directory($0, inventory) != nil
         }
         var checks = agent.certificates.map { leaf in
             let age = rules.age(leaf.notBefore, leaf.notAfter, now: now)
@@ -23,19 +23,19 @@ extension FleetCommand {
                 let isTold = leaf.isExternal ? age == .due || failed : age == .due && (!renewsItself || failed)
                 verdict = isTold ? .warn : .pass
             }
-            let evidence = leaf.problem.isEmpty ? "valid for \(CertificateNews.span(leaf.notAfter - now))" : leaf.problem
+            let evidence = leaf.problem.isEmpty ? "valid for \(CertificateExpiryWarning.span(leaf.notAfter - now))" : leaf.problem
             let isRepair = !leaf.problem.isEmpty || age == .expired
             return AgentPB.Check(
                 name: "certs.\(leaf.name)", verdict: verdict,
                 evidence: evidence + (failed ? "; renewal \(agent.renewal)" : ""),
                 remedy: verdict == .pass
                     ? ""
-                    : given(leaf).map { CertificateNews.remedy(leaf.name, $0, host) }
+                    : externalDirectory(leaf).map { CertificateExpiryWarning.remedy(leaf.name, $0, host) }
                         ?? "covey certs \(isRepair ? "repair" : "renew") \(host)")
         }
-        for role in HeldAuthority.allCases where role.holders(inventory).contains(host) {
+        for role in IntermediateCAKind.allCases where role.holders(inventory).contains(host) {
             let held = agent.authorities.first { $0.name == role.rawValue }
-            let isGood = fleet.holders.isGood(held, role)
+            let isGood = fleet.intermediateCAs.isCurrent(held, role)
             let lack = held.map {
                 $0.problem.isEmpty ? "the intermediate CA was signed by a different root CA" : "the intermediate CA \($0.problem)"
             }
@@ -53,15 +53,15 @@ extension FleetCommand {
         guard let own = agent.agentCertificate else { return nil }
         let age = AgentIdentity.rules(inventory, host).age(own.notBefore, own.notAfter, now: now)
         let failed = agent.isAgentRenewalFailing
-        let renewsItself = !HeldAuthority.agent.holders(inventory).isEmpty
+        let renewsItself = !IntermediateCAKind.agent.holders(inventory).isEmpty
         let verdict: AgentPB.Check.Verdict =
             !own.problem.isEmpty || age == .ending || age == .expired
             ? .fail : age == .due && (!renewsItself || failed) ? .warn : .pass
         return AgentPB.Check(
             name: "certs.agent", verdict: verdict,
-            evidence: (own.problem.isEmpty ? "valid for \(CertificateNews.span(own.notAfter - now))" : own.problem)
+            evidence: (own.problem.isEmpty ? "valid for \(CertificateExpiryWarning.span(own.notAfter - now))" : own.problem)
                 + (failed ? "; renewal \(agent.agentRenewal)" : ""),
-            remedy: verdict == .pass ? "" : own.problem.isEmpty ? "covey certs renew \(host)" : AgentIdentity.wayBack(host))
+            remedy: verdict == .pass ? "" : own.problem.isEmpty ? "covey certs renew \(host)" : AgentIdentity.reenrollAdvice(host))
     }
 
     /// Checks the operator's own certificates and the authorities on this machine, because they expire as well.
@@ -70,21 +70,21 @@ extension FleetCommand {
             let left = own.leaf.notAfter - now
             return AgentPB.Check(
                 name: "certs.operator.\(own.name)", verdict: left > 0 ? .pass : .fail,
-                evidence: left > 0 ? "valid for \(CertificateNews.span(left))" : "has expired",
+                evidence: left > 0 ? "valid for \(CertificateExpiryWarning.span(left))" : "has expired",
                 remedy: left > 0 ? "" : "any command renews it: covey certs ls -f \(file.path)")
         }
         let warning = AgentIdentity.lifetime
         return own
-            + HeldAuthority.allCases.compactMap { role in
-                guard let left = fleet.identity.authorities?.own(role).map({ $0.certificate.notAfter - now }) else { return nil }
+            + IntermediateCAKind.allCases.compactMap { role in
+                guard let left = fleet.identity.caSet?.localCA(role).map({ $0.certificate.notAfter - now }) else { return nil }
                 let remedy =
                     role == .agent
-                    ? "before it expires: move agent-ca.crt and agent-ca.key out of \(fleet.authorities.folder.pki), run "
+                    ? "before it expires: move agent-ca.crt and agent-ca.key out of \(fleet.caSet.directory.pki), run "
                         + "`covey agent release` on each host, then covey enroll HOST --release TOKEN"
                     : "all its certificates expire with it: plan for a new cluster, or provide a longer-lived CA (mode: files)"
                 return AgentPB.Check(
                     name: "certs.ca.\(role.rawValue)", verdict: left > warning ? .pass : .warn,
-                    evidence: "valid for \(CertificateNews.span(left))", remedy: left > warning ? "" : remedy)
+                    evidence: "valid for \(CertificateExpiryWarning.span(left))", remedy: left > warning ? "" : remedy)
             }
     }
 }

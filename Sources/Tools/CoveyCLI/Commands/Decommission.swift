@@ -5,48 +5,48 @@ import CLI
 import Operations
 import Protobuf
 
-extension Verb {
-    static let decommission = Verb.onFleet(
+extension Subcommand {
+    static let decommission = Subcommand.onFleet(
         Command(
             "decommission", "[HOST]",
             "remove a host from the cluster, or shut down the whole cluster. Data is quarantined, not deleted",
-            options: Options.usual + Options.leaving + [
+            options: CommonOptions.standard + CommonOptions.memberRemoval + [
                 Option("cluster", .bool, "Decommission the whole cluster."),
                 Option("confirm", .text, "The cluster's name, to confirm."),
             ]),
-        pointless: [
-            .without("cluster", "confirm"),
-            .beside("cluster", "attest-dead", "accept-even", "dry-run", "confirm-plan", "catch-up-timeout", "override", "reason"),
+        unusedOptions: [
+            .requires("cluster", "confirm"),
+            .conflicts("cluster", "attest-dead", "accept-even", "dry-run", "confirm-plan", "catch-up-timeout", "override", "reason"),
         ]
-    ) { command, fleet throws(FleetFailure) in
+    ) { command, fleet throws(OperationError) in
         if command.values.bool("cluster") {
             guard command.values.text("confirm") == fleet.cluster else {
-                throw FleetFailure(code: 2, text: "this permanently shuts down the cluster; to confirm, add --confirm \(fleet.cluster)")
+                throw OperationError(code: 2, text: "this permanently shuts down the cluster; to confirm, add --confirm \(fleet.cluster)")
             }
-            try await fleet.hold("decommission", ["--cluster"], needsAll: true) { held throws(FleetFailure) in
-                try await fleet.endCluster(held)
+            try await fleet.withLock("decommission", ["--cluster"], requiresAllAgents: true) { held throws(OperationError) in
+                try await fleet.decommissionCluster(held)
             }
             return 0
         }
         guard let name = command.words.first, command.words.count == 1 else {
-            throw FleetFailure(code: 2, text: "specify a host, or use --cluster")
+            throw OperationError(code: 2, text: "specify a host, or use --cluster")
         }
-        if await fleet.look().ledger?.members.contains(where: { $0.name == name }) == true {
+        if await fleet.observe().ledger?.members.contains(where: { $0.name == name }) == true {
             return try await command.changeMembers(fleet, removing: [name])
         }
-        throw FleetFailure(code: 3, text: "\(name) is not a member, so there is nothing to decommission")
+        throw OperationError(code: 3, text: "\(name) is not a member, so there is nothing to decommission")
     }
 }
 
 extension Fleet {
-    fileprivate func endCluster(_ held: Held) async throws(FleetFailure) {
-        let view = await look()
+    fileprivate func decommissionCluster(_ held: LockToken) async throws(OperationError) {
+        let view = await observe()
         let names = view.ledger?.members.map(\.name) ?? []
         let leader = names.filter { view.members[$0]?.facts?.isLeader == true }
         for name in names.filter({ !leader.contains($0) }) + leader {
             try await control(held, [name], [.stop, .disable, .mask])
             try await waitUntilDown(name)
-            events.tell(name, "stopped; data quarantined: \(try await setAside(held, name, "retired"))")
+            events.log(name, "stopped; data quarantined: \(try await quarantineData(held, name, "retired"))")
         }
         for name in held.hosts {
             let request = AgentPB.WriteLedgerRequest(header: held.header(cluster, "retire"))

@@ -6,15 +6,15 @@ import Operations
 import Planner
 import Protobuf
 
-extension Verb {
-    static let doctor = Verb.onFleet(
-        Command("doctor", Options.inventory, "diagnose problems and show how to repair them", options: Options.usual)
+extension Subcommand {
+    static let doctor = Subcommand.onFleet(
+        Command("doctor", CommonOptions.inventory, "diagnose problems and show how to repair them", options: CommonOptions.standard)
     ) { command, fleet in await command.doctor(fleet) }
 }
 
 extension FleetCommand {
     fileprivate func doctor(_ fleet: Fleet) async -> Int32 {
-        let view = await fleet.look()
+        let view = await fleet.observe()
         var found = await checks(fleet, view.agents)
         func add(
             _ host: String, _ name: String, _ isGood: Bool, _ evidence: String, _ remedy: String, warn: Bool = false
@@ -42,10 +42,10 @@ extension FleetCommand {
             }
             if agent.differences.isEmpty { add(member.name, "host.differs", true, "matches the inventory", "") }
             // Whose data it is the agent was asked already.
-            found += agent.troubles.filter { $0.name != Trouble.foreignData.rawValue }.map { (member.name, $0) }
-            let isMissed = !agent.hasData && !Trouble.isDataAway(by: agent.operation, agent.unit)
+            found += agent.troubles.filter { $0.name != HealthProblem.foreignData.rawValue }.map { (member.name, $0) }
+            let isMissed = !agent.hasData && !HealthProblem.isDataQuarantined(by: agent.operation, agent.unit)
             if member.wasStarted && isMissed && agent.troubles.isEmpty {
-                add(member.name, Trouble.data.rawValue, false, Trouble.data.text, "covey member rebuild \(member.name)")
+                add(member.name, HealthProblem.data.rawValue, false, HealthProblem.data.text, "covey member rebuild \(member.name)")
             }
         }
         found += operatorChecks(fleet, now).map { ("operator", $0) }
@@ -75,6 +75,6 @@ extension FleetCommand {
             add(host, "audit", agent.auditDamage.isEmpty, agent.auditDamage, "covey audit --verify -f \(file.path)")
             if agent.isPaused { add(host, "paused", false, agent.pausedReason, "covey resume", warn: true) }
         }
-        return tell(found)
+        return printOutcome(found)
     }
 }

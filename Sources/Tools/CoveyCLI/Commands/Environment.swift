@@ -7,20 +7,20 @@ import Crypto
 import Linux
 import Operations
 
-extension Verb {
-    static let environment = Verb.onInventory(
-        Command("env", Options.inventory, "print environment variables for etcdctl", options: Options.usual)
+extension Subcommand {
+    static let environment = Subcommand.onInventory(
+        Command("env", CommonOptions.inventory, "print environment variables for etcdctl", options: CommonOptions.standard)
     ) { command in
-        FleetAuthorities.renewOperator(command.folder, command.inventory)
-        guard command.inventory.clientCA.isNone || FileSystem.exists(command.folder.client + "/client.crt") else {
-            return command.reported { () throws(FleetFailure) in
-                throw FleetFailure(
+        ClusterCAs.renewOperator(command.directory, command.inventory)
+        guard command.inventory.clientCA.isNone || FileSystem.exists(command.directory.client + "/client.crt") else {
+            return command.reportingFailureSync { () throws(OperationError) in
+                throw OperationError(
                     code: 3,
-                    text: "this machine has no certificate for cluster \(command.inventory.name) (\(command.folder.client)). To "
+                    text: "this machine has no certificate for cluster \(command.inventory.name) (\(command.directory.client)). To "
                         + "manage the cluster from here: covey operator request NAME")
             }
         }
-        let environment = ClientEnvironment(command.inventory, command.folder)
+        let environment = ClientEnvironment(command.inventory, command.directory)
         if command.values.asJSON { Output.json(["variables": environment.json]) } else { Output.data(environment.file) }
         return 0
     }

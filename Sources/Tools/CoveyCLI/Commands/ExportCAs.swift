@@ -14,40 +14,40 @@ import Linux
 import Operations
 import Primitives
 
-extension Verb {
-    static let exportAuthorities = onThisMachine(
+extension Subcommand {
+    static let exportCAs = onThisMachine(
         Command(
-            "export", Options.inventory, "write the cluster's CA certificates and keys to one encrypted file",
+            "export", CommonOptions.inventory, "write the cluster's CA certificates and keys to one encrypted file",
             description: """
                 Anyone who can decrypt the file gets full control of the cluster with `covey ca import`.
                 Without --to, the file is encrypted to the backup recipients. Standard tools can also decrypt it:
                 age -d -i KEY FILE | tar x
                 """,
-            options: Options.usual + [
+            options: CommonOptions.standard + [
                 Option("to", .list, "Public keys (age1...) to encrypt the file to, as printed by `age-keygen`."),
                 Option("output-file", .text, "The file to write. Default: NAME-authorities.tar.age."),
             ])
-    ) { command throws(FleetFailure) in try command.exportAuthorities() }
+    ) { command throws(OperationError) in try command.exportCAs() }
 
-    static let importAuthorities = onThisMachine(
+    static let importCAs = onThisMachine(
         Command(
             "import", "FILE", "import the CAs that `covey ca export` wrote on another machine",
             description: """
                 Also reads the authorities.tar.age file of a backup. Existing CAs are never overwritten. Afterwards, manage the
                 cluster from only one of the two machines: neither can revoke certificates that the other has issued.
                 """,
-            options: Options.usual + [
+            options: CommonOptions.standard + [
                 Option(
                     "identity", .text, shorthand: "i", "Identity file that decrypts it, as written by `age-keygen`.", required: true
                 )
             ])
-    ) { command throws(FleetFailure) in try command.importAuthorities() }
+    ) { command throws(OperationError) in try command.importCAs() }
 
     private static func onThisMachine(
-        _ definition: Command, _ act: @escaping @Sendable (FleetCommand) throws(FleetFailure) -> Void
-    ) -> Verb {
+        _ definition: Command, _ act: @escaping @Sendable (FleetCommand) throws(OperationError) -> Void
+    ) -> Subcommand {
         onInventory(definition) { command in
-            do throws(FleetFailure) {
+            do throws(OperationError) {
                 try act(command)
                 return 0
             } catch {
@@ -59,28 +59,28 @@ extension Verb {
 }
 
 extension FleetCommand {
-    fileprivate func exportAuthorities() throws(FleetFailure) {
-        guard FleetAuthorities.areHere(folder) else { throw OperatorGrant.isElsewhere }
-        var recipients: [Recipient] = []
+    fileprivate func exportCAs() throws(OperationError) {
+        guard ClusterCAs.areOnThisMachine(directory) else { throw OperatorGrant.missingCAKeysFailure }
+        var recipients: [AgeRecipient] = []
         for text in values.list("to") {
-            guard let one = Recipient(text) else {
-                throw FleetFailure(
+            guard let one = AgeRecipient(text) else {
+                throw OperationError(
                     code: 2, text: "\"\(text)\" is not a public key; expected age1 followed by 58 characters, as printed by `age-keygen`")
             }
             recipients.append(one)
         }
-        if recipients.isEmpty { recipients = (inventory.backup?.recipients ?? []).compactMap { Recipient($0) } }
+        if recipients.isEmpty { recipients = (inventory.backup?.recipients ?? []).compactMap { AgeRecipient($0) } }
         guard !recipients.isEmpty else {
-            throw FleetFailure(
+            throw OperationError(
                 code: 2, text: "specify a recipient with --to; `age-keygen -o key.txt` generates a key and prints its public key")
         }
         let path = values.text("output-file").isEmpty ? "\(inventory.name)-authorities.tar.age" : values.text("output-file")
-        guard !FileSystem.exists(path) else { throw FleetFailure(code: 3, text: "\(path) already exists and will not be overwritten") }
+        guard !FileSystem.exists(path) else { throw OperationError(code: 3, text: "\(path) already exists and will not be overwritten") }
         do throws(PKIError) {
-            let files = try AuthorityArchive.files(of: folder)
-            try PKIFile.write(AuthorityArchive.sealed(files, to: recipients), to: path, mode: 0o600)
-        } catch { throw FleetFailure(text: "\(error)") }
-        if Output.isForPrograms.isMarked {
+            let files = try CAArchive.files(of: directory)
+            try PKIFile.write(CAArchive.encrypted(files, to: recipients), to: path, mode: 0o600)
+        } catch { throw OperationError(text: "\(error)") }
+        if Output.isJSONMode.isSet {
             Output.json(["file": .string(path), "recipients": .array(recipients.map { .string($0.description) })])
         } else {
             Output.data("\(path)\n")
@@ -89,19 +89,19 @@ extension FleetCommand {
         Output.error("On another machine, with the inventory: covey ca import \(path) --identity KEY\n")
     }
 
-    fileprivate func importAuthorities() throws(FleetFailure) {
+    fileprivate func importCAs() throws(OperationError) {
         guard let path = words.first, words.count == 1 else {
-            throw FleetFailure(code: 2, text: "specify one file written by covey ca export")
+            throw OperationError(code: 2, text: "specify one file written by covey ca export")
         }
         let identities: [AgeIdentity]
         do throws(AgeIdentity.FileProblem) { identities = try AgeIdentity.load(values.text("identity")) } catch {
-            throw FleetFailure(code: 2, text: "\(error)")
+            throw OperationError(code: 2, text: "\(error)")
         }
         do throws(PKIError) {
-            let archive = try AuthorityArchive(sealed: try PKIFile.read(path), identities, source: path)
-            try archive.place(in: folder, of: inventory.name)
-        } catch { throw FleetFailure(code: 3, text: "\(error). Nothing was changed") }
+            let archive = try CAArchive(sealed: try PKIFile.read(path), identities, source: path)
+            try archive.install(in: directory, of: inventory.name)
+        } catch { throw OperationError(code: 3, text: "\(error). Nothing was changed") }
         Output.error(
-            "Imported the CAs of \(inventory.name) into \(folder.pki). The next command will issue certificates for this machine\n")
+            "Imported the CAs of \(inventory.name) into \(directory.pki). The next command will issue certificates for this machine\n")
     }
 }

@@ -28,18 +28,18 @@ struct FetchedBackup: Sendable {
     func remove() { unsafe unlink(path) }
 }
 
-struct BackupFetch {
+struct BackupDownloader {
     let command: FleetCommand
-    private let events: EventLines
-    private var folder: StateFolder { command.folder }
+    private let events: ProgressLog
+    private var directory: StateDirectory { command.directory }
 
     init(_ command: FleetCommand) {
         self.command = command
-        events = EventLines(command.inventory)
+        events = ProgressLog(command.inventory)
     }
 
     /// Whether the arguments ask for a backup in a target instead of a snapshot file.
-    static func isMeant(_ command: FleetCommand) -> Bool {
+    static func isRequested(_ command: FleetCommand) -> Bool {
         // An argument that names an existing file means that file.
         if let word = command.words.first, word != "latest", FileSystem.exists(word) { return false }
         return command.words.first == "latest" || ["target", "identity", "at", "revision"].contains(where: command.values.isSet)
@@ -54,18 +54,18 @@ struct BackupFetch {
         let chain = try source.chain(contents, command.words.first { $0 != "latest" }) {
             try $0.chain(.newest, acceptsUnverified: command.values.bool("accept-unverified"))
         }
-        if case .suspect(let why) = chain.base.state { events.tell("this backup is suspect: \(why)") }
+        if case .suspect(let why) = chain.base.state { events.log("this backup is suspect: \(why)") }
         let files = try archive.operatorFiles(of: chain.base, with: identities)
-        try FileSystem.makeDirectories(folder.root)
+        try FileSystem.makeDirectories(directory.root)
         let name = chain.base.name.short
-        let path = "\(folder.root)/backup-\(name)-\(Hexadecimal.encode(SecureRandom.bytes(4))).db"
+        let path = "\(directory.root)/backup-\(name)-\(Hexadecimal.encode(SecureRandom.bytes(4))).db"
         // The hosts get their identity while the backup is on its way.
-        let enrolment = isForAll ? try beginEnrolment(files) : nil
+        let enrolment = isForAll ? try beginEnrollment(files) : nil
         let began = Clock.monotonic()
         let restored: BackupArchive.Restored
         do throws(ArchiveError) {
             restored = try archive.restore(chain, with: identities, to: path) { (_, _) throws(ArchiveError) in
-                if enrolment?.hasFailed == true { throw .givenUp }
+                if enrolment?.hasFailed == true { throw .cancelled }
             }
         } catch {
             // When that has failed, it says why.
@@ -75,7 +75,7 @@ struct BackupFetch {
         let changes = restored.changes == 0 ? "" : ", plus \(restored.changes) later changes"
         let backup = FetchedBackup(
             path: path, title: "\(name) of \(archive.target.title)\(changes)", moment: restored.moment, token: Self.token(files))
-        events.tell("fetched \(backup.title)  \(EventLines.seconds(Clock.monotonic() - began))")
+        events.log("fetched \(backup.title)  \(ProgressLog.seconds(Clock.monotonic() - began))")
         do { try enrolment?.wait() } catch {
             backup.remove()
             throw error
@@ -90,49 +90,49 @@ struct BackupFetch {
     // MARK: A machine that is no operator's yet
 
     /// An operator who was admitted by another one has no authorities and needs none.
-    var isOperators: Bool {
-        FleetAuthorities.areHere(folder) || FileSystem.exists(FleetAuthorities.operatorFolder(folder) + "/agent.crt")
+    var hasOperatorIdentity: Bool {
+        ClusterCAs.areOnThisMachine(directory) || FileSystem.exists(ClusterCAs.operatorDirectory(directory) + "/agent.crt")
     }
 
-    private func takeAuthorities(_ files: [BundledFile]) throws {
-        guard !isOperators else { return }
-        guard let archive = AuthorityArchive(files) else {
+    private func restoreCAs(_ files: [BundledFile]) throws {
+        guard !hasOperatorIdentity else { return }
+        guard let archive = CAArchive(files) else {
             let why =
-                files.contains { $0.name == BundledFile.sealedAuthorities }
+                files.contains { $0.name == BundledFile.encryptedCAs }
                 ? "the CAs in the backup are encrypted to a different key" : "the backup contains no CAs"
-            return events.tell("\(why): new CAs will be created, and every client will need new certificates")
+            return events.log("\(why): new CAs will be created, and every client will need new certificates")
         }
-        try archive.place(in: folder, of: command.inventory.name)
-        events.tell("restored the CAs of \(command.inventory.name) from the backup to \(folder.pki)")
+        try archive.install(in: directory, of: command.inventory.name)
+        events.log("restored the CAs of \(command.inventory.name) from the backup to \(directory.pki)")
     }
 
     /// Nil when this command enrolls nobody.
-    private func beginEnrolment(_ files: [BundledFile]) throws -> WorkBeside? {
+    private func beginEnrollment(_ files: [BundledFile]) throws -> BackgroundWork? {
         // For a cluster that this machine knows, hosts may be off and are then left out. New hosts must all be there.
-        let isNew = !isOperators || command.values.isSet("to")
-        try takeAuthorities(files)
-        return isNew ? WorkBeside("enrolment") { try enroll() } : nil
+        let isNew = !hasOperatorIdentity || command.values.isSet("to")
+        try restoreCAs(files)
+        return isNew ? BackgroundWork("enrolment") { try enroll() } : nil
     }
 
     private func enroll() throws {
         // An operator who was admitted by another one cannot admit anybody.
-        guard FleetAuthorities.areHere(folder) || !isOperators else { return }
-        let strangers = command.inventory.hosts.filter { !isOurs($0) }
-        guard !strangers.isEmpty else { return }
-        let names = strangers.map(\.name)
+        guard ClusterCAs.areOnThisMachine(directory) || !hasOperatorIdentity else { return }
+        let outsiders = command.inventory.hosts.filter { !isEnrolled($0) }
+        guard !outsiders.isEmpty else { return }
+        let names = outsiders.map(\.name)
         let order = EnrollCommand(
-            file: command.file, folder: folder, hosts: names, through: command.values.text("remote-shell"), release: "")
-        do throws(FleetFailure) { _ = try order.run() } catch {
-            throw FleetFailure(
+            file: command.file, directory: directory, hosts: names, remoteShell: command.values.text("remote-shell"), release: "")
+        do throws(OperationError) { _ = try order.run() } catch {
+            throw OperationError(
                 code: error.code,
                 text: "\(error.text)\nnot all of \(names.joined(separator: ", ")) could be enrolled; remove unreachable hosts from "
                     + "the inventory, or run: covey enroll")
         }
         // The agents have only just been started.
         let end = Clock.monotonic() + Self.agentNanoseconds
-        while let silent = strangers.first(where: { !isOurs($0) }) {
+        while let silent = outsiders.first(where: { !isEnrolled($0) }) {
             guard Clock.monotonic() < end else {
-                throw FleetFailure(text: "the agent on \(silent.name) is unreachable; on that host, run: journalctl -u covey-agent")
+                throw OperationError(text: "the agent on \(silent.name) is unreachable; on that host, run: journalctl -u covey-agent")
             }
             usleep(100_000)
         }
@@ -141,11 +141,11 @@ struct BackupFetch {
     private static let agentNanoseconds: UInt64 = 30_000_000_000
 
     /// The host's agent answers, and our authority issued its certificate.
-    private func isOurs(_ host: Inventory.Host) -> Bool {
-        var probe = HandshakeProbe(trustedCA: folder.pki + "/agent-ca.crt", certificate: "", key: "", speaksHTTP2: true)
-        probe.limit = 1_000_000_000
+    private func isEnrolled(_ host: Inventory.Host) -> Bool {
+        var probe = HandshakeProbe(trustedCA: directory.pki + "/agent-ca.crt", certificate: "", key: "", usesHTTP2: true)
+        probe.timeout = 1_000_000_000
         // If this fails, the enrolment explains why.
-        return FleetAuthorities.areHere(folder)
-            && (try? probe.shake(host.address, HostRecord.defaultPort, name: host.address, confirmed: false)) != nil
+        return ClusterCAs.areOnThisMachine(directory)
+            && (try? probe.handshake(host.address, HostRecord.defaultPort, name: host.address, confirmed: false)) != nil
     }
 }

@@ -4,11 +4,11 @@ import CLI
 import Inventory
 import Operations
 
-extension Verb {
-    static let validate = Verb.local(
+extension Subcommand {
+    static let validate = Subcommand.local(
         Command(
-            "validate", Options.inventory, "validate an inventory and list all errors",
-            options: [Options.localFile])
+            "validate", CommonOptions.inventory, "validate an inventory and list all errors",
+            options: [CommonOptions.localFile])
     ) { file, values in
         let inventory = file.inventory
         if values.asJSON {
@@ -25,18 +25,18 @@ extension Verb {
         return 0
     }
 
-    static let schema = Verb(Command("schema", "", "print the JSON Schema of inventories"), hasAnswer: false) { _ in
+    static let schema = Subcommand(Command("schema", "", "print the JSON Schema of inventories"), supportsJSON: false) { _ in
         Output.data(JSONSchema.text)
         return 0
     }
 
-    static let firstInventory = Verb(
+    static let starterInventory = Subcommand(
         Command(
             "init", "[ADDRESS...]", "print a starter inventory",
             description: "Without addresses, it describes three members on this machine. With -o json, it is printed as JSON.",
             options: [Option("name", .text, default: "main", "The cluster's name.")])
     ) { typed in
-        let first = FirstInventory(name: typed.values.text("name"), addresses: typed.words)
+        let first = StarterInventory(name: typed.values.text("name"), addresses: typed.arguments)
         do throws(InventoryFile.Failure) { _ = try InventoryFile.parse(Array(first.text.utf8), "inventory") } catch {
             Output.problem(error.description)
             return 2

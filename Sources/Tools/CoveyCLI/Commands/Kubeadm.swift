@@ -8,34 +8,36 @@ import JSON
 import Linux
 import Operations
 
-extension Verb {
-    static let kubeadm = Verb.onInventory(
+extension Subcommand {
+    static let kubeadm = Subcommand.onInventory(
         Command(
-            "kubeadm", Options.inventory,
+            "kubeadm", CommonOptions.inventory,
             "print kubeadm's configuration for this cluster, and write the API server's certificate",
-            options: Options.usual + [
+            options: CommonOptions.standard + [
                 Option(
                     "output-dir", .text, default: "kubeadm-etcd",
                     "Directory for ca.crt and apiserver-etcd-client.*"),
                 Option("skip-check", .bool, "Skip kubeadm's preflight checks, for example if this machine cannot reach the members."),
             ])
     ) { command in
-        kubeadm(command.inventory, command.folder, command.values.text("output-dir"), asks: !command.values.bool("skip-check"))
+        kubeadm(command.inventory, command.directory, command.values.text("output-dir"), asks: !command.values.bool("skip-check"))
     }
 
     /// Writes the files that kubeadm expects for an external etcd. They belong in /etc/kubernetes/pki on every control plane node.
-    private static func kubeadm(_ inventory: Inventory, _ folder: StateFolder, _ output: String, asks: Bool) -> Int32 {
+    private static func kubeadm(_ inventory: Inventory, _ directory: StateDirectory, _ output: String, asks: Bool) -> Int32 {
         // New authorities would not fit any existing cluster.
-        guard FleetAuthorities.areHere(folder) || isLocal(inventory, folder) else {
+        guard ClusterCAs.areOnThisMachine(directory) || isLocal(inventory, directory) else {
             Output.problem(
-                "there is no cluster \(inventory.name) in \(folder.root). Run this on the machine that created the cluster, "
+                "there is no cluster \(inventory.name) in \(directory.root). Run this on the machine that created the cluster, "
                     + "with the same --state-dir, or create it first: covey \(inventory.supervisor == .processes ? "up" : "apply")",
                 of: "kubeadm")
             return 1
         }
         do throws(PKIError) {
             let key = try PrivateKey.generate()
-            let (trusted, leaf) = try FleetAuthorities.areHere(folder) ? byFleet(inventory, folder, key) : byLocal(inventory, folder, key)
+            let (trusted, leaf) =
+                try ClusterCAs.areOnThisMachine(directory)
+                ? issueFromClusterCA(inventory, directory, key) : issueFromLocalCA(inventory, directory, key)
             try PKIFile.makeDirectories(output)
             try PKIFile.write(trusted, to: output + "/ca.crt", mode: 0o644)
             try PKIFile.write(key.pem, to: output + "/apiserver-etcd-client.key", mode: 0o600)
@@ -46,7 +48,7 @@ extension Verb {
         }
         let endpoints = inventory.voters.map(\.clientURL)
         let refusals = asks ? KubeadmPreflight(endpoints: endpoints, certificates: output).refusals() : []
-        if Output.isForPrograms.isMarked {
+        if Output.isJSONMode.isSet {
             Output.json([
                 "files": .string(output), "refusals": .array(refusals.map { .string($0) }),
                 "configuration": .object([
@@ -95,9 +97,11 @@ extension Verb {
     /// The authorities to trust, and the API server's certificate.
     private typealias Issued = ([UInt8], Certificate)
 
-    private static func byFleet(_ inventory: Inventory, _ folder: StateFolder, _ key: PrivateKey) throws(PKIError) -> Issued {
-        let authorities = try FleetAuthorities(folder, inventory)
-        guard let clients = authorities.own(.client) else {
+    private static func issueFromClusterCA(_ inventory: Inventory, _ directory: StateDirectory, _ key: PrivateKey) throws(PKIError)
+        -> Issued
+    {
+        let caSet = try ClusterCAs(directory, inventory)
+        guard let clients = caSet.localCA(.client) else {
             let reason =
                 inventory.clientCA.isNone
                 ? "has mode none: all Kubernetes data, including secrets, would be sent without encryption. If that is "
@@ -105,21 +109,22 @@ extension Verb {
                 : "has mode external: obtain apiserver-etcd-client.crt and .key from your external CA"
             throw .library(what: "spec.tls.clientCA", reason: reason)
         }
-        let leaf = try clients.issue(profile(now: authorities.now), for: key)
-        try authorities.note(leaf, .client, "kubeadm")
-        return (authorities.bundle(.client), leaf)
+        let leaf = try clients.issue(profile(now: caSet.now), for: key)
+        try caSet.recordIssued(leaf, .client, "kubeadm")
+        return (caSet.bundle(.client), leaf)
     }
 
     /// Whether the cluster was made by `covey up`.
-    private static func isLocal(_ inventory: Inventory, _ folder: StateFolder) -> Bool {
-        inventory.supervisor == .processes && FileSystem.exists(folder.ledger)
+    private static func isLocal(_ inventory: Inventory, _ directory: StateDirectory) -> Bool {
+        inventory.supervisor == .processes && FileSystem.exists(directory.ledger)
     }
 
     /// A local cluster has no agents, so nobody could revoke what is issued.
-    private static func byLocal(_ inventory: Inventory, _ folder: StateFolder, _ key: PrivateKey) throws(PKIError) -> Issued {
-        let certificates = LocalCertificates(folder, inventory, now: Int64(Clock.wall() / 1_000_000_000))
+    private static func issueFromLocalCA(_ inventory: Inventory, _ directory: StateDirectory, _ key: PrivateKey) throws(PKIError) -> Issued
+    {
+        let certificates = LocalCertificates(directory, inventory, now: Int64(Clock.wall() / 1_000_000_000))
         guard let clients = try certificates.existing(.client) else {
-            throw .library(what: folder.pki, reason: "has no client CA; covey up creates a new one at its next start")
+            throw .library(what: directory.pki, reason: "has no client CA; covey up creates a new one at its next start")
         }
         return (clients.certificate.pem, try clients.issue(profile(now: certificates.now), for: key))
     }

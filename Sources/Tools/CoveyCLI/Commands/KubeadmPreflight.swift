@@ -8,7 +8,7 @@ import Operations
 
 struct KubeadmPreflight: Sendable {
     /// The highest minimum version that kubeadm 1.31 to 1.36 demands.
-    static let leastRelease = ClusterVersion(3, 5, 24)
+    static let minimumVersion = ClusterVersion(3, 5, 24)
 
     let endpoints: [String]
     /// The folder with ca.crt and apiserver-etcd-client.*.
@@ -16,12 +16,12 @@ struct KubeadmPreflight: Sendable {
 
     /// Everything that kubeadm would object to, one line for each endpoint; empty when it would accept the cluster.
     func refusals() -> [String] {
-        let answers = BlockingQueue<[String]>()
-        Task { answers.push(await ask()) }
-        return (answers.takeAll() ?? []).flatMap { $0 }
+        let responses = BlockingQueue<[String]>()
+        Task { responses.push(await checkEndpoints()) }
+        return (responses.takeAll() ?? []).flatMap { $0 }
     }
 
-    private func ask() async -> [String] {
+    private func checkEndpoints() async -> [String] {
         var configuration = ClientConfiguration(endpoints: endpoints)
         configuration.tls = .init(
             trustedCA: certificates + "/ca.crt", certificate: certificates + "/apiserver-etcd-client.crt",
@@ -29,15 +29,15 @@ struct KubeadmPreflight: Sendable {
         do throws(ClientError) {
             let client = try Client(configuration)
             defer { client.close() }
-            return await endpoints.sideBySide { await refusal($0, client) }.compactMap { $0 }
+            return await endpoints.concurrentMap { await refusal($0, client) }.compactMap { $0 }
         } catch { return ["\(error)"] }
     }
 
     private func refusal(_ endpoint: String, _ client: Client) async -> String? {
         do throws(ClientError) {
             let version = try await client.status(of: endpoint, timeout: .seconds(5)).version
-            if let release = ClusterVersion(version), release >= Self.leastRelease { return nil }
-            return "\(endpoint) has version \(version), but kubeadm needs \(Self.leastRelease) or later"
+            if let release = ClusterVersion(version), release >= Self.minimumVersion { return nil }
+            return "\(endpoint) has version \(version), but kubeadm needs \(Self.minimumVersion) or later"
         } catch { return "\(endpoint) is unreachable: \(error)" }
     }
 }

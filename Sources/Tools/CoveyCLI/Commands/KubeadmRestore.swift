@@ -10,8 +10,8 @@ import Operations
 import Primitives
 import Recovery
 
-extension Verb {
-    static let restoreControlPlane = Verb.restoring(
+extension Subcommand {
+    static let restoreControlPlane = Subcommand.restoring(
         Command(
             "restore", "[BACKUP]", "restore the etcd cluster of a Kubernetes control plane",
             description: """
@@ -21,55 +21,57 @@ extension Verb {
                 A stacked control plane, whose members are static pods, has no inventory. There the command changes nothing and
                 prints the commands to run on each node.
                 """,
-            options: Options.restoring + [
+            options: CommonOptions.restoring + [
                 Option(
                     "manifests", .text, default: "/etc/kubernetes/manifests",
                     "Directory with this node's static pod manifests, for a stacked control plane.")
             ]),
-        pointless: Options.restoringPointless + [
-            .beside("manifests", "file", "to", "confirm", "catch-up-timeout", "remote-shell", "dry-run")
+        unusedOptions: CommonOptions.restoreOptionChecks + [
+            .conflicts("manifests", "file", "to", "confirm", "catch-up-timeout", "remote-shell", "dry-run")
         ],
         alone: { typed in
-            let folder = typed.values.text("manifests")
+            let directory = typed.values.text("manifests")
             let hasInventory = typed.values.isSet("file") || typed.values.isSet("to") || FileSystem.exists(typed.values.text("file"))
-            guard typed.values.isSet("manifests") || !hasInventory && FileSystem.exists(folder + "/kube-apiserver.yaml") else { return nil }
-            return StackedControlPlane(folder: folder).printSteps(for: typed.words.first)
+            guard typed.values.isSet("manifests") || !hasInventory && FileSystem.exists(directory + "/kube-apiserver.yaml") else {
+                return nil
+            }
+            return StackedControlPlane(directory: directory).printSteps(for: typed.arguments.first)
         })
 }
 
 private struct StackedControlPlane: Sendable {
-    let folder: String
+    let directory: String
 
-    private struct Sight: Sendable {
-        var members: [StackedRestore.Member] = []
+    private struct ObservedMembers: Sendable {
+        var members: [StaticPodRestoreGuide.Member] = []
         var revision: Int64 = 0
     }
 
     func printSteps(for backup: String?) -> Int32 {
         guard let backup else { return refuse("specify a backup: a snapshot file written by etcdctl snapshot save") }
-        guard let apiServer = pod("kube-apiserver") else { return refuse("there is no \(folder)/kube-apiserver.yaml") }
+        guard let apiServer = pod("kube-apiserver") else { return refuse("there is no \(directory)/kube-apiserver.yaml") }
         guard let etcd = pod("etcd") else {
             let servers = apiServer.flags["etcd-servers"] ?? "etcd servers that its manifest does not list"
             return refuse(
                 "this node's API server stores its data in \(servers). Run this command with that cluster's inventory: -f cluster.yaml")
         }
-        let facts: SnapshotFacts
-        do throws(FleetFailure) { facts = try SnapshotFacts(backup) } catch { return refuse(error.text) }
-        let asked = BlockingQueue<Sight?>()
-        Task { asked.push(await ask(etcd)) }
+        let facts: SnapshotFileInfo
+        do throws(OperationError) { facts = try SnapshotFileInfo(backup) } catch { return refuse(error.text) }
+        let asked = BlockingQueue<ObservedMembers?>()
+        Task { asked.push(await queryMembers(etcd)) }
         let seen = (asked.takeAll() ?? []).compactMap(\.self).first
-        let members = seen?.members ?? StackedRestore.members(of: etcd)
-        guard !members.isEmpty else { return refuse("\(folder)/etcd.yaml names no members (--initial-cluster)") }
-        guard let bump = RevisionJump.bump(restored: facts.revision, seen: seen?.revision ?? 0) else {
+        let members = seen?.members ?? StaticPodRestoreGuide.members(of: etcd)
+        guard !members.isEmpty else { return refuse("\(directory)/etcd.yaml names no members (--initial-cluster)") }
+        guard let bump = RevisionBump.bump(restored: facts.revision, seen: seen?.revision ?? 0) else {
             return refuse("revision \(seen?.revision ?? 0) is too close to the maximum to be bumped")
         }
-        let steps = StackedRestore(
-            members: members, manifests: folder, etcd: etcd, apiServer: apiServer, backup: backup,
+        let steps = StaticPodRestoreGuide(
+            members: members, manifests: directory, etcd: etcd, apiServer: apiServer, backup: backup,
             token: "restored-\(Hexadecimal.encode(SecureRandom.bytes(6)))", bump: bump)
         let source =
             seen == nil
             ? "The local member is unreachable, so these steps are based on its manifest: check that all nodes are listed.\n# " : ""
-        if Output.isForPrograms.isMarked {
+        if Output.isJSONMode.isSet {
             Output.json([
                 "backup": .string(backup), "revision": .number(facts.revision), "records": .number(facts.records),
                 "isByManifest": .bool(seen == nil), "steps": .string(steps.text),
@@ -94,16 +96,16 @@ private struct StackedControlPlane: Sendable {
     private func pod(_ name: String) -> StaticPod? {
         // A user who cannot read the manifest is told that it does not exist: only root can read it, and only root can follow the
         // steps.
-        (try? FileSystem.readWithMode("\(folder)/\(name).yaml")).map { StaticPod(String(decoding: $0.bytes, as: UTF8.self)) }
+        (try? FileSystem.readWithMode("\(directory)/\(name).yaml")).map { StaticPod(String(decoding: $0.bytes, as: UTF8.self)) }
     }
 
     /// Asks the members for their list; nil when none answers. kubeadm's server certificates also work for clients.
-    private func ask(_ etcd: StaticPod) async -> Sight? {
+    private func queryMembers(_ etcd: StaticPod) async -> ObservedMembers? {
         let endpoints = (etcd.flags["advertise-client-urls"] ?? "").split(separator: ",").map(String.init)
         guard !endpoints.isEmpty else { return nil }
         var configuration = ClientConfiguration(endpoints: endpoints)
-        if let authority = etcd.flags["trusted-ca-file"], let certificate = etcd.flags["cert-file"], let key = etcd.flags["key-file"] {
-            configuration.tls = .init(trustedCA: authority, certificate: certificate, key: key)
+        if let ca = etcd.flags["trusted-ca-file"], let certificate = etcd.flags["cert-file"], let key = etcd.flags["key-file"] {
+            configuration.tls = .init(trustedCA: ca, certificate: certificate, key: key)
         }
         do throws(ClientError) {
             let client = try Client(configuration)
@@ -111,9 +113,9 @@ private struct StackedControlPlane: Sendable {
             let members = try await client.members(timeout: .seconds(5)).filter { !$0.isLearner }
             let revision = try await client.status(of: endpoints[0], timeout: .seconds(5)).revision
             let named = members.compactMap { member in
-                member.peerURLs.first.map { StackedRestore.Member(name: member.name, peerURL: $0) }
+                member.peerURLs.first.map { StaticPodRestoreGuide.Member(name: member.name, peerURL: $0) }
             }
-            return Sight(members: named.sorted { $0.name < $1.name }, revision: revision)
+            return ObservedMembers(members: named.sorted { $0.name < $1.name }, revision: revision)
         } catch {
             // The manifest is used instead.
             return nil

@@ -8,35 +8,37 @@ import Operations
 import Planner
 import Protobuf
 
-extension Verb {
-    static let listAuthorities = Verb.onFleet(
-        Command("ls", Options.inventory, "list the cluster's CAs and the hosts that hold intermediate CAs", options: Options.usual)
+extension Subcommand {
+    static let listCAs = Subcommand.onFleet(
+        Command(
+            "ls", CommonOptions.inventory, "list the cluster's CAs and the hosts that hold intermediate CAs",
+            options: CommonOptions.standard)
     ) { command, fleet in
         let seen = await fleet.agents.observe(fleet.inventory.hosts.map(\.name), fleet.cluster)
-        let authorities = command.authorityRows(fleet, seen)
-        if command.values.asJSON { Output.json(["authorities": authorities.json]) } else { Output.data(authorities.text) }
+        let caSet = command.caRows(fleet, seen)
+        if command.values.asJSON { Output.json(["authorities": caSet.json]) } else { Output.data(caSet.text) }
         return 0
     }
 
-    static let distributeAuthorities = Verb.onFleet(
+    static let distributeCAs = Subcommand.onFleet(
         Command(
-            "distribute", Options.inventory,
+            "distribute", CommonOptions.inventory,
             "install intermediate CAs on the hosts that the inventory names, and remove them from other hosts",
             description: """
                 Each host generates its own key, and the root CA signs it. The root CA keys never leave this machine.
                 Every `covey apply` that changes something also does this.
-                """, options: Options.usual)
-    ) { _, fleet throws(FleetFailure) in
-        guard fleet.identity.authorities != nil else { throw OperatorGrant.isElsewhere }
-        let distribution = AuthorityDistribution()
-        try await fleet.carryOut(distribution)
+                """, options: CommonOptions.standard)
+    ) { _, fleet throws(OperationError) in
+        guard fleet.identity.caSet != nil else { throw OperatorGrant.missingCAKeysFailure }
+        let distribution = CADistribution()
+        try await fleet.run(distribution)
         return distribution.isComplete ? 0 : 1
     }
 }
 
 extension FleetCommand {
-    func authorityRows(_ fleet: Fleet, _ seen: [String: AgentPB.ObserveResponse]) -> Listing {
-        var list = Listing(["CERTIFICATE AUTHORITY", "EXPIRES", "RESIDUAL TIME", "KEY"])
+    func caRows(_ fleet: Fleet, _ seen: [String: AgentPB.ObserveResponse]) -> TableOutput {
+        var list = TableOutput(["CERTIFICATE AUTHORITY", "EXPIRES", "RESIDUAL TIME", "KEY"])
         func add(_ certificate: Certificate, _ place: String) {
             let end = certificate.notAfter
             list.add(
@@ -48,13 +50,13 @@ extension FleetCommand {
                 ["  intermediate \(role) CA on \(host)", end.map(UTCTime.text) ?? "-", end.map(CertificateTime.left) ?? "-", place],
                 ["holder": .string(host), "role": .string(role), "notAfter": end.map { .number($0) } ?? .null, "key": .string(place)])
         }
-        for role in HeldAuthority.allCases {
-            let files = AuthorityRole(rawValue: role.rawValue)?.settings(inventory).files
-            if let own = fleet.identity.authorities?.own(role) {
+        for role in IntermediateCAKind.allCases {
+            let files = CARole(rawValue: role.rawValue)?.settings(inventory).files
+            if let own = fleet.identity.caSet?.localCA(role) {
                 add(own.certificate, files.map { "external, \($0.key)" } ?? "on this machine")
             } else {
                 // The command reported unreadable files when it began.
-                for trusted in (try? Certificate.chain(pem: fleet.identity.authorities?.bundle(role) ?? [])) ?? [] {
+                for trusted in (try? Certificate.chain(pem: fleet.identity.caSet?.bundle(role) ?? [])) ?? [] {
                     add(trusted, "not on this machine")
                 }
             }
@@ -65,7 +67,7 @@ extension FleetCommand {
                     add(
                         host.name, role.rawValue, held.notAfter,
                         isHolder
-                            ? fleet.holders.isGood(held, role) ? "on \(host.name)" : "on \(host.name), signed by another CA"
+                            ? fleet.intermediateCAs.isCurrent(held, role) ? "on \(host.name)" : "on \(host.name), signed by another CA"
                             : "on \(host.name), which should not have it")
                 } else if isHolder {
                     let why = seen[host.name] == nil ? "agent unreachable" : "run: covey ca distribute"

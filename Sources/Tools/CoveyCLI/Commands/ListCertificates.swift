@@ -11,9 +11,9 @@ import Planner
 import Primitives
 import Protobuf
 
-extension Verb {
-    static let listCertificates = Verb.onFleet(
-        Command("ls", Options.inventory, "list certificates and their expiry dates", options: Options.usual)
+extension Subcommand {
+    static let listCertificates = Subcommand.onFleet(
+        Command("ls", CommonOptions.inventory, "list certificates and their expiry dates", options: CommonOptions.standard)
     ) { command, fleet in await command.certificates(fleet) }
 }
 
@@ -21,7 +21,7 @@ enum CertificateTime {
     static var now: Int64 { Int64(Clock.wall() / 1_000_000_000) }
 
     static func left(_ end: Int64) -> String {
-        end > now ? CertificateNews.span(end - now) : "EXPIRED"
+        end > now ? CertificateExpiryWarning.span(end - now) : "EXPIRED"
     }
 
     /// The common name alone: `main peer CA` for `O=main,CN=main peer CA`.
@@ -34,8 +34,8 @@ enum CertificateTime {
 extension FleetCommand {
     fileprivate func certificates(_ fleet: Fleet) async -> Int32 {
         let seen = await fleet.agents.observe(inventory.hosts.map(\.name), inventory.name)
-        let ended = await fleet.agents.endedIdentities(inventory.hosts.map(\.name).filter { seen[$0] == nil })
-        let members = Fleet.View(agents: seen, members: [:]).ledger?.members.map(\.name) ?? []
+        let ended = await fleet.agents.expiredAgentCertificates(inventory.hosts.map(\.name).filter { seen[$0] == nil })
+        let members = Fleet.Observation(agents: seen, members: [:]).ledger?.members.map(\.name) ?? []
         var rows = [["HOST", "CERTIFICATE", "EXPIRES", "RESIDUAL TIME", "CERTIFICATE AUTHORITY", "SERIAL", "RENEWAL"]]
         var problems: [String] = []
         for host in inventory.hosts {
@@ -45,18 +45,20 @@ extension FleetCommand {
                     host.name, end == nil ? "(agent unreachable)" : AgentIdentity.name, end.map(UTCTime.text) ?? "-",
                     end.map(CertificateTime.left) ?? "-", "-", "-", "-",
                 ])
-                if let end { problems.append("\(host.name): \(AgentIdentity.ended(host.name, end))") }
+                if let end { problems.append("\(host.name): \(AgentIdentity.expiredMessage(host.name, end))") }
                 continue
             }
             for leaf in agent.certificates {
                 rows.append([
                     host.name, leaf.name, UTCTime.text(leaf.notAfter), CertificateTime.left(leaf.notAfter),
                     CertificateTime.commonName(leaf.issuer), String(leaf.serial.prefix(16)),
-                    given(leaf).map { "external, in \($0)" } ?? (agent.renewal.isEmpty ? "-" : agent.renewal),
+                    externalDirectory(leaf).map { "external, in \($0)" } ?? (agent.renewal.isEmpty ? "-" : agent.renewal),
                 ])
                 // A host that is no longer a member should have no valid certificates.
                 guard !leaf.problem.isEmpty, members.contains(host.name) else { continue }
-                let remedy = given(leaf).map { CertificateNews.remedy(leaf.name, $0, host.name) } ?? "repair: covey certs repair"
+                let remedy =
+                    externalDirectory(leaf).map { CertificateExpiryWarning.remedy(leaf.name, $0, host.name) }
+                    ?? "repair: covey certs repair"
                 problems.append("\(host.name): \(leaf.name) \(leaf.problem); \(remedy)")
             }
             if agent.certificates.contains(where: \.isExternal), agent.isRenewalFailing {
@@ -69,7 +71,7 @@ extension FleetCommand {
                     String(own.serial.prefix(16)), agent.agentRenewal,
                 ])
                 if !own.problem.isEmpty {
-                    problems.append("\(host.name): agent certificate \(own.problem); \(AgentIdentity.wayBack(host.name))")
+                    problems.append("\(host.name): agent certificate \(own.problem); \(AgentIdentity.reenrollAdvice(host.name))")
                 }
             }
         }
@@ -78,21 +80,21 @@ extension FleetCommand {
                 "operator", own.name, UTCTime.text(own.leaf.notAfter), CertificateTime.left(own.leaf.notAfter),
                 CertificateTime.commonName(own.leaf.issuer),
                 String(Hexadecimal.encode(own.leaf.serial).prefix(16)),
-                fleet.identity.authorities == nil ? OperatorGrant.wayBack : "automatically, after two thirds of its lifetime",
+                fleet.identity.caSet == nil ? OperatorGrant.renewalAdvice : "automatically, after two thirds of its lifetime",
             ])
         }
-        let authorities = authorityRows(fleet, seen)
+        let caSet = caRows(fleet, seen)
         if values.asJSON {
             Output.json([
-                "certificates": .array(certificateFacts(seen)), "authorities": authorities.json,
+                "certificates": .array(certificateFacts(seen)), "authorities": caSet.json,
                 "revoked": revokedFacts(fleet, seen),
                 "problems": .array(problems.map { .string($0) }),
             ])
             return 0
         }
-        Output.data(Columns.text(rows) + "\n" + authorities.text + revokedRows(fleet, seen))
+        Output.data(TextTable.text(rows) + "\n" + caSet.text + revokedRows(fleet, seen))
         for problem in problems { Output.data("\(problem)\n") }
-        if let open = inventory.openTraffic { Output.data("No certificates are listed for traffic without TLS: \(open)\n") }
+        if let open = inventory.unencryptedTrafficWarning { Output.data("No certificates are listed for traffic without TLS: \(open)\n") }
         return 0
     }
 
@@ -111,8 +113,8 @@ extension FleetCommand {
     }
 
     /// The folder into which others put the certificate; nil when it is issued here.
-    func given(_ leaf: AgentPB.CertificateState) -> String? {
-        leaf.isExternal ? LeafKind(rawValue: leaf.name).flatMap { GivenLeaf.folder($0, inventory) } : nil
+    func externalDirectory(_ leaf: AgentPB.CertificateState) -> String? {
+        leaf.isExternal ? CertificateKind(rawValue: leaf.name).flatMap { ExternalCertificate.directory($0, inventory) } : nil
     }
 
     func operatorCertificates(_ fleet: Fleet) -> [(name: String, leaf: Certificate)] {

@@ -4,12 +4,12 @@ import AgentAPI
 import CLI
 import Operations
 
-extension Verb {
-    static let listMembers = Verb.onFleet(Command("ls", Options.inventory, "list members", options: Options.usual)) {
-        command, fleet throws(FleetFailure) in
-        let view = await fleet.look()
+extension Subcommand {
+    static let listMembers = Subcommand.onFleet(Command("ls", CommonOptions.inventory, "list members", options: CommonOptions.standard)) {
+        command, fleet throws(OperationError) in
+        let view = await fleet.observe()
         let ledger = try view.activeLedger()
-        var list = Listing(["HOST", "ID", "PEER", "STATE", "ROLE"])
+        var list = TableOutput(["HOST", "ID", "PEER", "STATE", "ROLE"])
         for member in ledger.members {
             let seen = view.members[member.name]
             let role = seen?.facts.map { $0.isLeader ? "leader" : $0.isLearner ? "learner" : "voter" } ?? "-"

@@ -7,15 +7,15 @@ import Operations
 import Planner
 import Protobuf
 
-extension Verb {
-    static let listOperations = Verb.onFleet(
-        Command("ls", Options.inventory, "show the last operation recorded on each host", options: Options.usual)
-    ) { command, fleet throws(FleetFailure) in
+extension Subcommand {
+    static let listOperations = Subcommand.onFleet(
+        Command("ls", CommonOptions.inventory, "show the last operation recorded on each host", options: CommonOptions.standard)
+    ) { command, fleet throws(OperationError) in
         let seen = await fleet.agents.observe(fleet.inventory.hosts.map(\.name), fleet.cluster)
         guard !seen.isEmpty else {
-            throw FleetFailure(text: "no agent is reachable, so operations cannot be listed; check this machine's network")
+            throw OperationError(text: "no agent is reachable, so operations cannot be listed; check this machine's network")
         }
-        var list = Listing(["OPERATION", "KIND", "STATE", "EPOCH", "OWNER", "HOSTS"])
+        var list = TableOutput(["OPERATION", "KIND", "STATE", "EPOCH", "OWNER", "HOSTS"])
         let all = seen.compactMap { host, seen in seen.operation.map { (host, $0) } }
         for id in Set(all.map(\.1.id)).sorted() {
             let same = all.filter { $0.1.id == id }
@@ -38,53 +38,53 @@ extension Verb {
         return 0
     }
 
-    static let showOperation = Verb.onFleet(
-        Command("show", "[ID]", "show the steps of an operation, host by host", options: Options.usual)
+    static let showOperation = Subcommand.onFleet(
+        Command("show", "[ID]", "show the steps of an operation, host by host", options: CommonOptions.standard)
     ) {
-        command, fleet throws(FleetFailure) in
+        command, fleet throws(OperationError) in
         let operation = try await fleet.lastOperation(command.words.first)
-        let answers = await fleet.inventory.hosts.sideBySide { host -> (String, AgentPB.ReadJournalResponse?) in
+        let responses = await fleet.inventory.hosts.concurrentMap { host -> (String, AgentPB.ReadJournalResponse?) in
             let request = AgentPB.ReadJournalRequest(cluster: fleet.cluster, limit: 200)
             // Hosts that do not answer are left out.
             return (host.name, try? await fleet.agents.call(host.name, RPC.Agent.readJournal, request, seconds: 4))
         }
-        command.show(operation, answers, fleet)
+        command.show(operation, responses, fleet)
         return 0
     }
 }
 
 extension Fleet {
     /// `id`: nil for the newest operation that any agent knows.
-    func lastOperation(_ id: String?) async throws(FleetFailure) -> AgentPB.Operation {
+    func lastOperation(_ id: String?) async throws(OperationError) -> AgentPB.Operation {
         let seen = await agents.observe(inventory.hosts.map(\.name), cluster)
         let all = seen.values.compactMap(\.operation).filter { id == nil || $0.id == id }
         guard let newest = all.max(by: { $0.epoch < $1.epoch }) else {
-            throw FleetFailure(code: 3, text: "no agent has a record of operation \(id ?? "")")
+            throw OperationError(code: 3, text: "no agent has a record of operation \(id ?? "")")
         }
         return newest
     }
 }
 
 extension FleetCommand {
-    fileprivate func show(_ operation: AgentPB.Operation, _ answers: [(String, AgentPB.ReadJournalResponse?)], _ fleet: Fleet) {
+    fileprivate func show(_ operation: AgentPB.Operation, _ responses: [(String, AgentPB.ReadJournalResponse?)], _ fleet: Fleet) {
         if !values.asJSON {
             Output.data(
                 "\(operation.id)  \(operation.kind) \(operation.arguments.joined(separator: " "))  \(operation.state)  "
                     + "epoch \(operation.epoch)  \(operation.owner)\n")
-            if let news = operation.parsedNews {
-                let waits = news.gates.filter { $0.state == .waits }.map(\.seen) + (news.waiting.isEmpty ? [] : [news.waiting])
+            if let news = operation.parsedStatus {
+                let waits = news.checks.filter { $0.state == .waits }.map(\.details) + (news.waiting.isEmpty ? [] : [news.waiting])
                 if !news.step.isEmpty { Output.data("step \(news.step)\n") }
                 for why in waits { Output.data("waiting: \(why)\n") }
             }
         }
         var steps: [JSONValue] = []
-        for (host, answer) in answers {
-            guard let answer else {
+        for (host, response) in responses {
+            guard let response else {
                 Output.data("\(host): unreachable\n")
                 continue
             }
-            if !answer.damage.isEmpty { Output.data("\(host): DAMAGED: \(answer.damage)\n") }
-            for record in answer.records {
+            if !response.damage.isEmpty { Output.data("\(host): DAMAGED: \(response.damage)\n") }
+            for record in response.records {
                 guard let json = try? JSONValue(parsing: record), json["op"]?.string == operation.id else { continue }
                 let texts = ["step", "phase", "evidence"].map { json[$0]?.string ?? "" }
                 let time = json["time"]?.int64 ?? 0

@@ -1,4 +1,4 @@
-// `covey migrate`: changes a cluster from etcd to Covey, or back. `Migration` does the work.
+// `covey migrate`: changes a cluster from etcd to Covey, or back. `EngineMigration` does the work.
 
 import AgentAPI
 import CLI
@@ -6,10 +6,10 @@ import Inventory
 import Operations
 import Planner
 
-extension Verb {
-    static let migrate = Verb.onFleet(
+extension Subcommand {
+    static let migrate = Subcommand.onFleet(
         Command(
-            "migrate", Options.inventory, "migrate a cluster's members from etcd to Covey, or back",
+            "migrate", CommonOptions.inventory, "migrate a cluster's members from etcd to Covey, or back",
             description: """
                 Migrates the members one by one, the leader last. Each is stopped, has its data converted in place, and is restarted
                 as the same member, with the same addresses and certificates. Its data must match the other members' before the next
@@ -18,23 +18,23 @@ extension Verb {
                 Exit codes: 0 done, 1 failed and rolled back, 3 refused and nothing changed, 4 stopped midway, 5 locked by another
                 operation.
                 """,
-            options: Options.usual + Options.overrides + [
+            options: CommonOptions.standard + CommonOptions.overrides + [
                 Option("to", .text, "Engine to migrate to: covey or etcd.", choices: ["covey", "etcd"]),
                 Option("dry-run", .bool, "Show what would be done on each host, and change nothing."),
-                Options.soak,
+                CommonOptions.soak,
             ])
-    ) { command, fleet throws(FleetFailure) in
+    ) { command, fleet throws(OperationError) in
         let engine = command.values.text("to")
         guard engine == "covey" || engine == "etcd" else {
-            throw FleetFailure(code: 2, text: "specify the engine to migrate to: --to covey, or --to etcd")
+            throw OperationError(code: 2, text: "specify the engine to migrate to: --to covey, or --to etcd")
         }
         let (file, text) = try command.file.with(engine: engine, fleet.text)
         let wanted = try Fleet(fleet, file, text)
         let plan = try await MigrationPlan(wanted, from: fleet)
         Output.data(plan.text)
         guard !plan.isDone, !command.values.bool("dry-run") else { return 0 }
-        try await wanted.carryOut(Migration(to: engine, try command.overrides()))
-        wanted.events.tell("to revert: covey migrate --to \(engine == "covey" ? "etcd" : "covey")")
+        try await wanted.run(EngineMigration(to: engine, try command.overrides()))
+        wanted.events.log("to revert: covey migrate --to \(engine == "covey" ? "etcd" : "covey")")
         return 0
     }
 }
@@ -44,21 +44,21 @@ private struct MigrationPlan {
     private(set) var text = ""
     private(set) var isDone = false
 
-    init(_ fleet: Fleet, from before: Fleet) async throws(FleetFailure) {
-        let view = await fleet.look()
+    init(_ fleet: Fleet, from before: Fleet) async throws(OperationError) {
+        let view = await fleet.observe()
         let ledger = try view.activeLedger()
         let engine = fleet.inventory.engine.name
-        let behind = EngineChange.behind(ledger, view, fleet.inventory)
+        let behind = EngineMigrator.pendingMembers(ledger, view, fleet.inventory)
         if behind.isEmpty {
             isDone = true
             text = "Nothing to do: every member runs \(engine).\n"
             return
         }
         try before.inventory.refuseToStop(ledger.members.map(\.name))
-        try Self.hasNoOtherChange(fleet, ledger, view)
+        try Self.requireNoOtherChange(fleet, ledger, view)
         let fit = try await Self.fit(fleet, ledger)
-        if let obstacle = fit.obstacle { throw FleetFailure(code: 3, text: "ENGINE: \(obstacle)\nNothing was changed.") }
-        var list = Listing(["HOST", "NOW", "THEN", "WHAT IS DONE"])
+        if let obstacle = fit.obstacle { throw OperationError(code: 3, text: "ENGINE: \(obstacle)\nNothing was changed.") }
+        var list = TableOutput(["HOST", "NOW", "THEN", "WHAT IS DONE"])
         let hosts = fleet.inventory.hosts.filter(ledger.has)
         let leader = hosts.first { view.members[$0.name]?.facts?.isLeader == true }?.name
         for host in hosts.filter({ $0.name != leader }) + hosts.filter({ $0.name == leader }) {
@@ -78,23 +78,23 @@ private struct MigrationPlan {
     }
 
     /// Refuses when the inventory changes more than the engine, so that `covey apply` can show those changes first.
-    private static func hasNoOtherChange(_ fleet: Fleet, _ ledger: Ledger, _ view: Fleet.View) throws(FleetFailure) {
+    private static func requireNoOtherChange(_ fleet: Fleet, _ ledger: Ledger, _ view: Fleet.Observation) throws(OperationError) {
         let other = fleet.inventory.engine.name == "covey" ? "etcd" : "covey"
         let known = [fleet.inventory.digest.hex, try fleet.file.with(engine: other, fleet.text).0.inventory.digest.hex]
         let strange = ledger.members.map(\.name).filter { name in
             view.agents[name].map { !known.contains($0.inventoryDigest) } == true
         }
         guard let first = strange.first else { return }
-        throw FleetFailure(
+        throw OperationError(
             code: 3,
             text: "\(fleet.file.path) changes more than the engine: it differs from the inventory on \(first).\nFirst apply the "
                 + "other changes with the current engine: covey apply. Nothing was changed.")
     }
 
-    private static func fit(_ fleet: Fleet, _ ledger: Ledger) async throws(FleetFailure) -> EngineFit {
+    private static func fit(_ fleet: Fleet, _ ledger: Ledger) async throws(OperationError) -> EngineMigrationCheck {
         let cluster = await fleet.engines.clusterVersion()
-        guard fleet.inventory.engine.program != nil else { return .toCovey(cluster) }
-        guard let path = fleet.inventory.installedProgram else { return EngineFit() }
+        guard fleet.inventory.engine.binary != nil else { return .toCovey(cluster) }
+        guard let path = fleet.inventory.installedBinary else { return EngineMigrationCheck() }
         var programs: [String: String] = [:]
         for member in ledger.members { programs[member.name] = try await fleet.describe(member.name).facts.engineVersion }
         return .toEtcd(cluster, programs, path: path)

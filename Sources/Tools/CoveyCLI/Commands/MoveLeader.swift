@@ -4,22 +4,22 @@ import AgentAPI
 import CLI
 import Operations
 
-extension Verb {
-    static let moveLeader = Verb.onFleet(
+extension Subcommand {
+    static let moveLeader = Subcommand.onFleet(
         Command(
-            "move-leader", Options.inventory, "transfer leadership to another voter",
-            options: Options.usual + Options.overrides + [
+            "move-leader", CommonOptions.inventory, "transfer leadership to another voter",
+            options: CommonOptions.standard + CommonOptions.overrides + [
                 Option("to", .text, "The new leader. Default: the most up-to-date healthy voter.")
             ])
-    ) { command, fleet throws(FleetFailure) in
+    ) { command, fleet throws(OperationError) in
         let overrides = try command.overrides()
-        let view = await fleet.look()
+        let view = await fleet.observe()
         let to = command.values.text("to")
         guard let target = try fleet.leadership.successor(to, try view.activeLedger(), view) else {
-            fleet.events.tell("\(to) is already the leader")
+            fleet.events.log("\(to) is already the leader")
             return 0
         }
-        try await fleet.carryOut(LeaderMove(to: target, overrides))
+        try await fleet.run(LeaderTransfer(to: target, overrides))
         return 0
     }
 }

@@ -12,76 +12,77 @@ import Operations
 import Planner
 import Primitives
 
-extension Verb {
-    static let requestOperator = asking(
+extension Subcommand {
+    static let requestOperator = withOneArgument(
         Command(
-            "request", "NAME", "on the new operator's machine: generate keys and print a signing request", options: Options.usual),
+            "request", "NAME", "on the new operator's machine: generate keys and print a signing request", options: CommonOptions.standard),
         "specify your name: covey operator request NAME"
     ) { command, name in try command.request(name) }
 
-    static let addOperator = asking(
+    static let addOperator = withOneArgument(
         Command(
             "add", "FILE", "on the machine with the CAs: sign a new operator's request and print their certificates",
-            options: Options.usual + [Option("lifetime", .duration, default: "8760h0m0s", "How long the certificate is valid.")]),
+            options: CommonOptions.standard + [Option("lifetime", .duration, default: "8760h0m0s", "How long the certificate is valid.")]),
         "specify one file"
     ) { command, path in try command.add(path, command.values.duration("lifetime") / GoDuration.second) }
 
-    static let acceptOperator = asking(
+    static let acceptOperator = withOneArgument(
         Command(
             "accept", "FILE", "on the new operator's machine: install the certificates that `covey operator add` printed",
-            options: Options.usual),
+            options: CommonOptions.standard),
         "specify one file"
     ) { command, path in try command.accept(path) }
 
-    private static func asking(
-        _ definition: Command, _ question: String, _ act: @escaping @Sendable (FleetCommand, String) throws -> Void
-    ) -> Verb {
+    private static func withOneArgument(
+        _ definition: Command, _ request: String, _ act: @escaping @Sendable (FleetCommand, String) throws -> Void
+    ) -> Subcommand {
         onInventory(definition) { command in
             do {
-                guard let word = command.words.first, command.words.count == 1 else { throw Misused(description: question) }
+                guard let word = command.words.first, command.words.count == 1 else { throw OperatorUsageError(description: request) }
                 try act(command, word)
                 return 0
             } catch {
                 Output.problem("\(error)", of: command.name)
-                return error is Misused ? 2 : 3
+                return error is OperatorUsageError ? 2 : 3
             }
         }
     }
 }
 
-private struct Misused: Error, CustomStringConvertible { var description: String }
+private struct OperatorUsageError: Error, CustomStringConvertible { var description: String }
 
 extension FleetCommand {
     fileprivate func request(_ name: String) throws {
         guard isPlainName(name), name != OperatorGrant.root else {
-            throw Misused(description: "\"\(name)\" is not a valid name: use letters, digits and dashes, and not root")
+            throw OperatorUsageError(description: "\"\(name)\" is not a valid name: use letters, digits and dashes, and not root")
         }
-        guard !FleetAuthorities.areHere(folder) else {
-            throw Misused(description: "this machine has the CAs of \(inventory.name) (\(folder.pki)), so it already has access")
+        guard !ClusterCAs.areOnThisMachine(directory) else {
+            throw OperatorUsageError(
+                description: "this machine has the CAs of \(inventory.name) (\(directory.pki)), so it already has access")
         }
-        let request = try OperatorGrant.request(name, inventory.name, folder)
+        let request = try OperatorGrant.request(name, inventory.name, directory)
         Output.document(request.json)
         Output.error(
             "Send this to the person who has the CAs of \(inventory.name). They run: covey operator add FILE > \(name).grant\n")
         Output.error(
-            "Give them the fingerprint \(Self.mark(request)) over a separate channel, then run here: covey operator accept "
+            "Give them the fingerprint \(Self.fingerprint(request)) over a separate channel, then run here: covey operator accept "
                 + "\(name).grant\n")
     }
 
     fileprivate func add(_ path: String, _ seconds: Int64) throws {
-        guard let request = OperatorRequest(try read(path)), request.cluster == inventory.name else {
-            throw Misused(description: "\(path) is not an operator request for cluster \(inventory.name)")
+        guard let request = OperatorCSR(try read(path)), request.cluster == inventory.name else {
+            throw OperatorUsageError(description: "\(path) is not an operator request for cluster \(inventory.name)")
         }
         guard request.name != OperatorGrant.root, seconds > 0 else {
-            throw Misused(description: "the operator's name must not be root, and the lifetime must be positive")
+            throw OperatorUsageError(description: "the operator's name must not be root, and the lifetime must be positive")
         }
-        let authorities = try FleetAuthorities(folder, inventory)
-        let grant = try OperatorGrant(request, by: authorities, seconds: seconds)
+        let caSet = try ClusterCAs(directory, inventory)
+        let grant = try OperatorGrant(request, by: caSet, seconds: seconds)
         Output.document(grant.json)
         Output.error(
             """
-            \(request.name) (\(Self.mark(request))) has full access to \(inventory.name) until \
-            \(UTCTime.text(authorities.now + seconds)), except for enrolling hosts and adding operators.
+            \(request.name) (\(Self.fingerprint(request))) has full access to \(inventory.name) until \
+            \(UTCTime.text(caSet.now + seconds)), except for enrolling hosts and adding operators.
             Send this output back to them. To revoke access: covey operator revoke \(request.name)
 
             """)
@@ -89,18 +90,18 @@ extension FleetCommand {
 
     fileprivate func accept(_ path: String) throws {
         guard let grant = OperatorGrant(try read(path)), grant.cluster == inventory.name else {
-            throw Misused(description: "\(path) is not an operator grant for cluster \(inventory.name)")
+            throw OperatorUsageError(description: "\(path) is not an operator grant for cluster \(inventory.name)")
         }
-        try grant.accept(folder)
+        try grant.accept(directory)
         Output.error("You are now \(OperatorGrant.commonName(grant.name)) of \(inventory.name). To begin: covey status\n")
     }
 
     /// A short text that two people can compare.
-    private static func mark(_ request: OperatorRequest) -> String {
+    private static func fingerprint(_ request: OperatorCSR) -> String {
         String(Hexadecimal.encode(SHA256Digest.hash(Array((request.agent + request.client).utf8))).prefix(16))
     }
 
     private func read(_ path: String) throws -> JSONValue {
-        try JSONValue(parsing: path == "-" ? StandardInput.read() : FileSystem.read(path))
+        try JSONValue(parsing: path == "-" ? TerminalInput.read() : FileSystem.read(path))
     }
 }

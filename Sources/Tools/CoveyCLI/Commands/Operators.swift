@@ -9,27 +9,27 @@ import Operations
 import Planner
 import Protobuf
 
-extension Verb {
-    static let listOperators = Verb.onFleet(
-        Command("ls", "", "list operators and the expiry dates of their certificates", options: Options.usual)
+extension Subcommand {
+    static let listOperators = Subcommand.onFleet(
+        Command("ls", "", "list operators and the expiry dates of their certificates", options: CommonOptions.standard)
     ) {
-        command, fleet throws(FleetFailure) in try await command.listOperators(fleet)
+        command, fleet throws(OperationError) in try await command.listOperators(fleet)
     }
 
-    static let revokeOperator = Verb.onFleet(
-        Command("revoke", "NAME", "revoke an operator's access to agents and members", options: Options.usual)
-    ) { command, fleet throws(FleetFailure) in try await command.revokeOperator(fleet) }
+    static let revokeOperator = Subcommand.onFleet(
+        Command("revoke", "NAME", "revoke an operator's access to agents and members", options: CommonOptions.standard)
+    ) { command, fleet throws(OperationError) in try await command.revokeOperator(fleet) }
 }
 
 extension FleetCommand {
-    fileprivate func listOperators(_ fleet: Fleet) async throws(FleetFailure) -> Int32 {
-        guard let authorities = fleet.identity.authorities else { throw OperatorGrant.isElsewhere }
+    fileprivate func listOperators(_ fleet: Fleet) async throws(OperationError) -> Int32 {
+        guard let caSet = fleet.identity.caSet else { throw OperatorGrant.missingCAKeysFailure }
         let seen = await fleet.agents.observe(inventory.hosts.map(\.name), inventory.name)
         let revoked = Dictionary(fleet.revocations.known(seen).map { ($0.serial, $0.revoked) }, uniquingKeysWith: { first, _ in first })
-        let all = authorities.book.all(now: authorities.now).filter {
-            $0.owner.hasPrefix(OperatorGrant.ownerPrefix) && $0.authority == HeldAuthority.agent.rawValue
+        let all = caSet.issuedIndex.all(now: caSet.now).filter {
+            $0.owner.hasPrefix(OperatorGrant.ownerPrefix) && $0.authority == IntermediateCAKind.agent.rawValue
         }
-        var list = Listing(["OPERATOR", "UNTIL", "SERIAL", "STATE"])
+        var list = TableOutput(["OPERATOR", "UNTIL", "SERIAL", "STATE"])
         for one in all {
             let name = String(one.owner.dropFirst(OperatorGrant.ownerPrefix.utf8.count))
             let ended = revoked[one.serial]
@@ -47,31 +47,31 @@ extension FleetCommand {
         return 0
     }
 
-    fileprivate func revokeOperator(_ fleet: Fleet) async throws(FleetFailure) -> Int32 {
+    fileprivate func revokeOperator(_ fleet: Fleet) async throws(OperationError) -> Int32 {
         guard let name = words.first, words.count == 1 else {
-            throw FleetFailure(code: 2, text: "specify an operator; see: covey operator ls")
+            throw OperationError(code: 2, text: "specify an operator; see: covey operator ls")
         }
-        guard let authorities = fleet.identity.authorities else { throw OperatorGrant.isElsewhere }
+        guard let caSet = fleet.identity.caSet else { throw OperatorGrant.missingCAKeysFailure }
         guard name != OperatorGrant.root else {
-            throw FleetFailure(code: 2, text: "root is the operator that has the CAs on this machine, and cannot be revoked")
+            throw OperationError(code: 2, text: "root is the operator that has the CAs on this machine, and cannot be revoked")
         }
-        let theirs = authorities.book.all(now: authorities.now).filter { $0.owner == OperatorGrant.owner(name) }
-        guard !theirs.isEmpty else { throw FleetFailure(code: 2, text: "there is no operator called \(name): covey operator ls") }
+        let theirs = caSet.issuedIndex.all(now: caSet.now).filter { $0.owner == OperatorGrant.owner(name) }
+        guard !theirs.isEmpty else { throw OperationError(code: 2, text: "there is no operator called \(name): covey operator ls") }
         // Recorded before any host is asked, because the book also reaches hosts that are away now.
-        do throws(PKIError) { try authorities.revoked.add(theirs.map { $0.revoked(at: authorities.now) }, now: authorities.now) } catch {
-            throw FleetFailure(text: "\(error)")
+        do throws(PKIError) { try caSet.revoked.add(theirs.map { $0.revoked(at: caSet.now) }, now: caSet.now) } catch {
+            throw OperationError(text: "\(error)")
         }
         var missing: [String: String] = [:]
-        try await fleet.hold("operator", ["revoke", name]) { held async throws(FleetFailure) in
-            missing = await fleet.revocations.spread(held)
+        try await fleet.withLock("operator", ["revoke", name]) { held async throws(OperationError) in
+            missing = await fleet.revocations.distribute(held)
         }
         for host in inventory.hosts.map(\.name) where missing[host] != nil {
-            fleet.events.tell(
+            fleet.events.log(
                 host,
                 "still accepts \(name): \(missing[host] ?? ""); when the host is reachable again, run: covey ca distribute -f "
                     + "\(file.path)")
         }
-        if missing.isEmpty { fleet.events.tell("revoked \(name) on all hosts") }
+        if missing.isEmpty { fleet.events.log("revoked \(name) on all hosts") }
         return missing.isEmpty ? 0 : 1
     }
 
@@ -85,7 +85,7 @@ extension FleetCommand {
                 one.owner, one.authority + "s", String(one.serial.prefix(16)), UTCTime.text(one.revoked), UTCTime.text(one.notAfter),
             ])
         }
-        return "\n" + Columns.text(rows)
+        return "\n" + TextTable.text(rows)
     }
 
     func revokedFacts(_ fleet: Fleet, _ seen: [String: AgentPB.ObserveResponse]) -> JSONValue {

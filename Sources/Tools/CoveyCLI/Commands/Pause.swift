@@ -4,21 +4,23 @@ import AgentAPI
 import CLI
 import Operations
 
-extension Verb {
-    static let pause = Verb.onFleet(
+extension Subcommand {
+    static let pause = Subcommand.onFleet(
         Command(
-            "pause", Options.inventory, "refuse all operations until `covey resume`",
-            options: Options.usual + [Option("reason", .text, "The reason that is shown when an operation is refused.")])
-    ) { command, fleet throws(FleetFailure) in
-        try await fleet.hold("pause", []) { held throws(FleetFailure) in
+            "pause", CommonOptions.inventory, "refuse all operations until `covey resume`",
+            options: CommonOptions.standard + [Option("reason", .text, "The reason that is shown when an operation is refused.")])
+    ) { command, fleet throws(OperationError) in
+        try await fleet.withLock("pause", []) { held throws(OperationError) in
             try await fleet.control(held, held.hosts, [.pause], reason: command.values.text("reason"))
         }
         return 0
     }
 
-    static let resume = Verb.onFleet(Command("resume", Options.inventory, "allow operations again", options: Options.usual)) {
-        _, fleet throws(FleetFailure) in
-        try await fleet.hold("resume", []) { held throws(FleetFailure) in try await fleet.control(held, held.hosts, [.resume]) }
+    static let resume = Subcommand.onFleet(
+        Command("resume", CommonOptions.inventory, "allow operations again", options: CommonOptions.standard)
+    ) {
+        _, fleet throws(OperationError) in
+        try await fleet.withLock("resume", []) { held throws(OperationError) in try await fleet.control(held, held.hosts, [.resume]) }
         return 0
     }
 }

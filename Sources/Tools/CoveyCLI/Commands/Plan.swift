@@ -8,38 +8,38 @@ import Linux
 import Operations
 import Planner
 
-extension Verb {
-    static let plan = Verb.local(
+extension Subcommand {
+    static let plan = Subcommand.local(
         Command(
-            "plan", Options.inventory, "show what `covey up` would do, or explain a setting",
+            "plan", CommonOptions.inventory, "show what `covey up` would do, or explain a setting",
             options: [
-                Options.localFile, Options.localState,
+                CommonOptions.localFile, CommonOptions.localState,
                 Option(
                     "explain", .text, "Explain one setting: what it does, its possible values, its value here, and where that comes from."),
             ]),
-        pointless: [.beside("explain", "output")]
+        unusedOptions: [.conflicts("explain", "output")]
     ) { file, values in
-        PlanCommand(file, stateFolder: values.text("state-dir"), explain: values.text("explain"), asJSON: values.asJSON).run()
+        PlanCommand(file, stateDirectory: values.text("state-dir"), explain: values.text("explain"), asJSON: values.asJSON).run()
     }
 }
 
 private struct PlanCommand {
     let file: InventoryFile
-    let folder: StateFolder
+    let directory: StateDirectory
     let explain: String
     let asJSON: Bool
 
-    init(_ file: InventoryFile, stateFolder: String, explain: String, asJSON: Bool = false) {
+    init(_ file: InventoryFile, stateDirectory: String, explain: String, asJSON: Bool = false) {
         self.asJSON = asJSON
         self.file = file
         self.explain = explain
-        folder = StateFolder(stateFolder, cluster: file.inventory.name)
+        directory = StateDirectory(stateDirectory, cluster: file.inventory.name)
     }
 
     func run() -> Int32 {
         if !explain.isEmpty {
-            do throws(Explanation.Failure) {
-                Output.data(try Explanation.of(explain, in: file.inventory, file: file.path).text)
+            do throws(SettingExplanation.Failure) {
+                Output.data(try SettingExplanation.of(explain, in: file.inventory, file: file.path).text)
                 return 0
             } catch {
                 Output.problem("\(error)", of: "plan")
@@ -52,13 +52,13 @@ private struct PlanCommand {
             return 3
         }
         do throws(CommandFailure) {
-            let ledger = FileSystem.exists(folder.ledger) ? try Ledger.load(folder.ledger) : nil
-            if FileSystem.exists(folder.ledger) && ledger == nil {
+            let ledger = FileSystem.exists(directory.ledger) ? try Ledger.load(directory.ledger) : nil
+            if FileSystem.exists(directory.ledger) && ledger == nil {
                 throw CommandFailure(
-                    code: 3, text: "\(folder.ledger) is not a valid membership ledger; restore it from a copy")
+                    code: 3, text: "\(directory.ledger) is not a valid membership ledger; restore it from a copy")
             }
             do throws(LocalPlan.Refusal) {
-                let plan = try LocalPlan.decide(file.inventory, ledger, UpCommand.found(file.inventory, folder))
+                let plan = try LocalPlan.decide(file.inventory, ledger, UpCommand.localState(file.inventory, directory))
                 if asJSON {
                     Output.document(plan.json(file.inventory))
                 } else {

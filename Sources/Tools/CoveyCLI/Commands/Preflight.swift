@@ -7,15 +7,17 @@ import Operations
 import Planner
 import Protobuf
 
-extension Verb {
-    static let preflight = Verb.onFleet(
+extension Subcommand {
+    static let preflight = Subcommand.onFleet(
         Command(
-            "preflight", Options.inventory, "check whether the hosts can run members", options: Options.usual)
+            "preflight", CommonOptions.inventory, "check whether the hosts can run members", options: CommonOptions.standard)
     ) { command, fleet in
         let seen = await fleet.agents.observe(fleet.inventory.hosts.map(\.name), fleet.cluster)
         let found = await command.checks(fleet, seen)
-        return command.tell(
-            found + Handshakes.reachChecks(await fleet.handshakes.reach(fleet.inventory.hosts.filter { seen[$0.name] != nil })))
+        return command.printOutcome(
+            found
+                + ConnectivityProber.connectivityChecks(
+                    await fleet.handshakes.probePorts(fleet.inventory.hosts.filter { seen[$0.name] != nil })))
     }
 }
 
@@ -23,22 +25,22 @@ extension FleetCommand {
     /// `seen`: the hosts whose agents have just answered. The others are not waited for again.
     func checks(_ fleet: Fleet, _ seen: [String: AgentPB.ObserveResponse]) async -> [(host: String, check: AgentPB.Check)] {
         let silent = inventory.hosts.map(\.name).filter { seen[$0] == nil }
-        async let ended = fleet.agents.endedIdentities(silent)
+        async let ended = fleet.agents.expiredAgentCertificates(silent)
         let inventory = inventory
-        let answers = await inventory.hosts.sideBySide { host -> Result<AgentPB.DescribeResponse, FleetFailure> in
-            guard seen[host.name] != nil else { return .failure(FleetFailure(text: "the agent on \(host.name) is unreachable")) }
+        let responses = await inventory.hosts.concurrentMap { host -> Result<AgentPB.DescribeResponse, OperationError> in
+            guard seen[host.name] != nil else { return .failure(OperationError(text: "the agent on \(host.name) is unreachable")) }
             let request = AgentPB.DescribeRequest(
                 cluster: inventory.name, ports: [host.clientPort, host.peerPort].map { UInt64($0) },
                 address: inventory.listenAddress ?? host.address, dataDirectory: inventory.dataDirectory,
-                measureDisk: true, program: inventory.installedProgram ?? "")
-            do throws(FleetFailure) {
+                measureDisk: true, program: inventory.installedBinary ?? "")
+            do throws(OperationError) {
                 return .success(try await fleet.agents.call(host.name, RPC.Agent.describe, request, seconds: 30))
             } catch { return .failure(error) }
         }
         var found: [(host: String, check: AgentPB.Check)] = []
-        for (host, answer) in zip(inventory.hosts, answers) {
-            switch answer {
-            case .success(let answer): found += answer.checks.map { (host.name, judged($0, answer.syncTime)) }
+        for (host, response) in zip(inventory.hosts, responses) {
+            switch response {
+            case .success(let response): found += response.checks.map { (host.name, applyingFsyncLimits($0, response.syncTime)) }
             case .failure(let error):
                 let remedy =
                     "check that the host is up, then run there: systemctl status covey-agent; if it was never enrolled: "
@@ -48,15 +50,15 @@ extension FleetCommand {
         }
         for (host, end) in await ended.sorted(by: { $0.key < $1.key }) {
             let evidence = "the agent certificate expired on \(UTCTime.text(end))"
-            let check = AgentPB.Check(name: "certs.agent", verdict: .fail, evidence: evidence, remedy: AgentIdentity.wayBack(host))
+            let check = AgentPB.Check(name: "certs.agent", verdict: .fail, evidence: evidence, remedy: AgentIdentity.reenrollAdvice(host))
             found.append((host, check))
         }
         for (host, seen) in seen.sorted(by: { $0.key < $1.key }) where seen.syncTime > 0 {
             let time = "\(seen.syncTime / 1_000_000).\(seen.syncTime / 100_000 % 10) ms"
             let own = AgentPB.Check(name: Self.memberSyncs, evidence: "member's WAL fsync latency: p99 \(time) in the last minute")
-            found.append((host, judged(own, seen.syncTime)))
+            found.append((host, applyingFsyncLimits(own, seen.syncTime)))
         }
-        do throws(FleetFailure) { if !seen.isEmpty { try await fleet.founding.compareHosts(seen.keys.sorted()) } } catch {
+        do throws(OperationError) { if !seen.isEmpty { try await fleet.bootstrapper.compareHosts(seen.keys.sorted()) } } catch {
             found.append(("*", AgentPB.Check(name: "hosts.alike", verdict: .fail, evidence: error.text)))
         }
         return found
@@ -65,7 +67,7 @@ extension FleetCommand {
     private static let memberSyncs = "disk.member"
 
     /// The inventory decides how slow a disk may be, as it does for the gate DISK.
-    private func judged(_ check: AgentPB.Check, _ syncTime: UInt64) -> AgentPB.Check {
+    private func applyingFsyncLimits(_ check: AgentPB.Check, _ syncTime: UInt64) -> AgentPB.Check {
         guard check.name == "disk.fdatasync" || check.name == Self.memberSyncs, syncTime > 0 else { return check }
         let most = UInt64(clamping: inventory.syncTimeMax)
         var check = check
@@ -76,7 +78,7 @@ extension FleetCommand {
         return check
     }
 
-    func tell(_ found: [(host: String, check: AgentPB.Check)]) -> Int32 {
+    func printOutcome(_ found: [(host: String, check: AgentPB.Check)]) -> Int32 {
         func count(_ verdict: AgentPB.Check.Verdict) -> Int { found.filter { $0.check.verdict == verdict }.count }
         if values.asJSON {
             let checks = found.map { host, check in

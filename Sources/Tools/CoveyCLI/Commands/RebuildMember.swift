@@ -8,28 +8,28 @@ import Linux
 import Operations
 import Planner
 
-extension Verb {
-    static let rebuildMember = Verb.onFleet(
+extension Subcommand {
+    static let rebuildMember = Subcommand.onFleet(
         Command(
             "rebuild", "HOST", "resync a member from the others, after its host was reinstalled or its data was corrupted",
             description: """
                 The old member is removed, its data is quarantined, and a new member is added with the same name and address.
                 Until it has caught up, the cluster has one voter fewer; the plan shows how many failures it can tolerate meanwhile.
-                """, options: Options.usual + Options.membership)
-    ) { command, fleet throws(FleetFailure) in
+                """, options: CommonOptions.standard + CommonOptions.membership)
+    ) { command, fleet throws(OperationError) in
         guard let name = command.words.first, command.words.count == 1 else {
-            throw FleetFailure(code: 2, text: "specify one host")
+            throw OperationError(code: 2, text: "specify one host")
         }
         _ = try fleet.host(name)
-        let ledger = try await fleet.look().activeLedger()
+        let ledger = try await fleet.observe().activeLedger()
         guard let member = ledger.members.first(where: { $0.name == name }) else {
-            throw FleetFailure(
+            throw OperationError(
                 code: 3, text: "\(name) is not a member, so it cannot be rebuilt; to add it: covey member add \(name)")
         }
         let voters = ledger.members.map(\.name).sorted()
-        var wish = try command.wish(voters)
+        var wish = try command.desiredState(voters)
         wish.acceptsAnyCount = true
         wish.rebuilds = [name: member.id]
-        return try await command.carryOut(ClusterChange(wish, "members", voters), fleet)
+        return try await command.applyChange(ClusterChange(wish, "members", voters), fleet)
     }
 }

@@ -12,108 +12,110 @@ import Planner
 import Primitives
 import Recovery
 
-extension Verb {
-    static let planRecovery = Verb.onFleet(
+extension Subcommand {
+    static let planRecovery = Subcommand.onFleet(
         Command(
-            "plan", Options.inventory,
+            "plan", CommonOptions.inventory,
             "after quorum loss: show each host's data, how to recover without loss, and the expected data loss otherwise",
             description: """
                 Changes nothing. Inspects the data on all hosts, and writes a plan to recover from the most up-to-date member.
                 Exit codes: 0 the cluster has quorum, or a plan was written; 3 quorum can be restored without data loss, or no data
                 is left.
                 """,
-            options: Options.usual + [
+            options: CommonOptions.standard + [
                 Option("wait", .duration, default: "0s", "First wait this long for hosts to come back on their own."),
                 Option("plan", .text, "The file to write the plan to. Default: recovery-NAME.json."),
             ])
-    ) { command, fleet throws(FleetFailure) in try await RecoveryPlanning(command: command, fleet: fleet).run() }
+    ) { command, fleet throws(OperationError) in try await RecoverPlanCommand(command: command, fleet: fleet).run() }
 }
 
-private struct RecoveryPlanning {
+private struct RecoverPlanCommand {
     let command: FleetCommand
     let fleet: Fleet
     private var cluster: String { fleet.cluster }
-    private var again: String { "-f \(fleet.file.path)" }
+    private var fileArgument: String { "-f \(fleet.file.path)" }
 
-    func run() async throws(FleetFailure) -> Int32 {
-        let patience = UInt64(clamping: command.values.duration("wait"))
+    func run() async throws(OperationError) -> Int32 {
+        let timeout = UInt64(clamping: command.values.duration("wait"))
         let began = Clock.monotonic()
-        var waiting = Waiting(since: began)
+        var waiting = WaitReporter(since: began)
         // A server that is just stopping, or an election, can make one look misleading, so a second one must agree.
         var wasWhole = false
         while true {
-            let view = await fleet.look()
+            let view = await fleet.observe()
             let ledger = try fleet.ledgerToRecover(view)
             if hasQuorum(ledger, view) {
                 if command.values.asJSON { Output.json(["cluster": .string(cluster), "verdict": .string("quorum")]) }
                 Output.data("\(cluster) has quorum: no recovery is needed. See: covey status\n")
                 return 0
             }
-            let survey = await fleet.rescue.survey(view)
+            let survey = await fleet.recoveryProbe.assess(view)
             let now = Clock.monotonic()
-            let isWhole = survey.verdict == .isWhole(start: [])
-            if now - began >= patience, !isWhole || wasWhole { return try tell(survey, ledger, view) }
+            let isWhole = survey.verdict == .hasQuorum(start: [])
+            if now - began >= timeout, !isWhole || wasWhole { return try printAssessment(survey, ledger, view) }
             wasWhole = isWhole
-            if let line = waiting.line("\(cluster) has no quorum; \(inShort(survey))", at: now) { fleet.events.tell(line) }
+            if let line = waiting.line("\(cluster) has no quorum; \(summary(survey))", at: now) { fleet.events.log(line) }
             try? await Task.sleep(for: .seconds(2))  // tasks are not cancelled
         }
     }
 
-    private func hasQuorum(_ ledger: Ledger, _ view: Fleet.View) -> Bool {
+    private func hasQuorum(_ ledger: Ledger, _ view: Fleet.Observation) -> Bool {
         let voters = ledger.members.filter(\.wasStarted)
         return voters.filter { view.members[$0.name]?.isHealthy == true }.count >= voters.count / 2 + 1
     }
 
-    private func inShort(_ survey: Survey) -> String {
+    private func summary(_ survey: RecoveryAssessment) -> String {
         switch survey.verdict {
-        case .isWhole(let start):
+        case .hasQuorum(let start):
             start.isEmpty ? "enough members are running, but they cannot reach each other" : "start \(start.joined(separator: ", "))"
         case .lacks(let count, let names):
             names.isEmpty ? "no other host can come back with data" : "\(count) of \(names.joined(separator: ", ")) would restore quorum"
-        case .nothingLeft: "no host has data"
+        case .noData: "no host has data"
         }
     }
 
     // MARK: What is so
 
-    private func tell(_ survey: Survey, _ ledger: Ledger, _ view: Fleet.View) throws(FleetFailure) -> Int32 {
-        let present = survey.witnesses.filter { $0.remains != nil }.count
+    private func printAssessment(_ survey: RecoveryAssessment, _ ledger: Ledger, _ view: Fleet.Observation) throws(OperationError) -> Int32
+    {
+        let present = survey.voters.filter { $0.offlineState != nil }.count
         Output.data(
-            "\(cluster)  NO QUORUM  \(present) of \(survey.witnesses.count) voters \(present == 1 ? "has" : "have") data, "
+            "\(cluster)  NO QUORUM  \(present) of \(survey.voters.count) voters \(present == 1 ? "has" : "have") data, "
                 + "\(survey.needed) are needed\n\n\(table(survey))\n")
         switch survey.verdict {
-        case .isWhole(let start):
+        case .hasQuorum(let start):
             let advice =
                 start.isEmpty
-                ? "Find out which members cannot reach each other: covey certs verify \(again)"
+                ? "Find out which members cannot reach each other: covey certs verify \(fileArgument)"
                 : "On each: systemctl unmask covey-server@\(cluster); systemctl start covey-server@\(cluster)"
-            throw FleetFailure(code: 3, text: "no data is lost, so no recovery is needed: \(inShort(survey)).\n\(advice)")
-        case .nothingLeft:
-            throw FleetFailure(code: 3, text: "no host has data of \(cluster).\nRestore from a backup: covey restore BACKUP \(again)")
+            throw OperationError(code: 3, text: "no data is lost, so no recovery is needed: \(summary(survey)).\n\(advice)")
+        case .noData:
+            throw OperationError(
+                code: 3, text: "no host has data of \(cluster).\nRestore from a backup: covey restore BACKUP \(fileArgument)")
         case .lacks(let count, let names):
-            guard let best = survey.best, let remains = best.remains else {
-                throw FleetFailure(
+            guard let best = survey.best, let remains = best.offlineState else {
+                throw OperationError(
                     code: 3,
                     text:
                         "no reachable host has data of \(cluster). Wait for \(names.joined(separator: ", ")), or restore "
-                        + "from a backup: covey restore BACKUP \(again)")
+                        + "from a backup: covey restore BACKUP \(fileArgument)")
             }
             let plan = try plan(survey, best.name, remains, ledger, view)
             return try show(plan, waitingFor: names, count)
         }
     }
 
-    private func table(_ survey: Survey) -> String {
-        var list = Listing(["HOST", "SERVER", "LOG ENDS AT", "COMMITTED", "REVISION", "WRITTEN LAST", ""])
+    private func table(_ survey: RecoveryAssessment) -> String {
+        var list = TableOutput(["HOST", "SERVER", "LOG ENDS AT", "COMMITTED", "REVISION", "WRITTEN LAST", ""])
         let ranked = survey.ranked.map(\.name)
-        for witness in survey.ranked + survey.witnesses.filter({ !ranked.contains($0.name) }) {
+        for witness in survey.ranked + survey.voters.filter({ !ranked.contains($0.name) }) {
             let server = witness.isRunning ? "runs" : witness.hasAgent ? "off" : "unreachable"
-            guard let remains = witness.remains else {
-                list.add([witness.name, server, "-", "-", "-", "-", witness.trouble], nil)
+            guard let remains = witness.offlineState else {
+                list.add([witness.name, server, "-", "-", "-", "-", witness.problem], nil)
                 continue
             }
-            var note = witness.name == ranked.first ? "most up to date" : witness.trouble
-            if remains.isSilent { note = "fenced: lost acknowledged writes" }
+            var note = witness.name == ranked.first ? "most up to date" : witness.problem
+            if remains.isFenced { note = "fenced: lost acknowledged writes" }
             if remains.isDamaged { note = "store is corrupted" }
             list.add(
                 [
@@ -127,23 +129,24 @@ private struct RecoveryPlanning {
     // MARK: The plan
 
     private func plan(
-        _ survey: Survey, _ name: String, _ remains: Remains, _ ledger: Ledger, _ view: Fleet.View
-    ) throws(FleetFailure) -> RecoveryPlan {
-        let lost = survey.witnesses.filter { $0.remains == nil }.map(\.name)
-        let losses = Loss(of: remains, among: survey.ranked.compactMap(\.remains))
+        _ survey: RecoveryAssessment, _ name: String, _ remains: OfflineMemberState, _ ledger: Ledger, _ view: Fleet.Observation
+    ) throws(OperationError) -> RecoveryPlan {
+        let lost = survey.voters.filter { $0.offlineState == nil }.map(\.name)
+        let losses = DataLossEstimate(of: remains, among: survey.ranked.compactMap(\.offlineState))
         let restored = remains.revisionMax ?? view.members[name]?.facts?.revision ?? 1
-        let seen = survey.ranked.compactMap { $0.remains?.revisionMax }.max() ?? restored
-        guard let bump = RevisionJump.bump(restored: restored, seen: seen) else { throw .noRevisionsLeft(seen) }
+        let seen = survey.ranked.compactMap { $0.offlineState?.revisionMax }.max() ?? restored
+        guard let bump = RevisionBump.bump(restored: restored, seen: seen) else { throw .noRevisionsLeft(seen) }
         return RecoveryPlan(
             cluster: cluster, token: ledger.token, made: Int64(Clock.wall() / 1_000_000_000),
-            survivors: survey.ranked.compactMap { witness in witness.remains.map { .init(name: witness.name, end: $0.end) } }, lost: lost,
-            bump: bump, losses: losses.sentences(name, lost: lost, changed: UTCTime.stamp(remains.changed) + " UTC"))
+            survivors: survey.ranked.compactMap { witness in witness.offlineState.map { .init(name: witness.name, end: $0.end) } },
+            lost: lost,
+            bump: bump, losses: losses.messages(name, lost: lost, changed: UTCTime.stamp(remains.changed) + " UTC"))
     }
 
-    private func show(_ plan: RecoveryPlan, waitingFor names: [String], _ count: Int) throws(FleetFailure) -> Int32 {
+    private func show(_ plan: RecoveryPlan, waitingFor names: [String], _ count: Int) throws(OperationError) -> Int32 {
         let path = command.values.text("plan").isEmpty ? "recovery-\(cluster).json" : command.values.text("plan")
         do throws(SystemError) { try FileSystem.write(Array(PrettyJSON.text(plan.json).utf8), to: path, mode: 0o600) } catch {
-            throw FleetFailure(text: "\(error)")
+            throw OperationError(text: "\(error)")
         }
         guard !command.values.asJSON else {
             Output.document(plan.json)
@@ -157,25 +160,25 @@ private struct RecoveryPlanning {
             Output.data(
                 """
                 NOTHING IS LOST if \(which) \(count == 1 ? "comes" : "come") back. Restore power and network, and wait:
-                    covey recover plan --wait 30m \(again)
+                    covey recover plan --wait 30m \(fileArgument)
                 Only if that is impossible:
 
                 """)
         }
         Output.data(
             "\(cluster) can be recovered from the data of \(plan.best.name).\n" + plan.losses.map { "  - \($0)\n" }.joined()
-                + "Nothing was changed. To execute the plan: covey recover apply \(path) \(again)\n")
+                + "Nothing was changed. To execute the plan: covey recover apply \(path) \(fileArgument)\n")
         return 0
     }
 }
 
 extension Fleet {
     /// The ledger of the lost cluster, from any host that answers.
-    func ledgerToRecover(_ view: View) throws(FleetFailure) -> Ledger {
+    func ledgerToRecover(_ view: Observation) throws(OperationError) -> Ledger {
         if let ledger = view.ledger, ledger.state == .active { return ledger }
         let silent = inventory.hosts.map(\.name).filter { view.agents[$0] == nil }
         let others = silent.isEmpty ? "" : "; \(silent.joined(separator: ", ")) did not respond"
-        throw FleetFailure(
+        throw OperationError(
             code: 3,
             text:
                 "no reachable host has a record of cluster \(cluster)\(others).\nIf its hosts are lost, restore from a "
@@ -183,8 +186,8 @@ extension Fleet {
     }
 }
 
-extension FleetFailure {
-    static func noRevisionsLeft(_ revision: Int64) -> FleetFailure {
-        FleetFailure(code: 3, text: "revision \(revision) is too close to the maximum to be bumped")
+extension OperationError {
+    static func noRevisionsLeft(_ revision: Int64) -> OperationError {
+        OperationError(code: 3, text: "revision \(revision) is too close to the maximum to be bumped")
     }
 }

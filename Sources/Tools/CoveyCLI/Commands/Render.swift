@@ -7,28 +7,28 @@ import JSON
 import Operations
 import Telemetry
 
-extension Verb {
-    static let render = Verb.local(
+extension Subcommand {
+    static let render = Subcommand.local(
         Command(
-            "render", Options.inventory, "write the configuration files of every host, or the units that all hosts share",
+            "render", CommonOptions.inventory, "write the configuration files of every host, or the units that all hosts share",
             description: """
                 By default, members are configured to join an existing cluster. Use --new only once, to bootstrap a new cluster.
                 """,
             options: [
-                Options.localFile,
+                CommonOptions.localFile,
                 Option("output-dir", .text, "Directory to write to. Without it, the files are printed."),
                 Option("new", .text, "Render the members of a new cluster. Takes a unique, random cluster token."),
                 Option("units", .bool, "Render only the units that all hosts share. No inventory is read."),
             ]),
-        pointless: [.beside("units", "new")],
-        alone: { $0.values.bool("units") ? RenderCommand.shared(folder: $0.values.text("output-dir")) : nil }
-    ) { file, values in RenderCommand(file: file, folder: values.text("output-dir"), newToken: values.text("new")).run() }
+        unusedOptions: [.conflicts("units", "new")],
+        alone: { $0.values.bool("units") ? RenderCommand.shared(directory: $0.values.text("output-dir")) : nil }
+    ) { file, values in RenderCommand(file: file, directory: values.text("output-dir"), newToken: values.text("new")).run() }
 }
 
 private struct RenderCommand {
     let file: InventoryFile
     /// The folder to write to; empty to print the files instead.
-    let folder: String
+    let directory: String
     /// With a token, the files are for the members of a new cluster; without one, for those of an existing cluster.
     let newToken: String
 
@@ -40,33 +40,33 @@ private struct RenderCommand {
             identity.token = newToken
         }
         let files = inventory.voters.flatMap { host in HostFiles.all(inventory, host, identity).map { (host.name, $0) } }
-        return Self.put(files, under: folder)
+        return Self.put(files, under: directory)
     }
 
     /// Writes the units, users and folders that do not depend on a cluster.
-    static func shared(folder: String) -> Int32 {
+    static func shared(directory: String) -> Int32 {
         let catalog = RenderedFile(path: "catalog/covey.catalog", text: JournalMessage.catalog)
-        return put((UnitFiles.all + [catalog]).map { ("", RenderedFile(path: "/" + $0.path, text: $0.text)) }, under: folder)
+        return put((UnitFiles.all + [catalog]).map { ("", RenderedFile(path: "/" + $0.path, text: $0.text)) }, under: directory)
     }
 
     /// Each file with its host; an empty name for files that all hosts share.
-    private static func put(_ files: [(host: String, file: RenderedFile)], under folder: String) -> Int32 {
+    private static func put(_ files: [(host: String, file: RenderedFile)], under directory: String) -> Int32 {
         var facts: [JSONValue] = []
         for (host, file) in files {
             let label = host.isEmpty ? "" : "\(host): "
-            if folder.isEmpty && !Output.isForPrograms.isMarked { Output.data("# \(label)\(file.path)\n\(file.text)\n") }
-            let path = host.isEmpty ? folder + file.path : "\(folder)/\(host)\(file.path)"
-            do throws(PKIError) { if !folder.isEmpty { try write(file.text, to: path) } } catch {
+            if directory.isEmpty && !Output.isJSONMode.isSet { Output.data("# \(label)\(file.path)\n\(file.text)\n") }
+            let path = host.isEmpty ? directory + file.path : "\(directory)/\(host)\(file.path)"
+            do throws(PKIError) { if !directory.isEmpty { try write(file.text, to: path) } } catch {
                 Output.problem("\(error)", of: "render")
                 return 1
             }
             facts.append(
                 .object([
-                    .init("host", .string(host)), .init("path", .string(folder.isEmpty ? file.path : path)),
+                    .init("host", .string(host)), .init("path", .string(directory.isEmpty ? file.path : path)),
                     .init("text", .string(file.text)),
                 ]))
         }
-        if Output.isForPrograms.isMarked { Output.json(["files": .array(facts)]) }
+        if Output.isJSONMode.isSet { Output.json(["files": .array(facts)]) }
         return 0
     }
 

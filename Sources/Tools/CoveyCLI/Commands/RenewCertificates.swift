@@ -8,68 +8,68 @@ import Operations
 import Planner
 import Protobuf
 
-extension Verb {
-    static let renewCertificates = Verb.onFleet(
-        Command("renew", "[HOST...]", "renew keys and certificates, host by host, without a restart", options: Options.usual)
-    ) { command, fleet throws(FleetFailure) in
-        let view = await fleet.look()
+extension Subcommand {
+    static let renewCertificates = Subcommand.onFleet(
+        Command("renew", "[HOST...]", "renew keys and certificates, host by host, without a restart", options: CommonOptions.standard)
+    ) { command, fleet throws(OperationError) in
+        let view = await fleet.observe()
         let ledger = try view.activeLedger()
         let members = ledger.members.map(\.name)
         for name in command.words { _ = try fleet.host(name) }
         let names = command.words.isEmpty ? members : command.words
         let silent = names.filter { view.agents[$0] == nil }
         if let name = silent.first {
-            let why = await fleet.agents.endedIdentities(silent)[name].map { "; " + AgentIdentity.ended(name, $0) } ?? ""
-            throw FleetFailure(code: 3, text: "the agent on \(name) is unreachable; nothing was renewed\(why)")
+            let why = await fleet.agents.expiredAgentCertificates(silent)[name].map { "; " + AgentIdentity.expiredMessage(name, $0) } ?? ""
+            throw OperationError(code: 3, text: "the agent on \(name) is unreachable; nothing was renewed\(why)")
         }
         // Spare hosts have no member's certificates, but their agents have their own.
         let others = fleet.inventory.hosts.map(\.name).filter { view.agents[$0] != nil && !members.contains($0) }
-        try await fleet.carryOut(CertificateRenewal(recorded: names + (command.words.isEmpty ? others : [])))
+        try await fleet.run(CertificateRenewal(recorded: names + (command.words.isEmpty ? others : [])))
         return 0
     }
 
     /// This needs no quorum, because it asks only the agents.
-    static let repairCertificates = Verb.onFleet(
+    static let repairCertificates = Subcommand.onFleet(
         Command(
             "repair", "[HOST...]", "replace expired or invalid certificates, host by host",
             description: """
                 Uses only the agents' connections, so it needs neither quorum nor valid member certificates.
                 Without arguments, it repairs the hosts whose agents report a problem.
-                """, options: Options.usual)
-    ) { command, fleet throws(FleetFailure) in
+                """, options: CommonOptions.standard)
+    ) { command, fleet throws(OperationError) in
         let seen = await fleet.agents.observe(fleet.inventory.hosts.map(\.name), fleet.cluster)
-        let ledger = try Fleet.View(agents: seen, members: [:]).activeLedger()
+        let ledger = try Fleet.Observation(agents: seen, members: [:]).activeLedger()
         let members = ledger.members.map(\.name)
         for name in command.words where !members.contains(name) {
-            throw FleetFailure(code: 2, text: "\(name) is not a member of \(fleet.cluster)")
+            throw OperationError(code: 2, text: "\(name) is not a member of \(fleet.cluster)")
         }
-        let names = command.words.isEmpty ? fleet.damaged(members, seen) : command.words
+        let names = command.words.isEmpty ? fleet.membersWithBadCertificates(members, seen) : command.words
         for name in names where seen[name] == nil {
-            throw FleetFailure(code: 3, text: "the agent on \(name) is unreachable; nothing was repaired")
+            throw OperationError(code: 3, text: "the agent on \(name) is unreachable; nothing was repaired")
         }
         if names.isEmpty {
             Output.data("Nothing to repair: all certificates that were checked are valid.\n")
             return members.allSatisfy { seen[$0] != nil } ? 0 : 1
         }
-        try await fleet.carryOut(CertificateRepair(recorded: names))
+        try await fleet.run(CertificateRepair(recorded: names))
         return 0
     }
 }
 
 extension Fleet {
     /// The members whose agents report a bad certificate. Prints each problem.
-    fileprivate func damaged(_ members: [String], _ seen: [String: AgentPB.ObserveResponse]) -> [String] {
+    fileprivate func membersWithBadCertificates(_ members: [String], _ seen: [String: AgentPB.ObserveResponse]) -> [String] {
         members.filter { name in
             guard let agent = seen[name] else {
-                events.tell(name, "agent unreachable; skipped")
+                events.log(name, "agent unreachable; skipped")
                 return false
             }
-            let problems = LeafKind.inUse(inventory).compactMap { kind -> String? in
+            let problems = CertificateKind.inUse(inventory).compactMap { kind -> String? in
                 let leaf = agent.certificates.first { $0.name == kind.rawValue }
                 let problem = leaf.map(\.problem) ?? "is missing"
                 return problem.isEmpty ? nil : "\(kind.rawValue) \(problem)"
             }
-            for problem in problems { events.tell(name, problem) }
+            for problem in problems { events.log(name, problem) }
             return !problems.isEmpty
         }
     }

@@ -12,24 +12,24 @@ import Planner
 import Primitives
 import Recovery
 
-extension Options {
+extension CommonOptions {
     /// The options for restoring a whole cluster.
     static let restoring =
-        usual + [
-            confirm, budget, Option("to", .text, "The inventory of the hosts to restore to, if it is not --file."),
+        standard + [
+            confirm, catchUpTimeout, Option("to", .text, "The inventory of the hosts to restore to, if it is not --file."),
             Option("dry-run", .bool, "Only show what would be lost or restored."),
             Option(
                 "remote-shell", .text,
                 "Command to use instead of ssh to enroll hosts. HOST in it is replaced by the host's name."),
             backupIdentity,
-        ] + backupMoment + backupPlace
-    static let restoringPointless: [Pointless] = [
-        .beside("to", "file"), .beside("dry-run", "confirm", "catch-up-timeout", "remote-shell"), .beside("at", "revision"),
+        ] + backupPointInTime + backupLocation
+    static let restoreOptionChecks: [UnusedOptionCheck] = [
+        .conflicts("to", "file"), .conflicts("dry-run", "confirm", "catch-up-timeout", "remote-shell"), .conflicts("at", "revision"),
     ]
 }
 
-extension Verb {
-    static let restore = Verb.restoring(
+extension Subcommand {
+    static let restore = Subcommand.restoring(
         Command(
             "restore", "[BACKUP]", "restore the cluster from a backup, on the same hosts or on new ones",
             description: """
@@ -42,37 +42,39 @@ extension Verb {
                 With --key or --prefix, the cluster keeps running and only those keys are restored, unless they have been modified
                 since.
                 """,
-            options: Options.restoring + [
+            options: CommonOptions.restoring + [
                 Option("key", .text, "Restore only this key, into the cluster that is running."),
                 Option("prefix", .text, "Restore only keys with this prefix, into the cluster that is running."),
                 Option("overwrite", .bool, "With --key or --prefix: also overwrite what was changed since the backup."),
             ]),
-        pointless: Options.restoringPointless + [
-            .beside("key", "prefix", "confirm", "catch-up-timeout", "to", "remote-shell"),
-            .beside("prefix", "confirm", "catch-up-timeout", "to", "remote-shell"),
+        unusedOptions: CommonOptions.restoreOptionChecks + [
+            .conflicts("key", "prefix", "confirm", "catch-up-timeout", "to", "remote-shell"),
+            .conflicts("prefix", "confirm", "catch-up-timeout", "to", "remote-shell"),
         ])
 
-    static func restoring(_ definition: Command, pointless: [Pointless], alone: @escaping Alone = { _ in nil }) -> Verb {
-        Verb.onInventory(definition, pointless: pointless, alone: alone) { restore($0) }
+    static func restoring(_ definition: Command, unusedOptions: [UnusedOptionCheck], alone: @escaping StandaloneHandler = { _ in nil })
+        -> Subcommand
+    {
+        Subcommand.onInventory(definition, unusedOptions: unusedOptions, alone: alone) { restore($0) }
     }
 
     private static func restore(_ command: FleetCommand) -> Int32 {
-        guard BackupFetch.isMeant(command) else {
-            return command.run { command, fleet throws(FleetFailure) in
-                try await BackupRestore(command: command, fleet: fleet, fetched: nil).run()
+        guard BackupDownloader.isRequested(command) else {
+            return command.run { command, fleet throws(OperationError) in
+                try await RestoreBackupCommand(command: command, fleet: fleet, fetched: nil).run()
             }
         }
         let isForAll = !["dry-run", "key", "prefix"].contains(where: command.values.isSet)
         let backup: FetchedBackup
-        do { backup = try BackupFetch(command).run(isForAll: isForAll) } catch {
-            let failure = error as? FleetFailure
+        do { backup = try BackupDownloader(command).run(isForAll: isForAll) } catch {
+            let failure = error as? OperationError
             Output.problem(failure?.text ?? "\(error)", of: command.name)
             return failure?.code ?? 1
         }
         let code: Int32
-        if command.values.bool("dry-run") && !BackupFetch(command).isOperators {
+        if command.values.bool("dry-run") && !BackupDownloader(command).hasOperatorIdentity {
             // No host can be asked from here yet.
-            if Output.isForPrograms.isMarked {
+            if Output.isJSONMode.isSet {
                 Output.json([
                     "cluster": .string(command.inventory.name), "backup": .string(backup.title), "moment": .string("\(backup.moment)"),
                 ])
@@ -80,8 +82,8 @@ extension Verb {
             Output.data("\(command.inventory.name) would be restored from \(backup.title), as it was at \(backup.moment)\n")
             code = 0
         } else {
-            code = command.run { command, fleet throws(FleetFailure) in
-                try await BackupRestore(command: command, fleet: fleet, fetched: backup).run()
+            code = command.run { command, fleet throws(OperationError) in
+                try await RestoreBackupCommand(command: command, fleet: fleet, fetched: backup).run()
             }
         }
         // An operation that stopped midway still needs the file to continue.
@@ -90,48 +92,48 @@ extension Verb {
     }
 }
 
-private struct BackupRestore {
+private struct RestoreBackupCommand {
     let command: FleetCommand
     let fleet: Fleet
     /// Nil when the user gave a snapshot file.
     let fetched: FetchedBackup?
     private var cluster: String { fleet.cluster }
 
-    func run() async throws(FleetFailure) -> Int32 {
+    func run() async throws(OperationError) -> Int32 {
         guard let path = fetched?.path ?? command.words.first else {
-            throw FleetFailure(
+            throw OperationError(
                 code: 2, text: "specify a snapshot file, or restore from a backup target: covey restore --identity KEY-FILE")
         }
         for option in ["key", "prefix"] where command.values.isSet(option) {
-            return try await putBack(command.values.text(option), isPrefix: option == "prefix", from: path)
+            return try await restoreKeys(command.values.text(option), isPrefix: option == "prefix", from: path)
         }
         guard !command.values.isSet("overwrite") else {
-            throw FleetFailure(code: 2, text: "--overwrite requires --key or --prefix; a full restore always replaces everything")
+            throw OperationError(code: 2, text: "--overwrite requires --key or --prefix; a full restore always replaces everything")
         }
         return try await restore(path)
     }
 
-    private func restore(_ path: String) async throws(FleetFailure) -> Int32 {
-        let backup = try SnapshotFacts(path)
-        let view = await fleet.look()
+    private func restore(_ path: String) async throws(OperationError) -> Int32 {
+        let backup = try SnapshotFileInfo(path)
+        let view = await fleet.observe()
         let members = view.ledger?.members.filter(\.wasStarted).map(\.name) ?? []
         // Hosts that are no longer in the inventory cannot be stopped from here.
         let hosts = fleet.inventory.hosts.map(\.name)
         let absent = hosts.filter { view.agents[$0] == nil } + members.filter { !hosts.contains($0) }
         guard let host = fleet.inventory.voters.first(where: { view.agents[$0.name] != nil }) else {
-            throw FleetFailure(
+            throw OperationError(
                 code: 3,
                 text: "no voter's agent is reachable, so there is no host to restore to. Enroll new hosts first: covey enroll -f "
                     + fleet.file.path)
         }
-        let seen = await lastRevision(view, members.isEmpty ? nil : await fleet.rescue.survey(view))
-        guard let bump = RevisionJump.bump(restored: backup.revision, seen: seen ?? 0) else { throw .noRevisionsLeft(seen ?? 0) }
+        let seen = await lastRevision(view, members.isEmpty ? nil : await fleet.recoveryProbe.assess(view))
+        guard let bump = RevisionBump.bump(restored: backup.revision, seen: seen ?? 0) else { throw .noRevisionsLeft(seen ?? 0) }
         let apiServers = isForKubernetes ? try await fleet.apiServers.hosts(hosts.filter { view.agents[$0] != nil }) : []
         let text =
-            words(backup, path, seen, view, host.name) + (isForKubernetes ? kubernetesWords(apiServers) : "")
-            + Absence.words(absent.filter(members.contains))
+            lossSummary(backup, path, seen, view, host.name) + (isForKubernetes ? kubernetesNotice(apiServers) : "")
+            + AbsentHostsNotice.confirmationText(absent.filter(members.contains))
         guard !command.values.bool("dry-run") else {
-            if Output.isForPrograms.isMarked {
+            if Output.isJSONMode.isSet {
                 Output.json([
                     "cluster": .string(cluster), "backup": .string(fetched?.title ?? path), "host": .string(host.name),
                     "revision": .number(backup.revision), "records": .number(backup.records),
@@ -142,19 +144,19 @@ private struct BackupRestore {
             return 0
         }
         try command.confirm(text)
-        var founding = FoundingOrder(
+        var founding = RebuildSpec(
             host, cluster, ended: view.ledger?.token ?? fetched?.token ?? "",
             backup: .init(path: path, sha256: backup.sha256, bytes: backup.bytes), bump: bump, lost: absent)
         founding.apiServers = apiServers
-        try await fleet.carryOut(Restoration(founding))
-        fleet.events.tell(
-            "\(cluster) was restored \(EventLines.seconds(Clock.monotonic() - command.startedAt)) after the command was started")
+        try await fleet.run(ClusterRestore(founding))
+        fleet.events.log(
+            "\(cluster) was restored \(ProgressLog.seconds(Clock.monotonic() - command.startedAt)) after the command was started")
         return 0
     }
 
     private var isForKubernetes: Bool { command.name.hasPrefix("kubeadm") }
 
-    private func kubernetesWords(_ hosts: [String]) -> String {
+    private func kubernetesNotice(_ hosts: [String]) -> String {
         guard hosts.isEmpty else {
             return "  - The API servers on \(hosts.joined(separator: ", ")) are stopped first, and started again at the end.\n"
         }
@@ -170,40 +172,41 @@ private struct BackupRestore {
     }
 
     /// Writes the keys into the running cluster.
-    private func putBack(_ key: String, isPrefix: Bool, from path: String) async throws(FleetFailure) -> Int32 {
-        guard let program = MemberProcess.ownProgram() else {
-            throw FleetFailure(text: "cannot find the covey binary through /proc/self/exe")
+    private func restoreKeys(_ key: String, isPrefix: Bool, from path: String) async throws(OperationError) -> Int32 {
+        guard let program = MemberProcess.ownBinary() else {
+            throw OperationError(text: "cannot find the covey binary through /proc/self/exe")
         }
-        let answer = DataTool(program: program, isUnit: false).run(["get", path, key, "-w", "json"] + (isPrefix ? ["--prefix"] : []))
+        let response = DataToolRunner(program: program, isUnit: false).run(
+            ["get", path, key, "-w", "json"] + (isPrefix ? ["--prefix"] : []))
         // The output is not JSON when the command failed.
-        guard answer.isGood, let json = try? JSONValue(parsing: answer.output), let keys = KeysPutBack(json) else {
-            throw FleetFailure(code: 2, text: "\(path): \(answer.complaint)")
+        guard response.succeeded, let json = try? JSONValue(parsing: response.output), let keys = KeyRestore(json) else {
+            throw OperationError(code: 2, text: "\(path): \(response.errorMessage)")
         }
         guard !keys.pairs.isEmpty else {
-            throw FleetFailure(code: 3, text: "\(path) has no key \(isPrefix ? "that begins with " : "")\(key)")
+            throw OperationError(code: 3, text: "\(path) has no key \(isPrefix ? "that begins with " : "")\(key)")
         }
         let healthy = await fleet.members(fleet.inventory.hosts).filter { $0.value.isHealthy }.keys.sorted()
         let client = try fleet.memberClient(healthy)
         defer { client.close() }
         let (overwrites, isDryRun) = (command.values.bool("overwrite"), command.values.bool("dry-run"))
-        var counts: [KeysPutBack.Outcome: Int] = [:]
+        var counts: [KeyRestore.Outcome: Int] = [:]
         for pair in keys.pairs {
-            try fleet.goOn(before: String(decoding: pair.key, as: UTF8.self))
+            try fleet.checkInterruption(before: String(decoding: pair.key, as: UTF8.self))
             do throws(ClientError) {
                 let outcome = try await keys.put(pair, client, overwrites: overwrites, isDryRun: isDryRun)
                 counts[outcome, default: 0] += 1
                 if outcome == .newer { Output.data("modified since the backup, skipped: \(String(decoding: pair.key, as: UTF8.self))\n") }
-            } catch { throw FleetFailure(text: "\(String(decoding: pair.key, as: UTF8.self)): \(error)") }
+            } catch { throw OperationError(text: "\(String(decoding: pair.key, as: UTF8.self)): \(error)") }
         }
-        let written = (counts[.back] ?? 0) + (counts[.replaced] ?? 0)
-        if Output.isForPrograms.isMarked {
+        let written = (counts[.restored] ?? 0) + (counts[.replaced] ?? 0)
+        if Output.isJSONMode.isSet {
             Output.json([
                 "isDryRun": .bool(isDryRun), "keys": .number(keys.pairs.count), "putBack": .number(written),
-                "same": .number(counts[.same] ?? 0), "changedSince": .number(counts[.newer] ?? 0),
+                "same": .number(counts[.unchanged] ?? 0), "changedSince": .number(counts[.newer] ?? 0),
             ])
         }
         Output.data(
-            "\(isDryRun ? "would restore" : "restored") \(written) of \(keys.pairs.count) keys; \(counts[.same] ?? 0) are "
+            "\(isDryRun ? "would restore" : "restored") \(written) of \(keys.pairs.count) keys; \(counts[.unchanged] ?? 0) are "
                 + "unchanged, \(counts[.newer] ?? 0) were modified since the "
                 + "backup\(counts[.newer] == nil ? "" : " (--overwrite replaces them)")\n")
         if written > 0, keys.pairs.contains(where: \.hadLease) {
@@ -213,17 +216,19 @@ private struct BackupRestore {
     }
 
     /// The highest revision that any remaining host knows.
-    private func lastRevision(_ view: Fleet.View, _ survey: Survey?) async -> Int64? {
+    private func lastRevision(_ view: Fleet.Observation, _ survey: RecoveryAssessment?) async -> Int64? {
         let told = view.members.values.compactMap(\.facts?.revision)
-        return (told + (survey?.ranked.compactMap { $0.remains?.revisionMax } ?? [])).max()
+        return (told + (survey?.ranked.compactMap { $0.offlineState?.revisionMax } ?? [])).max()
     }
 
-    private func words(_ backup: SnapshotFacts, _ path: String, _ seen: Int64?, _ view: Fleet.View, _ host: String) -> String {
+    private func lossSummary(_ backup: SnapshotFileInfo, _ path: String, _ seen: Int64?, _ view: Fleet.Observation, _ host: String)
+        -> String
+    {
         let age = fetched.map { "its data is as of \($0.moment)" } ?? "the file was written at \(UTCTime.stamp(backup.written)) UTC"
         var lines = [
             "\(fetched?.title ?? path) holds revision \(backup.revision), \(backup.records) records, \(backup.bytes >> 10) KiB; \(age)."
         ]
-        if let seen, seen - backup.revision >= RevisionJump.distance {
+        if let seen, seen - backup.revision >= RevisionBump.distance {
             lines.append(
                 "LOST: everything since then. The cluster was restored or recovered after this backup, and is at revision \(seen).")
         } else if let seen, seen > backup.revision {
@@ -244,7 +249,7 @@ private struct BackupRestore {
 }
 
 /// Checks that a snapshot file is complete, and reads what it contains.
-struct SnapshotFacts {
+struct SnapshotFileInfo {
     var revision: Int64
     var records: Int64
     var bytes: UInt64
@@ -252,24 +257,24 @@ struct SnapshotFacts {
     /// Seconds since 1970.
     var written: Int64
 
-    init(_ path: String) throws(FleetFailure) {
-        written = try FilePieces(path).modified
-        let facts: FileDigest.Facts
-        do throws(PKIError) { facts = try FileDigest.of(path) } catch { throw FleetFailure(code: 2, text: "\(error)") }
-        guard SnapshotFile.layout(fileBytes: Int(clamping: facts.size)).hasDigest else {
-            throw FleetFailure(
+    init(_ path: String) throws(OperationError) {
+        written = try FileChunkReader(path).modified
+        let facts: FileDigest.Summary
+        do throws(PKIError) { facts = try FileDigest.of(path) } catch { throw OperationError(code: 2, text: "\(error)") }
+        guard SnapshotFileLayout.layout(fileBytes: Int(clamping: facts.size)).hasDigest else {
+            throw OperationError(
                 code: 2,
                 text: "\(path) is not a complete snapshot: the trailing SHA-256 is missing. It is truncated, or is not an etcd snapshot")
         }
-        guard let program = MemberProcess.ownProgram() else {
-            throw FleetFailure(text: "cannot find the covey binary through /proc/self/exe")
+        guard let program = MemberProcess.ownBinary() else {
+            throw OperationError(text: "cannot find the covey binary through /proc/self/exe")
         }
         // Runs in a process of its own, as everywhere, because the file may come from anybody.
-        let answer = DataTool(program: program, isUnit: false).run(["snapshot", "status", path, "-w", "json"])
+        let response = DataToolRunner(program: program, isUnit: false).run(["snapshot", "status", path, "-w", "json"])
         // The output is not JSON when the command failed.
-        guard answer.isGood, let json = try? JSONValue(parsing: answer.output), let revision = json["revision"]?.int64,
+        guard response.succeeded, let json = try? JSONValue(parsing: response.output), let revision = json["revision"]?.int64,
             let records = json["totalKey"]?.int64
-        else { throw FleetFailure(code: 2, text: "\(path): \(answer.complaint)") }
+        else { throw OperationError(code: 2, text: "\(path): \(response.errorMessage)") }
         (self.revision, self.records, bytes, sha256) = (revision, records, facts.size, facts.sha256)
     }
 }

@@ -1,5 +1,5 @@
 // `covey certs rotate-ca` and `covey certs clients`: replace an authority, and show which clients still need the old one.
-// `AuthorityRotation` does the work.
+// `CARotationProcedure` does the work.
 
 import AgentAPI
 import CLI
@@ -9,8 +9,8 @@ import JSON
 import Operations
 import Planner
 
-extension Verb {
-    static let rotateAuthority = Verb.onFleet(
+extension Subcommand {
+    static let rotateCA = Subcommand.onFleet(
         Command(
             "rotate-ca", "peer|client|agent", "rotate the peer, client or agent CA",
             description: """
@@ -19,7 +19,7 @@ extension Verb {
                 The last stage waits for external clients that still use certificates from the old CA. The command then lists them
                 and exits with code 4 (see also: covey certs clients). Run it again when they have new certificates.
                 """,
-            options: Options.usual + [
+            options: CommonOptions.standard + [
                 Option(
                     "quiet-period", .duration, default: "24h0m0s",
                     "Remove the old CA from trust only after no client has used its certificates for this long."),
@@ -30,52 +30,52 @@ extension Verb {
                     "compromised", .bool,
                     "The old key may have been stolen: do not wait for clients, and do not cross-sign the new CA with the old one."),
             ])
-    ) { command, fleet throws(FleetFailure) in
-        guard let role = command.words.first.flatMap({ HeldAuthority(rawValue: $0) }), command.words.count == 1 else {
-            throw FleetFailure(code: 2, text: "specify a CA: peer, client or agent")
+    ) { command, fleet throws(OperationError) in
+        guard let role = command.words.first.flatMap({ IntermediateCAKind(rawValue: $0) }), command.words.count == 1 else {
+            throw OperationError(code: 2, text: "specify a CA: peer, client or agent")
         }
         return try await command.rotate(role, fleet)
     }
 
-    static let listClients = Verb.onFleet(
+    static let listClients = Subcommand.onFleet(
         Command(
-            "clients", Options.inventory, "show which clients use certificates from which CA",
+            "clients", CommonOptions.inventory, "show which clients use certificates from which CA",
             description: "Exit codes: 0 all members responded, 1 at least one did not. For Prometheus: covey_client_certificates.",
-            options: Options.usual + [
+            options: CommonOptions.standard + [
                 Option("ca", .text, "Only clients with certificates from this CA, named as in `covey ca ls`.")
             ])
     ) { command, fleet in await command.listClients(fleet) }
 }
 
 extension FleetCommand {
-    fileprivate func rotate(_ role: HeldAuthority, _ fleet: Fleet) async throws(FleetFailure) -> Int32 {
-        guard fleet.identity.authorities != nil else { throw OperatorGrant.isElsewhere }
-        if let settings = AuthorityRole(rawValue: role.rawValue)?.settings(inventory), settings.isNone {
-            throw FleetFailure(
+    fileprivate func rotate(_ role: IntermediateCAKind, _ fleet: Fleet) async throws(OperationError) -> Int32 {
+        guard fleet.identity.caSet != nil else { throw OperatorGrant.missingCAKeysFailure }
+        if let settings = CARole(rawValue: role.rawValue)?.settings(inventory), settings.isNone {
+            throw OperationError(
                 code: 3, text: "spec.tls.\(role.rawValue)CA has mode none: there is no CA to rotate. Nothing was changed.")
         }
-        if let settings = AuthorityRole(rawValue: role.rawValue)?.settings(inventory), settings.files != nil || settings.leaves != nil {
-            throw FleetFailure(
+        if let settings = CARole(rawValue: role.rawValue)?.settings(inventory), settings.files != nil || settings.externalDirectory != nil {
+            throw OperationError(
                 code: 3,
                 text:
-                    "spec.tls.\(role.rawValue)CA has mode \(settings.leaves == nil ? "files" : "external"): this CA is managed "
+                    "spec.tls.\(role.rawValue)CA has mode \(settings.externalDirectory == nil ? "files" : "external"): this CA is managed "
                     + "externally. Nothing was changed. To rotate it, put both CAs into the bundle, reissue the certificates, "
                     + "then remove the old CA from the bundle")
         }
-        let names = try fleet.shelf(role).names
+        let names = try fleet.caStore(role).names
         // A rotation that is under way is continued, and no other one begins after it.
         let from = names.former ?? names.current
-        let wish = AuthorityRotation.Wish(
+        let wish = CARotationProcedure.Parameters(
             role: role, from: from, quiet: values.duration("quiet-period") / GoDuration.second, waived: Set(values.list("waive")),
             isCompromised: values.bool("compromised"))
-        let rotation = AuthorityRotation(wish)
-        try await fleet.carryOut(rotation)
+        let rotation = CARotationProcedure(wish)
+        try await fleet.run(rotation)
         let waiting = rotation.waiting
         guard !waiting.isEmpty else {
-            Output.data("\(try fleet.shelf(role).names.current) has replaced \(from).\n")
+            Output.data("\(try fleet.caStore(role).names.current) has replaced \(from).\n")
             return 0
         }
-        var list = Listing(["STILL NEEDS \(from.uppercased())", "ADDRESS", "SEEN"])
+        var list = TableOutput(["STILL NEEDS \(from.uppercased())", "ADDRESS", "SEEN"])
         for client in waiting { list.add([client.name, client.address, client.age == 0 ? "now" : "\(client.age) s ago"], nil) }
         Output.data(list.text)
         Output.error(
@@ -85,24 +85,24 @@ extension FleetCommand {
     }
 
     fileprivate func listClients(_ fleet: Fleet) async -> Int32 {
-        let sights = await fleet.clientSights().sorted { $0.key < $1.key }
-        var list = Listing(["MEMBER", "CLIENT", "ADDRESS", "CA", "EXPIRES", "LAST SEEN"])
+        let sights = await fleet.clientCertificateUsage().sorted { $0.key < $1.key }
+        var list = TableOutput(["MEMBER", "CLIENT", "ADDRESS", "CA", "EXPIRES", "LAST SEEN"])
         for (member, sight) in sights {
             guard let sight else {
                 list.add([member, "(does not report its clients)", "-", "-", "-", "-"], nil)
                 continue
             }
             for client in sight.clients {
-                let authority = DistinguishedName.common(client.authority)
-                guard values.text("ca").isEmpty || values.text("ca") == authority else { continue }
+                let ca = DistinguishedName.common(client.ca)
+                guard values.text("ca").isEmpty || values.text("ca") == ca else { continue }
                 list.add(
                     [
-                        member, DistinguishedName.common(client.subject), client.address, authority, UTCTime.text(client.notAfter),
+                        member, DistinguishedName.common(client.subject), client.address, ca, UTCTime.text(client.notAfter),
                         client.open > 0 ? "\(client.open) connected" : "\(sight.age(client)) s ago",
                     ],
                     [
                         "member": .string(member), "subject": .string(client.subject), "address": .string(client.address),
-                        "authority": .string(client.authority), "issuer": .string(client.issuer), "notAfter": .number(client.notAfter),
+                        "authority": .string(client.ca), "issuer": .string(client.issuer), "notAfter": .number(client.notAfter),
                         "connections": .number(client.open), "last": .number(client.last),
                     ])
             }

@@ -14,25 +14,25 @@ import Planner
 import Primitives
 import TLS
 
-extension Verb {
-    static let up = Verb.local(
+extension Subcommand {
+    static let up = Subcommand.local(
         Command(
-            "up", Options.inventory, "run a cluster on this machine until Ctrl-C",
+            "up", CommonOptions.inventory, "run a cluster on this machine until Ctrl-C",
             description: """
                 The first run creates the cluster and its CAs. Later runs start it with its existing data.
                 Members that crash are restarted.
                 """,
             options: [
-                Options.localFile, Options.localState,
+                CommonOptions.localFile, CommonOptions.localState,
                 Option("timeout", .duration, default: "1m0s", "How long all members may take to become healthy."),
                 Option(
                     "status-page", .text,
-                    "ADDRESS:PORT to serve the status page on. Default: 127.0.0.1:\(StatusPageFeed.usualPort), or a free port; "
+                    "ADDRESS:PORT to serve the status page on. Default: 127.0.0.1:\(StatusPageFeed.defaultPort), or a free port; "
                         + "or off."),
             ])
     ) { file, values in
         UpCommand(
-            file, stateFolder: values.text("state-dir"), readyLimit: UInt64(clamping: values.duration("timeout")),
+            file, stateDirectory: values.text("state-dir"), readyLimit: UInt64(clamping: values.duration("timeout")),
             page: values.text("status-page")
         ).run()
     }
@@ -40,24 +40,24 @@ extension Verb {
 
 struct UpCommand {
     let file: InventoryFile
-    let folder: StateFolder
+    let directory: StateDirectory
     let readyLimit: UInt64
     /// The address of the status page; empty for the usual one, `off` for none.
     let page: String
     /// How `covey status` finds this cluster.
-    private let look: ClusterLook
+    private let observer: ClusterObserver
     /// The status command as a user would type it.
     private let statusCommand: String
 
     private var inventory: Inventory { file.inventory }
 
-    init(_ file: InventoryFile, stateFolder: String, readyLimit: UInt64, page: String = "") {
+    init(_ file: InventoryFile, stateDirectory: String, readyLimit: UInt64, page: String = "") {
         self.file = file
         self.readyLimit = readyLimit
         self.page = page
-        look = ClusterLook(file, stateFolder: stateFolder)
-        folder = StateFolder(stateFolder, cluster: file.inventory.name)
-        let other = stateFolder == Options.stateFolder ? "" : " --state-dir \(stateFolder)"
+        observer = ClusterObserver(file, stateDirectory: stateDirectory)
+        directory = StateDirectory(stateDirectory, cluster: file.inventory.name)
+        let other = stateDirectory == CommonOptions.stateDirectory ? "" : " --state-dir \(stateDirectory)"
         statusCommand = "\(CommandLine.arguments.first ?? "covey") status \(file.path)\(other)"
     }
 
@@ -78,20 +78,20 @@ struct UpCommand {
                     "\(file.path) is for hosts with systemd; a cluster on this machine needs spec.supervisor: processes"
             )
         }
-        try system { () throws(PKIError) in try folder.make() }
+        try system { () throws(PKIError) in try directory.create() }
         let lock = try lock()
         var ledger = try readLedger()
         let plan: LocalPlan
         do throws(LocalPlan.Refusal) {
-            plan = try LocalPlan.decide(inventory, ledger, Self.found(inventory, folder))
+            plan = try LocalPlan.decide(inventory, ledger, Self.localState(inventory, directory))
         } catch {
             throw CommandFailure(code: 3, text: "\(error.what).\nnothing was changed; \(error.next)")
         }
         try checkEngine(plan)
         try checkPorts(plan)
-        let events = EventLines(nameWidth: inventory.voters.map(\.name.count).max() ?? 0)
+        let events = ProgressLog(nameWidth: inventory.voters.map(\.name.count).max() ?? 0)
         if inventory.artifact.file != nil {
-            events.tell("ignoring spec.server.artifact, which requires agents: members run this covey binary")
+            events.log("ignoring spec.server.artifact, which requires agents: members run this covey binary")
         }
         try begin(plan, &ledger, events)
         guard var ledger else { unreachable("there is a ledger from here on") }
@@ -103,8 +103,8 @@ struct UpCommand {
 
     // MARK: Before anything is touched
 
-    private func lock() throws(CommandFailure) -> FolderLock {
-        do throws(FolderLock.Failure) { return try FolderLock(folder.lock) } catch {
+    private func lock() throws(CommandFailure) -> StateDirectoryLock {
+        do throws(StateDirectoryLock.Failure) { return try StateDirectoryLock(directory.lock) } catch {
             switch error {
             case .held(let by):
                 throw CommandFailure(
@@ -116,18 +116,18 @@ struct UpCommand {
     }
 
     private func readLedger() throws(CommandFailure) -> Ledger? {
-        guard FileSystem.exists(folder.ledger) else { return nil }
-        guard let ledger = try Ledger.load(folder.ledger) else {
-            throw CommandFailure(code: 3, text: "\(folder.ledger) is not a valid membership ledger; restore it from a copy")
+        guard FileSystem.exists(directory.ledger) else { return nil }
+        guard let ledger = try Ledger.load(directory.ledger) else {
+            throw CommandFailure(code: 3, text: "\(directory.ledger) is not a valid membership ledger; restore it from a copy")
         }
         return ledger
     }
 
-    static func found(_ inventory: Inventory, _ folder: StateFolder) -> [String: LocalPlan.Found] {
-        var found: [String: LocalPlan.Found] = [:]
+    static func localState(_ inventory: Inventory, _ directory: StateDirectory) -> [String: LocalPlan.MemberData] {
+        var found: [String: LocalPlan.MemberData] = [:]
         for host in inventory.hosts {
-            found[host.name] = LocalPlan.Found(
-                hasData: folder.hasData(host.name), token: Identity.token(folder.identity(host.name)))
+            found[host.name] = LocalPlan.MemberData(
+                hasData: directory.hasData(host.name), token: MemberIdentityFile.token(directory.identity(host.name)))
         }
         return found
     }
@@ -135,7 +135,7 @@ struct UpCommand {
     /// If a port were taken, its member would end again and again. The members of a supervisor that was just killed may still be
     /// stopping, so they get two seconds.
     private func checkPorts(_ plan: LocalPlan) throws(CommandFailure) {
-        let patience = Clock.monotonic() + 2_000_000_000
+        let timeout = Clock.monotonic() + 2_000_000_000
         for host in inventory.voters where plan.members.contains(host.name) {
             let listen = inventory.listenAddress ?? host.address
             for (kind, address, port) in [
@@ -145,7 +145,7 @@ struct UpCommand {
                 do throws(SystemError) {
                     guard let place = try SocketAddress.resolve(host: address, port: String(port), passive: true).first
                     else { continue }
-                    close(try UpCommand.patiently(until: patience, place))
+                    close(try UpCommand.listenWithRetry(until: timeout, place))
                 } catch {
                     throw CommandFailure(
                         code: 3,
@@ -156,7 +156,7 @@ struct UpCommand {
         }
     }
 
-    private static func patiently(until deadline: UInt64, _ place: SocketAddress) throws(SystemError) -> Int32 {
+    private static func listenWithRetry(until deadline: UInt64, _ place: SocketAddress) throws(SystemError) -> Int32 {
         while true {
             do throws(SystemError) { return try Socket.listen(place) } catch {
                 guard error.code == EADDRINUSE, Clock.monotonic() < deadline else { throw error }
@@ -169,7 +169,7 @@ struct UpCommand {
 
     private func checkEngine(_ plan: LocalPlan) throws(CommandFailure) {
         for name in plan.members {
-            let made = DataFolder.engine(folder.data(name))
+            let made = DataDirectoryFormat.engine(directory.data(name))
             guard !made.isEmpty, made != inventory.engine.name else { continue }
             throw CommandFailure(
                 code: 3,
@@ -178,33 +178,33 @@ struct UpCommand {
         }
     }
 
-    private func begin(_ plan: LocalPlan, _ ledger: inout Ledger?, _ events: EventLines) throws(CommandFailure) {
+    private func begin(_ plan: LocalPlan, _ ledger: inout Ledger?, _ events: ProgressLog) throws(CommandFailure) {
         switch plan.kind {
         case .start:
-            events.tell("cluster \(inventory.name): starting \(plan.members.joined(separator: ", ")) with their data")
-        case .resume: events.tell("cluster \(inventory.name): continuing an interrupted bootstrap")
+            events.log("cluster \(inventory.name): starting \(plan.members.joined(separator: ", ")) with their data")
+        case .resume: events.log("cluster \(inventory.name): continuing an interrupted bootstrap")
         case .bootstrap:
-            events.tell("cluster \(inventory.name): creating it with \(plan.members.joined(separator: ", "))")
+            events.log("cluster \(inventory.name): creating it with \(plan.members.joined(separator: ", "))")
             ledger = Ledger.pending(inventory, token: newToken())
         case .restart(let names):
-            events.tell("cluster \(inventory.name): an interrupted bootstrap lost data; starting over")
+            events.log("cluster \(inventory.name): an interrupted bootstrap lost data; starting over")
             let stamp = String(Clock.wall() / 1_000_000_000)
             for name in names {
-                let place = try system { () throws(PKIError) in try folder.quarantine(name, stamp: stamp) }
-                events.tell(name, "data quarantined: \(place)")
+                let place = try system { () throws(PKIError) in try directory.quarantine(name, stamp: stamp) }
+                events.log(name, "data quarantined: \(place)")
             }
             ledger = Ledger.pending(inventory, token: newToken())
         }
-        for left in plan.leftOut { events.tell(left.name, "skipped: \(left.reason)") }
+        for left in plan.leftOut { events.log(left.name, "skipped: \(left.reason)") }
         guard var record = ledger else { unreachable("only a bootstrap begins without a ledger") }
         try system { () throws(PKIError) in
             if record.state == .pending {
                 // The ledger is written first, because data without a known owner is worse than a ledger without data.
                 for index in record.members.indices { record.members[index].wasStarted = true }
-                try record.save(folder.ledger)
+                try record.save(directory.ledger)
                 for name in plan.members {
-                    try PKIFile.makeDirectories(folder.member(name))
-                    try Identity.write(folder.identity(name), inventory.name, name, token: record.token)
+                    try PKIFile.makeDirectories(directory.member(name))
+                    try MemberIdentityFile.write(directory.identity(name), inventory.name, name, token: record.token)
                 }
             }
         }
@@ -213,24 +213,24 @@ struct UpCommand {
 
     private func newToken() -> String { "\(inventory.name)-\(Hexadecimal.encode(SecureRandom.bytes(8)))" }
 
-    private func certificates(_ events: EventLines) throws(CommandFailure) {
-        var certificates = LocalCertificates(folder, inventory, now: Int64(Clock.wall() / 1_000_000_000))
+    private func certificates(_ events: ProgressLog) throws(CommandFailure) {
+        var certificates = LocalCertificates(directory, inventory, now: Int64(Clock.wall() / 1_000_000_000))
         try system { () throws(PKIError) in
             try certificates.ensure()
-            let text = ClientEnvironment(inventory, folder).file
-            try PKIFile.write(Array(text.utf8), to: folder.environment, mode: 0o600)
+            let text = ClientEnvironment(inventory, directory).file
+            try PKIFile.write(Array(text.utf8), to: directory.environment, mode: 0o600)
         }
-        for event in certificates.events { events.tell(event) }
+        for event in certificates.events { events.log(event) }
     }
 
     // MARK: Serving
 
-    private func serve(_ plan: LocalPlan, _ ledger: inout Ledger, _ events: EventLines) throws(CommandFailure) -> Int32 {
+    private func serve(_ plan: LocalPlan, _ ledger: inout Ledger, _ events: ProgressLog) throws(CommandFailure) -> Int32 {
         let loop: EventLoop
-        let gateway: Gateway
+        let gateway: MemberHTTPClient
         do {
             loop = try EventLoop()
-            gateway = try Gateway(loop, Credentials(toMembersOf: inventory, in: folder.client))
+            gateway = try MemberHTTPClient(loop, TLSCredentials(toMembersOf: inventory, in: directory.client))
         } catch { throw CommandFailure(code: 1, text: "\(error)") }
         let program = try ownProgram()
         let feed = try statusPage(loop, gateway)
@@ -240,38 +240,38 @@ struct UpCommand {
             clusterID: ledger.clusterID)
         let hosts = inventory.voters.filter { plan.members.contains($0.name) }
         let members = hosts.map { host in
-            let folders = MemberFolders(
-                data: folder.data(host.name), tls: folder.tls(host.name), promises: folder.member(host.name) + "/promises",
-                accessLog: folder.accessLog(host.name))
+            let directories = MemberPaths(
+                data: directory.data(host.name), tls: directory.tls(host.name), promises: directory.member(host.name) + "/promises",
+                accessLog: directory.accessLog(host.name))
             identity.memberID = ledger.members.first { $0.name == host.name }?.id ?? ""
-            let flags = ServerSettings(inventory, host, identity, folders).commandLine
+            let flags = ServerSettings(inventory, host, identity, directories).commandLine
             return LocalMember(
-                host, words: MemberProcess.words(flags, program: inventory.engine.program), log: folder.log(host.name))
+                host, words: MemberProcess.commandLine(flags, program: inventory.engine.binary), log: directory.log(host.name))
         }
-        let proof = BootstrapProof(gateway: gateway, hosts: hosts, ledger: ledger)
+        let proof = BootstrapVerifier(gateway: gateway, hosts: hosts, ledger: ledger)
         var record = ledger
         let cluster = LocalCluster(
             loop: loop, gateway: gateway, program: program, members: members, events: events, isNew: isNew,
             quorum: inventory.quorum,
             readyLimit: readyLimit,
-            prove: { () async -> Result<BootstrapProof.Proven, BootstrapProof.Failure> in
-                do throws(BootstrapProof.Failure) { return .success(try await proof.run(withCanary: isNew)) } catch {
+            prove: { () async -> Result<BootstrapVerifier.VerifiedCluster, BootstrapVerifier.Failure> in
+                do throws(BootstrapVerifier.Failure) { return .success(try await proof.run(withCanary: isNew)) } catch {
                     return .failure(error)
                 }
             },
             proven: { facts in
                 record.activate(facts, at: Int64(Clock.wall() / 1_000_000_000))
-                record.take(inventory)
-                do throws(PKIError) { try record.save(folder.ledger) } catch {
-                    events.tell("\(error)")
+                record.adopt(inventory)
+                do throws(PKIError) { try record.save(directory.ledger) } catch {
+                    events.log("\(error)")
                     return false
                 }
                 return true
             },
             ready: { _ in
                 feed?.begin()
-                let environment = ClientEnvironment(inventory, folder)
-                if Output.isForPrograms.isMarked {
+                let environment = ClientEnvironment(inventory, directory)
+                if Output.isJSONMode.isSet {
                     Output.json([
                         "cluster": .string(inventory.name), "page": feed.map { .string($0.address) } ?? .null,
                         "variables": environment.json,
@@ -286,9 +286,9 @@ struct UpCommand {
     }
 
     /// Nil when the status page is switched off.
-    private func statusPage(_ loop: EventLoop, _ gateway: Gateway) throws(CommandFailure) -> StatusPageFeed? {
+    private func statusPage(_ loop: EventLoop, _ gateway: MemberHTTPClient) throws(CommandFailure) -> StatusPageFeed? {
         if page == "off" { return nil }
-        let feed = StatusPageFeed(loop, gateway, look, source: "covey up")
+        let feed = StatusPageFeed(loop, gateway, observer, source: "covey up")
         do throws(StatusPageFeed.Refusal) { try feed.listen(page, .thisMachine) } catch {
             throw CommandFailure(code: 3, text: "--status-page \(page): \(error.text)")
         }
@@ -296,15 +296,15 @@ struct UpCommand {
     }
 
     /// Members read new certificates at the next handshake, so nothing has to be restarted.
-    private func renewLater(_ loop: EventLoop, _ events: EventLines) {
+    private func renewLater(_ loop: EventLoop, _ events: ProgressLog) {
         loop.schedule(after: 3_600_000_000_000) { [self] in
-            do throws(CommandFailure) { try certificates(events) } catch { events.tell("certificates: \(error.text)") }
+            do throws(CommandFailure) { try certificates(events) } catch { events.log("certificates: \(error.text)") }
             renewLater(loop, events)
         }
     }
 
     private func ownProgram() throws(CommandFailure) -> String {
-        guard let path = MemberProcess.ownProgram() else {
+        guard let path = MemberProcess.ownBinary() else {
             throw CommandFailure(code: 1, text: "cannot find the covey binary through /proc/self/exe")
         }
         return path

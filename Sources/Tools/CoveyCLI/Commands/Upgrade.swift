@@ -1,14 +1,14 @@
-// `covey upgrade`, `covey rollback` and `covey finalize`. `Upgrade`, `Rollback` and `Finalization` do the work.
+// `covey upgrade`, `covey rollback` and `covey finalize`. `Upgrade`, `Rollback` and `UpgradeFinalization` do the work.
 
 import AgentAPI
 import CLI
 import Operations
 import Planner
 
-extension Verb {
-    static let upgrade = Verb.onFleet(
+extension Subcommand {
+    static let upgrade = Subcommand.onFleet(
         Command(
-            "upgrade", Options.inventory,
+            "upgrade", CommonOptions.inventory,
             "perform a rolling upgrade to the binary that the inventory specifies, or to each host's packaged binary",
             description: """
                 First the binary is installed on every host and must accept the current configuration. Then one follower is upgraded
@@ -18,57 +18,60 @@ extension Verb {
                 Exit codes: 0 done, 1 failed and rolled back, 3 refused and nothing changed, 4 stopped midway, 5 locked by another
                 operation.
                 """,
-            options: Options.usual + Options.overrides + [
+            options: CommonOptions.standard + CommonOptions.overrides + [
                 Option("canary", .duration, default: "10m0s", "How long to observe the first upgraded member."),
                 Option("soak", .duration, default: "30s", "How long to observe each of the other members."),
             ])
-    ) { command, fleet throws(FleetFailure) in
+    ) { command, fleet throws(OperationError) in
         let canary = command.values.duration("canary") / GoDuration.second
-        try await fleet.carryOut(Upgrade(canary: canary, try command.overrides()))
+        try await fleet.run(Upgrade(canary: canary, try command.overrides()))
         return 0
     }
 
-    static let rollback = Verb.onFleet(
+    static let rollback = Subcommand.onFleet(
         Command(
-            "rollback", Options.inventory, "roll every member back to the release it ran before `covey upgrade`",
+            "rollback", CommonOptions.inventory, "roll every member back to the release it ran before `covey upgrade`",
             description:
                 "Possible until `covey finalize`. The inventory is not changed: if it specifies the new binary, change it back yourself.",
-            options: Options.usual + [Options.soak])
-    ) { command, fleet throws(FleetFailure) in
-        let members = try await fleet.look().activeLedger().members.map(\.name)
-        let former = try await fleet.programs.formerPrograms(members).sorted { $0.key < $1.key }.map { "\($0.key)=\($0.value)" }
+            options: CommonOptions.standard + [CommonOptions.soak])
+    ) { command, fleet throws(OperationError) in
+        let members = try await fleet.observe().activeLedger().members.map(\.name)
+        let former = try await fleet.releaseDistribution.previousReleases(members).sorted { $0.key < $1.key }.map {
+            "\($0.key)=\($0.value)"
+        }
         guard !former.isEmpty else {
-            throw FleetFailure(
+            throw OperationError(
                 code: 3, text: "there is nothing to roll back to: no member has a previous release, or covey finalize has removed it")
         }
-        try await fleet.carryOut(Rollback(recorded: former))
+        try await fleet.run(Rollback(recorded: former))
         if fleet.inventory.artifact.file != nil {
-            fleet.events.tell(
+            fleet.events.log(
                 "\(command.file.path) still specifies the release that was rolled back: the next apply would install it again")
         }
         return 0
     }
 
-    static let finalize = Verb.onFleet(
+    static let finalize = Subcommand.onFleet(
         Command(
-            "finalize", Options.inventory, "make an upgrade permanent: disable rollback, and let members write the newest storage format",
+            "finalize", CommonOptions.inventory,
+            "make an upgrade permanent: disable rollback, and let members write the newest storage format",
             description: "First shows what will change. Afterwards, an older release can only start from a backup or join as a new member.",
-            options: Options.usual + [Option("dry-run", .bool, "Only show what would be done.")])
-    ) { command, fleet throws(FleetFailure) in
-        let view = await fleet.look()
+            options: CommonOptions.standard + [Option("dry-run", .bool, "Only show what would be done.")])
+    ) { command, fleet throws(OperationError) in
+        let view = await fleet.observe()
         let ledger = try view.activeLedger()
         let members = fleet.inventory.hosts.filter(ledger.has)
         let programs = Set(members.compactMap { view.agents[$0.name]?.runningSlot })
         guard programs.count == 1, members.allSatisfy({ view.members[$0.name]?.isHealthy == true }) else {
-            throw FleetFailure(
+            throw OperationError(
                 code: 3,
                 text: "all members must be healthy and run the same release, but they run "
                     + "\(programs.sorted().joined(separator: ", ")). Nothing was changed. See: covey status")
         }
-        let formats = await fleet.programs.storageFormats(members)
+        let formats = await fleet.releaseDistribution.storageFormats(members)
         let newest = formats.values.compactMap { $0?.newest }.min()
-        let former = Set(try await fleet.programs.formerPrograms(members.map(\.name)).values)
-        var list = Listing(["WHAT", "NOW", "THEN"])
+        let former = Set(try await fleet.releaseDistribution.previousReleases(members.map(\.name)).values)
+        var list = TableOutput(["WHAT", "NOW", "THEN"])
         for host in members {
             guard let format = formats[host.name] ?? nil, let newest, format.current != newest else { continue }
             list.add(["storage format of \(host.name)", "\(format.current)", "\(newest)"], nil)
@@ -79,7 +82,7 @@ extension Verb {
             return 0
         }
         Output.data(list.text)
-        if !command.values.bool("dry-run") { try await fleet.carryOut(Finalization()) }
+        if !command.values.bool("dry-run") { try await fleet.run(UpgradeFinalization()) }
         return 0
     }
 }

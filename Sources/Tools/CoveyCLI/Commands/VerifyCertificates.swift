@@ -6,23 +6,23 @@ import JSON
 import Operations
 import Planner
 
-extension Verb {
-    static let verifyCertificates = Verb.onFleet(
+extension Subcommand {
+    static let verifyCertificates = Subcommand.onFleet(
         Command(
-            "verify", Options.inventory, "test TLS handshakes from every host to every port of every other",
-            description: "Exit codes: 0 all succeed, 1 some do not.", options: Options.usual)
-    ) { command, fleet throws(FleetFailure) in try await command.verify(fleet) }
+            "verify", CommonOptions.inventory, "test TLS handshakes from every host to every port of every other",
+            description: "Exit codes: 0 all succeed, 1 some do not.", options: CommonOptions.standard)
+    ) { command, fleet throws(OperationError) in try await command.verify(fleet) }
 }
 
 extension FleetCommand {
-    fileprivate func verify(_ fleet: Fleet) async throws(FleetFailure) -> Int32 {
+    fileprivate func verify(_ fleet: Fleet) async throws(OperationError) -> Int32 {
         let seen = await fleet.agents.observe(inventory.hosts.map(\.name), inventory.name)
-        let ledger = try Fleet.View(agents: seen, members: [:]).activeLedger()
+        let ledger = try Fleet.Observation(agents: seen, members: [:]).activeLedger()
         let hosts = inventory.hosts.filter { host in ledger.members.contains { $0.name == host.name } }
-        guard !AuthorityRole.inUse(inventory).isEmpty else {
-            throw FleetFailure(code: 3, text: "nothing to test: \(inventory.openTraffic ?? "")")
+        guard !CARole.inUse(inventory).isEmpty else {
+            throw OperationError(code: 3, text: "nothing to test: \(inventory.unencryptedTrafficWarning ?? "")")
         }
-        let checks = await fleet.handshakes.shakeHands(hosts)
+        let checks = await fleet.handshakes.probeTLS(hosts)
         var rows = [["FROM", "TO", "PORT", "SERIAL", "RESIDUAL TIME", "RESULT"]]
         for check in checks {
             let shown = check.handshake
@@ -45,7 +45,7 @@ extension FleetCommand {
             Output.json(["succeeded": .number(checks.count - failed), "handshakes": .array(all)])
             return failed == 0 ? 0 : 1
         }
-        Output.data(Columns.text(rows) + "\(checks.count - failed) of \(checks.count) handshakes succeed\n")
+        Output.data(TextTable.text(rows) + "\(checks.count - failed) of \(checks.count) handshakes succeed\n")
         return failed == 0 ? 0 : 1
     }
 }

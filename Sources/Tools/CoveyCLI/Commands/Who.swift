@@ -16,8 +16,8 @@ import Primitives
 import Protobuf
 import Telemetry
 
-extension Verb {
-    static let who = Verb.onInventory(
+extension Subcommand {
+    static let who = Subcommand.onInventory(
         Command(
             "who", "KEY", "show who last changed a key, when, and from where",
             description: """
@@ -25,30 +25,30 @@ extension Verb {
                 and still within the retained files, can be found.
                 Exit codes: 0 the change was found, 1 it was not.
                 """,
-            options: Options.usual)
+            options: CommonOptions.standard)
     ) { command in
         guard let key = command.words.first, !key.isEmpty, command.words.count == 1 else {
             Output.problem("specify one key, such as /registry/secrets/default/token", of: "who")
             return 2
         }
-        let look = ClusterLook(command.file, stateFolder: command.values.text("state-dir"))
-        return WhoCommand(look: look, key: Array(key.utf8), asJSON: command.values.asJSON).run()
+        let look = ClusterObserver(command.file, stateDirectory: command.values.text("state-dir"))
+        return WhoCommand(observer: look, key: Array(key.utf8), asJSON: command.values.asJSON).run()
     }
 }
 
 private struct WhoCommand: Sendable {
-    let look: ClusterLook
+    let observer: ClusterObserver
     let key: [UInt8]
     let asJSON: Bool
 
     func run() -> Int32 {
         do {
-            try look.prepare()
-            let agents = try look.agents()
+            try observer.prepare()
+            let agents = try observer.agents()
             let loop = try EventLoop()
             let (mailbox, outcome) = (loop.mailbox, Outcome(loop))
             Task {
-                let story = await story(agents)
+                let story = await lookUp(agents)
                 if asJSON { Output.document(story.json) } else { Output.data(story.text) }
                 mailbox.post {
                     outcome.code = story.change == nil ? 1 : 0
@@ -66,54 +66,56 @@ private struct WhoCommand: Sendable {
         }
     }
 
-    private func story(_ agents: Agents?) async -> AccessStory {
+    private func lookUp(_ agents: AgentClient?) async -> LastChangeReport {
         var silence: String?
-        var current: AccessStory.Current?
+        var current: LastChangeReport.Current?
         do throws(ClientError) {
-            var configuration = ClientConfiguration(endpoints: look.file.inventory.voters.map(\.clientURL), timeout: .seconds(5))
-            configuration.tls = look.credentials.tls
+            var configuration = ClientConfiguration(endpoints: observer.file.inventory.voters.map(\.clientURL), timeout: .seconds(5))
+            configuration.tls = observer.credentials.tls
             let pair = try await Client(configuration).kv.range(RangeRequest(key: key)).kvs.first
             current = pair.map { .init(revision: $0.modRevision, created: $0.createRevision, version: $0.version, lease: $0.lease) }
         } catch { silence = "\(error)" }
-        let order = WhoChanged(revision: current?.revision ?? 0, key: key)
-        let hosts = look.file.inventory.hosts.map(\.name)
-        let findings = await hosts.sideBySide { host in
-            if let agents { await ask(agents, order, host) } else { await onOwnThread { readHere(order, host) } }
+        let order = LastChangeQuery(revision: current?.revision ?? 0, key: key)
+        let hosts = observer.file.inventory.hosts.map(\.name)
+        let findings = await hosts.concurrentMap { host in
+            if let agents { await queryAgent(agents, order, host) } else { await runBlocking { readLocalLog(order, host) } }
         }
-        return AccessStory(
+        return LastChangeReport(
             name: String(decoding: key, as: UTF8.self), current: current, silence: silence,
             findings: zip(hosts, findings).map { (host: $0, finding: $1) })
     }
 
-    private func ask(_ agents: Agents, _ order: WhoChanged, _ host: String) async -> AccessFinding {
-        let question = Ordered(order, header: AgentPB.StepHeader(cluster: look.file.inventory.name, step: WhoChanged.name))
-        do throws(FleetFailure) {
-            let answer: OrderAnswer = try await agents.call(host, Ordered<WhoChanged>.method, question, seconds: 30, isStep: false)
-            return AccessFinding(answer.facts)
-        } catch { return AccessFinding(trouble: "query failed: \(error.text)") }
+    private func queryAgent(_ agents: AgentClient, _ order: LastChangeQuery, _ host: String) async -> AccessLogResult {
+        let request = CommandRequest(order, header: AgentPB.StepHeader(cluster: observer.file.inventory.name, step: LastChangeQuery.name))
+        do throws(OperationError) {
+            let response: CommandResponse = try await agents.call(
+                host, CommandRequest<LastChangeQuery>.method, request, seconds: 30, isStep: false)
+            return AccessLogResult(response.facts)
+        } catch { return AccessLogResult(trouble: "query failed: \(error.text)") }
     }
 
     /// Without agents: the member of a local cluster, or this host's own.
-    private func readHere(_ order: WhoChanged, _ host: String) -> AccessFinding {
-        let inventory = look.file.inventory
-        guard let log = inventory.accessLog else { return AccessFinding() }
+    private func readLocalLog(_ order: LastChangeQuery, _ host: String) -> AccessLogResult {
+        let inventory = observer.file.inventory
+        guard let log = inventory.accessLog else { return AccessLogResult() }
         let isLocal = inventory.supervisor == .processes
         guard isLocal || isThisHost(host) else {
-            return AccessFinding(trouble: "the access log is on that host, and this machine has no operator certificate to query its agent")
+            return AccessLogResult(
+                trouble: "the access log is on that host, and this machine has no operator certificate to query its agent")
         }
         if log.isJournal {
-            return AccessFinding(trouble: "the access log is in the journal; see: journalctl -t \(AccessWriter.journalIdentifier)")
+            return AccessLogResult(trouble: "the access log is in the journal; see: journalctl -t \(AccessLogWriter.journalIdentifier)")
         }
-        let place = isLocal ? look.folder.accessLog(host) : HostFiles.accessLog(inventory.name)
+        let place = isLocal ? observer.directory.accessLog(host) : HostFiles.accessLog(inventory.name)
         do throws(SystemError) {
-            let found = try AccessSearch(revision: order.revision, key: order.key).run(in: place)
-            return AccessFinding(place: place, line: found.line, since: found.since)
-        } catch { return AccessFinding(trouble: "cannot read the access log: \(error)") }
+            let found = try AccessLogSearch(revision: order.revision, key: order.key).run(in: place)
+            return AccessLogResult(place: place, line: found.line, since: found.since)
+        } catch { return AccessLogResult(trouble: "cannot read the access log: \(error)") }
     }
 
     /// By the name its member has, which is in the settings the agent has written.
     private func isThisHost(_ host: String) -> Bool {
-        let path = HostFiles.configurationFolder(look.file.inventory.name) + "/server.yaml"
+        let path = HostFiles.configurationDirectory(observer.file.inventory.name) + "/server.yaml"
         guard let settings = try? FileSystem.read(path) else { return false }
         return SettingsDifference.settings(String(decoding: settings, as: UTF8.self)).contains("name: \"\(host)\"")
     }

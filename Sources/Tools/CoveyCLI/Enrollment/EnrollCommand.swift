@@ -15,8 +15,8 @@ import Operations
 import Planner
 import Primitives
 
-extension Verb {
-    static let enroll = Verb.onInventory(
+extension Subcommand {
+    static let enroll = Subcommand.onInventory(
         Command(
             "enroll", "[HOST...]",
             "issue agent certificates to hosts, over ssh or with a token. Default: all hosts in the inventory",
@@ -25,7 +25,7 @@ extension Verb {
                 short-lived, single-use token for that host, and the fingerprint of the agent CA. Covey then waits until all hosts
                 have joined.
                 """,
-            options: Options.usual + [
+            options: CommonOptions.standard + [
                 Option("token", .bool, "Print a command to run on each host, then wait for the hosts to join."),
                 Option("listen", .text, default: "0.0.0.0:2376", "ADDRESS:PORT to listen on for hosts that join with a token."),
                 Option("advertise", .text, "ADDRESS:PORT that hosts should connect to, if it differs from --listen."),
@@ -36,11 +36,11 @@ extension Verb {
                 Option(
                     "release", .text, "For a host enrolled with another CA: the token that `covey agent release` printed there."),
             ]),
-        pointless: [.without("token", "listen", "advertise", "ttl"), .beside("token", "remote-shell")]
+        unusedOptions: [.requires("token", "listen", "advertise", "ttl"), .conflicts("token", "remote-shell")]
     ) { command in
         let values = command.values
         var enroll = EnrollCommand(
-            file: command.file, folder: command.folder, hosts: command.words, through: values.text("remote-shell"),
+            file: command.file, directory: command.directory, hosts: command.words, remoteShell: values.text("remote-shell"),
             release: values.text("release"))
         if values.bool("token") {
             let seconds = values.duration("ttl") / GoDuration.second
@@ -51,16 +51,16 @@ extension Verb {
             enroll.token = .init(listen: values.text("listen"), advertise: values.text("advertise"), seconds: Int64(seconds))
         }
         let order = enroll
-        return command.reported { () throws(FleetFailure) in try order.run() }
+        return command.reportingFailureSync { () throws(OperationError) in try order.run() }
     }
 }
 
 struct EnrollCommand {
     let file: InventoryFile
-    let folder: StateFolder
+    let directory: StateDirectory
     let hosts: [String]
     /// The command that runs `covey agent join` on the host; empty for ssh to root at the host's address.
-    let through: String
+    let remoteShell: String
     /// The token of a host that belongs to another authority; otherwise empty.
     let release: String
     /// How to serve hosts that join with a token; nil when they are enrolled over ssh.
@@ -72,51 +72,51 @@ struct EnrollCommand {
         var seconds: Int64
     }
 
-    func run() throws(FleetFailure) -> Int32 {
-        let events = EventLines(nameWidth: file.inventory.hosts.map(\.name.count).max() ?? 0)
+    func run() throws(OperationError) -> Int32 {
+        let events = ProgressLog(nameWidth: file.inventory.hosts.map(\.name.count).max() ?? 0)
         do {
             let names = hosts.isEmpty ? file.inventory.hosts.map(\.name) : hosts
             if let unknown = names.first(where: { name in !file.inventory.hosts.contains { $0.name == name } }) {
-                throw FleetFailure(code: 2, text: "\(unknown) is not a host in \(file.path)")
+                throw OperationError(code: 2, text: "\(unknown) is not a host in \(file.path)")
             }
             guard release.isEmpty || names.count == 1 else {
-                throw FleetFailure(code: 2, text: "--release applies to exactly one host; specify it")
+                throw OperationError(code: 2, text: "--release applies to exactly one host; specify it")
             }
             let wanted = file.inventory.hosts.filter { names.contains($0.name) }
             // The hosts are asked first. If they belong to somebody else, this must not create an authority that looks like theirs.
             let requests = token == nil ? try wanted.map(request) : []
-            try refuseSecondAuthority()
-            let authorities = try FleetAuthorities.making(folder, file.inventory)
-            for event in authorities.events { events.tell(event) }
+            try checkNoExistingCA()
+            let caSet = try ClusterCAs.creatingIfMissing(directory, file.inventory)
+            for event in caSet.events { events.log(event) }
             if let token {
-                return try EnrolmentServer.run(
-                    authorities, wanted, listen: token.listen, advertise: token.advertise, seconds: token.seconds, events)
+                return try EnrollmentServer.run(
+                    caSet, wanted, listen: token.listen, advertise: token.advertise, seconds: token.seconds, events)
             }
             for (host, pem) in zip(wanted, requests) {
-                try install(host, pem, authorities)
-                AuditMemory(folder).enrolled(host.name)
-                events.tell(host.name, "enrolled: agent on \(host.address) port \(HostRecord.defaultPort)")
+                try install(host, pem, caSet)
+                AuditCheckpoints(directory).markReenrolled(host.name)
+                events.log(host.name, "enrolled: agent on \(host.address) port \(HostRecord.defaultPort)")
             }
             return 0
-        } catch let error as FleetFailure { throw error } catch { throw FleetFailure(text: "\(error)") }
+        } catch let error as OperationError { throw error } catch { throw OperationError(text: "\(error)") }
     }
 
     /// If agents answer, there is already an authority, and this machine does not have it. New hosts cannot show this.
-    private func refuseSecondAuthority() throws {
-        guard !FleetAuthorities.areHere(folder), release.isEmpty else { return }
+    private func checkNoExistingCA() throws {
+        guard !ClusterCAs.areOnThisMachine(directory), release.isEmpty else { return }
         for host in file.inventory.hosts {
-            var probe = HandshakeProbe(trustedCA: "", certificate: "", key: "", speaksHTTP2: true)
-            probe.limit = 1_000_000_000
+            var probe = HandshakeProbe(trustedCA: "", certificate: "", key: "", usesHTTP2: true)
+            probe.timeout = 1_000_000_000
             probe.verifies = false
             // A host that shows no certificate belongs to nobody, as far as this machine can tell.
-            guard let shown = try? probe.shake(host.address, HostRecord.defaultPort, name: host.address, confirmed: false),
+            guard let shown = try? probe.handshake(host.address, HostRecord.defaultPort, name: host.address, confirmed: false),
                 shown.commonName.hasPrefix(AgentIdentity.commonName(""))
             else { continue }
-            throw FleetFailure(
+            throw OperationError(
                 code: 3,
                 text: """
                     cluster \(file.inventory.name) already exists: the agent on \(host.name) is enrolled with \(shown.issuer), and this \
-                    machine does not have that CA (\(folder.pki)). Nothing was changed.
+                    machine does not have that CA (\(directory.pki)). Nothing was changed.
                     To manage the cluster from here: covey operator request. To enroll hosts, use the machine that has the CA.
                     """)
         }
@@ -126,28 +126,28 @@ struct EnrollCommand {
     private func request(_ host: Inventory.Host) throws -> [UInt8] {
         let record = HostRecord(name: host.name, address: host.address, port: HostRecord.defaultPort)
         // An authority that cannot be read counts as missing. The host then decides whether it already belongs to one.
-        let own = (try? Certificate.load(folder.pki + "/agent-ca.crt").first).map(AuthorityPin.of) ?? ""
+        let own = (try? Certificate.load(directory.pki + "/agent-ca.crt").first).map(CAFingerprint.of) ?? ""
         let input = (record.json.members ?? []) + [.init("pin", .string(own)), .init("release", .string(release))]
-        let answer = try ask(host, "request", .object(input))
-        guard let pem = answer["request"]?.string else {
-            throw FleetFailure(text: "\(host.name) did not return a certificate signing request")
+        let response = try runOnHost(host, "request", .object(input))
+        guard let pem = response["request"]?.string else {
+            throw OperationError(text: "\(host.name) did not return a certificate signing request")
         }
         return Array(pem.utf8)
     }
 
-    private func install(_ host: Inventory.Host, _ pem: [UInt8], _ authorities: FleetAuthorities) throws {
-        let leaf = try authorities.issueAgent(host, pem)
-        let authority = authorities.agents.certificate
-        _ = try ask(
+    private func install(_ host: Inventory.Host, _ pem: [UInt8], _ caSet: ClusterCAs) throws {
+        let leaf = try caSet.issueAgent(host, pem)
+        let ca = caSet.agents.certificate
+        _ = try runOnHost(
             host, "install",
             .object([
                 .init("certificate", .string(String(decoding: leaf.pem, as: UTF8.self))),
-                .init("authority", .string(String(decoding: authorities.bundle(.agent), as: UTF8.self))),
-                .init("pin", .string(Hexadecimal.encode(authority.fingerprint))), .init("release", .string(release)),
+                .init("authority", .string(String(decoding: caSet.bundle(.agent), as: UTF8.self))),
+                .init("pin", .string(Hexadecimal.encode(ca.fingerprint))), .init("release", .string(release)),
             ]))
     }
 
-    private func ask(_ host: Inventory.Host, _ phase: String, _ input: JSONValue) throws -> JSONValue {
-        try HostDoor(through: through).ask(host, ["join", phase], input)
+    private func runOnHost(_ host: Inventory.Host, _ phase: String, _ input: JSONValue) throws -> JSONValue {
+        try SSHTransport(remoteShell: remoteShell).run(host, ["join", phase], input)
     }
 }

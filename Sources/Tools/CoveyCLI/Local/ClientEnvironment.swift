@@ -9,11 +9,11 @@ import Recovery
 
 struct ClientEnvironment {
     let inventory: Inventory
-    let folder: StateFolder
+    let directory: StateDirectory
 
-    init(_ inventory: Inventory, _ folder: StateFolder) {
+    init(_ inventory: Inventory, _ directory: StateDirectory) {
         self.inventory = inventory
-        self.folder = folder
+        self.directory = directory
     }
 
     var endpoints: String { inventory.voters.map(\.clientURL).joined(separator: ",") }
@@ -21,13 +21,13 @@ struct ClientEnvironment {
     private var variables: [(key: String, value: String)] { [("ETCDCTL_API", "3"), ("ETCDCTL_ENDPOINTS", endpoints)] + certificates }
 
     private var certificates: [(key: String, value: String)] {
-        let own = Credentials(toMembersOf: inventory, in: folder.client)
-        return own.areNone ? [] : [("ETCDCTL_CACERT", own.trustedCA), ("ETCDCTL_CERT", own.certificate), ("ETCDCTL_KEY", own.key)]
+        let own = TLSCredentials(toMembersOf: inventory, in: directory.client)
+        return own.isPlaintext ? [] : [("ETCDCTL_CACERT", own.trustedCA), ("ETCDCTL_CERT", own.certificate), ("ETCDCTL_KEY", own.key)]
     }
 
     var file: String {
-        "# etcdctl for cluster \(inventory.name); in a shell: . \(ShellWord.quoted(folder.environment))\n"
-            + variables.map { "export \($0.key)=\(ShellWord.quoted($0.value))\n" }.joined()
+        "# etcdctl for cluster \(inventory.name); in a shell: . \(ShellQuoting.quoted(directory.environment))\n"
+            + variables.map { "export \($0.key)=\(ShellQuoting.quoted($0.value))\n" }.joined()
             // What another cluster has left in the shell must not count for one without TLS.
             + (certificates.isEmpty ? "unset ETCDCTL_CACERT ETCDCTL_CERT ETCDCTL_KEY\n" : "")
     }
@@ -40,10 +40,10 @@ struct ClientEnvironment {
           dashboard  \(page ?? "covey ui")
           endpoints  \(endpoints)
           metrics    \(inventory.voters.map { "http://127.0.0.1:\($0.metricsPort)/metrics" }.joined(separator: " "))
-          state      \(folder.root)
+          state      \(directory.root)
 
           In another shell:
-            . \(ShellWord.quoted(folder.environment))
+            . \(ShellQuoting.quoted(directory.environment))
             etcdctl put greeting hello && etcdctl get greeting
             \(statusCommand)
 

@@ -14,33 +14,33 @@ import Primitives
 struct LocalCertificates {
     private static let second: Int64 = 1_000_000_000
 
-    let folder: StateFolder
+    let directory: StateDirectory
     let inventory: Inventory
     /// Seconds since 1970.
     let now: Int64
     /// What was created, one line each.
     private(set) var events: [String] = []
 
-    init(_ folder: StateFolder, _ inventory: Inventory, now: Int64) {
-        self.folder = folder
+    init(_ directory: StateDirectory, _ inventory: Inventory, now: Int64) {
+        self.directory = directory
         self.inventory = inventory
         self.now = now
     }
 
     mutating func ensure() throws(PKIError) {
-        for role in AuthorityRole.allCases where role.settings(inventory).leaves != nil {
+        for role in CARole.allCases where role.settings(inventory).externalDirectory != nil {
             throw .library(
                 what: "spec.tls.\(role.rawValue)CA",
                 reason: "mode external requires agents; remove it, because covey up issues its own certificates")
         }
-        for role in AuthorityRole.allCases where role.settings(inventory).isNone {
+        for role in CARole.allCases where role.settings(inventory).isNone {
             throw .library(
                 what: "spec.tls.\(role.rawValue)CA", reason: "mode none requires agents; remove it, because covey up always uses TLS")
         }
-        let clients = try authority(.client)
-        let peers = try authority(.peer)
+        let clients = try ca(.client)
+        let peers = try ca(.peer)
         for host in inventory.voters {
-            let tls = folder.tls(host.name)
+            let tls = directory.tls(host.name)
             try PKIFile.makeDirectories(tls)
             let newClientCA = try copy(clients.certificate, to: "\(tls)/\(CertificateFiles.clientCA)")
             let newPeerCA = try copy(peers.certificate, to: "\(tls)/\(CertificateFiles.peerCA)")
@@ -55,13 +55,13 @@ struct LocalCertificates {
                 "\(tls)/\(CertificateFiles.peerKey)", profile(host.name, [host.address, host.name]),
                 newCA: newPeerCA)
         }
-        try PKIFile.makeDirectories(folder.client)
-        let newCA = try copy(clients.certificate, to: folder.client + "/ca.crt")
+        try PKIFile.makeDirectories(directory.client)
+        let newCA = try copy(clients.certificate, to: directory.client + "/ca.crt")
         // When users are enabled, a certificate with this name is the user root.
         var operatorProfile = profile("root", [])
         operatorProfile.usages = [.client]
         try leaf(
-            "operator certificate", clients, folder.client + "/client.crt", folder.client + "/client.key",
+            "operator certificate", clients, directory.client + "/client.crt", directory.client + "/client.key",
             operatorProfile,
             newCA: newCA)
     }
@@ -76,32 +76,32 @@ struct LocalCertificates {
     // MARK: Authorities
 
     /// The existing authority; nil before the first start.
-    func existing(_ role: AuthorityRole) throws(PKIError) -> CertificateAuthority? {
-        if let given = try GivenAuthority(role.settings(inventory), now: now) { return given.authority }
+    func existing(_ role: CARole) throws(PKIError) -> CertificateAuthority? {
+        if let given = try ExternalCA(role.settings(inventory), now: now) { return given.ca }
         let (certificate, key) = files(role)
         // The key is written first, so an interrupted bootstrap can leave it alone. Once members have run they trust the CA, and a
         // missing certificate is an error.
-        let isInUse = FileSystem.exists(key) && inventory.hosts.contains { folder.hasData($0.name) }
+        let isInUse = FileSystem.exists(key) && inventory.hosts.contains { directory.hasData($0.name) }
         guard FileSystem.exists(certificate) || isInUse else { return nil }
         guard let first = try Certificate.load(certificate).first else { throw .noCertificate(source: certificate) }
-        let authority = try CertificateAuthority(certificate: first, key: PrivateKey.load(key, mustBePrivate: true))
+        let ca = try CertificateAuthority(certificate: first, key: PrivateKey.load(key, mustBePrivate: true))
         guard first.secondsLeft(now: now) > 0 else {
             throw .library(
                 what: certificate,
                 reason: "the \(role.rawValue) CA has expired; move it and its key aside, and covey up will create a new one")
         }
-        return authority
+        return ca
     }
 
-    private func files(_ role: AuthorityRole) -> (certificate: String, key: String) {
-        ("\(folder.pki)/\(role.rawValue)-ca.crt", "\(folder.pki)/\(role.rawValue)-ca.key")
+    private func files(_ role: CARole) -> (certificate: String, key: String) {
+        ("\(directory.pki)/\(role.rawValue)-ca.crt", "\(directory.pki)/\(role.rawValue)-ca.key")
     }
 
-    private mutating func authority(_ role: AuthorityRole) throws(PKIError) -> CertificateAuthority {
+    private mutating func ca(_ role: CARole) throws(PKIError) -> CertificateAuthority {
         if let there = try existing(role) { return there }
         let (certificate, key) = files(role)
         let lifetime = role.settings(inventory).lifetime
-        try PKIFile.makeDirectories(folder.pki)
+        try PKIFile.makeDirectories(directory.pki)
         let made = try CertificateAuthority.create(
             name: "\(inventory.name) \(role.rawValue) CA", organizations: [inventory.name], now: now,
             validitySeconds: lifetime / Self.second)
@@ -122,13 +122,13 @@ struct LocalCertificates {
     // MARK: Leaves
 
     private mutating func leaf(
-        _ what: String, _ authority: CertificateAuthority, _ path: String, _ keyPath: String,
+        _ what: String, _ ca: CertificateAuthority, _ path: String, _ keyPath: String,
         _ profile: CertificateProfile,
         newCA: Bool
     ) throws(PKIError) {
-        guard let reason = whyMake(path, keyPath, profile, newCA) else { return }
+        guard let reason = reissueReason(path, keyPath, profile, newCA) else { return }
         let key = try PrivateKey.generate()
-        let certificate = try authority.issue(profile, for: key)
+        let certificate = try ca.issue(profile, for: key)
         // A server that reads the files in between sees a mismatched pair. It keeps the old one and looks again.
         try PKIFile.write(key.pem, to: keyPath, mode: 0o600)
         try PKIFile.write(certificate.pem, to: path, mode: 0o644)
@@ -138,7 +138,7 @@ struct LocalCertificates {
     }
 
     /// Why the pair must be made; nil when the one on disk is good, empty when there is none.
-    private func whyMake(_ path: String, _ keyPath: String, _ profile: CertificateProfile, _ newCA: Bool) -> String? {
+    private func reissueReason(_ path: String, _ keyPath: String, _ profile: CertificateProfile, _ newCA: Bool) -> String? {
         guard FileSystem.exists(path), FileSystem.exists(keyPath) else { return "" }
         // A new pair solves any problem with the files.
         guard let certificate = try? Certificate.load(path).first, let key = try? PrivateKey.load(keyPath),

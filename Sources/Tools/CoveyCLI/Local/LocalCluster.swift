@@ -13,23 +13,23 @@ import Primitives
 import Transport
 
 final class LocalCluster {
-    private enum Stage { case starting, proving, serving, stopping }
+    private enum Stage { case starting, verifying, serving, stopping }
 
     private static let second: UInt64 = 1_000_000_000
     private static let stopLimit = 20 * second
-    private static let proofAttemptsMax = 8
+    private static let verificationAttemptsMax = 8
 
     private let loop: EventLoop
-    private let gateway: Gateway
+    private let gateway: MemberHTTPClient
     private let program: String
     private let members: [LocalMember]
-    private let events: EventLines
+    private let events: ProgressLog
     private let readyLimit: UInt64
     /// Checks whether this is the expected cluster, once all members are healthy.
-    private let prove: @Sendable () async -> Result<BootstrapProof.Proven, BootstrapProof.Failure>
+    private let prove: @Sendable () async -> Result<BootstrapVerifier.VerifiedCluster, BootstrapVerifier.Failure>
     /// Called when the cluster has been proven to be the expected one. Returns false when that cannot be recorded; the cluster must
     /// not serve then.
-    private let proven: (BootstrapProof.Proven) -> Bool
+    private let proven: (BootstrapVerifier.VerifiedCluster) -> Bool
     /// Called with the leader's name when all members serve.
     private let ready: (String) -> Void
     private let isNew: Bool
@@ -38,17 +38,17 @@ final class LocalCluster {
     private var stage = Stage.starting
     private var exitCode: Int32 = 0
     private var startedAt: UInt64 = 0
-    private var proofAttempts = 0
+    private var verificationAttempts = 0
     private var signals: SignalWatch?
     private var stopping: LocalMember?
     private var lastLeader = ""
 
     init(
-        loop: EventLoop, gateway: Gateway, program: String, members: [LocalMember], events: EventLines, isNew: Bool,
+        loop: EventLoop, gateway: MemberHTTPClient, program: String, members: [LocalMember], events: ProgressLog, isNew: Bool,
         quorum: Int,
         readyLimit: UInt64,
-        prove: @escaping @Sendable () async -> Result<BootstrapProof.Proven, BootstrapProof.Failure>,
-        proven: @escaping (BootstrapProof.Proven) -> Bool, ready: @escaping (String) -> Void
+        prove: @escaping @Sendable () async -> Result<BootstrapVerifier.VerifiedCluster, BootstrapVerifier.Failure>,
+        proven: @escaping (BootstrapVerifier.VerifiedCluster) -> Bool, ready: @escaping (String) -> Void
     ) {
         self.loop = loop
         self.gateway = gateway
@@ -68,13 +68,13 @@ final class LocalCluster {
         do throws(SystemError) {
             signals = try SignalWatch(loop, [SIGTERM, SIGINT, SIGHUP, SIGCHLD]) { [unowned self] in received($0) }
         } catch {
-            events.tell("cannot watch signals: \(error)")
+            events.log("cannot watch signals: \(error)")
             return 1
         }
         startedAt = Clock.monotonic()
         for member in members { start(member) }
         loop.schedule(after: readyLimit) { [unowned self] in timeOut() }
-        loop.schedule(after: Self.second / 10) { [unowned self] in look() }
+        loop.schedule(after: Self.second / 10) { [unowned self] in poll() }
         loop.run()
         return exitCode
     }
@@ -90,18 +90,18 @@ final class LocalCluster {
         do throws(SystemError) {
             let process = try SupervisedProcess.start(program, member.words, log: member.log)
             member.phase = .running(process)
-            events.tell(member.host.name, "started (pid \(process.id))")
+            events.log(member.host.name, "started (pid \(process.id))")
         } catch {
-            events.tell(member.host.name, "cannot be started: \(error)")
+            events.log(member.host.name, "cannot be started: \(error)")
             startLater(member)
         }
     }
 
     private func startLater(_ member: LocalMember) {
         member.phase = .waiting
-        member.told = nil
+        member.loggedHealth = nil
         let delay = member.policy.delay(afterRun: Clock.monotonic() &- member.startedAt)
-        events.tell(member.host.name, "restarting in \(EventLines.seconds(delay))")
+        events.log(member.host.name, "restarting in \(ProgressLog.seconds(delay))")
         loop.schedule(after: delay) { [unowned self, unowned member] in
             if member.phase == .waiting { start(member) }
         }
@@ -109,10 +109,10 @@ final class LocalCluster {
 
     private func received(_ signal: Int32) {
         switch signal {
-        case SIGCHLD: collect()
+        case SIGCHLD: reapChildren()
         default:
             if stage == .stopping {
-                events.tell("killing the remaining members")
+                events.log("killing the remaining members")
                 for member in members { member.process?.send(SIGKILL) }
             } else {
                 stop(code: 0, "stopping all members, the leader last")
@@ -120,19 +120,19 @@ final class LocalCluster {
         }
     }
 
-    private func collect() {
+    private func reapChildren() {
         for member in members {
             guard let process = member.process, let exit = process.exit() else { continue }
             member.phase = .stopped
             member.view = nil
             if stage == .stopping {
-                events.tell(
+                events.log(
                     member.host.name, exit == .code(0) || exit == .signal(SIGTERM) ? "stopped" : "ended with \(exit)")
                 if stopping === member { stopping = nil }
                 continue
             }
-            let why = LogTail.complaint(member.log, from: member.logOffset).map { ": \($0)" } ?? ""
-            events.tell(member.host.name, "ended with \(exit)\(why)")
+            let why = LogTail.lastError(member.log, from: member.logOffset).map { ": \($0)" } ?? ""
+            events.log(member.host.name, "ended with \(exit)\(why)")
             startLater(member)
         }
         if stage == .stopping && stopping == nil { stopNext() }
@@ -140,79 +140,79 @@ final class LocalCluster {
 
     // MARK: Looking
 
-    private func look() {
+    private func poll() {
         guard stage != .stopping else { return }
         let hosts = members.filter { $0.process != nil }.map(\.host)
-        let (gateway, mailbox, back) = (gateway, loop.mailbox, Back(self))
+        let (gateway, mailbox, back) = (gateway, loop.mailbox, ClusterReference(self))
         Task {
             let seen = await [String: MemberView].observe(hosts, gateway)
-            mailbox.post { back.cluster.saw(seen) }
+            mailbox.post { back.cluster.handle(seen) }
         }
     }
 
-    private func saw(_ views: [String: MemberView]) {
+    private func handle(_ views: [String: MemberView]) {
         guard stage != .stopping else { return }
         for member in members where member.process != nil {
             guard let view = views[member.host.name] else { continue }
             member.view = view
-            tell(member)
+            logHealth(member)
         }
-        tellLeader()
-        if stage == .starting && members.allSatisfy(\.isHealthy) { proveIt() }
+        logLeader()
+        if stage == .starting && members.allSatisfy(\.isHealthy) { verifyCluster() }
         let isQuick = stage != .serving || !members.allSatisfy(\.isHealthy)
-        loop.schedule(after: isQuick ? Self.second / 4 : 2 * Self.second) { [unowned self] in look() }
+        loop.schedule(after: isQuick ? Self.second / 4 : 2 * Self.second) { [unowned self] in poll() }
     }
 
-    private func tell(_ member: LocalMember) {
-        guard let view = member.view, view.health != member.told else { return }
+    private func logHealth(_ member: LocalMember) {
+        guard let view = member.view, view.health != member.loggedHealth else { return }
         switch view.health {
-        case .healthy: events.tell(member.host.name, "healthy")
+        case .healthy: events.log(member.host.name, "healthy")
         case .unhealthy(let reason):
             // A starting member has no leader yet, which is not worth reporting.
-            if stage == .starting || member.told == nil { return }
-            events.tell(member.host.name, "unhealthy: \(reason)")
+            if stage == .starting || member.loggedHealth == nil { return }
+            events.log(member.host.name, "unhealthy: \(reason)")
         case .unreachable(let reason):
-            if stage == .starting || member.told == nil { return }
-            events.tell(member.host.name, "unreachable: \(reason)")
+            if stage == .starting || member.loggedHealth == nil { return }
+            events.log(member.host.name, "unreachable: \(reason)")
         }
-        member.told = view.health
+        member.loggedHealth = view.health
     }
 
-    private func tellLeader() {
+    private func logLeader() {
         guard let leader = members.first(where: { $0.isLeader && $0.isHealthy }), let facts = leader.view?.facts else {
             return
         }
         let text = "is the leader, term \(facts.term)"
-        if lastLeader != leader.host.name + text { events.tell(leader.host.name, text) }
+        if lastLeader != leader.host.name + text { events.log(leader.host.name, text) }
         lastLeader = leader.host.name + text
     }
 
     // MARK: Proof
 
-    private func proveIt() {
-        stage = .proving
-        let (prove, mailbox, back) = (prove, loop.mailbox, Back(self))
+    private func verifyCluster() {
+        stage = .verifying
+        let (prove, mailbox, back) = (prove, loop.mailbox, ClusterReference(self))
         Task {
             let result = await prove()
-            mailbox.post { back.cluster.judged(result) }
+            mailbox.post { back.cluster.handleVerification(result) }
         }
     }
 
-    private func judged(_ result: Result<BootstrapProof.Proven, BootstrapProof.Failure>) {
-        guard stage == .proving else { return }
+    private func handleVerification(_ result: Result<BootstrapVerifier.VerifiedCluster, BootstrapVerifier.Failure>) {
+        guard stage == .verifying else { return }
         switch result {
         case .success(let facts):
             guard proven(facts) else { return stop(code: 1, "stopping: the new cluster cannot be recorded") }
             stage = .serving
             let leader = members.first(where: \.isLeader)?.host.name ?? "unknown"
-            let seconds = EventLines.seconds(Clock.monotonic() &- startedAt)
-            events.tell(
+            let seconds = ProgressLog.seconds(Clock.monotonic() &- startedAt)
+            events.log(
                 "ready after \(seconds): \(members.count) of \(members.count) members healthy, leader \(leader)")
             ready(leader)
         case .failure(let failure):
-            proofAttempts += 1
-            events.tell("cluster not verified yet: \(failure)")
-            if proofAttempts >= Self.proofAttemptsMax {
+            verificationAttempts += 1
+            events.log("cluster not verified yet: \(failure)")
+            if verificationAttempts >= Self.verificationAttemptsMax {
                 return stop(code: 1, "stopping: this is not the expected cluster")
             }
             // A member may have ended in the meantime. The proof is repeated when all are healthy.
@@ -229,14 +229,14 @@ final class LocalCluster {
                 case .unhealthy(let reason), .unreachable(let reason): reason
                 default: "is not running"
                 }
-            let why = LogTail.complaint(member.log, from: member.logOffset).map { "; last error: \($0)" } ?? ""
-            events.tell(
-                member.host.name, "not healthy after \(EventLines.seconds(readyLimit)): \(state)\(why); log: \(member.log)"
+            let why = LogTail.lastError(member.log, from: member.logOffset).map { "; last error: \($0)" } ?? ""
+            events.log(
+                member.host.name, "not healthy after \(ProgressLog.seconds(readyLimit)): \(state)\(why); log: \(member.log)"
             )
         }
         if isNew { return stop(code: 1, "stopping: the bootstrap is incomplete; the next `covey up` will resume it") }
         let healthy = members.count - late.count
-        events.tell("not ready: \(healthy) of \(members.count) members are healthy, \(quorum) are needed; continuing")
+        events.log("not ready: \(healthy) of \(members.count) members are healthy, \(quorum) are needed; continuing")
         if healthy >= quorum { ready(members.first(where: \.isLeader)?.host.name ?? "unknown") }
     }
 
@@ -246,7 +246,7 @@ final class LocalCluster {
         guard stage != .stopping else { return }
         stage = .stopping
         exitCode = code
-        events.tell(why)
+        events.log(why)
         for member in members where member.phase == .waiting { member.phase = .stopped }
         stopNext()
     }
@@ -261,13 +261,13 @@ final class LocalCluster {
         process.send(SIGTERM)
         loop.schedule(after: Self.stopLimit) { [unowned self, unowned next] in
             guard next.process == process else { return }
-            events.tell(next.host.name, "did not stop within \(EventLines.seconds(Self.stopLimit)), killing it")
+            events.log(next.host.name, "did not stop within \(ProgressLog.seconds(Self.stopLimit)), killing it")
             process.send(SIGKILL)
         }
     }
 
     /// Carries a reference to the cluster through a task and back.
-    private struct Back: @unchecked Sendable {
+    private struct ClusterReference: @unchecked Sendable {
         // Used on the loop's thread only.
         let cluster: LocalCluster
         init(_ cluster: LocalCluster) { self.cluster = cluster }

@@ -24,7 +24,7 @@ final class LocalMember {
     var policy = RestartPolicy()
     var view: MemberView?
     /// The health that was last reported, so that each change is reported once.
-    var told: MemberView.Health?
+    var loggedHealth: MemberView.Health?
 
     init(_ host: Inventory.Host, words: [String], log: String) {
         self.host = host

@@ -8,30 +8,30 @@ import Linux
 import Operations
 import Planner
 
-extension Verb {
-    static let page = Verb.local(
+extension Subcommand {
+    static let statusPage = Subcommand.local(
         Command(
-            "ui", Options.inventory, "show the cluster's status page in a browser",
+            "ui", CommonOptions.inventory, "show the cluster's status page in a browser",
             description: """
                 Prints a link to a page on this machine, and serves it until Ctrl-C. The link is valid for ten minutes, and only for
                 the first browser that opens it. The page is read-only and shows `covey status`, recent metrics and the current
                 operation.
                 """,
             options: [
-                Options.localFile, Options.localState,
+                CommonOptions.localFile, CommonOptions.localState,
                 Option("listen", .text, "Loopback ADDRESS:PORT to listen on. Default: a free port."),
-            ]), tellsWarnings: false
+            ]), printsWarnings: false
     ) { file, values in
         do {
-            let look = ClusterLook(file, stateFolder: values.text("state-dir"))
+            let look = ClusterObserver(file, stateDirectory: values.text("state-dir"))
             try look.prepare()
             let loop = try EventLoop()
             // Must come before any thread is created, because threads inherit the blocked signals.
             let signals = try SignalWatch(loop) { _ in loop.stop() }
-            let gateway = try Gateway(loop, look.credentials)
+            let gateway = try MemberHTTPClient(loop, look.credentials)
             let feed = StatusPageFeed(loop, gateway, look, agents: try look.agents(), source: "this machine")
             try feed.listen(values.isSet("listen") ? values.text("listen") : "127.0.0.1:0", .link)
-            if Output.isForPrograms.isMarked { Output.json(["page": .string(feed.address)]) } else { Output.data("\(feed.address)\n") }
+            if Output.isJSONMode.isSet { Output.json(["page": .string(feed.address)]) } else { Output.data("\(feed.address)\n") }
             Output.error("the link works once, in one browser; press Ctrl-C to stop\n")
             feed.begin()
             loop.run()

@@ -1,4 +1,4 @@
-// `covey status`: asks every member of a cluster (`ClusterLook`) and shows what they say. The exit code is the verdict.
+// `covey status`: asks every member of a cluster (`ClusterObserver`) and shows what they say. The exit code is the verdict.
 
 import AgentAPI
 import CLI
@@ -7,52 +7,52 @@ import Linux
 import Operations
 import Planner
 
-extension Verb {
-    static let status = Verb.local(
+extension Subcommand {
+    static let status = Subcommand.local(
         Command(
-            "status", Options.inventory, "show the members of a cluster and their health",
+            "status", CommonOptions.inventory, "show the members of a cluster and their health",
             description: """
                 Membership is read from the ledger. If the inventory differs, the output shows what to change in it.
                 Exit codes: 0 HEALTHY, 11 DEGRADED, 12 AT-RISK, 13 NO-QUORUM, 14 UNKNOWN, 3 no such cluster;
                 with --detailed-exitcode, 10 for a healthy cluster that differs from its inventory.
                 """,
             options: [
-                Options.localFile, Options.localState,
+                CommonOptions.localFile, CommonOptions.localState,
                 Option("detailed-exitcode", .bool, "Exit code 10 when a healthy cluster differs from its inventory."),
                 Option(
                     "watch", .bool, shorthand: "w",
                     "Repeat until Ctrl-C: redraw the screen, or print a line for each change when piped."),
                 Option("cacert", .text, "Client CA bundle, if it is not in the default location."),
                 Option("cert", .text, "The operator's certificate."), Option("key", .text, "The operator's key."),
-            ]), tellsWarnings: false
+            ]), printsWarnings: false
     ) { file, values in
-        let credentials = Credentials(
+        let credentials = TLSCredentials(
             trustedCA: values.text("cacert"), certificate: values.text("cert"), key: values.text("key"))
-        let look = ClusterLook(file, stateFolder: values.text("state-dir"), credentials: credentials)
-        return StatusCommand(look: look, asJSON: values.asJSON).run(
+        let look = ClusterObserver(file, stateDirectory: values.text("state-dir"), credentials: credentials)
+        return StatusCommand(observer: look, asJSON: values.asJSON).run(
             watching: values.bool("watch"), isDetailed: values.bool("detailed-exitcode"))
     }
 }
 
 private struct StatusCommand {
-    let look: ClusterLook
+    let observer: ClusterObserver
     let asJSON: Bool
     static let watchInterval = Duration.seconds(2)
 
     /// `isDetailed`: the exit code also says whether the cluster differs from its inventory.
     func run(watching: Bool = false, isDetailed: Bool = false) -> Int32 {
         do {
-            try look.prepare()
+            try observer.prepare()
             let loop = try EventLoop()
             let screen = StatusScreen(loop, asJSON: asJSON, isWatching: watching, isDetailed: isDetailed)
             // Must come before any thread is created, because threads inherit the blocked signals.
             let signals = watching ? try SignalWatch(loop) { _ in screen.end() } : nil
-            let gateway = try Gateway(loop, look.credentials)
-            let agents = try look.agents()
-            let look = look
+            let gateway = try MemberHTTPClient(loop, observer.credentials)
+            let agents = try observer.agents()
+            let look = observer
             let mailbox = loop.mailbox
             Task {
-                var memory = StatusMemory()
+                var memory = LastKnownStatus()
                 while true {
                     let report: Result<ClusterReport, CommandFailure>
                     do throws(CommandFailure) {

@@ -17,47 +17,47 @@ import Protobuf
 final class StatusPageFeed: @unchecked Sendable {
     struct Refusal: Error { var text: String }
 
-    static let usualPort = HostPage.browserPort
+    static let defaultPort = HostMetrics.browserPort
     private static let watchedInterval: UInt64 = 1_000_000_000
 
     private let loop: EventLoop
-    private let gateway: Gateway
-    private let look: ClusterLook
-    private let agents: Agents?
+    private let gateway: MemberHTTPClient
+    private let observer: ClusterObserver
+    private let agents: AgentClient?
     private let source: String
-    private let page: PageServer
-    private let file: PaceFile
-    private var paces: PaceKeeper
-    private var memory = StatusMemory()
+    private let page: StatusPageServer
+    private let file: PlotHistoryFile
+    private var sampler: MetricsSampler
+    private var memory = LastKnownStatus()
     private(set) var address = ""
     /// Whether the page opens without a link or a certificate.
     private var isAnonymous = true
 
     /// The result of one look at the cluster.
-    private struct Seen: Sendable {
+    private struct Sample: Sendable {
         /// Nil when there is nothing to look at because the ledger is missing. `covey status` explains it.
         var report: ClusterReport?
-        var counts: [String: MemberCounts]
-        var memory: StatusMemory
-        var more: MoreOfFleet
+        var counts: [String: MemberCounters]
+        var memory: LastKnownStatus
+        var more: OperationActivity
     }
 
     /// `agents`: nil when the operator's identity is not on this machine.
-    init(_ loop: EventLoop, _ gateway: Gateway, _ look: ClusterLook, agents: Agents? = nil, source: String) {
+    init(_ loop: EventLoop, _ gateway: MemberHTTPClient, _ look: ClusterObserver, agents: AgentClient? = nil, source: String) {
         self.loop = loop
         self.gateway = gateway
-        self.look = look
+        self.observer = look
         self.agents = agents
         self.source = source
-        page = PageServer(loop)
-        file = PaceFile(look.folder.root + "/pace")
-        paces = PaceKeeper(file)
+        page = StatusPageServer(loop)
+        file = PlotHistoryFile(look.directory.root + "/pace")
+        sampler = MetricsSampler(file)
     }
 
     /// `place`: empty for the usual port. If that is taken, a free one is used, because two clusters may run on one machine.
-    func listen(_ place: String, _ rule: PageGate.Rule) throws(Refusal) {
+    func listen(_ place: String, _ rule: StatusPageAccess.Rule) throws(Refusal) {
         if case .thisMachine = rule { isAnonymous = true } else { isAnonymous = false }
-        let places = place.isEmpty ? ["127.0.0.1:\(Self.usualPort)", "127.0.0.1:0"] : [place]
+        let places = place.isEmpty ? ["127.0.0.1:\(Self.defaultPort)", "127.0.0.1:0"] : [place]
         for place in places {
             do throws(SystemError) {
                 guard let found = try SocketAddress.listening(at: place), AddressText.isLoopback(found.host) else { break }
@@ -65,46 +65,46 @@ final class StatusPageFeed: @unchecked Sendable {
                 return
             } catch { if place == places.last { throw Refusal(text: "\(error)") } }
         }
-        throw Refusal(text: "expected a loopback ADDRESS:PORT, such as 127.0.0.1:\(Self.usualPort)")
+        throw Refusal(text: "expected a loopback ADDRESS:PORT, such as 127.0.0.1:\(Self.defaultPort)")
     }
 
     func begin() {
         let now = Int64(Clock.wall() / 1_000_000_000)
-        let cluster = look.file.inventory.name
+        let cluster = observer.file.inventory.name
         page.show(plots: file.read(now: now), of: cluster)
-        turn()
+        refresh()
         guard let agents else { return }
-        let (hosts, mailbox) = (look.file.inventory.hosts.map(\.name), loop.mailbox)
+        let (hosts, mailbox) = (observer.file.inventory.hosts.map(\.name), loop.mailbox)
         Task {
-            let told = await MoreOfFleet.lastHours(agents, hosts, cluster)
+            let told = await OperationActivity.metricsHistory(agents, hosts, cluster)
             mailbox.post { if !told.isEmpty { self.page.show(plots: told, of: cluster) } }
         }
     }
 
-    private func turn() {
-        guard page.isWatched || paces.isDue(at: loop.now) else { return again() }
-        let (look, gateway, agents, mailbox, memory) = (look, gateway, agents, loop.mailbox, memory)
+    private func refresh() {
+        guard page.isWatched || sampler.isDue(at: loop.now) else { return scheduleRefresh() }
+        let (look, gateway, agents, mailbox, memory) = (observer, gateway, agents, loop.mailbox, memory)
         Task {
-            async let counts = PaceKeeper.ask(look.file.inventory.hosts, gateway)
-            async let more = MoreOfFleet.ask(agents, look.file.inventory)
+            async let counts = MetricsSampler.scrape(look.file.inventory.hosts, gateway)
+            async let more = OperationActivity.fetch(agents, look.file.inventory)
             var memory = memory
             let report = try? await look.observe(gateway, agents, &memory)
-            let seen = Seen(report: report, counts: await counts, memory: memory, more: await more)
-            mailbox.post { self.saw(seen) }
+            let seen = Sample(report: report, counts: await counts, memory: memory, more: await more)
+            mailbox.post { self.publish(seen) }
         }
     }
 
-    private func again() { loop.schedule(after: Self.watchedInterval) { [self] in turn() } }
+    private func scheduleRefresh() { loop.schedule(after: Self.watchedInterval) { [self] in refresh() } }
 
-    private func saw(_ seen: Seen) {
-        defer { again() }
+    private func publish(_ seen: Sample) {
+        defer { scheduleRefresh() }
         memory = seen.memory
-        let (now, cluster) = (Int64(Clock.wall() / 1_000_000_000), look.file.inventory.name)
-        let (members, point) = paces.saw(seen.counts, at: loop.now, time: now)
+        let (now, cluster) = (Int64(Clock.wall() / 1_000_000_000), observer.file.inventory.name)
+        let (members, point) = sampler.record(seen.counts, at: loop.now, time: now)
         if let point { page.add(point, to: cluster) }
         guard let report = seen.report else { return }
-        var document = PageDocument(report, source: source)
-        document.paces = members
+        var document = StatusPageModel(report, source: source)
+        document.rates = members
         document.setPrefixes(from: seen.counts, isAnonymous: isAnonymous)
         document.operation = seen.more.operation
         document.audit = seen.more.audit
@@ -113,36 +113,37 @@ final class StatusPageFeed: @unchecked Sendable {
 }
 
 /// What agents know beyond `covey status`: the current operation and the latest ones.
-struct MoreOfFleet: Sendable {
+struct OperationActivity: Sendable {
     var operation: AgentPB.Operation?
     /// The latest audit records, oldest first.
     var audit: [JSONValue] = []
 
     /// Takes the points of the host that has observed the cluster for longest.
-    static func lastHours(_ agents: Agents, _ hosts: [String], _ cluster: String) async -> [ClusterPace] {
-        let question = Ordered(LastHours(), header: AgentPB.StepHeader(cluster: cluster, step: LastHours.name))
-        let all = await hosts.sideBySide { host -> [ClusterPace] in
+    static func metricsHistory(_ agents: AgentClient, _ hosts: [String], _ cluster: String) async -> [ClusterRates] {
+        let request = CommandRequest(PlotHistoryQuery(), header: AgentPB.StepHeader(cluster: cluster, step: PlotHistoryQuery.name))
+        let all = await hosts.concurrentMap { host -> [ClusterRates] in
             // The report shows which hosts do not answer.
-            let answer: OrderAnswer? = try? await agents.call(host, Ordered<LastHours>.method, question, seconds: 5, isStep: false)
-            return answer.map { LastHours.points($0.facts) } ?? []
+            let response: CommandResponse? = try? await agents.call(
+                host, CommandRequest<PlotHistoryQuery>.method, request, seconds: 5, isStep: false)
+            return response.map { PlotHistoryQuery.points($0.facts) } ?? []
         }
         return all.max { $0.count < $1.count } ?? []
     }
 
-    static func ask(_ agents: Agents?, _ inventory: Inventory) async -> MoreOfFleet {
-        guard let agents else { return MoreOfFleet() }
-        async let seen = agents.observe(inventory.hosts.map(\.name), inventory.name, isPatient: false)
-        let logs = await inventory.hosts.map(\.name).sideBySide { host -> [JSONValue] in
-            let request = AgentPB.ReadAuditRequest(cluster: inventory.name, last: UInt32(PageDocument.auditMax))
+    static func fetch(_ agents: AgentClient?, _ inventory: Inventory) async -> OperationActivity {
+        guard let agents else { return OperationActivity() }
+        async let seen = agents.observe(inventory.hosts.map(\.name), inventory.name, retriesWhenBusy: false)
+        let logs = await inventory.hosts.map(\.name).concurrentMap { host -> [JSONValue] in
+            let request = AgentPB.ReadAuditRequest(cluster: inventory.name, last: UInt32(StatusPageModel.auditMax))
             // The report shows which hosts do not answer.
-            let answer: AgentPB.ReadAuditResponse? = try? await agents.call(host, RPC.Agent.readAudit, request, seconds: 4)
-            return PageDocument.records(answer?.data ?? [])
+            let response: AgentPB.ReadAuditResponse? = try? await agents.call(host, RPC.Agent.readAudit, request, seconds: 4)
+            return StatusPageModel.records(response?.data ?? [])
         }
-        var more = MoreOfFleet()
+        var more = OperationActivity()
         more.operation = await seen.values.compactMap(\.operation).max {
-            ($0.epoch, $0.parsedNews?.number ?? 0) < ($1.epoch, $1.parsedNews?.number ?? 0)
+            ($0.epoch, $0.parsedStatus?.number ?? 0) < ($1.epoch, $1.parsedStatus?.number ?? 0)
         }
-        more.audit = PageDocument.merged(logs)
+        more.audit = StatusPageModel.merged(logs)
         return more
     }
 }

@@ -12,22 +12,22 @@ import Operations
 import Planner
 import Primitives
 
-extension Verb {
-    static let top = Verb.local(
+extension Subcommand {
+    static let top = Subcommand.local(
         Command(
-            "top", Options.inventory, "show the members' load, live",
+            "top", CommonOptions.inventory, "show the members' load, live",
             description: """
                 Shows writes and reads per second, p99 write and WAL fsync latency, slow requests, each member's resource usage, the
                 prefixes that were written and grew most in the last hour, and the busiest clients. Refreshes until Ctrl-C on a
                 terminal, and prints once when piped.
                 """,
             options: [
-                Options.localFile, Options.localState,
+                CommonOptions.localFile, CommonOptions.localState,
                 Option("interval", .duration, default: "2s", "Time between two samples."),
                 Option(
                     "keys", .bool,
                     "Also show which prefixes change most. This watches all keys, which costs a member as much as any watcher."),
-            ]), tellsWarnings: false
+            ]), printsWarnings: false
     ) { file, values in
         let interval = values.duration("interval")
         guard interval >= GoDuration.second / 10, interval <= 60 * GoDuration.second else {
@@ -35,28 +35,29 @@ extension Verb {
             return 2
         }
         return TopCommand(
-            look: ClusterLook(file, stateFolder: values.text("state-dir")), asJSON: values.asJSON, interval: .nanoseconds(interval),
+            observer: ClusterObserver(file, stateDirectory: values.text("state-dir")), asJSON: values.asJSON,
+            interval: .nanoseconds(interval),
             countsKeys: values.bool("keys")
         ).run()
     }
 }
 
 private struct TopCommand {
-    let look: ClusterLook
+    let observer: ClusterObserver
     let asJSON: Bool
     let interval: Duration
     let countsKeys: Bool
 
     func run() -> Int32 {
         do {
-            try look.prepare()
+            try observer.prepare()
             let loop = try EventLoop()
             let isLive = StandardStreams.isTerminal(STDOUT_FILENO) && !asJSON
             // Must come before any thread is created, because threads inherit the blocked signals.
             let signals = isLive ? try SignalWatch(loop) { _ in loop.stop() } : nil
-            let gateway = try Gateway(loop, look.credentials)
-            let agents = try look.agents()
-            let changes = countsKeys ? try ChangeCounter(look) : nil
+            let gateway = try MemberHTTPClient(loop, observer.credentials)
+            let agents = try observer.agents()
+            let changes = countsKeys ? try ChangeCounter(observer) : nil
             let (command, mailbox, outcome) = (self, loop.mailbox, Outcome(loop))
             Task {
                 do throws(CommandFailure) {
@@ -81,20 +82,22 @@ private struct TopCommand {
     }
 
     /// The first look is only the starting point for the counts.
-    private func show(isLive: Bool, _ gateway: Gateway, _ agents: Agents?, _ changes: ChangeCounter?) async throws(CommandFailure) {
-        var (watch, memory) = (PaceWatch(), StatusMemory())
-        _ = watch.saw(await PaceKeeper.ask(look.file.inventory.hosts, gateway), at: Clock.monotonic())
-        _ = await Self.clients(look.file.inventory.hosts, gateway)
+    private func show(isLive: Bool, _ gateway: MemberHTTPClient, _ agents: AgentClient?, _ changes: ChangeCounter?)
+        async throws(CommandFailure)
+    {
+        var (watch, memory) = (RateTracker(), LastKnownStatus())
+        _ = watch.record(await MetricsSampler.scrape(observer.file.inventory.hosts, gateway), at: Clock.monotonic())
+        _ = await Self.clients(observer.file.inventory.hosts, gateway)
         try await changes?.begin()
         repeat {
             // Only the end of the program cancels this.
             try? await Task.sleep(for: interval)
-            async let counts = PaceKeeper.ask(look.file.inventory.hosts, gateway)
-            async let clients = Self.clients(look.file.inventory.hosts, gateway)
-            let report = try await look.observe(gateway, agents, &memory)
+            async let counts = MetricsSampler.scrape(observer.file.inventory.hosts, gateway)
+            async let clients = Self.clients(observer.file.inventory.hosts, gateway)
+            let report = try await observer.observe(gateway, agents, &memory)
             let told = await counts
-            let paces = watch.saw(told, at: Clock.monotonic())
-            var table = PaceTable(report: report, paces: paces, prefixes: changes?.take(at: Clock.monotonic()), clients: await clients)
+            let paces = watch.record(told, at: Clock.monotonic())
+            var table = TopTable(report: report, paces: paces, prefixes: changes?.takeRates(at: Clock.monotonic()), clients: await clients)
             table.busy = BusyPrefix.busiest(told)
             table.busyNotice = BusyPrefix.notice(told)
             if asJSON {
@@ -108,10 +111,10 @@ private struct TopCommand {
     }
 
     /// Only Covey's members tell, and only an operator.
-    private static func clients(_ hosts: [Inventory.Host], _ gateway: Gateway) async -> [BusyClients.Client] {
+    private static func clients(_ hosts: [Inventory.Host], _ gateway: MemberHTTPClient) async -> [BusyClients.Client] {
         var busy = BusyClients()
-        let pages = await hosts.sideBySide { host -> JSONValue? in
-            guard case .success(let page) = await gateway.ask(host.address, host.clientPort, BusyClients.path), page.status == 200 else {
+        let pages = await hosts.concurrentMap { host -> JSONValue? in
+            guard case .success(let page) = await gateway.send(host.address, host.clientPort, BusyClients.path), page.status == 200 else {
                 return nil
             }
             return try? JSONValue(parsing: page.body)
@@ -143,7 +146,7 @@ private final class ChangeCounter: Sendable {
     private let client: Client
     private let counts = Mutex(Counts())
 
-    init(_ look: ClusterLook) throws(ClientError) {
+    init(_ look: ClusterObserver) throws(ClientError) {
         var configuration = ClientConfiguration(endpoints: look.file.inventory.voters.map(\.clientURL))
         configuration.tls = look.credentials.tls
         client = try Client(configuration)
@@ -183,7 +186,7 @@ private final class ChangeCounter: Sendable {
     }
 
     /// Returns the rates since the last call.
-    func take(at now: UInt64) -> [(prefix: String, rate: Double)] {
+    func takeRates(at now: UInt64) -> [(prefix: String, rate: Double)] {
         let taken = counts.withLock { counts in
             defer { counts = Counts(since: now) }
             return counts

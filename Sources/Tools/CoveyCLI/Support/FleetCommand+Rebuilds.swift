@@ -7,7 +7,7 @@ import Planner
 
 extension FleetCommand {
     /// The members without data that may be rebuilt, because the user named them in --rebuild or agreed when asked.
-    func agreedRebuilds(_ wish: ChangePlan.Wish, _ seen: [String: ChangePlan.Seen]) -> [String: String] {
+    func confirmedRebuilds(_ wish: ChangePlan.DesiredState, _ seen: [String: ChangePlan.ObservedState]) -> [String: String] {
         let lost = ChangePlan.membersWithoutData(wish, seen)
         let named = values.option("rebuild") == nil ? [] : values.list("rebuild")
         var agreed = lost.filter { named.contains($0.name) }

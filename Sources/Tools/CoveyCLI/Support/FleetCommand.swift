@@ -18,63 +18,64 @@ struct FleetCommand: Sendable {
     let startedAt = Clock.monotonic()
 
     var inventory: Inventory { file.inventory }
-    var folder: StateFolder { StateFolder(values.text("state-dir"), cluster: inventory.name) }
+    var directory: StateDirectory { StateDirectory(values.text("state-dir"), cluster: inventory.name) }
 
-    func overrides() throws(FleetFailure) -> Overrides {
-        guard values.option("override") != nil else { return Overrides() }
-        do throws(Overrides.Misused) {
-            return try Overrides(values.list("override"), reason: values.text("reason"))
-        } catch { throw FleetFailure(code: 2, text: error.text) }
+    func overrides() throws(OperationError) -> SafetyCheckOverrides {
+        guard values.option("override") != nil else { return SafetyCheckOverrides() }
+        do throws(SafetyCheckOverrides.UsageError) {
+            return try SafetyCheckOverrides(values.list("override"), reason: values.text("reason"))
+        } catch { throw OperationError(code: 2, text: error.text) }
     }
 
-    func wish(_ voters: [String]? = nil) throws(FleetFailure) -> ChangePlan.Wish {
-        var wish = ChangePlan.Wish(
+    func desiredState(_ voters: [String]? = nil) throws(OperationError) -> ChangePlan.DesiredState {
+        var wish = ChangePlan.DesiredState(
             inventory: inventory, voters: voters, attestedDead: Set(values.list("attest-dead")), acceptsAnyCount: values.bool("accept-even")
         )
         wish.overrides = try overrides()
-        if values.option(Options.confirmPlan.name) != nil { wish.confirmedPlan = values.text(Options.confirmPlan.name) }
+        if values.option(CommonOptions.confirmPlan.name) != nil { wish.confirmedPlan = values.text(CommonOptions.confirmPlan.name) }
         return wish
     }
 
     /// Uses the options about how the plan is shown and how far the command goes.
-    func carryOut(_ change: ClusterChange, _ fleet: Fleet) async throws(FleetFailure) -> Int32 {
+    func applyChange(_ change: ClusterChange, _ fleet: Fleet) async throws(OperationError) -> Int32 {
         var change = change
         change.startedAt = startedAt
         change.isDryRun = values.bool("dry-run")
-        change.isDetailed = values.option("detailed-exitcode") != nil && values.bool("detailed-exitcode")
-        change.agreedRebuilds = agreedRebuilds
+        change.usesDetailedExitCode = values.option("detailed-exitcode") != nil && values.bool("detailed-exitcode")
+        change.agreedRebuilds = confirmedRebuilds
         return try await change.run(fleet)
     }
 }
 
-extension Verb {
-    typealias OnFleet = @Sendable (FleetCommand, Fleet) async throws(FleetFailure) -> Int32
+extension Subcommand {
+    typealias FleetHandler = @Sendable (FleetCommand, Fleet) async throws(OperationError) -> Int32
 
     /// Asks hosts and members. `alone`: what is done without them; nil: nothing, they are asked.
     static func onFleet(
-        _ definition: Command, pointless: [Pointless] = [], alone: @escaping Alone = { _ in nil }, _ act: @escaping OnFleet
-    ) -> Verb {
-        onInventory(definition, pointless: pointless, alone: alone) { $0.run(act) }
+        _ definition: Command, unusedOptions: [UnusedOptionCheck] = [], alone: @escaping StandaloneHandler = { _ in nil },
+        _ act: @escaping FleetHandler
+    ) -> Subcommand {
+        onInventory(definition, unusedOptions: unusedOptions, alone: alone) { $0.run(act) }
     }
 
     /// A command that works on the operator's machine alone.
     static func onInventory(
-        _ definition: Command, pointless: [Pointless] = [], alone: @escaping Alone = { _ in nil },
+        _ definition: Command, unusedOptions: [UnusedOptionCheck] = [], alone: @escaping StandaloneHandler = { _ in nil },
         _ act: @escaping @Sendable (FleetCommand) -> Int32
-    ) -> Verb {
-        Verb(definition, pointless: pointless) { typed in
+    ) -> Subcommand {
+        Subcommand(definition, unusedOptions: unusedOptions) { typed in
             if let code = alone(typed) { return code }
-            let takesInventory = typed.command.arguments == Options.inventory
+            let takesInventory = typed.command.arguments == CommonOptions.inventory
             // `covey restore --to` names an inventory as well.
             let other = typed.command.name == "restore" && typed.values.isSet("to") ? typed.values.text("to") : nil
-            let given = other ?? (takesInventory ? typed.words.first : nil)
+            let given = other ?? (takesInventory ? typed.arguments.first : nil)
             if let given, typed.values.isSet("file") {
                 Output.problem("the inventory is given twice: \(typed.values.text("file")) and \(given)", of: typed.name)
                 return 2
             }
             do throws(InventoryFile.Failure) {
                 let file = try InventoryFile.read(given ?? typed.values.text("file"))
-                return act(FleetCommand(name: typed.name, words: takesInventory ? [] : typed.words, values: typed.values, file: file))
+                return act(FleetCommand(name: typed.name, words: takesInventory ? [] : typed.arguments, values: typed.values, file: file))
             } catch {
                 Output.problem(error.description)
                 return 2
@@ -82,24 +83,24 @@ extension Verb {
         }
     }
 
-    typealias Alone = @Sendable (ParsedCommand) -> Int32?
+    typealias StandaloneHandler = @Sendable (ParsedCommand) -> Int32?
 }
 
 extension FleetCommand {
-    func run(_ act: @escaping Verb.OnFleet) -> Int32 {
+    func run(_ act: @escaping Subcommand.FleetHandler) -> Int32 {
         do {
             let loop = try EventLoop()
             let soak = values.option("soak") == nil ? Duration.seconds(0) : .nanoseconds(values.duration("soak"))
-            let budget = values.option("catch-up-timeout") == nil ? Fleet.budgetDefault : values.duration("catch-up-timeout")
-            let interruption = Interruption()
-            let signals = try interruption.watch(loop, EventLines(inventory))
-            let fleet = try Fleet(file, folder, loop, soak: soak, budget: budget, interruption: interruption)
-            for event in fleet.identity.authorities?.events ?? [] { fleet.events.tell(event) }
-            Task { await fleet.agents.questions.tell(fleet.events) }
+            let budget = values.option("catch-up-timeout") == nil ? Fleet.defaultCatchUpTimeout : values.duration("catch-up-timeout")
+            let interruption = InterruptHandler()
+            let signals = try interruption.watch(loop, ProgressLog(inventory))
+            let fleet = try Fleet(file, directory, loop, soak: soak, budget: budget, interruption: interruption)
+            for event in fleet.identity.caSet?.events ?? [] { fleet.events.log(event) }
+            Task { await fleet.agents.pendingRequests.reportPeriodically(fleet.events) }
             let result = Outcome(loop)
             let mailbox = loop.mailbox
             Task {
-                let code = await told { () async throws(FleetFailure) in try await act(self, fleet) }
+                let code = await reportingFailure { () async throws(OperationError) in try await act(self, fleet) }
                 mailbox.post {
                     result.code = code
                     result.loop.stop()
@@ -109,23 +110,23 @@ extension FleetCommand {
             withExtendedLifetime(signals) {}
             fleet.gateway.stop()
             return result.code
-        } catch let error as FleetFailure { return tell(error) } catch {
-            return tell(FleetFailure(text: "\(error)"))
+        } catch let error as OperationError { return printOutcome(error) } catch {
+            return printOutcome(OperationError(text: "\(error)"))
         }
     }
 
     /// Of what asks no member: its end is told as that of the others.
-    func reported(_ body: () throws(FleetFailure) -> Int32) -> Int32 {
-        do throws(FleetFailure) {
+    func reportingFailureSync(_ body: () throws(OperationError) -> Int32) -> Int32 {
+        do throws(OperationError) {
             return try body()
-        } catch { return tell(error) }
+        } catch { return printOutcome(error) }
     }
 
-    private func told(_ body: () async throws(FleetFailure) -> Int32) async -> Int32 {
-        do throws(FleetFailure) { return try await body() } catch { return tell(error) }
+    private func reportingFailure(_ body: () async throws(OperationError) -> Int32) async -> Int32 {
+        do throws(OperationError) { return try await body() } catch { return printOutcome(error) }
     }
 
-    private func tell(_ failure: FleetFailure) -> Int32 {
+    private func printOutcome(_ failure: OperationError) -> Int32 {
         Output.problem(failure.text, of: name)
         return failure.code
     }

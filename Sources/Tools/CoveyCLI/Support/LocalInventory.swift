@@ -4,23 +4,24 @@ import CLI
 import Inventory
 import Operations
 
-extension Verb {
+extension Subcommand {
     /// `alone` runs when no inventory is needed; nil means that one is always read.
     static func local(
-        _ definition: Command, pointless: [Pointless] = [], tellsWarnings: Bool = true, alone: @escaping Alone = { _ in nil },
+        _ definition: Command, unusedOptions: [UnusedOptionCheck] = [], printsWarnings: Bool = true,
+        alone: @escaping StandaloneHandler = { _ in nil },
         _ act: @escaping @Sendable (InventoryFile, OptionValues) -> Int32
-    ) -> Verb {
-        Verb(definition, pointless: pointless) { typed in
+    ) -> Subcommand {
+        Subcommand(definition, unusedOptions: unusedOptions) { typed in
             if let code = alone(typed) { return code }
             let given = typed.values.text("file")
-            if !given.isEmpty && !typed.words.isEmpty {
-                Output.problem("the inventory is given twice: \(given) and \(typed.words[0])", of: typed.name)
+            if !given.isEmpty && !typed.arguments.isEmpty {
+                Output.problem("the inventory is given twice: \(given) and \(typed.arguments[0])", of: typed.name)
                 return 2
             }
-            let path = typed.words.first ?? (given.isEmpty ? "cluster.yaml" : given)
+            let path = typed.arguments.first ?? (given.isEmpty ? "cluster.yaml" : given)
             do throws(InventoryFile.Failure) {
                 let file = try InventoryFile.read(path)
-                if tellsWarnings { for warning in file.warnings { Output.error(warning.line(file: path) + "\n") } }
+                if printsWarnings { for warning in file.warnings { Output.error(warning.line(file: path) + "\n") } }
                 return act(file, typed.values)
             } catch {
                 Output.problem(error.description)

@@ -13,9 +13,9 @@ package struct OutputStyle: Sendable {
     /// For `get --print-value-only`.
     package var valueOnly = false
     /// The release whose output is imitated.
-    package var form: AnswerForm
+    package var form: OutputConventions
 
-    package init(_ format: OutputFormat, hex: Bool = false, valueOnly: Bool = false, level: Level = .usual) {
+    package init(_ format: OutputFormat, hex: Bool = false, valueOnly: Bool = false, level: CompatibilityVersion = .standard) {
         self.format = format
         self.hex = hex
         self.valueOnly = valueOnly

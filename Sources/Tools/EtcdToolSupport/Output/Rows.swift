@@ -19,27 +19,27 @@ enum MemberRows {
 }
 
 enum StatusRows {
-    static func header(_ form: AnswerForm) -> [String] {
+    static func header(_ form: OutputConventions) -> [String] {
         ["Endpoint", "ID", "Version"]
-            + (form.tellsStorage
+            + (form.showsStorage
                 ? ["Storage Version", "DB Size", "In Use", "Percentage Not In Use", "Quota"] : ["DB Size"])
             + ["Is Leader", "Is Learner", "Raft Term", "Raft Index", "Raft Applied Index", "Errors"]
-            + (form.tellsStorage ? ["Downgrade Target Version", "Downgrade Enabled"] : [])
+            + (form.showsStorage ? ["Downgrade Target Version", "Downgrade Enabled"] : [])
     }
 
-    static func of(_ statuses: [EndpointStatus], _ form: AnswerForm) -> [[String]] {
+    static func of(_ statuses: [EndpointStatus], _ form: OutputConventions) -> [[String]] {
         statuses.map { entry in
             let status = entry.status
             let id = status.header?.memberId ?? 0
             let downgrade = status.downgradeInfo ?? DowngradeInfo()
             return [entry.endpoint, id.hex, status.version]
-                + (form.tellsStorage
+                + (form.showsStorage
                     ? [status.storageVersion, size(status.dbSize), size(status.dbSizeInUse), free(status), size(status.dbSizeQuota)]
                     : [size(status.dbSize)])
                 + [
                     String(status.leader == id), String(status.isLearner), String(status.raftTerm),
                     String(status.raftIndex), String(status.raftAppliedIndex), status.errors.joined(separator: ", "),
-                ] + (form.tellsStorage ? [downgrade.targetVersion, String(downgrade.enabled)] : [])
+                ] + (form.showsStorage ? [downgrade.targetVersion, String(downgrade.enabled)] : [])
         }
     }
 
@@ -54,22 +54,22 @@ enum StatusRows {
 }
 
 enum HashRows {
-    static func header(_ form: AnswerForm) -> [String] { ["Endpoint", "Hash"] + (form.tellsStorage ? ["Hash Revision"] : []) }
+    static func header(_ form: OutputConventions) -> [String] { ["Endpoint", "Hash"] + (form.showsStorage ? ["Hash Revision"] : []) }
 
-    static func of(_ hashes: [EndpointHashKV], _ form: AnswerForm) -> [[String]] {
-        hashes.map { [$0.endpoint, String($0.hash.hash)] + (form.tellsStorage ? [String($0.hash.hashRevision)] : []) }
+    static func of(_ hashes: [EndpointHashKV], _ form: OutputConventions) -> [[String]] {
+        hashes.map { [$0.endpoint, String($0.hash.hash)] + (form.showsStorage ? [String($0.hash.hashRevision)] : []) }
     }
 }
 
 enum SnapshotRow {
-    static func header(_ form: AnswerForm) -> [String] {
-        ["Hash", "Revision", "Total Keys", "Total Size"] + (form.tellsStorage ? ["Version"] : [])
+    static func header(_ form: OutputConventions) -> [String] {
+        ["Hash", "Revision", "Total Keys", "Total Size"] + (form.showsStorage ? ["Version"] : [])
     }
 
-    static func of(_ status: SnapshotStatus, _ form: AnswerForm) -> [String] {
+    static func of(_ status: SnapshotStatus, _ form: OutputConventions) -> [String] {
         [
             String(status.hash, radix: 16), String(status.revision), String(status.totalKeys),
             ByteSize.format(UInt64(clamping: status.totalBytes)),
-        ] + (form.tellsStorage ? [status.version] : [])
+        ] + (form.showsStorage ? [status.version] : [])
     }
 }

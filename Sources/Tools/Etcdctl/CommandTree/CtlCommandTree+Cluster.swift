@@ -13,7 +13,7 @@ extension CtlCommandTree {
             Command("list", "", "Lists all alarms"),
         ])
 
-    static func defragment(_ release: ToolRelease) -> Command {
+    static func defragment(_ release: EmulatedRelease) -> Command {
         Command(
             "defrag", "", "Defragments the storage of the etcd members with given endpoints",
             options: [Option("cluster", .bool, "use all endpoints from the cluster member list")]
@@ -22,7 +22,7 @@ extension CtlCommandTree {
                     Option("data-dir", "Optional. If present, defragments a data directory not in use by etcd.", group: "")))
     }
 
-    static func endpoint(_ release: ToolRelease) -> Command {
+    static func endpoint(_ release: EmulatedRelease) -> Command {
         let whole = release.shownLevel == .v3_5 ? "all revisions" : "latest revision"
         let cluster = Option("cluster", .bool, "use all endpoints from the cluster member list")
         var group = Command(
@@ -49,7 +49,7 @@ extension CtlCommandTree {
     static let moveLeader = Command(
         "move-leader", "<transferee-member-id>", "Transfers leadership to another etcd cluster member.")
 
-    static func member(_ release: ToolRelease) -> Command {
+    static func member(_ release: EmulatedRelease) -> Command {
         Command(
             "member", "<subcommand>", "Membership related commands",
             commands: [
@@ -81,7 +81,7 @@ extension CtlCommandTree {
     }
 
     /// In 3.6 the commands that work on files moved to etcdutl.
-    static func snapshot(_ release: ToolRelease) -> Command {
+    static func snapshot(_ release: EmulatedRelease) -> Command {
         Command(
             "snapshot", "<subcommand>", "Manages etcd node snapshots",
             commands: [Command("save", "<filename>", "Stores an etcd node backend snapshot to a given file")]
@@ -122,7 +122,7 @@ extension CtlCommandTree {
                 Option("mark-compacted", .bool, "", hidden: true),
             ])
 
-    static func mirror(_ release: ToolRelease) -> Command {
+    static func mirror(_ release: EmulatedRelease) -> Command {
         Command(
             "make-mirror", "[options] <destination>", "Makes a mirror at the destination etcd cluster",
             options: [
@@ -242,14 +242,14 @@ extension CtlCommandTree {
                 options: load("datascale", "datascale")),
         ])
 
-    private static func load(_ name: String, _ folder: String) -> [Option] {
+    private static func load(_ name: String, _ directory: String) -> [Option] {
         [
             Option(
                 "load", default: "s",
                 "The \(name) check's workload model. Accepted workloads: s(small), m(medium), l(large), xl(xLarge)",
                 choices: ["s", "m", "l", "xl"]),
             Option(
-                "prefix", default: "/etcdctl-check-\(folder)/", "The prefix for writing the \(name) check's keys."),
+                "prefix", default: "/etcdctl-check-\(directory)/", "The prefix for writing the \(name) check's keys."),
             Option("auto-compact", .bool, "Compact storage with last revision after test is finished."),
             Option("auto-defrag", .bool, "Defragment storage after test is finished."),
         ]

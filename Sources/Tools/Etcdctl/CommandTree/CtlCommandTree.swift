@@ -1,27 +1,28 @@
 // Every command of `covey ctl` with its options and help. The texts are etcdctl's, because the help must be identical when the binary is
-// invoked under that name. Commands and flags that only some releases have are marked; `ToolRelease` decides which release applies.
+// invoked under that name. Commands and flags that only some releases have are marked; `EmulatedRelease` decides which release applies.
 
 import CLI
 import EtcdToolSupport
 
 enum CtlCommandTree {
-    static func root(named name: String, _ release: ToolRelease) -> Command {
+    static func root(named name: String, _ release: EmulatedRelease) -> Command {
         var root = Command(
-            name, "", release.isEtcds ? "A simple command line client for etcd3." : "A command line client for etcd and Covey servers.",
+            name, "",
+            release.usesEtcdName ? "A simple command line client for etcd3." : "A command line client for etcd and Covey servers.",
             options: globals(release))
         root.commands =
             [
                 get(release), put, delete(release), transaction, compaction, alarm, defragment(release), endpoint(release),
                 moveLeader, watch, version(name), lease, member(release), snapshot(release), mirror(release), lock, elect, auth, user,
                 role, check,
-            ] + release.ours(space, quota) + release.since(.v3_6, downgrade, completion(name)) + release.since(.v3_7, options) + [
+            ] + release.coveyOnly(space, quota) + release.since(.v3_6, downgrade, completion(name)) + release.since(.v3_7, options) + [
                 help(name)
             ]
         root.runnable = false
         return release.level == .v3_7 ? CtlHelp.inSections(root) : root
     }
 
-    static func globals(_ release: ToolRelease) -> [Option] {
+    static func globals(_ release: EmulatedRelease) -> [Option] {
         [
             Option("endpoints", .list, default: "127.0.0.1:2379", "gRPC endpoints"),
             Option("debug", .bool, "enable client-side debug logging"),
@@ -55,7 +56,7 @@ enum CtlCommandTree {
                 "discovery-srv", .text, shorthand: "d",
                 "domain name to query for SRV records describing cluster endpoints"),
             Option("discovery-srv-name", "service name to query when using DNS discovery", group: ""),
-            ToolRelease.option(hidden: release.isEtcds),
+            EmulatedRelease.option(hidden: release.usesEtcdName),
         ]
             + release.since(
                 .v3_6,
@@ -74,7 +75,7 @@ enum CtlCommandTree {
 
     // MARK: Keys
 
-    static func get(_ release: ToolRelease) -> Command {
+    static func get(_ release: EmulatedRelease) -> Command {
         Command(
             "get", "[options] <key> [range_end]", "Gets the key or a range of keys",
             options: [
@@ -132,7 +133,7 @@ enum CtlCommandTree {
             Option("ignore-lease", .bool, "updates the key using its current lease"),
         ])
 
-    static func delete(_ release: ToolRelease) -> Command {
+    static func delete(_ release: EmulatedRelease) -> Command {
         Command(
             "del", "[options] <key> [range_end]",
             "Removes the specified key or range of keys [key, range_end)",

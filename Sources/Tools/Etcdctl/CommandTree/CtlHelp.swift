@@ -8,8 +8,8 @@ import EtcdToolSupport
 
 struct CtlHelp {
     let root: Command
-    let release: ToolRelease
-    let console: Console
+    let release: EmulatedRelease
+    let console: ToolConsole
 
     private static let sections: [(heading: String, commands: Set<String>)] = [
         ("Key-value commands", ["compaction", "del", "get", "lease", "put", "txn", "watch"]),
@@ -34,14 +34,14 @@ struct CtlHelp {
 
     private var isCommonLayout: Bool { release.level == .v3_7 }
 
-    private var ownLayout: GroupedUsage {
-        GroupedUsage(
+    private var ownLayout: LegacyEtcdctlUsage {
+        LegacyEtcdctlUsage(
             root: root, version: CtlVersion.shown(root.name, release), apiVersion: release.shownLevel.name,
             margin: release.level == .v3_6 ? "  " : "\t")
     }
 
-    private var commonLayout: PlainUsage {
-        var usage = PlainUsage(root: root)
+    private var commonLayout: CobraUsage {
+        var usage = CobraUsage(root: root)
         usage.sections = CtlHelp.sections.map(\.heading)
         usage.leavesOutGlobals = true
         return usage
@@ -77,7 +77,7 @@ struct CtlHelp {
 
 enum CtlVersion {
     /// The version in the output of `help` and `version`. Under etcdctl's name, this is the emulated etcd release.
-    static func shown(_ name: String, _ release: ToolRelease) -> String {
-        name == "etcdctl" ? "\(release.shownLevel.release)" : ProgramVersion.covey
+    static func shown(_ name: String, _ release: EmulatedRelease) -> String {
+        name == "etcdctl" ? "\(release.shownLevel.release)" : ReleaseVersion.covey
     }
 }

@@ -8,8 +8,8 @@ import Protobuf
 
 enum AuthCommands {
     /// Grants the role root to the user root first if necessary. Without it, authentication could never be disabled again.
-    static func enable(_ invocation: Invocation) async throws(CtlFailure) {
-        try invocation.noWords("auth enable command does not accept any arguments")
+    static func enable(_ invocation: CtlInvocation) async throws(ToolError) {
+        try invocation.requireNoArguments("auth enable command does not accept any arguments")
         let session = try await CtlSession(invocation)
         let auth = session.client.auth
         do throws(ClientError) {
@@ -21,13 +21,13 @@ enum AuthCommands {
                 _ = try await auth.enable(AuthEnableRequest(), session.options)
             }
         } catch {
-            throw CtlFailure(error)
+            throw ToolError(error)
         }
         session.console.line("Authentication Enabled")
     }
 
-    static func disable(_ invocation: Invocation) async throws(CtlFailure) {
-        try invocation.noWords("auth disable command does not accept any arguments")
+    static func disable(_ invocation: CtlInvocation) async throws(ToolError) {
+        try invocation.requireNoArguments("auth disable command does not accept any arguments")
         let session = try await CtlSession(invocation)
         _ = try await orFail { () async throws(ClientError) in
             try await session.client.auth.disable(AuthDisableRequest(), session.options)
@@ -35,12 +35,12 @@ enum AuthCommands {
         session.console.line("Authentication Disabled")
     }
 
-    static func status(_ invocation: Invocation) async throws(CtlFailure) {
-        try invocation.noWords("auth status command does not accept any arguments")
+    static func status(_ invocation: CtlInvocation) async throws(ToolError) {
+        try invocation.requireNoArguments("auth status command does not accept any arguments")
         let session = try await CtlSession(invocation)
-        let answer = try await orFail { () async throws(ClientError) in
+        let response = try await orFail { () async throws(ClientError) in
             try await session.client.auth.status(AuthStatusRequest(), session.options)
         }
-        try await session.show(.authStatus(answer))
+        try await session.show(.authStatus(response))
     }
 }

@@ -12,12 +12,12 @@ enum CheckDataScale {
     private static let keyBytes = 512
     private static let valueBytes = 512
 
-    static func run(_ invocation: Invocation) async throws(CtlFailure) {
-        let load = try CheckLoad.dataScale(invocation.values.text("load"))
+    static func run(_ invocation: CtlInvocation) async throws(ToolError) {
+        let load = try CheckWorkload.dataScale(invocation.values.text("load"))
         let session = try await CtlSession(invocation)
         let console = session.console
-        let ground = CheckGround(session: session, prefix: invocation.values.text("prefix"))
-        try await ground.claim()
+        let ground = CheckKeyspace(session: session, prefix: invocation.values.text("prefix"))
+        try await ground.requireEmpty()
         guard let endpoint = session.settings.endpoints.first, let before = await memory(endpoint, session) else {
             throw unreadable("before", console)
         }
@@ -34,14 +34,14 @@ enum CheckDataScale {
         guard failures.isEmpty else {
             console.line("FAIL: too many errors")
             for (text, count) in failures.sorted(by: { $0.key < $1.key }) { console.line("FAIL: ERROR(\(text)) -> \(count)") }
-            throw CtlFailure(code: CtlFailure.Exit.error.rawValue)
+            throw ToolError(code: ToolError.ExitCode.error.rawValue)
         }
         console.line("PASS: Approximate system memory used : \(megabytes(max(0, after - before))) MB.")
     }
 
-    private static func unreadable(_ when: String, _ console: Console) -> CtlFailure {
+    private static func unreadable(_ when: String, _ console: ToolConsole) -> ToolError {
         console.line("FAIL: Could not read process_resident_memory_bytes \(when) the put operations.")
-        return CtlFailure(code: CtlFailure.Exit.error.rawValue)
+        return ToolError(code: ToolError.ExitCode.error.rawValue)
     }
 
     private static func megabytes(_ bytes: Double) -> String {
@@ -49,16 +49,16 @@ enum CheckDataScale {
         return "\(hundredths / 100).\(hundredths % 100 < 10 ? "0" : "")\(hundredths % 100)"
     }
 
-    private static func put(_ load: CheckLoad, _ ground: CheckGround, _ results: PutResults) async {
-        let next = Counter()
+    private static func put(_ load: CheckWorkload, _ ground: CheckKeyspace, _ results: PutResults) async {
+        let next = TicketCounter()
         let value = Bytes(repeating: UInt8(ascii: "v"), count: valueBytes)
         await withTaskGroup(of: Void.self) { group in
             for client in 0..<load.clients {
                 group.addTask {
                     var random = SeededRandom(seed: Clock.wall() ^ UInt64(client) << 32)
-                    while case let turn = next.take(), turn < load.count {
+                    while case let turn = next.nextTicket(), turn < load.count {
                         if turn % 100 == 0 { ground.session.console.progress("check datascale: \(turn) of \(load.count) pairs") }
-                        let key = ground.range.key + CheckGround.noise(keyBytes, using: &random)
+                        let key = ground.range.key + CheckKeyspace.randomCharacters(keyBytes, using: &random)
                         do {
                             _ = try await ground.session.client.kv.put(PutRequest(key: key, value: value))
                         } catch {
@@ -70,14 +70,14 @@ enum CheckDataScale {
         }
     }
 
-    private final class Counter: Sendable {
+    private final class TicketCounter: Sendable {
         private let value = Atomic(0)
-        func take() -> Int { value.wrappingAdd(1, ordering: .relaxed).oldValue }
+        func nextTicket() -> Int { value.wrappingAdd(1, ordering: .relaxed).oldValue }
     }
 
     /// Reads `process_resident_memory_bytes` from the endpoint's metrics.
     private static func memory(_ endpoint: String, _ session: CtlSession) async -> Double? {
-        let page = await WebPage.read(endpoint, path: "/metrics", tls: session.settings.tls)
+        let page = await HTTPFetch.read(endpoint, path: "/metrics", tls: session.settings.tls)
         let text = page.map { String(decoding: $0, as: UTF8.self) }
         let line = text?.split(separator: "\n").first { $0.hasPrefix("process_resident_memory_bytes ") }
         return line?.split(separator: " ").last.flatMap { Double($0) }

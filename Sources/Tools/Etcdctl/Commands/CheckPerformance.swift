@@ -14,22 +14,22 @@ enum CheckPerformance {
     private static let keyBytes = 256
     private static let valueBytes = 1024
 
-    static func run(_ invocation: Invocation) async throws(CtlFailure) {
-        let load = try CheckLoad.perf(invocation.values.text("load"))
+    static func run(_ invocation: CtlInvocation) async throws(ToolError) {
+        let load = try CheckWorkload.perf(invocation.values.text("load"))
         let session = try await CtlSession(invocation)
-        let ground = CheckGround(session: session, prefix: invocation.values.text("prefix"))
-        try await ground.claim()
+        let ground = CheckKeyspace(session: session, prefix: invocation.values.text("prefix"))
+        try await ground.requireEmpty()
         let results = PutResults()
         await putForAMinute(load, ground, results)
         session.console.endProgress()
         try await ground.clean()
         let verdict = PerformanceVerdict(results.values, rate: load.count, seconds: Double(seconds))
         for line in verdict.lines { session.console.line(line) }
-        if !verdict.isPassed { throw CtlFailure(code: CtlFailure.Exit.error.rawValue) }
+        if !verdict.isPassed { throw ToolError(code: ToolError.ExitCode.error.rawValue) }
     }
 
-    private static func putForAMinute(_ load: CheckLoad, _ ground: CheckGround, _ results: PutResults) async {
-        let pace = Pace(rate: load.count, total: load.count * seconds)
+    private static func putForAMinute(_ load: CheckWorkload, _ ground: CheckKeyspace, _ results: PutResults) async {
+        let pace = RequestPacer(rate: load.count, total: load.count * seconds)
         let bar = Task {
             for second in 1...seconds {
                 // This is cancelled when the check is done.
@@ -44,7 +44,7 @@ enum CheckPerformance {
                 group.addTask {
                     var random = SeededRandom(seed: Clock.wall() ^ UInt64(client) << 32)
                     while await pace.wait() {
-                        let key = ground.range.key + CheckGround.noise(keyBytes, using: &random)
+                        let key = ground.range.key + CheckKeyspace.randomCharacters(keyBytes, using: &random)
                         let start = Clock.monotonic()
                         do {
                             _ = try await ground.session.client.kv.put(PutRequest(key: key, value: value))
@@ -60,7 +60,7 @@ enum CheckPerformance {
 }
 
 /// Lets a fixed number of requests through per second, evenly spaced. A late request does not delay the others.
-final class Pace: Sendable {
+final class RequestPacer: Sendable {
     private let interval: Double
     private let total: Int
     private let start = ContinuousClock.now

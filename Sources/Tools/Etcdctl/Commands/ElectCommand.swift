@@ -9,8 +9,8 @@ import Protobuf
 enum ElectCommand {
     private static let sessionTTL: Int64 = 60
 
-    static func run(_ invocation: Invocation) async throws(CtlFailure) {
-        let words = invocation.words
+    static func run(_ invocation: CtlInvocation) async throws(ToolError) {
+        let words = invocation.arguments
         guard words.count == 1 || words.count == 2 else {
             throw .arguments("elect takes one election name argument and an optional proposal argument")
         }
@@ -25,22 +25,22 @@ enum ElectCommand {
         }
     }
 
-    private static func campaign(_ name: String, _ proposal: Bytes, _ session: CtlSession) async throws(CtlFailure) {
+    private static func campaign(_ name: String, _ proposal: Bytes, _ session: CtlSession) async throws(ToolError) {
         let lease = try await orFail { () async throws(ClientError) in
             try await LeaseSession(session.client, ttl: sessionTTL)
         }
         let stop = StopEvents(session.invocation.signals, lease)
-        let line = WaitingLine(session.client, name: name, lease: lease)
-        do throws(CtlFailure) {
+        let line = LockQueue(session.client, name: name, lease: lease)
+        do throws(ToolError) {
             try await orFail { () async throws(ClientError) in
-                _ = try await stop.guarding { () async throws(ClientError) in try await line.join(value: proposal) }
+                _ = try await stop.runUntilStopped { () async throws(ClientError) in try await line.join(value: proposal) }
             }
             let own = try await orFail { () async throws(ClientError) in
                 try await session.client.kv.range(RangeRequest(key: line.key))
             }
             try await session.show(.get(own))
             switch await stop.first() {
-            case .sessionLost: throw CtlFailure(.error, "elect: session expired")
+            case .sessionLost: throw ToolError(.error, "elect: session expired")
             case .signal: try await orFail { () async throws(ClientError) in try await line.leave() }
             }
         } catch {
@@ -53,16 +53,16 @@ enum ElectCommand {
     // MARK: Observing
 
     /// Shows each leader, and every new value that it proclaims.
-    private static func observe(_ name: String, _ session: CtlSession, _ stop: StopEvents) async throws(CtlFailure) {
-        do throws(CtlFailure) {
-            try await stop.guarding { () async throws(CtlFailure) in try await follow(name, session) }
+    private static func observe(_ name: String, _ session: CtlSession, _ stop: StopEvents) async throws(ToolError) {
+        do throws(ToolError) {
+            try await stop.runUntilStopped { () async throws(ToolError) in try await follow(name, session) }
         } catch {
             if stop.reason != nil { return }
             throw error
         }
     }
 
-    private static func follow(_ name: String, _ session: CtlSession) async throws(CtlFailure) {
+    private static func follow(_ name: String, _ session: CtlSession) async throws(ToolError) {
         let prefix = ArgumentText.bytes(of: name + "/")
         let first = RangeRequest(
             key: prefix, rangeEnd: rangeEnd(ofPrefix: prefix), limit: 1, sortOrder: .ascend, sortTarget: .create)
@@ -75,29 +75,29 @@ enum ElectCommand {
                 continue
             }
             // There is no leader yet. Wait for the first candidate, then read the range again.
-            let arrivals = WatchFeed(
+            let arrivals = ReconnectingWatch(
                 session.client,
                 WatchCreateRequest(
                     key: prefix, rangeEnd: rangeEnd(ofPrefix: prefix), startRevision: revision + 1))
-            waiting: while let answer = await arrivals.next() {
-                if answer.canceled || answer.compactRevision != 0 { break }
-                revision = answer.header?.revision ?? revision
-                for event in answer.events where event.type == .put { break waiting }
+            waiting: while let response = await arrivals.next() {
+                if response.canceled || response.compactRevision != 0 { break }
+                revision = response.header?.revision ?? revision
+                for event in response.events where event.type == .put { break waiting }
             }
-            if Task.isCancelled { throw CtlFailure(.error, "elect: observer lost") }
+            if Task.isCancelled { throw ToolError(.error, "elect: observer lost") }
         }
     }
 
     /// Returns when the leader's key is deleted.
-    private static func followOne(_ key: Bytes, after revision: Int64, _ session: CtlSession) async throws(CtlFailure) {
-        let feed = WatchFeed(session.client, WatchCreateRequest(key: key, startRevision: revision + 1))
-        while let answer = await feed.next() {
-            if answer.canceled || answer.compactRevision != 0 { return }
-            for event in answer.events {
+    private static func followOne(_ key: Bytes, after revision: Int64, _ session: CtlSession) async throws(ToolError) {
+        let feed = ReconnectingWatch(session.client, WatchCreateRequest(key: key, startRevision: revision + 1))
+        while let response = await feed.next() {
+            if response.canceled || response.compactRevision != 0 { return }
+            for event in response.events {
                 if event.type == .delete { return }
-                if let pair = event.kv { try await session.show(.get(RangeResponse(header: answer.header, kvs: [pair]))) }
+                if let pair = event.kv { try await session.show(.get(RangeResponse(header: response.header, kvs: [pair]))) }
             }
         }
-        throw CtlFailure(.error, "elect: observer lost")
+        throw ToolError(.error, "elect: observer lost")
     }
 }

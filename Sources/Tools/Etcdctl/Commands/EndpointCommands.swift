@@ -10,14 +10,14 @@ import Protobuf
 
 enum EndpointCommands {
     /// The given endpoints, or those that all members advertise.
-    static func endpoints(_ session: CtlSession) async throws(CtlFailure) -> [String] {
+    static func endpoints(_ session: CtlSession) async throws(ToolError) -> [String] {
         guard session.values.bool("cluster") else { return session.settings.endpoints }
         do {
             // With authentication enabled, listing the members needs credentials too.
             let list = try await session.client.cluster.memberList(MemberListRequest(linearizable: true), session.options)
             return list.members.flatMap(\.clientURLs)
         } catch {
-            throw CtlFailure(
+            throw ToolError(
                 .error, "failed to fetch endpoints from etcd cluster member list: \(error)", advice: error.detail)
         }
     }
@@ -25,7 +25,7 @@ enum EndpointCommands {
     // MARK: health
 
     /// Checks all endpoints at the same time, and prints the results as they arrive.
-    static func health(_ invocation: Invocation) async throws(CtlFailure) {
+    static func health(_ invocation: CtlInvocation) async throws(ToolError) {
         // A refused login is reported like any other problem of an endpoint.
         let session = try await CtlSession(invocation, logsIn: false)
         let endpoints = try await endpoints(session)
@@ -36,12 +36,12 @@ enum EndpointCommands {
             return found
         }
         if session.style.format == .simple {
-            for check in checks where check.isHealthy { session.console.line(SimpleText.health(check)) }
-            for check in checks where !check.isHealthy { session.console.errorLine(SimpleText.health(check)) }
+            for check in checks where check.isHealthy { session.console.line(SimpleFormatter.health(check)) }
+            for check in checks where !check.isHealthy { session.console.errorLine(SimpleFormatter.health(check)) }
         } else {
             try await session.show(.endpointHealth(checks))
         }
-        if checks.contains(where: { !$0.isHealthy }) { throw CtlFailure(.error, "unhealthy cluster") }
+        if checks.contains(where: { !$0.isHealthy }) { throw ToolError(.error, "unhealthy cluster") }
     }
 
     private static func check(_ endpoint: String, _ session: CtlSession) async -> EndpointHealth {
@@ -76,7 +76,7 @@ enum EndpointCommands {
 
     // MARK: status, hashkv
 
-    static func status(_ invocation: Invocation) async throws(CtlFailure) {
+    static func status(_ invocation: CtlInvocation) async throws(ToolError) {
         let session = try await CtlSession(invocation)
         var statuses: [EndpointStatus] = []
         var failed = false
@@ -90,10 +90,10 @@ enum EndpointCommands {
             }
         }
         try await session.show(.endpointStatus(statuses))
-        if failed { throw CtlFailure(code: CtlFailure.Exit.error.rawValue) }
+        if failed { throw ToolError(code: ToolError.ExitCode.error.rawValue) }
     }
 
-    static func hashKV(_ invocation: Invocation) async throws(CtlFailure) {
+    static func hashKV(_ invocation: CtlInvocation) async throws(ToolError) {
         let session = try await CtlSession(invocation)
         let request = HashKVRequest(revision: invocation.values.integer("rev"))
         var hashes: [EndpointHashKV] = []
@@ -108,11 +108,11 @@ enum EndpointCommands {
             }
         }
         try await session.show(.endpointHashKV(hashes))
-        if let last { throw CtlFailure(.error, "\(last)") }
+        if let last { throw ToolError(.error, "\(last)") }
     }
 }
 
-extension Console {
+extension ToolConsole {
     /// Prints `Failed to get the status of endpoint x (context deadline exceeded)`, followed by the underlying cause.
     func failed(_ action: String, _ error: ClientError) {
         errorLine("Failed to \(action) (\(error))")

@@ -8,35 +8,35 @@ import Primitives
 import Protobuf
 
 enum KeyCommands {
-    static func put(_ invocation: Invocation) async throws(CtlFailure) {
-        let request = try KeyArguments.put(invocation.words, invocation.values) { StandardInput().readAll() }
+    static func put(_ invocation: CtlInvocation) async throws(ToolError) {
+        let request = try KeyArguments.put(invocation.arguments, invocation.values) { StandardInput().readAll() }
         let session = try await CtlSession(invocation)
-        let answer = try await orFail { () async throws(ClientError) in
+        let response = try await orFail { () async throws(ClientError) in
             try await session.client.kv.put(request, session.options)
         }
-        try await session.show(.put(answer))
+        try await session.show(.put(response))
     }
 
-    static func get(_ invocation: Invocation) async throws(CtlFailure) {
-        let request = try KeyArguments.get(invocation.words, invocation.values)
+    static func get(_ invocation: CtlInvocation) async throws(ToolError) {
+        let request = try KeyArguments.get(invocation.arguments, invocation.values)
         var session = try await CtlSession(invocation)
         if invocation.values.bool("stream") { return try await stream(request, &session) }
-        var pages = session.style.format == .simple ? RangePages(request) : nil
+        var pages = session.style.format == .simple ? RangePaginator(request) : nil
         let first = pages?.next ?? request
-        var answer = try await range(session, first)
+        var response = try await range(session, first)
         try checkStyle(&session)
-        try await session.show(.get(answer))
-        pages?.took(answer)
+        try await session.show(.get(response))
+        pages?.advance(response)
         // The timeout applies to each page separately, so that reading a million keys does not time out.
         while let request = pages?.next {
-            answer = try await range(session, request)
-            try await session.show(.get(answer))
-            pages?.took(answer)
+            response = try await range(session, request)
+            try await session.show(.get(response))
+            pages?.advance(response)
         }
     }
 
     /// Like etcdctl, this checks the output format only after the request.
-    private static func checkStyle(_ session: inout CtlSession) throws(CtlFailure) {
+    private static func checkStyle(_ session: inout CtlSession) throws(ToolError) {
         if session.values.bool("count-only") && session.style.format != .fields {
             throw .arguments("--count-only is only for `--write-out=fields`")
         }
@@ -49,35 +49,35 @@ enum KeyCommands {
 
     /// Receives the range in chunks whose size the member chooses. The simple format prints keys as they arrive; the other formats need the
     /// whole response.
-    private static func stream(_ request: RangeRequest, _ session: inout CtlSession) async throws(CtlFailure) {
+    private static func stream(_ request: RangeRequest, _ session: inout CtlSession) async throws(ToolError) {
         var request = request
         // RangeStream only supports key order, and `--sort-by` without `--order` would otherwise imply a sort order.
         if session.values.text("order").isEmpty { request.sortOrder = .none }
         let stream = session.client.kv.rangeStream(request, session.options)
         var whole = RangeResponse()
         var isFirst = true
-        while let piece = try await orFail({ () async throws(ClientError) in try await stream.next()?.rangeResponse }) {
+        while let chunk = try await orFail({ () async throws(ClientError) in try await stream.next()?.rangeResponse }) {
             if isFirst { try checkStyle(&session) }
             isFirst = false
             if session.style.format == .simple {
-                try await session.show(.get(piece))
+                try await session.show(.get(chunk))
             } else {
-                whole.kvs += piece.kvs
+                whole.kvs += chunk.kvs
             }
             // Only the last chunk has these fields.
-            if let header = piece.header { (whole.header, whole.more, whole.count) = (header, piece.more, piece.count) }
+            if let header = chunk.header { (whole.header, whole.more, whole.count) = (header, chunk.more, chunk.count) }
         }
         if session.style.format != .simple { try await session.show(.get(whole)) }
     }
 
-    private static func range(_ session: CtlSession, _ request: RangeRequest) async throws(CtlFailure) -> RangeResponse {
+    private static func range(_ session: CtlSession, _ request: RangeRequest) async throws(ToolError) -> RangeResponse {
         try await orFail { () async throws(ClientError) in try await session.client.kv.range(request, session.options) }
     }
 
-    static func delete(_ invocation: Invocation) async throws(CtlFailure) {
-        let request = try KeyArguments.delete(invocation.words, invocation.values)
+    static func delete(_ invocation: CtlInvocation) async throws(ToolError) {
+        let request = try KeyArguments.delete(invocation.arguments, invocation.values)
         let session = try await CtlSession(invocation)
-        if invocation.words.count > 1, !invocation.values.bool("range"), await session.form(session.options).hesitates {
+        if invocation.arguments.count > 1, !invocation.values.bool("range"), await session.form(session.options).delaysRangeDelete {
             let (first, end) = (GoText.quote(request.key), GoText.quote(request.rangeEnd))
             session.console.errorLine(
                 "Warning: Keys between \(first) and \(end) will be deleted. Please interrupt the command within next 2 seconds to cancel. "
@@ -85,23 +85,23 @@ enum KeyCommands {
             // This task is never cancelled; a signal ends the process.
             try? await Task.sleep(for: .seconds(2))
         }
-        let answer = try await orFail { () async throws(ClientError) in
+        let response = try await orFail { () async throws(ClientError) in
             try await session.client.kv.deleteRange(request, session.options)
         }
-        try await session.show(.delete(answer))
+        try await session.show(.delete(response))
     }
 
-    static func transaction(_ invocation: Invocation) async throws(CtlFailure) {
-        try invocation.noWords("txn command does not accept argument")
+    static func transaction(_ invocation: CtlInvocation) async throws(ToolError) {
+        try invocation.requireNoArguments("txn command does not accept argument")
         let request = try readTransaction(invocation)
         let session = try await CtlSession(invocation)
-        let answer = try await orFail { () async throws(ClientError) in
+        let response = try await orFail { () async throws(ClientError) in
             try await session.client.kv.txn(request, session.options)
         }
-        try await session.show(.transaction(answer))
+        try await session.show(.transaction(response))
     }
 
-    private static func readTransaction(_ invocation: Invocation) throws(CtlFailure) -> TxnRequest {
+    private static func readTransaction(_ invocation: CtlInvocation) throws(ToolError) -> TxnRequest {
         let input = StandardInput()
         let console = invocation.console
         let isAsking = invocation.values.bool("interactive")
@@ -111,11 +111,11 @@ enum KeyCommands {
         return try script.read()
     }
 
-    static func compact(_ invocation: Invocation) async throws(CtlFailure) {
-        let word = try invocation.onlyWord("compaction command needs 1 argument")
+    static func compact(_ invocation: CtlInvocation) async throws(ToolError) {
+        let word = try invocation.singleArgument("compaction command needs 1 argument")
         let revision: Int64
         do { revision = try GoText.parseInt(word) } catch {
-            throw CtlFailure(.error, NumberWords.refusal("ParseInt", word, error))
+            throw ToolError(.error, NumberArguments.errorMessage("ParseInt", word, error))
         }
         let session = try await CtlSession(invocation)
         let request = CompactionRequest(revision: revision, physical: invocation.values.bool("physical"))

@@ -8,8 +8,8 @@ import Primitives
 import Protobuf
 
 enum LockCommand {
-    static func run(_ invocation: Invocation) async throws(CtlFailure) {
-        guard let name = invocation.words.first else {
+    static func run(_ invocation: CtlInvocation) async throws(ToolError) {
+        guard let name = invocation.arguments.first else {
             throw .arguments("lock takes a lock name argument and an optional command to execute")
         }
         let session = try await CtlSession(invocation)
@@ -17,12 +17,12 @@ enum LockCommand {
             try await LeaseSession(session.client, ttl: invocation.values.integer("ttl"))
         }
         let stop = StopEvents(invocation.signals, lease)
-        let line = WaitingLine(session.client, name: name, lease: lease)
+        let line = LockQueue(session.client, name: name, lease: lease)
         let place = try await orFail { () async throws(ClientError) in
-            try await stop.guarding { () async throws(ClientError) in try await line.join(value: []) }
+            try await stop.runUntilStopped { () async throws(ClientError) in try await line.join(value: []) }
         }
-        let command = Array(invocation.words.dropFirst())
-        do throws(CtlFailure) {
+        let command = Array(invocation.arguments.dropFirst())
+        do throws(ToolError) {
             if command.isEmpty {
                 try await hold(line, stop, session)
             } else {
@@ -36,33 +36,33 @@ enum LockCommand {
     }
 
     private static func hold(
-        _ line: WaitingLine, _ stop: StopEvents, _ session: CtlSession
-    ) async throws(CtlFailure) {
+        _ line: LockQueue, _ stop: StopEvents, _ session: CtlSession
+    ) async throws(ToolError) {
         let own = try await orFail { () async throws(ClientError) in
             try await session.client.kv.range(RangeRequest(key: line.key))
         }
-        guard !own.kvs.isEmpty else { throw CtlFailure(.error, "lock lost on init") }
+        guard !own.kvs.isEmpty else { throw ToolError(.error, "lock lost on init") }
         try await session.show(.get(own))
         switch await stop.first() {
-        case .sessionLost: throw CtlFailure(.error, "session expired")
+        case .sessionLost: throw ToolError(.error, "session expired")
         case .signal: try await orFail { () async throws(ClientError) in try await line.leave() }
         }
     }
 
     /// Holds the lock while the command runs, and exits with the command's exit code.
     private static func use(
-        _ command: [String], _ line: WaitingLine, _ place: WaitingLine.Place, _ session: CtlSession
-    ) async throws(CtlFailure) {
+        _ command: [String], _ line: LockQueue, _ place: LockQueue.Position, _ session: CtlSession
+    ) async throws(ToolError) {
         let environment =
             ["ETCD_LOCK_KEY=\(ArgumentText.text(of: line.key))", "ETCD_LOCK_REV=\(place.header.revision)"]
             + ChildProcess.environment
-        let result = await Children.run(command, environment: environment)
+        let result = await ChildCommandRunner.run(command, environment: environment)
         try await orFail { () async throws(ClientError) in try await line.leave() }
-        guard let reason = Children.refusal(result, command) else { return }
+        guard let reason = ChildCommandRunner.failureMessage(result, command) else { return }
         switch result {
-        case .success(.exited(let code)): throw CtlFailure(code: code, reason)
-        case .success(.killed): throw CtlFailure(code: 255, reason)
-        case .failure: throw CtlFailure(.error, reason)
+        case .success(.exited(let code)): throw ToolError(code: code, reason)
+        case .success(.killed): throw ToolError(code: 255, reason)
+        case .failure: throw ToolError(.error, reason)
         }
     }
 }

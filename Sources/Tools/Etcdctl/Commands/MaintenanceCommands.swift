@@ -8,11 +8,11 @@ import Primitives
 import Protobuf
 
 enum MaintenanceCommands {
-    static func moveLeader(_ invocation: Invocation) async throws(CtlFailure) {
-        let word = try invocation.onlyWord("move-leader command needs 1 argument")
+    static func moveLeader(_ invocation: CtlInvocation) async throws(ToolError) {
+        let word = try invocation.singleArgument("move-leader command needs 1 argument")
         let target: UInt64
         do { target = try GoText.parseUInt(word, base: 16) } catch {
-            throw .arguments(NumberWords.refusal("ParseUint", word, error))
+            throw .arguments(NumberArguments.errorMessage("ParseUint", word, error))
         }
         let session = try await CtlSession(invocation)
         let options = session.options
@@ -23,10 +23,10 @@ enum MaintenanceCommands {
                 try await session.client.maintenance.status(StatusRequest(), there)
             }
             guard let id = status.header?.memberId, id == status.leader else { continue }
-            let answer = try await orFail { () async throws(ClientError) in
+            let response = try await orFail { () async throws(ClientError) in
                 try await session.client.maintenance.moveLeader(MoveLeaderRequest(targetID: target), there)
             }
-            return try await session.show(.moveLeader(leader: id, target: target, answer))
+            return try await session.show(.moveLeader(leader: id, target: target, response))
         }
         let list = session.settings.endpoints.joined(separator: " ")
         throw .arguments("no leader endpoint given at [\(list)]")
@@ -34,18 +34,18 @@ enum MaintenanceCommands {
 
     // MARK: Alarms
 
-    static func listAlarms(_ invocation: Invocation) async throws(CtlFailure) {
-        try invocation.noWords("alarm list command accepts no arguments")
+    static func listAlarms(_ invocation: CtlInvocation) async throws(ToolError) {
+        try invocation.requireNoArguments("alarm list command accepts no arguments")
         let session = try await CtlSession(invocation)
-        let answer = try await orFail { () async throws(ClientError) in
+        let response = try await orFail { () async throws(ClientError) in
             try await session.client.maintenance.alarm(AlarmRequest(action: .get), session.options)
         }
-        try await session.show(.alarms(answer))
+        try await session.show(.alarms(response))
     }
 
     /// Each active alarm is cleared separately.
-    static func disarmAlarms(_ invocation: Invocation) async throws(CtlFailure) {
-        try invocation.noWords("alarm disarm command accepts no arguments")
+    static func disarmAlarms(_ invocation: CtlInvocation) async throws(ToolError) {
+        try invocation.requireNoArguments("alarm disarm command accepts no arguments")
         let session = try await CtlSession(invocation)
         let options = session.options
         var disarmed = AlarmResponse()
@@ -63,11 +63,11 @@ enum MaintenanceCommands {
 
     // MARK: Defragmentation
 
-    static func defragment(_ invocation: Invocation) async throws(CtlFailure) {
+    static func defragment(_ invocation: CtlInvocation) async throws(ToolError) {
         if !invocation.values.text("data-dir").isEmpty {
             invocation.console.errorLine(
                 "Use `etcdutl defrag` instead. The --data-dir is going to be decomissioned in v3.6.\n")
-            throw CtlFailure(.error, "this tool does not open data directories; use `covey util defrag` on a stopped member")
+            throw ToolError(.error, "this tool does not open data directories; use `covey util defrag` on a stopped member")
         }
         let session = try await CtlSession(invocation)
         var failed = false
@@ -77,34 +77,34 @@ enum MaintenanceCommands {
                 _ = try await session.client.maintenance.defragment(
                     DefragmentRequest(), session.options(to: endpoint))
                 let took = GoDuration.format(Int64(Clock.monotonic() - start))
-                let tellsTimes = await session.form(session.options(to: endpoint)).tellsTimes
+                let tellsTimes = await session.form(session.options(to: endpoint)).showsDurations
                 session.console.line("Finished defragmenting etcd member[\(endpoint)]" + (tellsTimes ? ". took \(took)" : ""))
             } catch {
                 failed = true
                 let took = GoDuration.format(Int64(Clock.monotonic() - start))
                 // The member did not respond, so do not request its version.
-                let tellsTimes = AnswerForm.of(await session.member.known ?? .usual).tellsTimes
+                let tellsTimes = OutputConventions.of(await session.member.known ?? .standard).showsDurations
                 session.console.failed("defragment etcd member[\(endpoint)]" + (tellsTimes ? ". took \(took)." : ""), error)
             }
         }
-        if failed { throw CtlFailure(code: CtlFailure.Exit.error.rawValue) }
+        if failed { throw ToolError(code: ToolError.ExitCode.error.rawValue) }
     }
 
     // MARK: Downgrade
 
     static func downgrade(
-        _ invocation: Invocation, _ verb: String, _ action: DowngradeRequest.DowngradeAction
-    ) async throws(CtlFailure) {
+        _ invocation: CtlInvocation, _ verb: String, _ action: DowngradeRequest.DowngradeAction
+    ) async throws(ToolError) {
         var request = DowngradeRequest(action: action)
         if action != .cancel {
-            guard let version = invocation.words.first else { throw .arguments("TARGET_VERSION not provided") }
-            guard invocation.words.count == 1 else { throw .arguments("too many arguments") }
+            guard let version = invocation.arguments.first else { throw .arguments("TARGET_VERSION not provided") }
+            guard invocation.arguments.count == 1 else { throw .arguments("too many arguments") }
             request.version = version
         }
         let session = try await CtlSession(invocation)
-        let answer = try await orFail { [request] () async throws(ClientError) in
+        let response = try await orFail { [request] () async throws(ClientError) in
             try await session.client.maintenance.downgrade(request, session.options)
         }
-        try await session.show(.downgrade(verb: verb, answer))
+        try await session.show(.downgrade(verb: verb, response))
     }
 }

@@ -13,8 +13,8 @@ enum MirrorCommand {
     /// How often the running total is printed.
     private static let reportEvery: Duration = .seconds(30)
 
-    static func run(_ invocation: Invocation) async throws(CtlFailure) {
-        let destination = try invocation.onlyWord("make-mirror takes one destination argument")
+    static func run(_ invocation: CtlInvocation) async throws(ToolError) {
+        let destination = try invocation.singleArgument("make-mirror takes one destination argument")
         let values = invocation.values
         let session = try await CtlSession(invocation)
         if !values.text("dest-prefix").isEmpty && values.bool("no-dest-prefix") {
@@ -37,11 +37,11 @@ enum MirrorCommand {
         do throws(ClientError) {
             try await mirror.run(from: values.integer("rev"))
         } catch {
-            throw CtlFailure(error)
+            throw ToolError(error)
         }
     }
 
-    private static func report(_ total: Mirror.Total, _ console: Console) async {
+    private static func report(_ total: Mirror.Total, _ console: ToolConsole) async {
         while !Task.isCancelled {
             for _ in 0..<30 {
                 // The loop's condition notices a cancellation.
@@ -73,21 +73,21 @@ struct Mirror: Sendable {
     func run(from revision: Int64) async throws(ClientError) {
         var next = revision
         if revision == 0 { next = try await copyAll() + 1 }
-        let feed = WatchFeed(
+        let feed = ReconnectingWatch(
             source,
             WatchCreateRequest(key: range.key, rangeEnd: range.end, startRevision: next))
-        while let answer = await feed.next() {
-            guard !answer.canceled, answer.compactRevision == 0 else {
+        while let response = await feed.next() {
+            guard !response.canceled, response.compactRevision == 0 else {
                 throw ClientError(
-                    code: answer.compactRevision != 0 ? .outOfRange : .cancelled,
-                    message: answer.compactRevision != 0 ? EtcdError.compacted.message : answer.cancelReason)
+                    code: response.compactRevision != 0 ? .outOfRange : .cancelled,
+                    message: response.compactRevision != 0 ? EtcdError.compacted.message : response.cancelReason)
             }
-            try await apply(answer.events)
+            try await apply(response.events)
         }
         throw ClientError(EtcdError.contextCanceled)
     }
 
-    private var range: KeyRange { .prefix(prefix) }
+    private var range: RequestedRange { .prefix(prefix) }
 
     /// Copies all keys as they were at the revision of the first page, and returns that revision.
     private func copyAll() async throws(ClientError) -> Int64 {

@@ -10,55 +10,55 @@ import Primitives
 import Protobuf
 
 enum QuotaCommands {
-    static func set(_ invocation: Invocation) async throws(CtlFailure) {
-        guard invocation.words.count == 2 else { throw .arguments("quota set needs a prefix and a size, such as /team-a 200MB") }
-        let (prefix, size) = (invocation.words[0], invocation.words[1])
+    static func set(_ invocation: CtlInvocation) async throws(ToolError) {
+        guard invocation.arguments.count == 2 else { throw .arguments("quota set needs a prefix and a size, such as /team-a 200MB") }
+        let (prefix, size) = (invocation.arguments[0], invocation.arguments[1])
         guard !prefix.isEmpty, prefix.utf8.count <= 1024 else { throw .arguments("the prefix must be 1 to 1024 bytes long") }
-        guard let limit = SizeText.parse(size), limit > 0 else {
+        guard let limit = SizeLiteral.parse(size), limit > 0 else {
             throw .arguments("\(size) is not a valid size; use a number with a unit, such as 200MB or 1GiB")
         }
         let session = try await CtlSession(invocation)
         let request = PutRequest(key: rule(prefix), value: Bytes(String(limit).utf8))
         _ = try await orFail { () async throws(ClientError) in try await session.client.kv.put(request, session.options) }
         session.console.line("OK")
-        await tellWhoDoesNotEnforce(session)
+        await warnAboutEtcdMembers(session)
     }
 
-    static func remove(_ invocation: Invocation) async throws(CtlFailure) {
-        guard invocation.words.count == 1 else { throw .arguments("quota rm needs one prefix; see: quota ls") }
+    static func remove(_ invocation: CtlInvocation) async throws(ToolError) {
+        guard invocation.arguments.count == 1 else { throw .arguments("quota rm needs one prefix; see: quota ls") }
         let session = try await CtlSession(invocation)
-        let request = DeleteRangeRequest(key: rule(invocation.words[0]))
-        let answer = try await orFail { () async throws(ClientError) in
+        let request = DeleteRangeRequest(key: rule(invocation.arguments[0]))
+        let response = try await orFail { () async throws(ClientError) in
             try await session.client.kv.deleteRange(request, session.options)
         }
-        guard answer.deleted > 0 else { throw CtlFailure(.error, "\(invocation.words[0]) has no quota; see: quota ls") }
+        guard response.deleted > 0 else { throw ToolError(.error, "\(invocation.arguments[0]) has no quota; see: quota ls") }
         session.console.line("OK")
     }
 
-    static func list(_ invocation: Invocation) async throws(CtlFailure) {
-        guard invocation.words.isEmpty else { throw .arguments("quota ls takes no arguments") }
+    static func list(_ invocation: CtlInvocation) async throws(ToolError) {
+        guard invocation.arguments.isEmpty else { throw .arguments("quota ls takes no arguments") }
         let session = try await CtlSession(invocation)
-        let answer: CoveyPB.QuotasResponse
-        do throws(ClientError) { answer = try await session.client.quotas.list(session.options) } catch {
-            guard error.code == .unimplemented else { throw CtlFailure(error) }
-            throw CtlFailure(.error, "this member runs etcd, which does not support prefix quotas; select a Covey member with --endpoints")
+        let response: CoveyPB.QuotasResponse
+        do throws(ClientError) { response = try await session.client.quotas.list(session.options) } catch {
+            guard error.code == .unimplemented else { throw ToolError(error) }
+            throw ToolError(.error, "this member runs etcd, which does not support prefix quotas; select a Covey member with --endpoints")
         }
-        if answer.quotas.isEmpty { session.console.line("no prefix has a quota") }
-        for quota in answer.quotas {
+        if response.quotas.isEmpty { session.console.line("no prefix has a quota") }
+        for quota in response.quotas {
             let share = quota.limit > 0 ? quota.used * 100 / quota.limit : 100
             let (used, limit) = (ByteSize.format(UInt64(clamping: quota.used)), ByteSize.format(UInt64(clamping: quota.limit)))
             session.console.out(
                 PrintableText.line("\(used) of \(limit) (\(share)%)  \(String(decoding: quota.prefix, as: UTF8.self))") + "\n")
         }
-        for prefix in answer.ignored {
+        for prefix in response.ignored {
             session.console.warn(PrintableText.line("not enforced: \(String(decoding: prefix, as: UTF8.self)); set it again with a size"))
         }
     }
 
-    private static func rule(_ prefix: String) -> Bytes { PrefixQuotas.home + Bytes(prefix.utf8) }
+    private static func rule(_ prefix: String) -> Bytes { PrefixQuotas.rulePrefix + Bytes(prefix.utf8) }
 
     /// Warns about members that run etcd: they replicate the rule but do not enforce it.
-    private static func tellWhoDoesNotEnforce(_ session: CtlSession) async {
+    private static func warnAboutEtcdMembers(_ session: CtlSession) async {
         // The warning is best effort, so a failure to list the members is ignored.
         let members = (try? await session.client.cluster.memberList(MemberListRequest(), session.options))?.members ?? []
         for member in members {

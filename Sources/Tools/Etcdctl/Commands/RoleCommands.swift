@@ -6,44 +6,44 @@ import Primitives
 import Protobuf
 
 enum RoleCommands {
-    static func add(_ invocation: Invocation) async throws(CtlFailure) {
-        let role = try invocation.onlyWord("role add command requires role name as its argument")
+    static func add(_ invocation: CtlInvocation) async throws(ToolError) {
+        let role = try invocation.singleArgument("role add command requires role name as its argument")
         let session = try await CtlSession(invocation)
-        let answer = try await orFail { () async throws(ClientError) in
+        let response = try await orFail { () async throws(ClientError) in
             try await session.client.auth.roleAdd(AuthRoleAddRequest(name: .word(role)), session.options)
         }
-        try await session.show(.roleAdd(role: role, answer))
+        try await session.show(.roleAdd(role: role, response))
     }
 
-    static func delete(_ invocation: Invocation) async throws(CtlFailure) {
-        let role = try invocation.onlyWord("role delete command requires role name as its argument")
+    static func delete(_ invocation: CtlInvocation) async throws(ToolError) {
+        let role = try invocation.singleArgument("role delete command requires role name as its argument")
         let session = try await CtlSession(invocation)
-        let answer = try await orFail { () async throws(ClientError) in
+        let response = try await orFail { () async throws(ClientError) in
             try await session.client.auth.roleDelete(AuthRoleDeleteRequest(role: .word(role)), session.options)
         }
-        try await session.show(.roleDelete(role: role, answer))
+        try await session.show(.roleDelete(role: role, response))
     }
 
-    static func get(_ invocation: Invocation) async throws(CtlFailure) {
-        let role = try invocation.onlyWord("role get command requires role name as its argument")
+    static func get(_ invocation: CtlInvocation) async throws(ToolError) {
+        let role = try invocation.singleArgument("role get command requires role name as its argument")
         let session = try await CtlSession(invocation)
-        let answer = try await orFail { () async throws(ClientError) in
+        let response = try await orFail { () async throws(ClientError) in
             try await session.client.auth.roleGet(AuthRoleGetRequest(role: .word(role)), session.options)
         }
-        try await session.show(.roleGet(role: role, answer))
+        try await session.show(.roleGet(role: role, response))
     }
 
-    static func list(_ invocation: Invocation) async throws(CtlFailure) {
-        try invocation.noWords("role list command requires no arguments")
+    static func list(_ invocation: CtlInvocation) async throws(ToolError) {
+        try invocation.requireNoArguments("role list command requires no arguments")
         let session = try await CtlSession(invocation)
-        let answer = try await orFail { () async throws(ClientError) in
+        let response = try await orFail { () async throws(ClientError) in
             try await session.client.auth.roleList(AuthRoleListRequest(), session.options)
         }
-        try await session.show(.roleList(answer))
+        try await session.show(.roleList(response))
     }
 
-    static func grantPermission(_ invocation: Invocation) async throws(CtlFailure) {
-        let words = invocation.words
+    static func grantPermission(_ invocation: CtlInvocation) async throws(ToolError) {
+        let words = invocation.arguments
         guard words.count >= 3 else {
             throw .arguments(
                 "role grant command requires role name, permission type, and key [endkey] as its argument")
@@ -56,14 +56,14 @@ enum RoleCommands {
         let permission = Permission(permType: kind, key: range.key, rangeEnd: range.end)
         let session = try await CtlSession(invocation)
         let request = AuthRoleGrantPermissionRequest(name: .word(words[0]), perm: permission)
-        let answer = try await orFail { () async throws(ClientError) in
+        let response = try await orFail { () async throws(ClientError) in
             try await session.client.auth.roleGrantPermission(request, session.options)
         }
-        try await session.show(.roleGrant(role: words[0], answer))
+        try await session.show(.roleGrant(role: words[0], response))
     }
 
-    static func revokePermission(_ invocation: Invocation) async throws(CtlFailure) {
-        let words = invocation.words
+    static func revokePermission(_ invocation: CtlInvocation) async throws(ToolError) {
+        let words = invocation.arguments
         guard words.count >= 2 else {
             throw .arguments("role revoke-permission command requires role name and key [endkey] as its argument")
         }
@@ -71,13 +71,13 @@ enum RoleCommands {
         let session = try await CtlSession(invocation)
         let request = AuthRoleRevokePermissionRequest(role: .word(words[0]), key: range.key, rangeEnd: range.end)
         let shownKey = ArgumentText.bytes(of: words[1])
-        let answer = try await orFail { () async throws(ClientError) in
+        let response = try await orFail { () async throws(ClientError) in
             try await session.client.auth.roleRevokePermission(request, session.options)
         }
-        try await session.show(.roleRevoke(role: words[0], key: shownKey, end: range.end, answer))
+        try await session.show(.roleRevoke(role: words[0], key: shownKey, end: range.end, response))
     }
 
-    private static func keyRange(_ words: [String], _ invocation: Invocation) throws(CtlFailure) -> KeyRange {
+    private static func keyRange(_ words: [String], _ invocation: CtlInvocation) throws(ToolError) -> RequestedRange {
         let isPrefix = invocation.values.bool("prefix")
         let isFromKey = invocation.values.bool("from-key")
         if isPrefix && isFromKey { throw .arguments("--from-key and --prefix flags are mutually exclusive") }
@@ -86,7 +86,7 @@ enum RoleCommands {
         guard words.count == 1 else {
             if isPrefix { throw .arguments("unexpected endkey argument with --prefix flag") }
             if isFromKey { throw .arguments("unexpected endkey argument with --from-key flag") }
-            return KeyRange(key: key, end: ArgumentText.bytes(of: words[1]))
+            return RequestedRange(key: key, end: ArgumentText.bytes(of: words[1]))
         }
         if isPrefix && words[0].isEmpty { return .prefix([]) }
         return isPrefix ? .prefix(key) : isFromKey ? .from(key) : .one(key)

@@ -14,15 +14,15 @@ enum SnapshotCommands {
     // MARK: save
 
     /// Writes to `FILE.part` first. A file with the final name is complete and synced, and its digest has been checked.
-    static func save(_ invocation: Invocation) async throws(CtlFailure) {
-        guard invocation.words.count == 1 else {
+    static func save(_ invocation: CtlInvocation) async throws(ToolError) {
+        guard invocation.arguments.count == 1 else {
             throw .arguments("snapshot save expects one argument" + (invocation.release.shownLevel == .v3_5 ? "" : " <filename>"))
         }
-        let path = invocation.words[0]
+        let path = invocation.arguments[0]
         let session = try await CtlSession(invocation)
         guard session.settings.endpoints.count == 1 else {
             let list = session.settings.endpoints.joined(separator: " ")
-            throw CtlFailure(.interrupted, "snapshot must be requested to one selected node, not multiple [\(list)]")
+            throw ToolError(.interrupted, "snapshot must be requested to one selected node, not multiple [\(list)]")
         }
         let version = try await receive(into: path, session)
         session.console.line("Snapshot saved at \(path)")
@@ -31,11 +31,11 @@ enum SnapshotCommands {
     }
 
     /// Returns the version of the server's storage; empty when the server reports none.
-    private static func receive(into path: String, _ session: CtlSession) async throws(CtlFailure) -> String {
+    private static func receive(into path: String, _ session: CtlSession) async throws(ToolError) -> String {
         let part = path + ".part"
         var file: NewFile
         do { file = try NewFile(path, temporaryPath: part) } catch {
-            throw CtlFailure(.interrupted, "could not open \(part) (\(StoredFile.shown(error)))", advice: StoredFile.advice(error))
+            throw ToolError(.interrupted, "could not open \(part) (\(GoFileErrors.describe(error)))", advice: GoFileErrors.advice(error))
         }
         var digest = SnapshotDigest()
         var received = 0
@@ -43,27 +43,27 @@ enum SnapshotCommands {
         var diskFailure: SystemError?
         let stream = session.client.maintenance.snapshot(SnapshotRequest())
         do throws(ClientError) {
-            while let piece = try await stream.next() {
-                do { try file.append(piece.blob) } catch {
+            while let chunk = try await stream.next() {
+                do { try file.append(chunk.blob) } catch {
                     diskFailure = error
                     break
                 }
-                digest.update(piece.blob)
-                received += piece.blob.count
-                if !piece.version.isEmpty { version = piece.version }
-                session.console.progress(progress(received, remaining: piece.remainingBytes))
+                digest.update(chunk.blob)
+                received += chunk.blob.count
+                if !chunk.version.isEmpty { version = chunk.version }
+                session.console.progress(progress(received, remaining: chunk.remainingBytes))
             }
         } catch {
             session.console.endProgress()
-            throw CtlFailure(.interrupted, error.code == .cancelled ? error.message : "\(error)", advice: error.detail)
+            throw ToolError(.interrupted, error.code == .cancelled ? error.message : "\(error)", advice: error.detail)
         }
         session.console.endProgress()
         if let diskFailure {
-            throw CtlFailure(.interrupted, StoredFile.shown(diskFailure), advice: StoredFile.advice(diskFailure))
+            throw ToolError(.interrupted, GoFileErrors.describe(diskFailure), advice: GoFileErrors.advice(diskFailure))
         }
-        if let damage = digest.damage(bytes: received) { throw CtlFailure(.interrupted, damage) }
+        if let damage = digest.damage(bytes: received) { throw ToolError(.interrupted, damage) }
         do { try file.finish() } catch {
-            throw CtlFailure(.interrupted, "could not write \(path) (\(StoredFile.shown(error)))", advice: StoredFile.advice(error))
+            throw ToolError(.interrupted, "could not write \(path) (\(GoFileErrors.describe(error)))", advice: GoFileErrors.advice(error))
         }
         return version
     }
@@ -77,17 +77,17 @@ enum SnapshotCommands {
     // MARK: status, restore
 
     /// Both commands belong to the offline tool now. They remain here for older scripts.
-    static func status(_ invocation: Invocation) throws(CtlFailure) {
+    static func status(_ invocation: CtlInvocation) throws(ToolError) {
         deprecated("status", invocation.console)
-        try UtilProgram.snapshotStatus(invocation.parsed, root: invocation.root, console: invocation.console)
+        try EtcdutlMain.snapshotStatus(invocation.parsed, root: invocation.root, console: invocation.console)
     }
 
-    static func restore(_ invocation: Invocation) throws(CtlFailure) {
+    static func restore(_ invocation: CtlInvocation) throws(ToolError) {
         deprecated("restore", invocation.console)
-        try UtilProgram.snapshotRestore(invocation.parsed, root: invocation.root, console: invocation.console)
+        try EtcdutlMain.snapshotRestore(invocation.parsed, root: invocation.root, console: invocation.console)
     }
 
-    private static func deprecated(_ command: String, _ console: Console) {
+    private static func deprecated(_ command: String, _ console: ToolConsole) {
         let tool = console.isEtcdctl ? "etcdutl" : "covey util"
         console.errorLine("Deprecated: Use `\(tool) snapshot \(command)` instead.\n")
     }
@@ -98,8 +98,8 @@ struct SnapshotDigest {
     private let hash = SHA256Digest()
     private var tail: Bytes = []
 
-    mutating func update(_ piece: Bytes) {
-        let all = tail + piece
+    mutating func update(_ chunk: Bytes) {
+        let all = tail + chunk
         let ready = max(0, all.count - SHA256Digest.digestBytes)
         hash.update(all.rawSpan.extracting(0..<ready))
         tail = Bytes(all[ready...])
@@ -107,7 +107,7 @@ struct SnapshotDigest {
 
     /// Why the received data is not a complete snapshot; nil when it is.
     func damage(bytes: Int) -> String? {
-        guard SnapshotFile.layout(fileBytes: bytes).hasDigest else {
+        guard SnapshotFileLayout.layout(fileBytes: bytes).hasDigest else {
             return "sha256 checksum not found [bytes: \(bytes)]"
         }
         let computed = hash.finish()

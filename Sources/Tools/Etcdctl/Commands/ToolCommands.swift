@@ -4,7 +4,7 @@ import CLI
 import EtcdToolSupport
 
 enum ToolCommands {
-    static func version(_ invocation: Invocation) {
+    static func version(_ invocation: CtlInvocation) {
         let name = invocation.root.name
         let level = invocation.release.shownLevel
         invocation.console.line("\(name) version: \(CtlVersion.shown(name, invocation.release))")
@@ -12,9 +12,9 @@ enum ToolCommands {
         invocation.console.line("API version: \(level.name)")
     }
 
-    static func completion(_ invocation: Invocation) throws(CtlFailure) {
+    static func completion(_ invocation: CtlInvocation) throws(ToolError) {
         let names = Shell.allCases.map(\.rawValue).joined(separator: ", ")
-        let word = try invocation.onlyWord("completion needs the name of a shell: \(names)")
+        let word = try invocation.singleArgument("completion needs the name of a shell: \(names)")
         guard let shell = Shell(rawValue: word) else {
             throw .arguments("no completion for the shell \(GoText.quote(word)), only for \(names)")
         }

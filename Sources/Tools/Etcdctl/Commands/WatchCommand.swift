@@ -8,59 +8,59 @@ import Primitives
 import Protobuf
 
 enum WatchCommand {
-    static func run(_ invocation: Invocation) async throws(CtlFailure) {
+    static func run(_ invocation: CtlInvocation) async throws(ToolError) {
         let environment = WatchArguments.Environment(
             key: invocation.environment.value("ETCDCTL_WATCH_KEY") ?? "",
             rangeEnd: invocation.environment.value("ETCDCTL_WATCH_RANGE_END") ?? "")
         if environment.key.isEmpty && !environment.rangeEnd.isEmpty {
             throw WatchArguments.missingKey(environment)
         }
-        if invocation.values.bool("interactive") { return try await converse(invocation, environment) }
+        if invocation.values.bool("interactive") { return try await runInteractive(invocation, environment) }
         let arguments = try WatchArguments(invocation.parsed, environment)
         let session = try await CtlSession(invocation)
-        try await follow(arguments, WatchFeed(session.client, arguments.request, lost: session.console.lostWatch), session)
-        throw CtlFailure(.interrupted, "watch is canceled by the server")
+        try await follow(arguments, ReconnectingWatch(session.client, arguments.request, lost: session.console.lostWatch), session)
+        throw ToolError(.interrupted, "watch is canceled by the server")
     }
 
     /// Prints everything from the feed until it ends.
     private static func follow(
-        _ arguments: WatchArguments, _ feed: WatchFeed, _ session: CtlSession
-    ) async throws(CtlFailure) {
-        while let answer = await feed.next() {
-            if answer.canceled || answer.compactRevision != 0 {
-                session.console.errorLine("watch was canceled (\(answer.endReason))")
+        _ arguments: WatchArguments, _ feed: ReconnectingWatch, _ session: CtlSession
+    ) async throws(ToolError) {
+        while let response = await feed.next() {
+            if response.canceled || response.compactRevision != 0 {
+                session.console.errorLine("watch was canceled (\(response.endReason))")
             }
-            if answer.isProgress { session.console.line("progress notify: \(answer.header?.revision ?? 0)") }
-            try await session.show(.watch(answer))
+            if response.isProgress { session.console.line("progress notify: \(response.header?.revision ?? 0)") }
+            try await session.show(.watch(response))
             guard !arguments.command.isEmpty else { continue }
-            for event in answer.events { try await start(arguments.command, event, answer) }
+            for event in response.events { try await start(arguments.command, event, response) }
         }
     }
 
     private static func start(
-        _ command: [String], _ event: Event, _ answer: WatchResponse
-    ) async throws(CtlFailure) {
+        _ command: [String], _ event: Event, _ response: WatchResponse
+    ) async throws(ToolError) {
         let pair = event.kv ?? KeyValue()
         let environment =
             ChildProcess.environment + [
-                "ETCD_WATCH_REVISION=\(answer.header?.revision ?? 0)",
+                "ETCD_WATCH_REVISION=\(response.header?.revision ?? 0)",
                 "ETCD_WATCH_EVENT_TYPE=\(GoText.quote(event.type.shown))",
                 "ETCD_WATCH_KEY=\(GoText.quote(pair.key))", "ETCD_WATCH_VALUE=\(GoText.quote(pair.value))",
             ]
-        let result = await Children.run(command, environment: environment)
-        guard let reason = Children.refusal(result, command) else { return }
-        StandardStreams.write(2, Bytes("command \(Children.quoted(command)) error (\(reason))\n".utf8))
-        throw CtlFailure(code: CtlFailure.Exit.error.rawValue)
+        let result = await ChildCommandRunner.run(command, environment: environment)
+        guard let reason = ChildCommandRunner.failureMessage(result, command) else { return }
+        StandardStreams.write(2, Bytes("command \(ChildCommandRunner.quoted(command)) error (\(reason))\n".utf8))
+        throw ToolError(code: ToolError.ExitCode.error.rawValue)
     }
 
     // MARK: Interactive
 
     /// Each line of input starts another watch, or requests progress notifications for the running ones.
-    private static func converse(
-        _ invocation: Invocation, _ environment: WatchArguments.Environment
-    ) async throws(CtlFailure) {
+    private static func runInteractive(
+        _ invocation: CtlInvocation, _ environment: WatchArguments.Environment
+    ) async throws(ToolError) {
         let session = try await CtlSession(invocation)
-        var feeds: [WatchFeed] = []
+        var feeds: [ReconnectingWatch] = []
         for await line in InputLines.stream() {
             switch InteractiveWatchLine(line, environment) {
             case .refused(let text): session.console.errorLine(text)
@@ -72,20 +72,20 @@ enum WatchCommand {
                     }
                 }
             case .watch(let arguments):
-                let feed = WatchFeed(session.client, arguments.request, lost: session.console.lostWatch)
+                let feed = ReconnectingWatch(session.client, arguments.request, lost: session.console.lostWatch)
                 feeds.append(feed)
                 // Wait for the watch to be created, because the next line may request its progress.
                 await feed.begin()
                 Task {
-                    do throws(CtlFailure) { try await follow(arguments, feed, session) } catch {
+                    do throws(ToolError) { try await follow(arguments, feed, session) } catch {
                         // As in etcdctl, a failing command or an unsupported output format ends the process.
                         session.console.show(error)
-                        Exit.now(error.code)
+                        ProcessExit.now(error.code)
                     }
                 }
             }
         }
-        throw CtlFailure(.badInput, "error reading watch request line: EOF")
+        throw ToolError(.badInput, "error reading watch request line: EOF")
     }
 }
 
@@ -101,7 +101,7 @@ extension WatchResponse {
     }
 }
 
-extension Console {
+extension ToolConsole {
     var lostWatch: @Sendable (ClientError) -> Void {
         { error in warn("the watch lost its connection; reconnecting", [("error", error.detail.isEmpty ? "\(error)" : error.detail)]) }
     }

@@ -8,9 +8,9 @@ import Protobuf
 package enum KeyArguments {
     /// `input`: supplies a missing value; nil within a transaction, where there is no input.
     package static func put(
-        _ words: [String], _ values: OptionValues, input: (() throws(CtlFailure) -> Bytes)?
-    ) throws(CtlFailure) -> PutRequest {
-        let missing = CtlFailure.arguments("put command needs 1 argument and input from stdin or 2 arguments")
+        _ words: [String], _ values: OptionValues, input: (() throws(ToolError) -> Bytes)?
+    ) throws(ToolError) -> PutRequest {
+        let missing = ToolError.arguments("put command needs 1 argument and input from stdin or 2 arguments")
         guard let key = words.first else { throw missing }
         var request = PutRequest()
         request.key = ArgumentText.bytes(of: key)
@@ -29,14 +29,14 @@ package enum KeyArguments {
             request.lease = try GoText.parseInt(values.text("lease"), base: 16)
         } catch {
             throw .arguments(
-                "bad lease ID (\(NumberWords.refusal("ParseInt", values.text("lease"), error))), expecting ID in Hex")
+                "bad lease ID (\(NumberArguments.errorMessage("ParseInt", values.text("lease"), error))), expecting ID in Hex")
         }
         request.prevKv = values.bool("prev-kv")
         request.ignoreLease = values.bool("ignore-lease")
         return request
     }
 
-    package static func get(_ words: [String], _ values: OptionValues) throws(CtlFailure) -> RangeRequest {
+    package static func get(_ words: [String], _ values: OptionValues) throws(ToolError) -> RangeRequest {
         let range = try keyRange(words, values, command: "get", wordsMax: nil)
         if values.bool("prefix") && values.bool("from-key") { throw bothRanges }
         if values.bool("keys-only") && values.bool("count-only") {
@@ -46,7 +46,7 @@ package enum KeyArguments {
         switch values.text("consistency") {
         case "s": request.serializable = true
         case "l": break
-        case let other: throw CtlFailure(.badFeature, "unknown consistency flag \(GoText.quote(other))")
+        case let other: throw ToolError(.badFeature, "unknown consistency flag \(GoText.quote(other))")
         }
         (request.sortOrder, request.sortTarget) = try sorting(values)
         if words.count > 1 && (values.bool("prefix") || values.bool("from-key")) {
@@ -65,16 +65,16 @@ package enum KeyArguments {
     }
 
     /// Reads `--min-create-rev` and `--max-create-rev`, or the same for modifications.
-    private static func revisions(_ kind: String, _ values: OptionValues) throws(CtlFailure) -> (least: Int64, greatest: Int64) {
+    private static func revisions(_ kind: String, _ values: OptionValues) throws(ToolError) -> (least: Int64, greatest: Int64) {
         let least = max(0, values.integer("min-\(kind.lowercased())-rev"))
         let greatest = max(0, values.integer("max-\(kind.lowercased())-rev"))
         guard greatest == 0 || least <= greatest else {
-            throw CtlFailure(.badFeature, "getMin\(kind)Rev(=\(least)) > getMax\(kind)Rev(=\(greatest))")
+            throw ToolError(.badFeature, "getMin\(kind)Rev(=\(least)) > getMax\(kind)Rev(=\(greatest))")
         }
         return (least, greatest)
     }
 
-    package static func delete(_ words: [String], _ values: OptionValues) throws(CtlFailure) -> DeleteRangeRequest {
+    package static func delete(_ words: [String], _ values: OptionValues) throws(ToolError) -> DeleteRangeRequest {
         let range = try keyRange(words, values, command: "del", wordsMax: 2)
         if values.bool("prefix") && values.bool("from-key") { throw bothRanges }
         if words.count > 1 && (values.bool("prefix") || values.bool("from-key")) {
@@ -88,25 +88,25 @@ package enum KeyArguments {
         return request
     }
 
-    private static let bothRanges = CtlFailure.arguments(
+    private static let bothRanges = ToolError.arguments(
         "`--prefix` and `--from-key` cannot be set at the same time, choose one")
 
     private static func keyRange(
         _ words: [String], _ values: OptionValues, command: String, wordsMax: Int?
-    ) throws(CtlFailure) -> KeyRange {
+    ) throws(ToolError) -> RequestedRange {
         guard let first = words.first, words.count <= wordsMax ?? .max else {
             throw .arguments("\(command) command needs one argument as key and an optional argument as range_end")
         }
         let key = ArgumentText.bytes(of: first)
         if values.bool("prefix") { return .prefix(key) }
         if values.bool("from-key") { return .from(key) }
-        return KeyRange(key: key, end: words.count > 1 ? ArgumentText.bytes(of: words[1]) : [])
+        return RequestedRange(key: key, end: words.count > 1 ? ArgumentText.bytes(of: words[1]) : [])
     }
 
     /// A target without an order sorts in ascending order. Keys are in that order anyway.
     private static func sorting(
         _ values: OptionValues
-    ) throws(CtlFailure) -> (RangeRequest.SortOrder, RangeRequest.SortTarget) {
+    ) throws(ToolError) -> (RangeRequest.SortOrder, RangeRequest.SortTarget) {
         let orderText = values.text("order")
         let targetText = values.text("sort-by")
         var order = RangeRequest.SortOrder.none
@@ -114,7 +114,7 @@ package enum KeyArguments {
         case "": break
         case "ASCEND": order = .ascend
         case "DESCEND": order = .descend
-        default: throw CtlFailure(.badFeature, "bad sort order \(orderText)")
+        default: throw ToolError(.badFeature, "bad sort order \(orderText)")
         }
         var target = RangeRequest.SortTarget.key
         switch targetText.uppercased() {
@@ -123,7 +123,7 @@ package enum KeyArguments {
         case "MODIFY": target = .mod
         case "VALUE": target = .value
         case "VERSION": target = .version
-        default: throw CtlFailure(.badFeature, "bad sort target \(targetText)")
+        default: throw ToolError(.badFeature, "bad sort target \(targetText)")
         }
         if !targetText.isEmpty && orderText.isEmpty { order = .ascend }
         return (order, target)

@@ -23,7 +23,7 @@ package struct TransactionScript {
         self.prompt = prompt
     }
 
-    package func read() throws(CtlFailure) -> TxnRequest {
+    package func read() throws(ToolError) -> TxnRequest {
         var request = TxnRequest()
         prompt?("compares:")
         request.compare = try part(TransactionScript.comparison)
@@ -34,10 +34,10 @@ package struct TransactionScript {
         return request
     }
 
-    private func part<Item>(_ parse: (String) throws(CtlFailure) -> Item) throws(CtlFailure) -> [Item] {
+    private func part<Item>(_ parse: (String) throws(ToolError) -> Item) throws(ToolError) -> [Item] {
         var items: [Item] = []
         while true {
-            guard let line = nextLine() else { throw CtlFailure(.badInput, "EOF") }
+            guard let line = nextLine() else { throw ToolError(.badInput, "EOF") }
             let trimmed = TransactionScript.trimmed(line)
             if trimmed.isEmpty { return items }
             items.append(try parse(trimmed))
@@ -54,18 +54,18 @@ package struct TransactionScript {
     // MARK: Comparisons
 
     /// Parses a comparison such as `mod("key") > "5"`.
-    package static func comparison(_ line: String) throws(CtlFailure) -> Compare {
+    package static func comparison(_ line: String) throws(ToolError) -> Compare {
         guard let parenthesis = line.firstIndex(of: "(") else {
-            throw CtlFailure(.badInput, "malformed comparison: \(line)")
+            throw ToolError(.badInput, "malformed comparison: \(line)")
         }
         let target = line[..<parenthesis]
-        var text = ScannedText(line[line.index(after: parenthesis)...])
-        func malformed(_ key: Bytes, _ sign: Substring) -> CtlFailure {
+        var text = LineScanner(line[line.index(after: parenthesis)...])
+        func malformed(_ key: Bytes, _ sign: Substring) -> ToolError {
             let understood = "\(target)(\(GoText.quote(key))) \(sign) \"\""
-            return CtlFailure(.badInput, "malformed comparison: \(line); got \(understood)")
+            return ToolError(.badInput, "malformed comparison: \(line); got \(understood)")
         }
         guard let key = text.quoted() else { throw malformed([], "") }
-        guard text.take(")"), text.rest.first?.isWhitespace == true else { throw malformed(key, "") }
+        guard text.consume(")"), text.rest.first?.isWhitespace == true else { throw malformed(key, "") }
         text.skipBlanks()
         let sign = text.word()
         text.skipBlanks()
@@ -77,11 +77,11 @@ package struct TransactionScript {
         case "!=": compare.result = .notEqual
         case "<": compare.result = .less
         case ">": compare.result = .greater
-        default: throw CtlFailure(.badInput, "malformed comparison: \(line) (unknown operator \(sign))")
+        default: throw ToolError(.badInput, "malformed comparison: \(line) (unknown operator \(sign))")
         }
-        func number(_ base: Int) throws(CtlFailure) -> Int64 {
+        func number(_ base: Int) throws(ToolError) -> Int64 {
             do { return try GoText.parseInt(String(decoding: operand, as: UTF8.self), base: base) } catch {
-                throw CtlFailure(.badInput, "invalid txn compare request: \(line)")
+                throw ToolError(.badInput, "invalid txn compare request: \(line)")
             }
         }
         switch target {
@@ -90,7 +90,7 @@ package struct TransactionScript {
         case "m", "mod": (compare.target, compare.targetUnion) = (.mod, .modRevision(try number(10)))
         case "val", "value": (compare.target, compare.targetUnion) = (.value, .value(operand))
         case "lease": (compare.target, compare.targetUnion) = (.lease, .lease(try number(16)))
-        default: throw CtlFailure(.badInput, "malformed comparison: \(line) (unknown target \(target))")
+        default: throw ToolError(.badInput, "malformed comparison: \(line) (unknown target \(target))")
         }
         return compare
     }
@@ -99,25 +99,25 @@ package struct TransactionScript {
 
     private static let parser: CommandLineParser = {
         var root = Command("txn")
-        let every = ToolRelease(nil, isEtcds: true)
+        let every = EmulatedRelease(nil, isEtcds: true)
         root.commands = [CtlCommandTree.put, CtlCommandTree.get(every), CtlCommandTree.delete(every)]
         root.runnable = false
         return CommandLineParser(root, prefixMatching: true)
     }()
 
     /// Parses an operation such as `put key "value" --lease=12ab`.
-    package static func operation(_ line: String) throws(CtlFailure) -> RequestOp {
+    package static func operation(_ line: String) throws(ToolError) -> RequestOp {
         let words = try ShellWords.split(line)
-        guard words.count >= 2 else { throw CtlFailure(.badInput, "invalid txn compare request: \(line)") }
+        guard words.count >= 2 else { throw ToolError(.badInput, "invalid txn compare request: \(line)") }
         let result: CommandLineResult
-        do { result = try parser.parse(words) } catch { throw CtlFailure(.badInput, "invalid txn request: \(line)") }
-        guard case .run(let command) = result else { throw CtlFailure(.badInput, "invalid txn request: \(line)") }
+        do { result = try parser.parse(words) } catch { throw ToolError(.badInput, "invalid txn request: \(line)") }
+        guard case .run(let command) = result else { throw ToolError(.badInput, "invalid txn request: \(line)") }
         var operation = RequestOp()
         switch command.name {
-        case "put": operation.request = .requestPut(try KeyArguments.put(command.words, command.values, input: nil))
-        case "get": operation.request = .requestRange(try KeyArguments.get(command.words, command.values))
-        case "del": operation.request = .requestDeleteRange(try KeyArguments.delete(command.words, command.values))
-        default: throw CtlFailure(.badInput, "invalid txn request: \(line)")
+        case "put": operation.request = .requestPut(try KeyArguments.put(command.arguments, command.values, input: nil))
+        case "get": operation.request = .requestRange(try KeyArguments.get(command.arguments, command.values))
+        case "del": operation.request = .requestDeleteRange(try KeyArguments.delete(command.arguments, command.values))
+        default: throw ToolError(.badInput, "invalid txn request: \(line)")
         }
         return operation
     }

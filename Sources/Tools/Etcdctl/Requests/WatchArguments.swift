@@ -6,7 +6,7 @@ import Primitives
 import Protobuf
 
 package struct WatchArguments: Equatable, Sendable {
-    package var range: KeyRange
+    package var range: RequestedRange
     package var revision: Int64
     package var previous: Bool
     package var progress: Bool
@@ -24,10 +24,10 @@ package struct WatchArguments: Equatable, Sendable {
         }
     }
 
-    package init(_ parsed: ParsedCommand, _ environment: Environment) throws(CtlFailure) {
-        var keys = parsed.words
+    package init(_ parsed: ParsedCommand, _ environment: Environment) throws(ToolError) {
+        var keys = parsed.arguments
         command = []
-        if let count = parsed.wordsBeforeDashes {
+        if let count = parsed.argumentsBeforeDashes {
             command = Array(keys[count...])
             keys = Array(keys[..<count])
             guard !command.isEmpty else {
@@ -47,14 +47,14 @@ package struct WatchArguments: Equatable, Sendable {
             guard keys.count == 1 else { throw .arguments("`range_end` and `--prefix` are mutually exclusive") }
             range = .prefix(key)
         } else {
-            range = KeyRange(key: key, end: keys.count > 1 ? ArgumentText.bytes(of: keys[1]) : [])
+            range = RequestedRange(key: key, end: keys.count > 1 ? ArgumentText.bytes(of: keys[1]) : [])
         }
         revision = values.integer("rev")
         previous = values.bool("prev-kv")
         progress = values.bool("progress-notify")
     }
 
-    static func missingKey(_ environment: Environment) -> CtlFailure {
+    static func missingKey(_ environment: Environment) -> ToolError {
         .arguments(
             "ETCDCTL_WATCH_KEY is empty but got ETCDCTL_WATCH_RANGE_END=\(GoText.quote(environment.rangeEnd))")
     }
@@ -77,7 +77,7 @@ package enum InteractiveWatchLine: Sendable {
     /// The text goes to standard error, and the next line is read.
     case refused(String)
     /// An unknown flag or an invalid value, which ends the process as it does for a non-interactive `watch`.
-    case wrong(CtlFailure)
+    case wrong(ToolError)
 
     private static let parser: CommandLineParser = {
         var root = Command("etcdctl")
@@ -96,7 +96,7 @@ package enum InteractiveWatchLine: Sendable {
 
     private static func parse(
         _ line: String, _ environment: WatchArguments.Environment
-    ) throws(CtlFailure) -> InteractiveWatchLine {
+    ) throws(ToolError) -> InteractiveWatchLine {
         let words = try ShellWords.split(line)
         guard let first = words.first else { return .refused("Invalid command: \(line) (watch and progress supported)") }
         if first == "progress" { return .progress }

@@ -18,7 +18,7 @@ struct ConnectionSettings: Sendable {
     var receiveBytesMax: Int
 
     /// Prompts for the password if a user was given without one.
-    init(_ invocation: Invocation) throws(CtlFailure) {
+    init(_ invocation: CtlInvocation) throws(ToolError) {
         let values = invocation.values
         endpoints = values.list("endpoints")
         if !values.text("discovery-srv").isEmpty {
@@ -55,8 +55,8 @@ struct ConnectionSettings: Sendable {
         return configuration
     }
 
-    func open() throws(CtlFailure) -> Client {
-        guard !endpoints.isEmpty else { throw CtlFailure(.badConnection, "etcdclient: no available endpoints") }
+    func open() throws(ToolError) -> Client {
+        guard !endpoints.isEmpty else { throw ToolError(.badConnection, "etcdclient: no available endpoints") }
         do {
             return try Client(configuration)
         } catch {
@@ -69,11 +69,11 @@ struct ConnectionSettings: Sendable {
 struct CertificateFlags {
     private let certificate: String
     private let key: String
-    private let authority: String
+    private let ca: String
     private let insecureTransport: Bool
     private let skipsVerification: Bool
 
-    init(_ values: OptionValues, prefix: String) throws(CtlFailure) {
+    init(_ values: OptionValues, prefix: String) throws(ToolError) {
         for name in ["cert", "key", "cacert"] where prefix.isEmpty {
             guard !values.isSet(name) || !values.text(name).isEmpty else {
                 throw .arguments("empty string is passed to --\(name) option")
@@ -81,24 +81,24 @@ struct CertificateFlags {
         }
         certificate = values.text(prefix + "cert")
         key = values.text(prefix + "key")
-        authority = values.text(prefix + "cacert")
+        ca = values.text(prefix + "cacert")
         insecureTransport = values.bool(prefix + "insecure-transport")
         skipsVerification = prefix.isEmpty && values.bool("insecure-skip-tls-verify")
     }
 
-    func tls(endpoints: [String]) throws(CtlFailure) -> ClientConfiguration.TLS? {
+    func tls(endpoints: [String]) throws(ToolError) -> ClientConfiguration.TLS? {
         guard certificate.isEmpty == key.isEmpty else {
             throw .arguments("KeyFile and CertFile must both be present[key: \(key), cert: \(certificate)]")
         }
-        for path in [certificate, key, authority] where !path.isEmpty {
-            if let reason = StoredFile.refusal(toRead: path) { throw .arguments(reason) }
+        for path in [certificate, key, ca] where !path.isEmpty {
+            if let reason = GoFileErrors.openFailure(toRead: path) { throw .arguments(reason) }
         }
-        let hasFiles = !certificate.isEmpty || !authority.isEmpty
+        let hasFiles = !certificate.isEmpty || !ca.isEmpty
         let skipsForSecureEndpoints =
             skipsVerification && endpoints.allSatisfy { $0.hasPrefix("https://") || $0.hasPrefix("unixs://") }
         guard hasFiles || !insecureTransport || skipsForSecureEndpoints else { return nil }
         return ClientConfiguration.TLS(
-            trustedCA: authority.isEmpty ? nil : authority, certificate: certificate, key: key,
+            trustedCA: ca.isEmpty ? nil : ca, certificate: certificate, key: key,
             insecureSkipVerify: skipsVerification)
     }
 }
@@ -106,8 +106,8 @@ struct CertificateFlags {
 /// `--user name:password`, `--user name --password password`, or `--user name` and a prompt.
 enum Login {
     static func credentials(
-        _ invocation: Invocation, userFlag: String, passwordFlag: String
-    ) throws(CtlFailure) -> ClientConfiguration.Credentials? {
+        _ invocation: CtlInvocation, userFlag: String, passwordFlag: String
+    ) throws(ToolError) -> ClientConfiguration.Credentials? {
         let user = invocation.values.text(userFlag)
         let password = invocation.values.text(passwordFlag)
         guard !user.isEmpty else { return nil }
@@ -118,13 +118,13 @@ enum Login {
             return .init(user: name, password: String(user[user.index(after: colon)...]))
         }
         let prompt = userFlag == "user" ? "Password: " : "Destination Password: "
-        return .init(user: user, password: Passwords.ask(prompt, invocation.console, StandardInput()))
+        return .init(user: user, password: PasswordPrompt.read(prompt, invocation.console, StandardInput()))
     }
 }
 
-enum Passwords {
+enum PasswordPrompt {
     /// Prompts for a password with echo disabled. If the input ends early, returns the text read so far.
-    static func ask(_ prompt: String, _ console: Console, _ input: StandardInput) -> String {
+    static func read(_ prompt: String, _ console: ToolConsole, _ input: StandardInput) -> String {
         let line = StandardStreams.withoutEcho {
             console.out(prompt)
             return input.readLine(partial: true) ?? []

@@ -8,18 +8,18 @@ import Primitives
 import Protobuf
 
 struct CtlSession: Sendable {
-    var invocation: Invocation
+    var invocation: CtlInvocation
     let settings: ConnectionSettings
     let client: Client
     var style: OutputStyle
-    let member: MemberLevel
+    let member: MemberVersionCache
 
-    var console: Console { invocation.console }
+    var console: ToolConsole { invocation.console }
     var values: OptionValues { invocation.values }
 
     /// Reads the environment, creates the client, and logs in if a user was given. A failed login has another exit code than a
     /// failed request. `logsIn`: false to log in with the first request.
-    init(_ invocation: Invocation, logsIn: Bool = true) async throws(CtlFailure) {
+    init(_ invocation: CtlInvocation, logsIn: Bool = true) async throws(ToolError) {
         var invocation = invocation
         try invocation.readEnvironment()
         self.invocation = invocation
@@ -27,7 +27,7 @@ struct CtlSession: Sendable {
         style = try invocation.style()
         self.settings = settings
         client = try settings.open()
-        member = MemberLevel(client, chosen: invocation.release.level)
+        member = MemberVersionCache(client, chosen: invocation.release.level)
         guard logsIn, try await !CtlSession.logIn(client, settings) else { return }
         invocation.console.logLine(
             "warn", "retrying of unary invoker failed",
@@ -36,12 +36,12 @@ struct CtlSession: Sendable {
 
     /// False when credentials were given but the cluster does not need them.
     @discardableResult
-    static func logIn(_ client: Client, _ settings: ConnectionSettings) async throws(CtlFailure) -> Bool {
+    static func logIn(_ client: Client, _ settings: ConnectionSettings) async throws(ToolError) -> Bool {
         guard settings.credentials != nil, settings.token == nil else { return true }
         do {
             return try await client.authenticate(timeout: settings.dialTimeout > .zero ? settings.dialTimeout : .seconds(5))
         } catch {
-            throw CtlFailure(.badConnection, "\(error)", advice: error.detail)
+            throw ToolError(.badConnection, "\(error)", advice: error.detail)
         }
     }
 
@@ -53,26 +53,26 @@ struct CtlSession: Sendable {
 
     func options(to endpoint: String) -> CallOptions { CallOptions(deadline: deadline, endpoint: endpoint) }
 
-    func show(_ reply: Reply) async throws(CtlFailure) {
+    func show(_ reply: CommandOutput) async throws(ToolError) {
         var style = style
         style.form = await form(of: reply)
         console.out(try reply.rendered(style))
     }
 }
 
-/// Runs a client call and converts its error to a `CtlFailure`.
-func orFail<Answer: Sendable>(
-    _ call: () async throws(ClientError) -> Answer
-) async throws(CtlFailure) -> Answer {
+/// Runs a client call and converts its error to a `ToolError`.
+func orFail<Response: Sendable>(
+    _ call: () async throws(ClientError) -> Response
+) async throws(ToolError) -> Response {
     do {
         return try await call()
     } catch {
-        throw CtlFailure(error)
+        throw ToolError(error)
     }
 }
 
-extension CtlFailure {
-    init(_ error: ClientError, exit: Exit = .error) {
+extension ToolError {
+    init(_ error: ClientError, exit: ExitCode = .error) {
         self.init(exit, "\(error)", advice: error.detail)
     }
 }

@@ -28,12 +28,12 @@ actor LeaseKeeper {
                 try? await Task.sleep(until: next, clock: .continuous)
             }
             do throws(ClientError) {
-                guard let answer = try await renew() else { continue }
-                guard answer.ttl > 0 else { return nil }
+                guard let response = try await renew() else { continue }
+                guard response.ttl > 0 else { return nil }
                 let now = ContinuousClock.now
-                end = now + .seconds(answer.ttl)
-                next = now + .seconds(answer.ttl) / 3
-                return answer
+                end = now + .seconds(response.ttl)
+                next = now + .seconds(response.ttl) / 3
+                return response
             } catch {
                 stream = nil
                 if let end, ContinuousClock.now >= end { return nil }
@@ -48,8 +48,8 @@ actor LeaseKeeper {
         let open = stream ?? client.leases.keepAlive(CallOptions(requireLeader: true))
         stream = open
         try await open.send(LeaseKeepAliveRequest(id: id))
-        let answer = try await open.next()
-        if answer == nil { stream = nil }
-        return answer
+        let response = try await open.next()
+        if response == nil { stream = nil }
+        return response
     }
 }

@@ -6,7 +6,7 @@ import Primitives
 
 enum ServiceRecords {
     /// `name`: added to the name of the service, as in `_etcd-client-blue`. Records of cleartext services are used only on request.
-    static func endpoints(domain: String, name: String, takesInsecure: Bool) throws(CtlFailure) -> [String] {
+    static func endpoints(domain: String, name: String, takesInsecure: Bool) throws(ToolError) -> [String] {
         let suffix = name.isEmpty ? "" : "-" + name
         var endpoints: [String] = []
         var refusals: [String] = []
@@ -14,14 +14,14 @@ enum ServiceRecords {
             if scheme == "http" && !takesInsecure { continue }
             let query = "_\(service)\(suffix)._tcp.\(domain)"
             do throws(ServiceLookup.Refusal) {
-                let answer = try ServiceLookup.query(query, type: ServiceLookup.serviceType)
-                endpoints += ServiceAnswer.records(answer).map { "\(scheme)://\(HostAndPort.join($0.host, $0.port))" }
+                let response = try ServiceLookup.query(query, type: ServiceLookup.serviceType)
+                endpoints += ServiceResponse.records(response).map { "\(scheme)://\(HostAndPort.join($0.host, $0.port))" }
             } catch {
                 refusals.append("lookup \(query): \(error.reason)")
             }
         }
         guard !endpoints.isEmpty else {
-            throw CtlFailure(.badArguments, "error querying DNS SRV records for _etcd-client: \(refusals.joined(separator: " and "))")
+            throw ToolError(.badArguments, "error querying DNS SRV records for _etcd-client: \(refusals.joined(separator: " and "))")
         }
         return endpoints
     }

@@ -42,7 +42,7 @@ final class StopEvents: Sendable {
     }
 
     /// Runs `work`, and cancels it when a stop event occurs.
-    func guarding<Value: Sendable, Failure: Error>(
+    func runUntilStopped<Value: Sendable, Failure: Error>(
         _ work: @escaping @Sendable () async throws(Failure) -> Value
     ) async throws(Failure) -> Value {
         let task = Task { () -> Result<Value, Failure> in

@@ -6,23 +6,23 @@ import EtcdToolSupport
 import Linux
 
 enum AdvertisedURLs {
-    static func check(_ advertised: [MemberURL], against cluster: InitialCluster, name: String) throws(CtlFailure) {
+    static func check(_ advertised: [MemberURL], against cluster: InitialCluster, name: String) throws(ToolError) {
         guard let own = cluster.urls(of: name) else {
-            throw CtlFailure(
+            throw ToolError(
                 .error, "couldn't find local name \(GoText.quote(name)) in the initial cluster configuration")
         }
-        guard cluster.urlsAreUnique else { throw CtlFailure(.error, "initial cluster \(cluster) has duplicate url") }
+        guard cluster.urlsAreUnique else { throw ToolError(.error, "initial cluster \(cluster) has duplicate url") }
         let advertised = advertised.sorted()
         guard let difference = difference(advertised, own) else { return }
         let missing = own.filter { !advertised.contains($0) }
         if !missing.isEmpty {
-            throw CtlFailure(
+            throw ToolError(
                 .error,
                 "--initial-cluster has \(entries(name, missing)) but missing from "
                     + "--initial-advertise-peer-urls=\(list(advertised)) (\(difference))")
         }
         let extra = advertised.filter { !own.contains($0) }
-        throw CtlFailure(
+        throw ToolError(
             .error,
             "--initial-advertise-peer-urls has \(list(extra)) but missing from "
                 + "--initial-cluster=\(entries(name, advertised))")

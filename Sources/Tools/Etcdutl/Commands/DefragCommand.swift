@@ -12,23 +12,23 @@ import Primitives
 import WAL
 
 enum DefragCommand {
-    static func run(_ invocation: UtilInvocation) throws(CtlFailure) {
+    static func run(_ invocation: UtilInvocation) throws(ToolError) {
         let directory = invocation.values.text("data-dir")
-        if CoveyDirectory.isOne(directory) {
+        if CoveyDirectory.exists(directory) {
             let source = try CoveyDirectory(directory)
             let file = source.data.store + "/data.mdb"
-            try report(file, invocation.console) { () throws(CtlFailure) in try rewriteStore(source) }
+            try report(file, invocation.console) { () throws(ToolError) in try rewriteStore(source) }
         } else {
             let file = EtcdDirectory.databasePath(directory)
             guard FileSystem.exists(file) else {
-                throw CtlFailure(
+                throw ToolError(
                     .error, "\(directory) is not a data directory: there is no \(file)",
                     advice: "Specify the directory that the server uses as --data-dir.")
             }
-            try report(file, invocation.console) { () throws(CtlFailure) in
-                let database = try ImageFile(file)
+            try report(file, invocation.console) { () throws(ToolError) in
+                let database = try BoltFile(file)
                 guard invocation.lock(database) else {
-                    throw CtlFailure(
+                    throw ToolError(
                         .error, "a running etcd is using \(file)", advice: "Stop that member, or use `etcdctl defrag`.")
                 }
                 try DatabaseRewrite.run(database)
@@ -37,8 +37,8 @@ enum DefragCommand {
     }
 
     private static func report(
-        _ file: String, _ console: UtilConsole, _ body: () throws(CtlFailure) -> Void
-    ) throws(CtlFailure) {
+        _ file: String, _ console: UtilConsole, _ body: () throws(ToolError) -> Void
+    ) throws(ToolError) {
         let start = Clock.wall()
         let before = try size(file)
         console.info("defragmenting", [("path", file), ("current-db-size", shown(before))], json: [("current-db-size-bytes", "\(before)")])
@@ -53,9 +53,9 @@ enum DefragCommand {
             ])
     }
 
-    private static func size(_ path: String) throws(CtlFailure) -> Int {
+    private static func size(_ path: String) throws(ToolError) -> Int {
         do throws(SystemError) { return try FileSystem.size(path) } catch {
-            throw CtlFailure(.error, StoredFile.shown(SystemError("stat", path, code: error.code)))
+            throw ToolError(.error, GoFileErrors.describe(SystemError("stat", path, code: error.code)))
         }
     }
 
@@ -63,13 +63,13 @@ enum DefragCommand {
 
     // MARK: Covey's store
 
-    private static func rewriteStore(_ source: CoveyDirectory) throws(CtlFailure) {
+    private static func rewriteStore(_ source: CoveyDirectory) throws(ToolError) {
         let new = source.data.store + ".defrag"
-        try BuildSite.onDisk { () throws(SystemError) in try FileSystem.removeTree(new) }
+        try DataDirectoryBuilder.onDisk { () throws(SystemError) in try FileSystem.removeTree(new) }
         do throws(StoreError) {
-            try StoreCopy.write(source.data.store, to: new, sums: source.data.storeHasSums)
-        } catch { throw CtlFailure(.error, "\(error)") }
-        try BuildSite.onDisk { () throws(SystemError) in
+            try StoreCopy.write(source.data.store, to: new, sums: source.data.storeHasChecksums)
+        } catch { throw ToolError(.error, "\(error)") }
+        try DataDirectoryBuilder.onDisk { () throws(SystemError) in
             try FileSystem.rename(new + "/data.mdb", to: source.data.store + "/data.mdb")
             try FileSystem.remove(source.data.store + "/lock.mdb")
             try FileSystem.syncDirectory(source.data.store)

@@ -12,10 +12,10 @@ import StateMachine
 import WAL
 
 enum ExportCommand {
-    private static let pieceBytes = 1 << 20
+    private static let chunkBytes = 1 << 20
 
-    static func run(_ invocation: UtilInvocation) throws(CtlFailure) {
-        let path = try invocation.onlyWord("export requires exactly one argument: a Covey data directory")
+    static func run(_ invocation: UtilInvocation) throws(ToolError) {
+        let path = try invocation.singleArgument("export requires exactly one argument: a Covey data directory")
         let file = invocation.path("snapshot")
         let directory = invocation.path("data-dir")
         let isInPlace = invocation.values.bool("in-place")
@@ -34,8 +34,8 @@ enum ExportCommand {
 
     private static func exportSnapshot(
         _ source: CoveyDirectory, to file: String, _ console: UtilConsole
-    ) throws(CtlFailure) {
-        guard !FileSystem.entryExists(file) else { throw CtlFailure(.error, "\(file) exists; choose another name, or remove it") }
+    ) throws(ToolError) {
+        guard !FileSystem.entryExists(file) else { throw ToolError(.error, "\(file) exists; choose another name, or remove it") }
         let log = try source.log()
         let store = try source.store()
         let applied = StateMachine.appliedIndex(in: store.view())
@@ -50,12 +50,12 @@ enum ExportCommand {
         } else {
             // After a crash, the log has entries that the store lacks. They are applied to a copy of the store.
             let copy = file + ".store"
-            try BuildSite.onDisk { () throws(SystemError) in
+            try DataDirectoryBuilder.onDisk { () throws(SystemError) in
                 try FileSystem.removeTree(copy)
                 try FileSystem.makeDirectory(copy)
             }
             defer { try? FileSystem.removeTree(copy) }  // best effort: the copy is only a temporary file
-            try StoredFile.copy(source.data.store + "/data.mdb", to: copy + "/data.mdb")
+            try GoFileErrors.copy(source.data.store + "/data.mdb", to: copy + "/data.mdb")
             let entries = try LogReplay.apply(log, upTo: limit, to: copy)
             console.info("applied entries of the log that the store did not have yet", json: [("entries", "\(entries)")])
             try write(try CoveyDirectory.open(copy), to: file, withDigest: true)
@@ -63,74 +63,74 @@ enum ExportCommand {
         console.info("exported snapshot", [("path", file)], json: [("index", "\(max(applied, limit))")])
     }
 
-    private static func voters(_ store: LMDBStore) throws(CtlFailure) -> [MemberID] {
+    private static func voters(_ store: LMDBStore) throws(ToolError) -> [MemberID] {
         var membership = Membership()
-        do { try membership.restore(store.view()) } catch { throw CtlFailure(.error, "\(store.path): \(error)") }
+        do { try membership.restore(store.view()) } catch { throw ToolError(.error, "\(store.path): \(error)") }
         return membership.voters.map(\.id)
     }
 
-    private static func write(_ store: LMDBStore, to path: String, withDigest: Bool) throws(CtlFailure) {
+    private static func write(_ store: LMDBStore, to path: String, withDigest: Bool) throws(ToolError) {
         do {
             let image = try store.snapshot()
             var target = try NewFile(path, temporaryPath: path + ".part")
-            while let piece = image.next(pieceBytes) {
+            while let chunk = image.next(chunkBytes) {
                 // The digest follows the image, and is dropped unless `withDigest` is set.
-                let over = max(0, image.imageBytes - (image.fileBytes - image.remainingBytes - piece.count))
-                try target.append(withDigest ? piece : Bytes(piece.prefix(over)))
+                let over = max(0, image.imageBytes - (image.fileBytes - image.remainingBytes - chunk.count))
+                try target.append(withDigest ? chunk : Bytes(chunk.prefix(over)))
             }
             try target.finish()
         } catch let error as SystemError {
-            throw CtlFailure(.error, StoredFile.shown(error))
-        } catch { throw CtlFailure(.error, "\(error)") }
+            throw ToolError(.error, GoFileErrors.describe(error))
+        } catch { throw ToolError(.error, "\(error)") }
     }
 
     // MARK: a data directory
 
     static func exportDirectory(
         _ source: CoveyDirectory, to directory: String, wal: String?, _ console: UtilConsole
-    ) throws(CtlFailure) {
-        let member = try StoppedMember(source)
-        let site = try BuildSite(directory, wal: wal, isOurs: false)
+    ) throws(ToolError) {
+        let member = try ExportableMember(source)
+        let site = try DataDirectoryBuilder(directory, wal: wal, isOurs: false)
         // When etcd starts, it applies the entries that the database lacks.
         try write(member.store, to: site.data.snap.path + "/db", withDigest: false)
         try member.log.copy(wal: site.data.wal, snap: site.data.snap)
         try site.finish()
-        member.tell("exported data directory", [("data-dir", site.directory)], console)
+        member.report("exported data directory", [("data-dir", site.directory)], console)
     }
 
     /// Converts the directory back to etcd's format and keeps the old data. The command is idempotent, so it can run before each start of
     /// etcd.
-    private static func exportInPlace(_ path: String, _ invocation: UtilInvocation) throws(CtlFailure) {
+    private static func exportInPlace(_ path: String, _ invocation: UtilInvocation) throws(ToolError) {
         guard invocation.path("wal-dir") == nil else {
             throw .arguments("--wal-dir applies only to a new directory; with --in-place, use --source-wal-dir")
         }
         let wal = invocation.path("source-wal-dir")
-        guard CoveyDirectory.isOne(path) || !FileSystem.entryExists(EtcdDirectory.databasePath(path)) else {
-            try InPlaceImport.settle(DataDirectory(path, wal: wal))
+        guard CoveyDirectory.exists(path) || !FileSystem.entryExists(EtcdDirectory.databasePath(path)) else {
+            try InPlaceImport.recover(DataDirectory(path, wal: wal))
             return invocation.console.info("the data directory is already etcd's", [("data-dir", path)])
         }
         let source = try CoveyDirectory(path, wal: wal)
-        let site = try InPlaceSite(source.data, .toEtcd, lock: source.lock)
-        let member = try StoppedMember(source)
-        try site.keep()
+        let site = try InPlaceConversion(source.data, .toEtcd, lock: source.lock)
+        let member = try ExportableMember(source)
+        try site.saveOriginal()
         try write(member.store, to: EtcdDirectory.databasePath(path), withDigest: false)
         let kept = try site.finish()
-        member.tell(
+        member.report(
             "converted the data directory to etcd's format; the old data is kept", [("data-dir", path), ("kept", kept)], invocation.console)
     }
 }
 
 /// A stopped Covey member whose data has been checked to be usable by etcd.
-private struct StoppedMember {
+private struct ExportableMember {
     let log: StoredLog
     let store: LMDBStore
     private let applied: LogIndex
     /// The cluster's version. Members of an older release would refuse to start.
     private let version: ClusterVersion
 
-    init(_ source: CoveyDirectory) throws(CtlFailure) {
-        guard !FileSystem.entryExists(source.data.silenceFile) else {
-            throw CtlFailure(
+    init(_ source: CoveyDirectory) throws(ToolError) {
+        guard !FileSystem.entryExists(source.data.fencingFile) else {
+            throw ToolError(
                 .error,
                 "the member in \(source.data.root) has lost entries that it had acknowledged, and does not vote until it has them again",
                 advice: "etcd would let it vote. Run the member with Covey until it has caught up, then export it.")
@@ -139,14 +139,14 @@ private struct StoppedMember {
         store = try source.store()
         applied = StateMachine.appliedIndex(in: store.view())
         guard applied >= log.snapshotIndex else {
-            throw CtlFailure(
+            throw ToolError(
                 .error, "the store is at entry \(applied), before the snapshot at \(log.snapshotIndex)",
                 advice: "A received snapshot is not installed yet. Start the member once, stop it, and try again.")
         }
         version = try LogReplay.membership(log, at: log.lastIndex).version ?? ClusterVersion(3, 4)
     }
 
-    func tell(_ message: String, _ fields: [(String, String)], _ console: UtilConsole) {
+    func report(_ message: String, _ fields: [(String, String)], _ console: UtilConsole) {
         console.info(
             message,
             fields + [

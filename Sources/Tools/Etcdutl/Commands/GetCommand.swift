@@ -8,22 +8,22 @@ import MVCC
 import Primitives
 
 enum GetCommand {
-    static func run(_ invocation: UtilInvocation) throws(CtlFailure) {
-        guard invocation.words.count == 2 else { throw .arguments("get needs a snapshot file and a key") }
+    static func run(_ invocation: UtilInvocation) throws(ToolError) {
+        guard invocation.arguments.count == 2 else { throw .arguments("get needs a snapshot file and a key") }
         let style = try invocation.style()
-        guard style.format == .simple || style.format == .json else { throw Reply.unsupported(style.format) }
-        let file = try ImageFile(invocation.words[0])
-        let key = Bytes(invocation.words[1].utf8)
-        let found: Found
-        do throws(BoltDamage) { found = try Found(file.image(), key, isPrefix: invocation.values.bool("prefix")) } catch {
-            throw CtlFailure(.error, "\(file.path): \(error)")
+        guard style.format == .simple || style.format == .json else { throw CommandOutput.unsupported(style.format) }
+        let file = try BoltFile(invocation.arguments[0])
+        let key = Bytes(invocation.arguments[1].utf8)
+        let found: MatchingKeys
+        do throws(BoltDamage) { found = try MatchingKeys(file.image(), key, isPrefix: invocation.values.bool("prefix")) } catch {
+            throw ToolError(.error, "\(file.path): \(error)")
         }
         if style.format == .json { return invocation.console.console.out(found.json + [0x0a]) }
         for (key, pair) in found.sorted { invocation.console.console.out(key + [0x0a] + pair.value + [0x0a]) }
     }
 
     /// Revisions are stored in order, so the last record of a key is its current one.
-    private struct Found {
+    private struct MatchingKeys {
         typealias Pair = (value: Bytes, create: Int64, mod: Int64, version: Int64, lease: Int64)
         private var pairs: [Bytes: Pair] = [:]
         private var revision: Int64 = 1

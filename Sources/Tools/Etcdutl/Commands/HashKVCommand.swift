@@ -10,8 +10,8 @@ import MVCC
 import Primitives
 
 enum HashKVCommand {
-    static func run(_ invocation: UtilInvocation) throws(CtlFailure) {
-        let path = try invocation.onlyWord("hashkv command requires exactly one argument.")
+    static func run(_ invocation: UtilInvocation) throws(ToolError) {
+        let path = try invocation.singleArgument("hashkv command requires exactly one argument.")
         let style = try invocation.style()
         let revision = invocation.values.integer("rev")
         guard revision >= 0 else { throw .arguments("--rev is a revision, not \(revision)") }
@@ -19,36 +19,36 @@ enum HashKVCommand {
         invocation.console.console.out(try rendered(hash, style))
     }
 
-    static func hash(_ path: String, _ revision: Int64) throws(CtlFailure) -> StoreHash {
-        if CoveyDirectory.isOne(path) {
+    static func hash(_ path: String, _ revision: Int64) throws(ToolError) -> StoreHash {
+        if CoveyDirectory.exists(path) {
             let directory = try CoveyDirectory(path)
             return try hash(try directory.store(), revision, path)
         }
         let database = EtcdDirectory.databasePath(path)
-        let file = try ImageFile(FileSystem.exists(database) ? database : path, call: "stat")
-        let store: ImageStore
-        do throws(BoltDamage) { store = try ImageStore(try file.image()) } catch {
-            throw CtlFailure(.error, "\(file.path): \(error)")
+        let file = try BoltFile(FileSystem.exists(database) ? database : path, call: "stat")
+        let store: BoltImageStore
+        do throws(BoltDamage) { store = try BoltImageStore(try file.image()) } catch {
+            throw ToolError(.error, "\(file.path): \(error)")
         }
         let hash = try hash(store, revision, file.path)
-        if let damage = store.damage { throw CtlFailure(.error, "\(file.path): \(damage)") }
+        if let damage = store.damage { throw ToolError(.error, "\(file.path): \(damage)") }
         return hash
     }
 
-    private static func hash(_ store: any OrderedStore, _ revision: Int64, _ path: String) throws(CtlFailure) -> StoreHash {
+    private static func hash(_ store: any OrderedStore, _ revision: Int64, _ path: String) throws(ToolError) -> StoreHash {
         do {
             let keys = try KeyValueStore(store)
-            defer { keys.endTurn() }
+            defer { keys.releaseView() }
             return try keys.hash(revision)
         } catch let error as KeyValueError {
-            throw CtlFailure(
+            throw ToolError(
                 .error,
                 error == .future
                     ? "mvcc: required revision is a future revision" : "mvcc: required revision has been compacted")
-        } catch { throw CtlFailure(.error, "\(path): \(error)") }
+        } catch { throw ToolError(.error, "\(path): \(error)") }
     }
 
-    private static func rendered(_ hash: StoreHash, _ style: OutputStyle) throws(CtlFailure) -> Bytes {
+    private static func rendered(_ hash: StoreHash, _ style: OutputStyle) throws(ToolError) -> Bytes {
         let row = ["\(hash.hash)", "\(hash.revision)", "\(hash.compactRevision)"]
         switch style.format {
         case .simple: return Bytes((row.joined(separator: ", ") + "\n").utf8)
@@ -67,7 +67,7 @@ enum HashKVCommand {
             json.number(hash.compactRevision)
             json.endObject()
             return json.bytes + [0x0a]
-        case .protobuf: throw Reply.unsupported(.protobuf)
+        case .protobuf: throw CommandOutput.unsupported(.protobuf)
         }
     }
 }

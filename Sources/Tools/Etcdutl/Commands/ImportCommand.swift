@@ -8,8 +8,8 @@ import StateMachine
 import WAL
 
 enum ImportCommand {
-    static func run(_ invocation: UtilInvocation) throws(CtlFailure) {
-        let path = try invocation.onlyWord("import requires exactly one argument: the data directory of an etcd member")
+    static func run(_ invocation: UtilInvocation) throws(ToolError) {
+        let path = try invocation.singleArgument("import requires exactly one argument: the data directory of an etcd member")
         let console = invocation.console
         let target = invocation.path("data-dir")
         guard invocation.values.bool("in-place") == (target == nil) else {
@@ -17,7 +17,7 @@ enum ImportCommand {
         }
         guard let target else { return try inPlace(path, invocation) }
         let data = try EtcdImport(path, wal: invocation.path("source-wal-dir"))
-        let site = try BuildSite(target, wal: invocation.path("wal-dir"))
+        let site = try DataDirectoryBuilder(target, wal: invocation.path("wal-dir"))
         let log = data.source.log
         for damage in log.broken { console.warn("skipped a damaged snapshot file", [("error", "\(damage)")]) }
         console.info(
@@ -33,7 +33,7 @@ enum ImportCommand {
             "imported data directory", [("path", path), ("data-dir", site.directory)], json: data.facts(entriesApplied: applied))
     }
 
-    private static func inPlace(_ path: String, _ invocation: UtilInvocation) throws(CtlFailure) {
+    private static func inPlace(_ path: String, _ invocation: UtilInvocation) throws(ToolError) {
         guard invocation.path("wal-dir") == nil else {
             throw .arguments("--wal-dir applies only to a new directory; with --in-place, use --source-wal-dir")
         }
@@ -43,7 +43,7 @@ enum ImportCommand {
         case .done: break
         case .wasOurs: console.info("the data directory is already Covey's", [("data-dir", path)])
         case .isEmpty:
-            throw CtlFailure(
+            throw ToolError(
                 .error, "\(path) is not a data directory of etcd: there is no \(EtcdDirectory.databasePath(path))",
                 advice: "Specify the directory that etcd uses as --data-dir.")
         }

@@ -14,13 +14,13 @@ import Telemetry
 import WAL
 
 enum InspectCommand {
-    static func run(_ invocation: UtilInvocation) throws(CtlFailure) {
-        let path = try invocation.onlyWord("inspect requires exactly one argument: a data directory")
+    static func run(_ invocation: UtilInvocation) throws(ToolError) {
+        let path = try invocation.singleArgument("inspect requires exactly one argument: a data directory")
         let style = try invocation.style()
-        guard style.format == .simple || style.format == .json else { throw Reply.unsupported(style.format) }
+        guard style.format == .simple || style.format == .json else { throw CommandOutput.unsupported(style.format) }
         let wal = invocation.path("wal-dir")
         var remains =
-            CoveyDirectory.isOne(path) ? try ours(DataDirectory(path, wal: wal)) : try etcds(DataDirectory(path, wal: wal))
+            CoveyDirectory.exists(path) ? try inspectCovey(DataDirectory(path, wal: wal)) : try inspectEtcd(DataDirectory(path, wal: wal))
         if let file = invocation.path("ack-watermark-file") { remains.remember(file) }
         if style.format == .json { return invocation.console.line(remains.json.text()) }
         for line in remains.lines { invocation.console.line(line) }
@@ -28,45 +28,45 @@ enum InspectCommand {
 
     // MARK: Reading the member's state
 
-    private static func ours(_ data: DataDirectory) throws(CtlFailure) -> Remains {
+    private static func inspectCovey(_ data: DataDirectory) throws(ToolError) -> OfflineMemberState {
         let log = try log(data)
         let store = try CoveyDirectory.open(data.store)
         let view = store.view()
         var membership = Membership()
-        do { try membership.restore(view) } catch { throw CtlFailure(.error, "\(data.store): \(error)") }
-        var remains = Remains(
+        do { try membership.restore(view) } catch { throw ToolError(.error, "\(data.store): \(error)") }
+        var remains = OfflineMemberState(
             log, engine: "covey", applied: StateMachine.appliedIndex(in: view), revision: StoredRevision.newest(in: view), membership)
-        for line in NoteFile(data.neighboursFile).read() where line.count == 5 {
+        for line in UnsyncedRecordFile(data.peerWatermarksFile).read() where line.count == 5 {
             if line[0] == remains.member.rawValue {
-                remains.led = line[1]
+                remains.lastLeaderTerm = line[1]
             } else {
-                remains.acknowledged.append(Remains.Acknowledged(MemberID(line[0]), line[1...]))
+                remains.acknowledged.append(OfflineMemberState.Acknowledged(MemberID(line[0]), line[1...]))
             }
         }
         remains.isDamaged = FileSystem.entryExists(data.damageFile) || !store.damage.isEmpty
-        remains.isSilent = FileSystem.entryExists(data.silenceFile)
+        remains.isFenced = FileSystem.entryExists(data.fencingFile)
         remains.measure(data.store + "/data.mdb", data)
         return remains
     }
 
-    private static func etcds(_ data: DataDirectory) throws(CtlFailure) -> Remains {
+    private static func inspectEtcd(_ data: DataDirectory) throws(ToolError) -> OfflineMemberState {
         let path = EtcdDirectory.databasePath(data.root)
         guard FileSystem.entryExists(path) else {
-            throw CtlFailure(.error, "\(data.root) is not a data directory of Covey or etcd", advice: "Specify the server's --data-dir.")
+            throw ToolError(.error, "\(data.root) is not a data directory of Covey or etcd", advice: "Specify the server's --data-dir.")
         }
         let log = try log(data)
-        let isFree = try ImageFile(path).lock()
+        let isFree = try BoltFile(path).lock()
         // If a running etcd has locked the database, the member's position is taken from the log alone.
         let facts = isFree ? try facts(data) : nil
         let applied = facts?.consistentIndex ?? log.state.commit
-        var remains = Remains(
+        var remains = OfflineMemberState(
             log, engine: "etcd", applied: applied, revision: facts?.revision,
             try LogReplay.membership(log, at: max(applied, log.snapshotIndex)))
         remains.measure(path, data)
         return remains
     }
 
-    private static func facts(_ data: DataDirectory) throws(CtlFailure) -> ImageFacts {
+    private static func facts(_ data: DataDirectory) throws(ToolError) -> BoltImageMetadata {
         let directory = try EtcdDirectory(data.root, wal: data.wal)
         var facts = directory.facts
         do throws(BoltDamage) {
@@ -74,14 +74,14 @@ enum InspectCommand {
             if let bucket = try image.bucket(StoreTable.key.bucketName) {
                 try image.forEach(bucket) { key, value in facts.note(.key, key, value) }
             }
-        } catch { throw CtlFailure(.error, "\(directory.database.path): \(error)") }
+        } catch { throw ToolError(.error, "\(directory.database.path): \(error)") }
         return facts
     }
 
     private static let attempts = 5
 
     /// Retries, because a running server may be appending to the log and removing old segments.
-    private static func log(_ data: DataDirectory) throws(CtlFailure) -> StoredLog {
+    private static func log(_ data: DataDirectory) throws(ToolError) -> StoredLog {
         for _ in 1..<attempts {
             if let log = try? StoredLog(wal: data.wal, snap: data.snap) { return log }  // the last attempt reports the error
             usleep(100_000)
@@ -90,13 +90,13 @@ enum InspectCommand {
     }
 }
 
-extension Remains {
+extension OfflineMemberState {
     fileprivate init(_ log: StoredLog, engine: String, applied: LogIndex, revision: Int64?, _ membership: Membership) {
         let last = log.recovered.entries.last
         self.init(
             engine: engine, member: log.identity.member, cluster: log.identity.cluster, term: log.state.term, vote: log.state.vote,
             commit: max(log.state.commit, applied),
-            end: End(term: last?.term ?? log.snapshot?.term ?? 0, index: log.lastIndex), applied: applied, revision: revision,
+            end: LogPosition(term: last?.term ?? log.snapshot?.term ?? 0, index: log.lastIndex), applied: applied, revision: revision,
             members: membership.members.map {
                 Member(id: $0.id, name: $0.name, peerURLs: $0.peerURLs, isLearner: $0.isLearner)
             })
@@ -105,13 +105,14 @@ extension Remains {
     /// Reads the member's ack watermark. It is stored outside the data directory, so that restoring an older copy of the data does not roll
     /// it back.
     fileprivate mutating func remember(_ file: String) {
-        guard let line = NoteFile(file).read().first, line.count == 6, line[0] == cluster.rawValue, line[1] == member.rawValue else {
+        guard let line = UnsyncedRecordFile(file).read().first, line.count == 6, line[0] == cluster.rawValue, line[1] == member.rawValue
+        else {
             return
         }
         let own = Acknowledged(member, line[2...])
         guard own.end > end || own.term > term else { return }
         acknowledged.append(own)
-        isSilent = true
+        isFenced = true
     }
 
     fileprivate mutating func measure(_ database: String, _ data: DataDirectory) {
@@ -137,16 +138,17 @@ extension Remains {
         all += members.map { "\($0.isLearner ? "learner" : "voter") \($0.id) \($0.name) \($0.peerURLs.joined(separator: ","))" }
         all += acknowledged.filter { $0.end > end }.map { "member \($0.member) had acknowledged \($0.end), which this data lacks" }
         if isDamaged { all.append("the store is damaged and has not been repaired: see covey util verify") }
-        if isSilent { all.append("this data is older than what its member had acknowledged: it does not vote") }
+        if isFenced { all.append("this data is older than what its member had acknowledged: it does not vote") }
         return all
     }
 }
 
-extension Remains.Acknowledged {
+extension OfflineMemberState.Acknowledged {
     /// `numbers` are in their stored order: term, vote, entry index, entry term.
     fileprivate init(_ member: MemberID, _ numbers: ArraySlice<UInt64>) {
         let numbers = Array(numbers)
         self.init(
-            member: member, term: numbers[0], vote: MemberID(numbers[1]), end: Remains.End(term: numbers[3], index: numbers[2]))
+            member: member, term: numbers[0], vote: MemberID(numbers[1]),
+            end: OfflineMemberState.LogPosition(term: numbers[3], index: numbers[2]))
     }
 }

@@ -6,10 +6,10 @@ import WAL
 
 enum LegacyCommands {
     /// This command copied a directory and gave it a new identity, for clusters with keys of the v2 API.
-    static func backup(_ invocation: UtilInvocation) throws(CtlFailure) {
+    static func backup(_ invocation: UtilInvocation) throws(ToolError) {
         let directory = invocation.values.text("data-dir")
-        let isOurs = CoveyDirectory.isOne(directory)
-        throw CtlFailure(
+        let isOurs = CoveyDirectory.exists(directory)
+        throw ToolError(
             .error, "backup is not supported: it was for the keys of etcd's v2 API",
             advice: isOurs
                 ? "Use `covey util export \(directory) --snapshot FILE`, and `covey util snapshot restore FILE`."

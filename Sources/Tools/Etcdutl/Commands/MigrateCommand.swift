@@ -13,13 +13,13 @@ import Protobuf
 import StateMachine
 
 enum MigrateCommand {
-    static func run(_ invocation: UtilInvocation) throws(CtlFailure) {
+    static func run(_ invocation: UtilInvocation) throws(ToolError) {
         let directory = invocation.values.text("data-dir")
         let target = try target(invocation.values.text("target-version"))
-        if CoveyDirectory.isOne(directory) { return try compare(directory, target, invocation.console) }
-        let database = try ImageFile(EtcdDirectory.databasePath(directory), call: "stat")
+        if CoveyDirectory.exists(directory) { return try compare(directory, target, invocation.console) }
+        let database = try BoltFile(EtcdDirectory.databasePath(directory), call: "stat")
         guard invocation.lock(database) else {
-            throw CtlFailure(.error, "a running etcd is using \(database.path)", advice: "Stop that member first.")
+            throw ToolError(.error, "a running etcd is using \(database.path)", advice: "Stop that member first.")
         }
         let source = try EtcdDirectory(directory, wal: nil)
         let current = try version(of: source)
@@ -27,11 +27,11 @@ enum MigrateCommand {
             return invocation.console.info("storage version up-to-date", [("storage-version", target.short)])
         }
         let newest = (invocation.release.level ?? .newest).version
-        var refusal: CtlFailure?
+        var refusal: ToolError?
         if let unknown = [current, target].first(where: { $0 > newest }) {
-            refusal = CtlFailure(.error, "cannot create migration plan: version \"\(unknown)\" is not supported")
+            refusal = ToolError(.error, "cannot create migration plan: version \"\(unknown)\" is not supported")
         } else if let needed = try leastVersion(in: source.log), needed > target {
-            refusal = CtlFailure(
+            refusal = ToolError(
                 .error,
                 "cannot downgrade storage, WAL contains newer entries, as the target version (\(target)) is lower than the version "
                     + "(\(needed)) detected from WAL logs",
@@ -52,7 +52,7 @@ enum MigrateCommand {
         }
     }
 
-    private static func target(_ text: String) throws(CtlFailure) -> ClusterVersion {
+    private static func target(_ text: String) throws(ToolError) -> ClusterVersion {
         let parts = text.split(separator: ".", omittingEmptySubsequences: false).map(String.init)
         guard parts.count == 2 else {
             throw .arguments("wrong target version format, expected \"X.Y\", got \(GoText.quote(text))")
@@ -60,20 +60,20 @@ enum MigrateCommand {
         var numbers: [Int] = []
         for part in parts {
             do { numbers.append(Int(clamping: try GoText.parseInt(part))) } catch {
-                throw .arguments("failed to parse target version: \(NumberWords.refusal("ParseInt", part, error))")
+                throw .arguments("failed to parse target version: \(NumberArguments.errorMessage("ParseInt", part, error))")
             }
         }
         let target = ClusterVersion(numbers[0], numbers[1])
-        guard target >= Level.v3_5.version else {
-            throw .arguments("target version \(GoText.quote(target.short)) not supported. Minimal \"\(Level.v3_5)\"")
+        guard target >= CompatibilityVersion.v3_5.version else {
+            throw .arguments("target version \(GoText.quote(target.short)) not supported. Minimal \"\(CompatibilityVersion.v3_5)\"")
         }
         return target
     }
 
-    private static func compare(_ directory: String, _ target: ClusterVersion, _ console: UtilConsole) throws(CtlFailure) {
-        let stored = ClusterVersion.stored(in: try CoveyDirectory(directory).store().view()) ?? Level.v3_5.version
+    private static func compare(_ directory: String, _ target: ClusterVersion, _ console: UtilConsole) throws(ToolError) {
+        let stored = ClusterVersion.stored(in: try CoveyDirectory(directory).store().view()) ?? CompatibilityVersion.v3_5.version
         guard target == stored else {
-            throw CtlFailure(
+            throw ToolError(
                 .error, "the storage version of \(directory) is \(stored.short): it follows the cluster's version",
                 advice: "To lower it, start the members and run `downgrade enable \(target.short)`.")
         }
@@ -81,24 +81,24 @@ enum MigrateCommand {
     }
 
     /// Releases before 3.6 store no version. Before 3.5 they do not store the term either, so the version is unknown.
-    private static func version(of source: EtcdDirectory) throws(CtlFailure) -> ClusterVersion {
+    private static func version(of source: EtcdDirectory) throws(ToolError) -> ClusterVersion {
         if let text = source.facts.storageVersion {
             guard let version = ClusterVersion(text) else {
-                throw CtlFailure(.error, "the storage version of \(source.database.path) is \(GoText.quote(text)), which is not a version")
+                throw ToolError(.error, "the storage version of \(source.database.path) is \(GoText.quote(text)), which is not a version")
             }
             return version.release
         }
         guard source.facts.term != nil else {
-            throw CtlFailure(
+            throw ToolError(
                 .error, "cannot detect storage schema version: missing term information",
                 advice: "The directory was written by etcd 3.4, or its member has never been part of a cluster: start it with 3.5 first.")
         }
-        return Level.v3_5.version
+        return CompatibilityVersion.v3_5.version
     }
 
     /// The lowest version that can read the entries since the last snapshot. Only one kind of entry names a version, and no server
     /// writes it on its own.
-    private static func leastVersion(in log: StoredLog) throws(CtlFailure) -> ClusterVersion? {
+    private static func leastVersion(in log: StoredLog) throws(ToolError) -> ClusterVersion? {
         var least: ClusterVersion?
         for entry in log.recovered.entries where entry.kind == 0 {
             guard let data = entry.data, !data.isEmpty else { continue }
@@ -106,7 +106,7 @@ enum MigrateCommand {
             guard let request = try? InternalRaftRequest(decoding: data),
                 case .downgradeVersionTest(let test)? = request.kind
             else { continue }
-            least = max(least ?? Level.v3_6.version, ClusterVersion(test.ver)?.release ?? Level.v3_6.version)
+            least = max(least ?? CompatibilityVersion.v3_6.version, ClusterVersion(test.ver)?.release ?? CompatibilityVersion.v3_6.version)
         }
         return least
     }

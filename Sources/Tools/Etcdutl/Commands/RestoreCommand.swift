@@ -1,6 +1,6 @@
 // snapshot restore: turns a snapshot file into the data directory of a member of a new cluster. All members restore from the same
 // file with the same flags, so that they compute the same ids and begin with the same log. The data of an old member can take the
-// place of the file: see `RestoredMember`.
+// place of the file: see `SurvivorRestore`.
 //
 // The store gets the keys, leases, users and alarms of the snapshot, and the members of the new cluster. The log contains the first
 // entries of a new cluster and marks them as covered by a snapshot, so that a member that falls behind receives the whole state.
@@ -17,7 +17,7 @@ import StateMachine
 import WAL
 
 enum RestoreCommand {
-    static func run(_ invocation: UtilInvocation) throws(CtlFailure) {
+    static func run(_ invocation: UtilInvocation) throws(ToolError) {
         let target = invocation.path("data-dir") ?? invocation.values.text("name") + ".etcd"
         guard invocation.values.option("for-etcd") != nil, invocation.values.bool("for-etcd") else {
             return try restore(invocation, to: target, wal: invocation.path("wal-dir"))
@@ -25,19 +25,19 @@ enum RestoreCommand {
         // First a directory for Covey is restored, and then converted for etcd.
         let ours = target + ".ours"
         // Removes the remains of an interrupted attempt. A directory in use is refused.
-        if CoveyDirectory.isOne(ours) { try remove(ours) }
+        if CoveyDirectory.exists(ours) { try remove(ours) }
         try restore(invocation, to: ours, wal: nil)
         try ExportCommand.exportDirectory(try CoveyDirectory(ours), to: target, wal: invocation.path("wal-dir"), invocation.console)
         try remove(ours)
     }
 
-    private static func remove(_ directory: String) throws(CtlFailure) {
+    private static func remove(_ directory: String) throws(ToolError) {
         _ = try CoveyDirectory(unexamined: directory)
-        try BuildSite.onDisk { () throws(SystemError) in try FileSystem.removeTree(directory) }
+        try DataDirectoryBuilder.onDisk { () throws(SystemError) in try FileSystem.removeTree(directory) }
     }
 
-    private static func restore(_ invocation: UtilInvocation, to target: String, wal: String?) throws(CtlFailure) {
-        let path = try invocation.onlyWord("snapshot restore requires exactly one argument")
+    private static func restore(_ invocation: UtilInvocation, to target: String, wal: String?) throws(ToolError) {
+        let path = try invocation.singleArgument("snapshot restore requires exactly one argument")
         let values = invocation.values
         let bump = values.unsigned("bump-revision")
         guard (bump > 0) == values.bool("mark-compacted") else { throw .arguments("--mark-compacted required if --bump-revision > 0") }
@@ -46,25 +46,25 @@ enum RestoreCommand {
         do throws(URLError) {
             advertised = try URLList.parse(values.text("initial-advertise-peer-urls"))
             cluster = try InitialCluster.parse(values.text("initial-cluster"))
-        } catch { throw CtlFailure(.error, error.description) }
+        } catch { throw ToolError(.error, error.description) }
         try AdvertisedURLs.check(advertised, against: cluster, name: name)
-        let founders = FoundingMembers(
+        let founders = InitialMembers(
             token: values.text("initial-cluster-token"),
             members: cluster.members.map { ($0.name, $0.urls.map(\.description)) })
         guard let own = founders.member(named: name) else { unreachable("checked: \(name) is of the cluster") }
 
-        let site = try BuildSite(target, wal: wal)
+        let site = try DataDirectoryBuilder(target, wal: wal)
         let fields = [
             ("path", path), ("wal-dir", site.walDirectory), ("data-dir", site.directory),
             ("snap-dir", site.directory + "/member/snap"),
         ]
         invocation.console.info("restoring snapshot", fields)
-        let founding = Founding(founders: founders, bump: bump)
+        let founding = NewClusterRecords(founders: founders, bump: bump)
         // etcdutl accepts only files.
         if FileSystem.isDirectory(path) && !invocation.console.isEtcdutl {
-            try RestoredMember.fill(site, path, wal: invocation.path("source-wal-dir"), founding, invocation.console)
+            try SurvivorRestore.fill(site, path, wal: invocation.path("source-wal-dir"), founding, invocation.console)
         } else {
-            let file = try ImageFile(path)
+            let file = try BoltFile(path)
             try check(file, skipsHash: values.bool("skip-hash-check"), invocation.console)
             try fillStore(site, file, founding, invocation.console)
         }
@@ -81,17 +81,17 @@ enum RestoreCommand {
     }
 
     /// The digest shows whether a snapshot is intact. Without it, every page is checked.
-    private static func check(_ file: ImageFile, skipsHash: Bool, _ console: UtilConsole) throws(CtlFailure) {
+    private static func check(_ file: BoltFile, skipsHash: Bool, _ console: UtilConsole) throws(ToolError) {
         guard !skipsHash else {
-            do throws(BoltDamage) { try file.image().check() } catch { throw CtlFailure(.error, "\(file.path): \(error)") }
+            do throws(BoltDamage) { try file.image().check() } catch { throw ToolError(.error, "\(file.path): \(error)") }
             return
         }
-        let digest: ImageFile.Digest
-        do throws(BoltDamage) { digest = try file.digest() } catch { throw CtlFailure(.error, "\(file.path): \(error)") }
+        let digest: BoltFile.Digest
+        do throws(BoltDamage) { digest = try file.digest() } catch { throw ToolError(.error, "\(file.path): \(error)") }
         switch digest {
         case .good: return
         case .absent:
-            throw CtlFailure(
+            throw ToolError(
                 .error, "snapshot missing hash but --skip-hash-check=false",
                 advice: "\(file.path) is a database file, or a snapshot that was cut off: it has \(file.fileBytes) bytes, "
                     + "which is not a multiple of 512 plus 32. Use another copy; "
@@ -101,16 +101,16 @@ enum RestoreCommand {
                 console.isEtcdutl
                     ? "[\(digest.map { "\($0)" }.joined(separator: " "))]" : Hexadecimal.encode(digest)
             }
-            throw CtlFailure(
+            throw ToolError(
                 .error, "expected sha256 \(shown(expected)), got \(shown(found))",
                 advice: "\(file.path) was changed after it was saved. Use another copy or backup.")
         }
     }
 
     private static func fillStore(
-        _ site: BuildSite, _ file: ImageFile, _ founding: Founding, _ console: UtilConsole
-    ) throws(CtlFailure) {
-        var facts = ImageFacts()
+        _ site: DataDirectoryBuilder, _ file: BoltFile, _ founding: NewClusterRecords, _ console: UtilConsole
+    ) throws(ToolError) {
+        var facts = BoltImageMetadata()
         var tooFar = false
         var check = RecordCheck()
         do throws(ImageLoadError) {
@@ -118,7 +118,7 @@ enum RestoreCommand {
                 file.path, into: site.data.store, leavingOut: [.members, .membersRemoved],
                 check: { table, key, value in
                     facts.note(table, key, value)
-                    return check.wrong(table, key, value)
+                    return check.problem(table, key, value)
                 },
                 adding: { load throws(StoreError) in
                     if let version = loweredVersion(facts) {
@@ -133,27 +133,27 @@ enum RestoreCommand {
                     }
                     for record in records { try load.put(record.table, record.key, record.value, append: record.isLast) }
                 })
-        } catch { throw CtlFailure(.error, "\(error)") }
+        } catch { throw ToolError(.error, "\(error)") }
         if tooFar { throw founding.tooFar }
     }
 
     /// Lowers a newer cluster version to the newest supported one. Apart from the version, such a snapshot contains nothing that this
     /// server cannot read.
-    private static func loweredVersion(_ facts: ImageFacts) -> ClusterVersion? {
+    private static func loweredVersion(_ facts: BoltImageMetadata) -> ClusterVersion? {
         guard let text = facts.clusterVersion, let version = ClusterVersion(text),
-            version.release > Level.newest.version
+            version.release > CompatibilityVersion.newest.version
         else { return nil }
-        return Level.newest.version
+        return CompatibilityVersion.newest.version
     }
 
     private static func writeLog(
-        _ site: BuildSite, _ own: MemberRecord, _ founders: FoundingMembers, _ index: LogIndex
-    ) throws(CtlFailure) {
+        _ site: DataDirectoryBuilder, _ own: MemberRecord, _ founders: InitialMembers, _ index: LogIndex
+    ) throws(ToolError) {
         let entries = founders.entries.enumerated().map {
             LogEntry(term: 1, index: LogIndex($0.offset + 1), kind: 1, data: $0.element)
         }
         let confState = founders.confState.encoded()
-        let segment = WALEncoder.opening(
+        let segment = WALEncoder.firstSegment(
             LogIdentity(member: own.id, cluster: founders.cluster), entries,
             LogState(term: 1, vote: founders.members[0].id, commit: index),
             snapshot: LogSnapshot(index: index, term: 1, confState: confState))
@@ -168,6 +168,6 @@ enum RestoreCommand {
             // The file must be synced before the log refers to it.
             try site.data.snap.save(SnapFile(data: document, index: index, term: 1, confState: confState))
             try DiskLog.create(site.data.wal, firstSegment: segment)
-        } catch { throw CtlFailure(.error, "\(error)") }
+        } catch { throw ToolError(.error, "\(error)") }
     }
 }

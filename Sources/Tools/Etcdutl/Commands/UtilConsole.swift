@@ -10,7 +10,7 @@ import Primitives
 import Telemetry
 
 struct UtilConsole: Sendable {
-    let console: Console
+    let console: ToolConsole
 
     /// Whether the binary was invoked as etcdutl, whose exact output scripts depend on.
     var isEtcdutl: Bool { console.isEtcdctl }

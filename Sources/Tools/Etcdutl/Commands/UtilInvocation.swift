@@ -8,27 +8,27 @@ import Linux
 struct UtilInvocation {
     let parsed: ParsedCommand
     let root: Command
-    let release: ToolRelease
+    let release: EmulatedRelease
     let console: UtilConsole
 
-    var words: [String] { parsed.words }
+    var arguments: [String] { parsed.arguments }
     var values: OptionValues { parsed.values }
 
     /// Returns the only argument, or throws if there is not exactly one.
-    func onlyWord(_ refusal: String) throws(CtlFailure) -> String {
-        guard words.count == 1 else { throw .arguments(refusal) }
-        return words[0]
+    func singleArgument(_ refusal: String) throws(ToolError) -> String {
+        guard arguments.count == 1 else { throw .arguments(refusal) }
+        return arguments[0]
     }
 
-    func style() throws(CtlFailure) -> OutputStyle {
+    func style() throws(ToolError) -> OutputStyle {
         guard let format = OutputFormat(rawValue: values.text("write-out")) else {
-            throw CtlFailure(.badFeature, "unsupported output format")
+            throw ToolError(.badFeature, "unsupported output format")
         }
         return OutputStyle(format, level: release.shownLevel)
     }
 
     /// Keeps etcd from opening a database. False when etcd still has it open after the timeout; 0 waits for ever.
-    func lock(_ database: ImageFile) -> Bool {
+    func lock(_ database: BoltFile) -> Bool {
         let timeout = values.duration("timeout")
         let end = Clock.monotonic() + UInt64(max(0, timeout))
         while !database.lock() {

@@ -11,15 +11,15 @@ import StateMachine
 import WAL
 
 enum VerifyCommand {
-    static func run(_ invocation: UtilInvocation) throws(CtlFailure) {
-        let path = try invocation.onlyWord("verify requires exactly one argument: a snapshot file or a data directory")
+    static func run(_ invocation: UtilInvocation) throws(ToolError) {
+        let path = try invocation.singleArgument("verify requires exactly one argument: a snapshot file or a data directory")
         let console = invocation.console
-        if CoveyDirectory.isOne(path) {
-            try verifyOurs(path, wal: invocation.path("wal-dir"), console)
+        if CoveyDirectory.exists(path) {
+            try verifyCoveyDirectory(path, wal: invocation.path("wal-dir"), console)
         } else if FileSystem.exists(EtcdDirectory.databasePath(path)) {
-            try verifyEtcds(path, wal: invocation.path("wal-dir"), console)
+            try verifyEtcdDirectory(path, wal: invocation.path("wal-dir"), console)
         } else if FileSystem.isDirectory(path) {
-            throw CtlFailure(
+            throw ToolError(
                 .error, "\(path) is not a data directory of Covey or etcd",
                 advice: "Specify the directory that the server uses as --data-dir.")
         } else {
@@ -29,8 +29,8 @@ enum VerifyCommand {
 
     // MARK: a file
 
-    private static func verifyFile(_ path: String, _ console: UtilConsole) throws(CtlFailure) {
-        let file = try ImageFile(path)
+    private static func verifyFile(_ path: String, _ console: UtilConsole) throws(ToolError) {
+        let file = try BoltFile(path)
         do throws(BoltDamage) {
             switch try file.digest() {
             case .good: console.line("\(path): the SHA-256 at its end is correct")
@@ -39,15 +39,15 @@ enum VerifyCommand {
                 throw BoltDamage(
                     "its SHA-256 is \(Hexadecimal.encode(found)), the one at its end \(Hexadecimal.encode(expected))")
             }
-        } catch { throw CtlFailure(.error, "\(path): \(error)") }
+        } catch { throw ToolError(.error, "\(path): \(error)") }
         try verifyImage(file, console)
     }
 
-    private static func verifyImage(_ file: ImageFile, _ console: UtilConsole) throws(CtlFailure) {
+    private static func verifyImage(_ file: BoltFile, _ console: UtilConsole) throws(ToolError) {
         do throws(BoltDamage) {
             let image = try file.image()
             try image.check()
-            var facts = ImageFacts()
+            var facts = BoltImageMetadata()
             var records = 0
             var keyRecords = 0
             var check = RecordCheck()
@@ -56,7 +56,7 @@ enum VerifyCommand {
                     throw BoltDamage("it has no bucket \(table.bucketName), so it is not a database of etcd")
                 }
                 try image.forEach(bucket) { key, value throws(BoltDamage) in
-                    if let wrong = check.wrong(table, key, value) { throw BoltDamage(wrong) }
+                    if let wrong = check.problem(table, key, value) { throw BoltDamage(wrong) }
                     facts.note(table, key, value)
                     records += 1
                     if table == .key { keyRecords += 1 }
@@ -65,17 +65,17 @@ enum VerifyCommand {
             console.line(
                 "\(file.path): \(image.meta.highWater) pages of \(image.meta.pageBytes) bytes are valid; "
                     + "\(records) records, \(keyRecords) of them revisions, the newest \(facts.revision)")
-        } catch { throw CtlFailure(.error, "\(file.path): \(error)") }
+        } catch { throw ToolError(.error, "\(file.path): \(error)") }
     }
 
     // MARK: directories
 
-    private static func verifyOurs(_ path: String, wal: String?, _ console: UtilConsole) throws(CtlFailure) {
+    private static func verifyCoveyDirectory(_ path: String, wal: String?, _ console: UtilConsole) throws(ToolError) {
         let directory = try CoveyDirectory(unexamined: path, wal: wal)
         let log = try directory.log()
         try verify(log, console)
         let findings = try directory.requireIntactStore()
-        if findings.hasSums {
+        if findings.hasChecksums {
             console.line("\(directory.data.store): all checksums are correct")
         } else {
             console.line("\(directory.data.store): its records have no checksums yet; covey finalize adds them")
@@ -87,11 +87,11 @@ enum VerifyCommand {
         var check = RecordCheck()
         for table in StoreTable.allCases {
             view.scan(table, from: [], to: nil) { key, value in
-                wrong = check.wrong(table, key, value)
+                wrong = check.problem(table, key, value)
                 records += 1
                 return wrong == nil
             }
-            if let wrong { throw CtlFailure(.error, "\(store.path): \(wrong)") }
+            if let wrong { throw ToolError(.error, "\(store.path): \(wrong)") }
         }
         // Load the store as a starting server does: build the key index and decode every table.
         let state = try LogReplay.machine(store, log.identity)
@@ -99,11 +99,11 @@ enum VerifyCommand {
         console.line(
             "\(store.path): \(records) records are valid; revision \(state.kv.currentRevision), \(state.kv.keyCount) keys, "
                 + "\(state.membership.members.count) members, entry \(applied)")
-        state.kv.endTurn()
+        state.kv.releaseView()
         try checkFit(applied, log, store.path, [log.snap.imagePath(log.snapshotIndex), directory.data.receivedStore])
     }
 
-    private static func verifyEtcds(_ path: String, wal: String?, _ console: UtilConsole) throws(CtlFailure) {
+    private static func verifyEtcdDirectory(_ path: String, wal: String?, _ console: UtilConsole) throws(ToolError) {
         let directory = try EtcdDirectory(path, wal: wal)
         try verify(directory.log, console)
         try verifyImage(directory.database, console)
@@ -112,8 +112,8 @@ enum VerifyCommand {
             "\(path): the database is at entry \(directory.consistentIndex) with \(membership.members.count) members")
     }
 
-    private static func verify(_ log: StoredLog, _ console: UtilConsole) throws(CtlFailure) {
-        if let damage = log.broken.first { throw CtlFailure(.error, "\(damage)") }
+    private static func verify(_ log: StoredLog, _ console: UtilConsole) throws(ToolError) {
+        if let damage = log.broken.first { throw ToolError(.error, "\(damage)") }
         let (segments, records, isTorn) = try log.checkAll()
         console.line(
             "\(log.wal): \(segments) segments with \(records) records are valid: \(log.identity), term "
@@ -124,14 +124,14 @@ enum VerifyCommand {
 
     private static func checkFit(
         _ applied: LogIndex, _ log: StoredLog, _ store: String, _ received: [String]
-    ) throws(CtlFailure) {
+    ) throws(ToolError) {
         guard applied <= log.lastIndex else {
-            throw CtlFailure(
+            throw ToolError(
                 .error, "\(store) is at entry \(applied), the log ends at \(log.lastIndex): a part of the log is lost",
                 advice: "Replace the member from a healthy one, or restore a backup.")
         }
         guard applied >= log.snapshotIndex || received.contains(where: { FileSystem.entryExists($0) }) else {
-            throw CtlFailure(
+            throw ToolError(
                 .error,
                 "\(store) is at entry \(applied), before the snapshot at \(log.snapshotIndex): "
                     + "it was replaced or rolled back", advice: "Replace the member from a healthy one, or restore a backup.")

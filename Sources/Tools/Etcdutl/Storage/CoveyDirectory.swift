@@ -14,45 +14,45 @@ struct CoveyDirectory {
     let data: DataDirectory
     let lock: DirectoryLock
 
-    static func isOne(_ path: String) -> Bool { FileSystem.entryExists(DataDirectory(path).formatFile) }
+    static func exists(_ path: String) -> Bool { FileSystem.entryExists(DataDirectory(path).formatFile) }
 
     static let restoreAdvice = "rebuild the member from the others (covey member rebuild), or restore a backup (covey restore)"
 
-    init(_ path: String, wal: String? = nil) throws(CtlFailure) {
+    init(_ path: String, wal: String? = nil) throws(ToolError) {
         try self.init(unexamined: path, wal: wal)
         // The caller reports a missing store.
         if FileSystem.entryExists(data.store + "/data.mdb") { try requireIntactStore() }
     }
 
     /// Skips the integrity check. Only for commands that handle damage themselves, or do not read the store.
-    init(unexamined path: String, wal: String? = nil) throws(CtlFailure) {
+    init(unexamined path: String, wal: String? = nil) throws(ToolError) {
         data = DataDirectory(path, wal: wal)
         guard FileSystem.entryExists(data.formatFile) else {
             let isEtcds = FileSystem.entryExists(EtcdDirectory.databasePath(path))
-            throw CtlFailure(
+            throw ToolError(
                 .error, "\(path) is not a data directory of Covey" + (isEtcds ? ", but one of etcd" : ""),
                 advice: isEtcds ? "See `covey util import --help`." : "Specify the directory that the server uses as --data-dir.")
         }
         let file = data.lockFile
-        lock = try BuildSite.onDirectory { () throws(DataDirectoryError) in try DirectoryLock(file) }
+        lock = try DataDirectoryBuilder.onDirectory { () throws(DataDirectoryError) in try DirectoryLock(file) }
     }
 
     /// Verifies the whole store. It does not use LMDB, which may crash on damaged pages.
     @discardableResult
-    func requireIntactStore() throws(CtlFailure) -> StoreFindings {
-        let findings = StoreExamination.run(data.store)
+    func requireIntactStore() throws(ToolError) -> StoreDamageReport {
+        let findings = StoreVerifier.run(data.store)
         if findings.isGood { return findings }
         let accept = findings.unacceptable == nil ? ", or review the damaged keys with: covey util accept-damage \(data.root)" : "."
-        throw CtlFailure(
+        throw ToolError(
             .error, "\(data.store) is damaged: \(findings.summary)",
             advice: "Start the member: it repairs itself from the others. If that is not possible, " + Self.restoreAdvice + accept)
     }
 
-    func log() throws(CtlFailure) -> StoredLog { try StoredLog(wal: data.wal, snap: data.snap) }
+    func log() throws(ToolError) -> StoredLog { try StoredLog(wal: data.wal, snap: data.snap) }
 
-    func store() throws(CtlFailure) -> LMDBStore { try CoveyDirectory.open(data.store) }
+    func store() throws(ToolError) -> LMDBStore { try CoveyDirectory.open(data.store) }
 
-    static func open(_ path: String) throws(CtlFailure) -> LMDBStore {
-        do throws(StoreError) { return try LMDBStore.open(path) } catch { throw CtlFailure(.error, "\(error)") }
+    static func open(_ path: String) throws(ToolError) -> LMDBStore {
+        do throws(StoreError) { return try LMDBStore.open(path) } catch { throw ToolError(.error, "\(error)") }
     }
 }

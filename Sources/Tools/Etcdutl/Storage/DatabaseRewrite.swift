@@ -17,7 +17,7 @@ enum DatabaseRewrite {
 
     private static let versionKey = Bytes("storageVersion".utf8)
 
-    static func run(_ file: ImageFile, _ version: StorageVersion = .asItIs) throws(CtlFailure) {
+    static func run(_ file: BoltFile, _ version: StorageVersion = .asItIs) throws(ToolError) {
         do {
             let image = try file.image()
             try image.check()
@@ -45,8 +45,8 @@ enum DatabaseRewrite {
             try target.append(writer.output)
             try target.finish()
         } catch let error as SystemError {
-            throw CtlFailure(.error, StoredFile.shown(error))
-        } catch { throw CtlFailure(.error, "\(file.path): \(error)") }
+            throw ToolError(.error, GoFileErrors.describe(error))
+        } catch { throw ToolError(.error, "\(file.path): \(error)") }
     }
 
     /// Visits the pairs of a bucket with their new values, in the order of the keys.

@@ -15,19 +15,19 @@ struct EtcdDirectory {
     let path: String
     let log: StoredLog
     /// Locked as long as this value exists.
-    let database: ImageFile
-    let facts: ImageFacts
+    let database: BoltFile
+    let facts: BoltImageMetadata
 
     /// The database contains the log up to this entry.
     var consistentIndex: LogIndex { facts.consistentIndex ?? 0 }
 
     static func databasePath(_ directory: String) -> String { DataDirectory(directory).snap.path + "/db" }
 
-    init(_ path: String, wal: String?) throws(CtlFailure) {
+    init(_ path: String, wal: String?) throws(ToolError) {
         self.path = path
         let data = DataDirectory(path, wal: wal)
         if FileSystem.entryExists(data.formatFile) {
-            throw CtlFailure(.error, "\(path) is already a data directory of Covey")
+            throw ToolError(.error, "\(path) is already a data directory of Covey")
         }
         let current = try EtcdDirectory.locked(EtcdDirectory.databasePath(path), in: path)
         log = try StoredLog(wal: data.wal, snap: data.snap)
@@ -37,26 +37,26 @@ struct EtcdDirectory {
         try checkFit()
     }
 
-    private static func locked(_ path: String, in directory: String) throws(CtlFailure) -> ImageFile {
+    private static func locked(_ path: String, in directory: String) throws(ToolError) -> BoltFile {
         guard FileSystem.entryExists(path) else {
-            throw CtlFailure(
+            throw ToolError(
                 .error, "\(directory) is not a data directory of etcd: there is no \(path)",
                 advice: "Specify the directory that etcd uses as --data-dir.")
         }
-        let file = try ImageFile(path)
+        let file = try BoltFile(path)
         guard file.lock() else {
-            throw CtlFailure(.error, "a running etcd is using \(path)", advice: "Stop that member first.")
+            throw ToolError(.error, "a running etcd is using \(path)", advice: "Stop that member first.")
         }
         return file
     }
 
     /// If a member received a snapshot but stopped before using it, the new database is next to the old one.
-    private static func choose(_ current: ImageFile, _ log: StoredLog) throws(CtlFailure) -> (ImageFile, ImageFacts) {
+    private static func choose(_ current: BoltFile, _ log: StoredLog) throws(ToolError) -> (BoltFile, BoltImageMetadata) {
         let facts = try checked(current)
         guard log.snapshotIndex > facts.consistentIndex ?? 0 else { return (current, facts) }
         let path = log.snap.imagePath(log.snapshotIndex)
         guard FileSystem.entryExists(path) else {
-            throw CtlFailure(
+            throw ToolError(
                 .error,
                 "\(current.path) is at entry \(facts.consistentIndex ?? 0), before the snapshot at "
                     + "\(log.snapshotIndex): it was replaced or rolled back",
@@ -69,8 +69,8 @@ struct EtcdDirectory {
     }
 
     /// Checks every page and the order of all records.
-    private static func checked(_ file: ImageFile) throws(CtlFailure) -> ImageFacts {
-        var facts = ImageFacts()
+    private static func checked(_ file: BoltFile) throws(ToolError) -> BoltImageMetadata {
+        var facts = BoltImageMetadata()
         do throws(BoltDamage) {
             let image = try file.image()
             try image.check()
@@ -80,23 +80,23 @@ struct EtcdDirectory {
                 }
                 try image.forEach(bucket) { key, value in facts.note(table, key, value) }
             }
-        } catch { throw CtlFailure(.error, "\(file.path): \(error)") }
+        } catch { throw ToolError(.error, "\(file.path): \(error)") }
         return facts
     }
 
-    private func checkFit() throws(CtlFailure) {
+    private func checkFit() throws(ToolError) {
         guard consistentIndex <= log.lastIndex else {
-            throw CtlFailure(
+            throw ToolError(
                 .error,
                 "\(database.path) is at entry \(consistentIndex), the log in \(log.wal) ends at \(log.lastIndex): "
                     + "a part of the log is lost", advice: "Use another member's data directory, or restore a snapshot of this member.")
         }
         guard let text = facts.clusterVersion, let version = ClusterVersion(text),
-            version.release > Level.newest.version
+            version.release > CompatibilityVersion.newest.version
         else { return }
-        throw CtlFailure(
+        throw ToolError(
             .error,
-            "the cluster of \(path) runs at \(version), but this server supports at most \(Level.newest): "
+            "the cluster of \(path) runs at \(version), but this server supports at most \(CompatibilityVersion.newest): "
                 + "it cannot join such a cluster", advice: "Save a snapshot and restore it into a new cluster.")
     }
 }

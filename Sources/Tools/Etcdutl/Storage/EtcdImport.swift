@@ -18,17 +18,17 @@ struct EtcdImport {
     private let membership: Membership
 
     /// Reads and checks the whole directory. The database stays locked as long as this value exists.
-    init(_ path: String, wal: String?) throws(CtlFailure) {
+    init(_ path: String, wal: String?) throws(ToolError) {
         source = try EtcdDirectory(path, wal: wal)
         membership = try LogReplay.membership(source.log, at: source.consistentIndex)
         try EtcdImport.checkKeys(source.log)
     }
 
     /// Refuses a log with v2 keys, which Covey does not store and would silently lose. The snapshot was checked when it was read.
-    private static func checkKeys(_ log: StoredLog) throws(CtlFailure) {
+    private static func checkKeys(_ log: StoredLog) throws(ToolError) {
         for entry in log.recovered.entries where entry.kind == 0 {
             guard let data = entry.data, let key = LegacyEntry.keyOfClient(in: data.rawSpan) else { continue }
-            throw CtlFailure(
+            throw ToolError(
                 .error,
                 "detected disallowed v2 WAL for stage --v2-deprecation=write-only: entry \(entry.index) changes the key \(key) of the "
                     + "v2 API, which this server does not keep",
@@ -40,22 +40,22 @@ struct EtcdImport {
     var commitIndex: LogIndex { source.log.commitIndex(voters: membership.voters.map(\.id)) }
 
     /// The members according to the last committed entry.
-    func latestMembership() throws(CtlFailure) -> Membership { try LogReplay.membership(source.log, at: commitIndex) }
+    func latestMembership() throws(ToolError) -> Membership { try LogReplay.membership(source.log, at: commitIndex) }
 
     /// Builds a complete store and syncs it, replacing whatever is at `path`. Returns how many entries came from the log.
-    func makeStore(_ path: String) throws(CtlFailure) -> Int {
+    func makeStore(_ path: String) throws(ToolError) -> Int {
         try fillStore(path)
         return try LogReplay.apply(source.log, upTo: commitIndex, to: path)
     }
 
     /// Copies the database, taking the membership from the log.
-    func fillStore(_ path: String) throws(CtlFailure) {
+    func fillStore(_ path: String) throws(ToolError) {
         let facts = source.facts
         var check = RecordCheck()
         do throws(ImageLoadError) {
             try ImageLoad.load(
                 source.database.path, into: path, leavingOut: [.members, .membersRemoved],
-                check: { table, key, value in check.wrong(table, key, value) },
+                check: { table, key, value in check.problem(table, key, value) },
                 adding: { load throws(StoreError) in
                     for member in membership.members { try load.put(.members, storeKey(member.id), member.json) }
                     for id in membership.removed.sorted() {
@@ -70,7 +70,7 @@ struct EtcdImport {
                         try load.put(.meta, Bytes("term".utf8), bigEndian(term))
                     }
                 })
-        } catch { throw CtlFailure(.error, "\(error)") }
+        } catch { throw ToolError(.error, "\(error)") }
     }
 
     /// The fields for the log line that reports the import.

@@ -14,25 +14,25 @@ enum InPlaceImport {
     /// `objection` is called before anything is changed, and may veto the conversion by returning a reason.
     static func run(
         _ data: DataDirectory, objection: (LogIdentity, Membership) -> String?, report: (String, [(String, String)]) -> Void
-    ) throws(CtlFailure) -> Outcome {
+    ) throws(ToolError) -> Outcome {
         if FileSystem.entryExists(data.formatFile) || !FileSystem.entryExists(EtcdDirectory.databasePath(data.root)) {
-            try settle(data)
+            try recover(data)
             return FileSystem.entryExists(data.formatFile) ? .wasOurs : .isEmpty
         }
         let began = Clock.monotonic()
-        let lock = try BuildSite.onDirectory { () throws(DataDirectoryError) in try DirectoryLock(data.lockFile) }
+        let lock = try DataDirectoryBuilder.onDirectory { () throws(DataDirectoryError) in try DirectoryLock(data.lockFile) }
         // The process that held the lock until now may have done the work.
         guard !FileSystem.entryExists(data.formatFile) else { return .wasOurs }
-        let site = try InPlaceSite(data, .fromEtcd, lock: lock)
+        let site = try InPlaceConversion(data, .fromEtcd, lock: lock)
         let old = try EtcdImport(data.root, wal: data.wal)
         let log = old.source.log
-        if let reason = objection(log.identity, try old.latestMembership()) { throw CtlFailure(.error, reason) }
-        try checkRoom(data, old.source)
+        if let reason = objection(log.identity, try old.latestMembership()) { throw ToolError(.error, reason) }
+        try checkFreeSpace(data, old.source)
         let identity = [("member-id", "\(log.identity.member)"), ("cluster-id", "\(log.identity.cluster)")]
         report(
             "taking over the data directory that etcd wrote",
             [("data-dir", data.root)] + identity + [("database-bytes", "\(old.source.database.fileBytes)")])
-        try site.keep()
+        try site.saveOriginal()
         let applied = try old.makeStore(data.store)
         let kept = try site.finish()
         keepLocked(old.source.database)
@@ -44,34 +44,34 @@ enum InPlaceImport {
     }
 
     /// Completes or undoes a conversion that was interrupted.
-    static func settle(_ data: DataDirectory) throws(CtlFailure) {
-        guard InPlaceSite.hasLeftovers(data) else { return }
-        let lock = try BuildSite.onDirectory { () throws(DataDirectoryError) in try DirectoryLock(data.lockFile) }
-        try withExtendedLifetime(lock) { () throws(CtlFailure) in
-            try InPlaceSite.settle(data)
+    static func recover(_ data: DataDirectory) throws(ToolError) {
+        guard InPlaceConversion.hasLeftovers(data) else { return }
+        let lock = try DataDirectoryBuilder.onDirectory { () throws(DataDirectoryError) in try DirectoryLock(data.lockFile) }
+        try withExtendedLifetime(lock) { () throws(ToolError) in
+            try InPlaceConversion.recover(data)
             if !FileSystem.entryExists(data.formatFile) {
-                try BuildSite.onDisk { () throws(SystemError) in try FileSystem.remove(data.lockFile) }
+                try DataDirectoryBuilder.onDisk { () throws(SystemError) in try FileSystem.remove(data.lockFile) }
             }
         }
     }
 
     /// The new store needs about as much space as the database really uses, and the log is copied as well.
-    private static func checkRoom(_ data: DataDirectory, _ source: EtcdDirectory) throws(CtlFailure) {
+    private static func checkFreeSpace(_ data: DataDirectory, _ source: EtcdDirectory) throws(ToolError) {
         guard let free = DiskSpace.freeBytes(data.root) else { return }
         var neededBytes = source.database.fileBytes
-        try BuildSite.onDisk { () throws(SystemError) in
+        try DataDirectoryBuilder.onDisk { () throws(SystemError) in
             for name in try FileSystem.names(in: data.wal) where SegmentName(name) != nil {
                 neededBytes += try FileSystem.size(data.wal + "/" + name)
             }
         }
         let needed = UInt64(neededBytes)
         guard free < needed else { return }
-        throw CtlFailure(
+        throw ToolError(
             .error, "\(data.root) has \(free >> 20) MiB free, but importing etcd's data may need \(needed >> 20) MiB",
             advice: "Free some space, or build the new directory on another disk: covey util import \(data.root) --data-dir NEW")
     }
 
     /// Holds the database lock until this process exits. An etcd that was started in the meantime is blocked on that lock, and must stay
     /// blocked, because the log that it has already read now belongs to Covey.
-    private static func keepLocked(_ database: ImageFile) { _ = unsafe Unmanaged.passRetained(database) }
+    private static func keepLocked(_ database: BoltFile) { _ = unsafe Unmanaged.passRetained(database) }
 }

@@ -13,14 +13,14 @@ enum LogReplay {
     private static let entriesPerBatch = 1000
 
     /// Applies the log's entries up to `limit` that the store lacks, and syncs the store. Returns the number of entries.
-    static func apply(_ log: StoredLog, upTo limit: LogIndex, to path: String) throws(CtlFailure) -> Int {
+    static func apply(_ log: StoredLog, upTo limit: LogIndex, to path: String) throws(ToolError) -> Int {
         let store: LMDBStore
-        do throws(StoreError) { store = try LMDBStore.open(path) } catch { throw CtlFailure(.error, "\(error)") }
+        do throws(StoreError) { store = try LMDBStore.open(path) } catch { throw ToolError(.error, "\(error)") }
         let applied = StateMachine.appliedIndex(in: store.view())
         let entries = log.recovered.entries.filter { $0.index > applied && $0.index <= limit }
         guard let first = entries.first else { return 0 }
         guard first.index == applied + 1 else {
-            throw CtlFailure(
+            throw ToolError(
                 .error, "the store is at entry \(applied), the log begins at \(first.index): the entries in between are missing",
                 advice: "Use another copy of the member, or a snapshot.")
         }
@@ -34,22 +34,22 @@ enum LogReplay {
     }
 
     /// The members at an index in the log. It starts from the members in the log's snapshot.
-    static func membership(_ log: StoredLog, at index: LogIndex) throws(CtlFailure) -> Membership {
+    static func membership(_ log: StoredLog, at index: LogIndex) throws(ToolError) -> Membership {
         let state = try machine(InMemoryStore(), log.identity)
         if let snapshot = log.snapshot {
             do throws(SnapshotDocumentError) {
                 try state.adopt(snapshotDocument: snapshot.data ?? [], index: snapshot.index, term: snapshot.term)
-            } catch { throw CtlFailure(.error, "\(log.snap.path)/\(snapshot.name): \(error)") }
+            } catch { throw ToolError(.error, "\(log.snap.path)/\(snapshot.name): \(error)") }
         }
         for entry in log.recovered.entries where entry.index <= index && concernsMembers(entry) { try apply(entry, state) }
         return state.membership
     }
 
-    static func machine(_ store: any OrderedStore, _ identity: LogIdentity) throws(CtlFailure) -> StateMachine {
+    static func machine(_ store: any OrderedStore, _ identity: LogIdentity) throws(ToolError) -> StateMachine {
         let settings = StateMachine.Settings(member: identity.member, cluster: identity.cluster)
         do throws(RestoreError) {
             return try StateMachine(store, settings: settings, hasher: Bcrypt())
-        } catch { throw CtlFailure(.error, "\(error)") }
+        } catch { throw ToolError(.error, "\(error)") }
     }
 
     /// Whether an entry changes the members, their published names or the cluster's version, in the old or the new form.
@@ -63,31 +63,31 @@ enum LogReplay {
 
     private static let membershipKinds: ClosedRange<UInt32> = 1300...1302
 
-    private static func apply(_ entry: LogEntry, _ state: StateMachine) throws(CtlFailure) {
+    private static func apply(_ entry: LogEntry, _ state: StateMachine) throws(ToolError) {
         let data = entry.data ?? []
         switch entry.kind {
         case 0:
             var output: Bytes = []
             let applied = state.apply(
                 index: entry.index, term: entry.term, data: data.rawSpan, isAwaited: false, output: &output)
-            if case .halt(let reason) = applied.effect { throw CtlFailure(.error, "\(reason)") }
+            if case .halt(let reason) = applied.effect { throw ToolError(.error, "\(reason)") }
         case 1:
             let applied = state.applyMembershipChange(index: entry.index, term: entry.term, data: data.rawSpan)
-            if let reason = applied.halt { throw CtlFailure(.error, "\(reason)") }
+            if let reason = applied.halt { throw ToolError(.error, "\(reason)") }
             let members = state.membership.members
             state.recordConfState(
                 voters: members.filter { !$0.isLearner }.map(\.id), learners: members.filter(\.isLearner).map(\.id))
         default:
-            throw CtlFailure(.error, "entry \(entry.index) is a joint membership change, which etcd does not make")
+            throw ToolError(.error, "entry \(entry.index) is a joint membership change, which etcd does not make")
         }
     }
 
-    private static func commit(_ state: StateMachine, _ store: LMDBStore) throws(CtlFailure) {
+    private static func commit(_ state: StateMachine, _ store: LMDBStore) throws(ToolError) {
         let batch = state.takeBatch()
         store.submit(batch)
-        state.kv.endTurn()
+        state.kv.releaseView()
         store.waitUntilCommitted()
-        if let failure = store.failure { throw CtlFailure(.error, "\(failure)") }
+        if let failure = store.failure { throw ToolError(.error, "\(failure)") }
         state.batchCommitted(batch.number)
     }
 }

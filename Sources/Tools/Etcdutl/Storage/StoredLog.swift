@@ -17,7 +17,7 @@ struct StoredLog {
     /// Newer snapshot files that are damaged.
     let broken: [LogDamage]
 
-    init(wal: String, snap: SnapDirectory) throws(CtlFailure) {
+    init(wal: String, snap: SnapDirectory) throws(ToolError) {
         self.wal = wal
         self.snap = snap
         var broken: [LogDamage] = []
@@ -33,7 +33,7 @@ struct StoredLog {
                 }
             }
             if let found { recovered = found.1 } else { recovered = try DiskLog.read(wal, from: LogSnapshot()) }
-        } catch { throw CtlFailure(.error, "\(error)") }
+        } catch { throw ToolError(.error, "\(error)") }
         snapshot = found?.0
         self.broken = broken
     }
@@ -70,20 +70,20 @@ struct StoredLog {
 
     /// Reads all segments, including those before the snapshot. Returns the number of segments and records, and whether a crash
     /// interrupted the last write. The next start cuts such a write off.
-    func checkAll() throws(CtlFailure) -> (segments: Int, records: Int, isTorn: Bool) {
-        let names = try BuildSite.onDisk { () throws(SystemError) in try FileSystem.names(in: wal) }
+    func checkAll() throws(ToolError) -> (segments: Int, records: Int, isTorn: Bool) {
+        let names = try DataDirectoryBuilder.onDisk { () throws(SystemError) in try FileSystem.names(in: wal) }
         let segments = names.compactMap { SegmentName($0) }.sorted()
         var checksum: UInt32?
         var records = 0
         var isTorn = false
         for segment in segments {
             let path = wal + "/\(segment)"
-            let count = try BuildSite.onDisk { () throws(SystemError) in try FileSystem.size(path) }
+            let count = try DataDirectoryBuilder.onDisk { () throws(SystemError) in try FileSystem.size(path) }
             var reader = WALSegmentReader(path, count: count, isLast: segment == segments.last, continuing: checksum)
             while reader.end == nil {
-                do throws(LogDamage) { while try reader.next() != nil { records += 1 } } catch { throw CtlFailure(.error, "\(error)") }
+                do throws(LogDamage) { while try reader.next() != nil { records += 1 } } catch { throw ToolError(.error, "\(error)") }
                 guard let wanted = reader.wanted else { break }
-                reader.supply(try BuildSite.onDisk { () throws(SystemError) in try FileSystem.read(path, wanted) })
+                reader.supply(try DataDirectoryBuilder.onDisk { () throws(SystemError) in try FileSystem.read(path, wanted) })
             }
             checksum = reader.checksum
             isTorn = reader.end == .torn
@@ -92,14 +92,14 @@ struct StoredLog {
     }
 
     /// Copies the log's segments and the snapshot file unchanged.
-    func copy(wal walCopy: String, snap snapCopy: SnapDirectory) throws(CtlFailure) {
-        try BuildSite.onDisk { () throws(SystemError) in _ = try FileSystem.makeDirectory(walCopy) }
+    func copy(wal walCopy: String, snap snapCopy: SnapDirectory) throws(ToolError) {
+        try DataDirectoryBuilder.onDisk { () throws(SystemError) in _ = try FileSystem.makeDirectory(walCopy) }
         if let snapshot {
-            try StoredFile.copy(snap.path + "/\(snapshot.name)", to: snapCopy.path + "/\(snapshot.name)")
+            try GoFileErrors.copy(snap.path + "/\(snapshot.name)", to: snapCopy.path + "/\(snapshot.name)")
         }
-        let names = try BuildSite.onDisk { () throws(SystemError) in try FileSystem.names(in: wal) }
-        for name in names where SegmentName(name) != nil { try StoredFile.copy(wal + "/" + name, to: walCopy + "/" + name) }
-        try BuildSite.onDisk { () throws(SystemError) in
+        let names = try DataDirectoryBuilder.onDisk { () throws(SystemError) in try FileSystem.names(in: wal) }
+        for name in names where SegmentName(name) != nil { try GoFileErrors.copy(wal + "/" + name, to: walCopy + "/" + name) }
+        try DataDirectoryBuilder.onDisk { () throws(SystemError) in
             try FileSystem.syncDirectory(walCopy)
             try FileSystem.syncDirectory(FileSystem.parent(of: walCopy))
         }

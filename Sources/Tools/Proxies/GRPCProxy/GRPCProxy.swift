@@ -13,12 +13,12 @@ import Protobuf
 import Transport
 
 final class GRPCProxy {
-    let server: GRPCServer
+    let server: HTTPServer
     let pool: ConnectionPool
     let namespace: ProxyNamespace?
     private var lastID: UInt64 = 0
 
-    init(_ server: GRPCServer, _ pool: ConnectionPool, namespace: ProxyNamespace?) {
+    init(_ server: HTTPServer, _ pool: ConnectionPool, namespace: ProxyNamespace?) {
         self.server = server
         self.pool = pool
         self.namespace = namespace
@@ -37,7 +37,7 @@ final class GRPCProxy {
             } else if method.path == RPC.Cluster.memberList.path, let members {
                 router.unary(method.path) { context, _ in members(context.call) }
             } else if method.clientStreams || method.serverStreams {
-                router.stream(method.path) { [unowned self] context in StreamPassage(self, context, method) }
+                router.stream(method.path) { [unowned self] context in ProxiedStream(self, context, method) }
             } else {
                 router.unary(method.path) { [unowned self] context, message in
                     pass(context, message, method)
@@ -51,7 +51,7 @@ final class GRPCProxy {
             let rewritten = try namespace?.request(method.path, message)
             var request = request(context, method)
             request.message = Self.framed(message, instead: rewritten)
-            let passage = UnaryPassage(self, context.call, method, request, isSafe: Self.isSafe(method, message))
+            let passage = ProxiedUnaryCall(self, context.call, method, request, isSafe: Self.isSafe(method, message))
             guard let namespace else { return passage.begin() }
             switch method.path {
             case RPC.Maintenance.alarm.path:
@@ -69,12 +69,12 @@ final class GRPCProxy {
     }
 
     /// Lease IDs are global, and a revocation deletes all keys of the lease. So the keys are looked up first, in the caller's name.
-    private func begin(_ passage: UnaryPassage, ifLease id: Int64, isInside namespace: ProxyNamespace, _ context: CallContext) {
+    private func begin(_ passage: ProxiedUnaryCall, ifLease id: Int64, isInside namespace: ProxyNamespace, _ context: CallContext) {
         var lookup = request(context, RPC.Lease.leaseTimeToLive)
         lookup.message = Self.framed(LeaseTimeToLiveRequest(id: id, keys: true))
         if context.deadline == 0 { lookup.deadline = .after(.seconds(10)) }
         let call = context.call
-        let check = Question { [unowned self] result in
+        let check = SingleResponseSink { [unowned self] result in
             do throws(GRPCStatus) {
                 let bytes = try result.get()
                 guard let lease = try? LeaseTimeToLiveResponse(decoding: bytes.rawSpan) else {
@@ -90,12 +90,12 @@ final class GRPCProxy {
     }
 
     /// Sends a request of the proxy itself to a member, and calls `done` once.
-    func ask(
+    func call(
         _ method: MethodDescriptor, _ message: some WireMessage, seconds: Int, _ done: @escaping (Result<[UInt8], GRPCStatus>) -> Void
     ) {
         var request = CallRequest(path: method.path, message: Self.framed(message))
         request.deadline = .after(.seconds(seconds))
-        pool.submit(nextID(), request, Question(done))
+        pool.submit(nextID(), request, SingleResponseSink(done))
     }
 
     func request(_ context: CallContext, _ method: MethodDescriptor) -> CallRequest {
@@ -136,17 +136,17 @@ final class GRPCProxy {
     }
 }
 
-private final class Question: CallSink {
+private final class SingleResponseSink: CallSink {
     private let done: (Result<[UInt8], GRPCStatus>) -> Void
-    private var answer: [UInt8]?
+    private var response: [UInt8]?
 
     init(_ done: @escaping (Result<[UInt8], GRPCStatus>) -> Void) { self.done = done }
 
-    func message(_ bytes: RawSpan, of call: PendingCall) { answer = [UInt8](bytes) }
+    func message(_ bytes: RawSpan, of call: PendingCall) { response = [UInt8](bytes) }
     func sendQueue(_ bytes: Int) {}
 
     func ended(_ result: CallResult) {
         guard result.status.isOK else { return done(.failure(result.status)) }
-        done(answer.map { .success($0) } ?? .failure(GRPCStatus(.internal, "no response message")))
+        done(response.map { .success($0) } ?? .failure(GRPCStatus(.internal, "no response message")))
     }
 }

@@ -67,11 +67,11 @@ enum GRPCProxyCommand {
                 "Ensure serializable reads have monotonically increasing store revisions across endpoints."),
             Option("experimental-leasing-prefix", .text, "leasing metadata prefix for disconnected linearized reads."),
             Option("experimental-enable-grpc-logging", .bool, "logging all grpc requests and responses"),
-        ] + ServiceEndpoints.options)
+        ] + SRVEndpoints.options)
 
     /// `words` must begin with `grpc-proxy`.
     static func run(_ words: [String], calledAs program: String) -> Int32 {
-        FrontCommand.run("grpc-proxy", start, words, calledAs: program, serve)
+        ProxyCommandLine.run("grpc-proxy", start, words, calledAs: program, serve)
     }
 
     private static func serve(_ values: OptionValues, _ words: [String]) -> Int32 {

@@ -7,7 +7,7 @@ import Primitives
 import Protobuf
 import Transport
 
-final class UnaryPassage: CallSink, CallObserver {
+final class ProxiedUnaryCall: CallSink, CallObserver {
     private let proxy: GRPCProxy
     private let call: Call
     private let method: MethodDescriptor
@@ -15,7 +15,7 @@ final class UnaryPassage: CallSink, CallObserver {
     private var request: CallRequest
     private var id: UInt64 = 0
     private var attempt = 0
-    private var answer: [UInt8]?
+    private var response: [UInt8]?
     private var isOver = false
 
     init(_ proxy: GRPCProxy, _ call: Call, _ method: MethodDescriptor, _ request: CallRequest, isSafe: Bool) {
@@ -34,33 +34,33 @@ final class UnaryPassage: CallSink, CallObserver {
     private func submit() {
         guard !isOver else { return }
         attempt += 1
-        answer = nil
+        response = nil
         id = proxy.nextID()
         proxy.pool.submit(id, request, self)
     }
 
     // MARK: From the member
 
-    func message(_ bytes: RawSpan, of call: PendingCall) { answer = [UInt8](bytes) }
+    func message(_ bytes: RawSpan, of call: PendingCall) { response = [UInt8](bytes) }
     func sendQueue(_ bytes: Int) {}
 
     func ended(_ result: CallResult) {
         guard !isOver else { return }
-        if result.status.isOK, let answer { return reply(answer) }
+        if result.status.isOK, let response { return reply(response) }
         let endpoints = proxy.pool.endpointCount
         let decision = RetryRules.decide(result, isSafe: isSafe, hasCredentials: false, endpoints: endpoints)
-        if decision == .again, attempt < RetryRules.attemptsMax {
+        if decision == .retry, attempt < RetryRules.attemptsMax {
             request.avoiding = result.link
-            let pause = RetryRules.pause(beforeAttempt: attempt + 1, endpoints: endpoints)
+            let pause = RetryRules.backoff(beforeAttempt: attempt + 1, endpoints: endpoints)
             proxy.pool.loop.schedule(after: pause.nanoseconds) { [self] in submit() }
             return
         }
         finish(result.status.isOK ? GRPCStatus(.internal, "no message in the response to a unary call") : result.status)
     }
 
-    private func reply(_ answer: [UInt8]) {
+    private func reply(_ response: [UInt8]) {
         do throws(WireError) {
-            let shown = try proxy.namespace?.response(method.path, answer.rawSpan) ?? answer
+            let shown = try proxy.namespace?.response(method.path, response.rawSpan) ?? response
             isOver = true
             proxy.server.reply(call, shown)
         } catch { finish(GRPCStatus(.internal, "grpc: failed to unmarshal the received message: \(error)")) }
@@ -79,7 +79,7 @@ final class UnaryPassage: CallSink, CallObserver {
     }
 }
 
-final class StreamPassage: StreamHandler, CallSink {
+final class ProxiedStream: StreamHandler, CallSink {
     /// The most bytes buffered for a client that sends faster than its member reads.
     private static let waitingBytesMax = 8 << 20
 

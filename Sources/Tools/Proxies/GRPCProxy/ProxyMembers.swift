@@ -18,7 +18,7 @@ final class ProxyMembers {
     private let advertised: String
     private let name: String
     /// The prefix with a slash at the end; empty when there is no list.
-    private let folder: String
+    private let directory: String
     private let ttl: Int64
     private let logger: Logger
 
@@ -26,19 +26,19 @@ final class ProxyMembers {
         self.proxy = proxy
         self.advertised = advertised
         self.name = name
-        folder = prefix.isEmpty ? "" : prefix + "/"
+        directory = prefix.isEmpty ? "" : prefix + "/"
         self.ttl = ttl
         self.logger = logger
     }
 
     // MARK: MemberList
 
-    func answer(_ call: Call) {
+    func respond(_ call: Call) {
         let alone = Protobuf.Member(name: name, clientURLs: [advertised])
-        guard !folder.isEmpty else { return reply(call, [alone]) }
-        let all = RangeRequest(key: Array(folder.utf8), rangeEnd: Array((folder.dropLast() + "0").utf8))
-        proxy.ask(RPC.KV.range, all, seconds: Self.timeoutSeconds) { [self] answer in
-            switch answer {
+        guard !directory.isEmpty else { return reply(call, [alone]) }
+        let all = RangeRequest(key: Array(directory.utf8), rangeEnd: Array((directory.dropLast() + "0").utf8))
+        proxy.call(RPC.KV.range, all, seconds: Self.timeoutSeconds) { [self] response in
+            switch response {
             case .failure(let status): proxy.server.finish(call, status)
             case .success(let bytes):
                 guard let range = try? RangeResponse(decoding: bytes) else {
@@ -69,15 +69,15 @@ final class ProxyMembers {
     // MARK: Registration
 
     func register() {
-        guard !folder.isEmpty else { return }
-        proxy.ask(RPC.Lease.leaseGrant, LeaseGrantRequest(ttl: ttl), seconds: Self.timeoutSeconds) { [self] answer in
-            guard case .success(let bytes) = answer, let lease = try? LeaseGrantResponse(decoding: bytes) else {
-                return again("failed to create a lease", answer)
+        guard !directory.isEmpty else { return }
+        proxy.call(RPC.Lease.leaseGrant, LeaseGrantRequest(ttl: ttl), seconds: Self.timeoutSeconds) { [self] response in
+            guard case .success(let bytes) = response, let lease = try? LeaseGrantResponse(decoding: bytes) else {
+                return again("failed to create a lease", response)
             }
-            let put = PutRequest(key: Array((folder + advertised).utf8), value: Array(line.utf8), lease: lease.id)
-            proxy.ask(RPC.KV.put, put, seconds: Self.timeoutSeconds) { [self] answer in
-                guard case .success = answer else { return again("failed to register", answer) }
-                logger.info("registered proxy", ["address": .text(advertised), "prefix": .text(folder)])
+            let put = PutRequest(key: Array((directory + advertised).utf8), value: Array(line.utf8), lease: lease.id)
+            proxy.call(RPC.KV.put, put, seconds: Self.timeoutSeconds) { [self] response in
+                guard case .success = response else { return again("failed to register", response) }
+                logger.info("registered proxy", ["address": .text(advertised), "prefix": .text(directory)])
                 keep(lease.id)
             }
         }
@@ -86,9 +86,9 @@ final class ProxyMembers {
     /// Renews the lease three times within its lifetime.
     private func keep(_ lease: Int64) {
         proxy.pool.loop.schedule(after: UInt64(max(ttl, 1)) * 333_000_000) { [self] in
-            proxy.ask(RPC.Lease.leaseKeepAlive, LeaseKeepAliveRequest(id: lease), seconds: Self.timeoutSeconds) { [self] answer in
+            proxy.call(RPC.Lease.leaseKeepAlive, LeaseKeepAliveRequest(id: lease), seconds: Self.timeoutSeconds) { [self] response in
                 // An expired lease and its entry are recreated. After any other failure the renewal is retried.
-                if case .success(let bytes) = answer, let kept = try? LeaseKeepAliveResponse(decoding: bytes), kept.ttl <= 0 {
+                if case .success(let bytes) = response, let kept = try? LeaseKeepAliveResponse(decoding: bytes), kept.ttl <= 0 {
                     return register()
                 }
                 keep(lease)
@@ -96,8 +96,8 @@ final class ProxyMembers {
         }
     }
 
-    private func again(_ what: String, _ answer: Result<[UInt8], GRPCStatus>) {
-        if case .failure(let status) = answer { logger.warn("\(what)", ["error": .text(status.message)]) }
+    private func again(_ what: String, _ response: Result<[UInt8], GRPCStatus>) {
+        if case .failure(let status) = response { logger.warn("\(what)", ["error": .text(status.message)]) }
         proxy.pool.loop.schedule(after: 1_000_000_000) { [self] in register() }
     }
 }

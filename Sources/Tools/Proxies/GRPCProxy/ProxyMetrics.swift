@@ -6,15 +6,15 @@ import Telemetry
 import Transport
 
 final class ProxyMetrics {
-    private unowned let server: GRPCServer
+    private unowned let server: HTTPServer
     private let registry = MetricsRegistry()
-    private let started: Labelled<Counter>
-    private let handled: Labelled<Counter>
+    private let started: LabelledMetric<Counter>
+    private let handled: LabelledMetric<Counter>
     /// The method and service of each call, by the router's numbers.
     private let labels: [[String]]
 
     /// Must be called after all methods were registered.
-    init(_ server: GRPCServer) {
+    init(_ server: HTTPServer) {
         self.server = server
         ProcessMetrics.declare(in: registry)
         started = registry.counters(
@@ -33,7 +33,7 @@ final class ProxyMetrics {
         }
     }
 
-    func page() -> String {
+    func render() -> String {
         for (list, counts) in zip(labels, server.totals().calls) where counts.started > 0 {
             advance(started.child(list), to: counts.started)
             advance(handled.child(["OK"] + list), to: counts.succeeded)

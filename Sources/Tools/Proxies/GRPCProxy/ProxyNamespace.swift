@@ -33,17 +33,17 @@ struct ProxyNamespace {
     /// The request to send to the member; nil when the method has no keys.
     func request(_ path: String, _ message: RawSpan) throws(WireError) -> [UInt8]? {
         switch path {
-        case RPC.KV.range.path, RPC.KV.rangeStream.path: inside(try RangeRequest(decoding: message)).encoded()
-        case RPC.KV.put.path: inside(try PutRequest(decoding: message)).encoded()
-        case RPC.KV.deleteRange.path: inside(try DeleteRangeRequest(decoding: message)).encoded()
-        case RPC.KV.txn.path: inside(try TxnRequest(decoding: message)).encoded()
-        case RPC.Watch.watch.path: inside(try WatchRequest(decoding: message)).encoded()
+        case RPC.KV.range.path, RPC.KV.rangeStream.path: addingPrefix(try RangeRequest(decoding: message)).encoded()
+        case RPC.KV.put.path: addingPrefix(try PutRequest(decoding: message)).encoded()
+        case RPC.KV.deleteRange.path: addingPrefix(try DeleteRangeRequest(decoding: message)).encoded()
+        case RPC.KV.txn.path: addingPrefix(try TxnRequest(decoding: message)).encoded()
+        case RPC.Watch.watch.path: addingPrefix(try WatchRequest(decoding: message)).encoded()
         case RPC.Lock.lock.path: try changed(LockRequest.self, message) { $0.name = prefix + $0.name }
-        case RPC.Lock.unlock.path: try changed(UnlockRequest.self, message) { $0.key = inside($0.key, []).key }
+        case RPC.Lock.unlock.path: try changed(UnlockRequest.self, message) { $0.key = addingPrefix($0.key, []).key }
         case RPC.Election.campaign.path: try changed(CampaignRequest.self, message) { $0.name = prefix + $0.name }
         case RPC.Election.leader.path, RPC.Election.observe.path: try changed(LeaderRequest.self, message) { $0.name = prefix + $0.name }
-        case RPC.Election.proclaim.path: try changed(ProclaimRequest.self, message) { $0.leader = $0.leader.map(inside) }
-        case RPC.Election.resign.path: try changed(ResignRequest.self, message) { $0.leader = $0.leader.map(inside) }
+        case RPC.Election.proclaim.path: try changed(ProclaimRequest.self, message) { $0.leader = $0.leader.map(addingPrefix) }
+        case RPC.Election.resign.path: try changed(ResignRequest.self, message) { $0.leader = $0.leader.map(addingPrefix) }
         default: nil
         }
     }
@@ -59,29 +59,29 @@ struct ProxyNamespace {
     /// The response to send to the client.
     func response(_ path: String, _ message: RawSpan) throws(WireError) -> [UInt8]? {
         switch path {
-        case RPC.KV.range.path: return outside(try RangeResponse(decoding: message)).encoded()
+        case RPC.KV.range.path: return removingPrefix(try RangeResponse(decoding: message)).encoded()
         case RPC.KV.rangeStream.path:
-            var answer = try RangeStreamResponse(decoding: message)
-            answer.rangeResponse = answer.rangeResponse.map(outside)
-            return answer.encoded()
-        case RPC.KV.put.path: return outside(try PutResponse(decoding: message)).encoded()
-        case RPC.KV.deleteRange.path: return outside(try DeleteRangeResponse(decoding: message)).encoded()
-        case RPC.KV.txn.path: return outside(try TxnResponse(decoding: message)).encoded()
+            var reply = try RangeStreamResponse(decoding: message)
+            reply.rangeResponse = reply.rangeResponse.map(removingPrefix)
+            return reply.encoded()
+        case RPC.KV.put.path: return removingPrefix(try PutResponse(decoding: message)).encoded()
+        case RPC.KV.deleteRange.path: return removingPrefix(try DeleteRangeResponse(decoding: message)).encoded()
+        case RPC.KV.txn.path: return removingPrefix(try TxnResponse(decoding: message)).encoded()
         case RPC.Watch.watch.path:
-            var answer = try WatchResponse(decoding: message)
-            for i in answer.events.indices {
-                answer.events[i].kv = answer.events[i].kv.map(outside)
-                answer.events[i].prevKv = answer.events[i].prevKv.map(outside)
+            var reply = try WatchResponse(decoding: message)
+            for i in reply.events.indices {
+                reply.events[i].kv = reply.events[i].kv.map(removingPrefix)
+                reply.events[i].prevKv = reply.events[i].prevKv.map(removingPrefix)
             }
-            return answer.encoded()
+            return reply.encoded()
         case RPC.Lease.leaseTimeToLive.path:
-            var answer = try LeaseTimeToLiveResponse(decoding: message)
-            answer.keys = answer.keys.filter { $0.starts(with: prefix) }.map { Array($0.dropFirst(prefix.count)) }
-            return answer.encoded()
+            var reply = try LeaseTimeToLiveResponse(decoding: message)
+            reply.keys = reply.keys.filter { $0.starts(with: prefix) }.map { Array($0.dropFirst(prefix.count)) }
+            return reply.encoded()
         case RPC.Lock.lock.path: return try changed(LockResponse.self, message) { $0.key = Array($0.key.dropFirst(prefix.count)) }
-        case RPC.Election.campaign.path: return try changed(CampaignResponse.self, message) { $0.leader = $0.leader.map(outside) }
+        case RPC.Election.campaign.path: return try changed(CampaignResponse.self, message) { $0.leader = $0.leader.map(removingPrefix) }
         case RPC.Election.leader.path, RPC.Election.observe.path:
-            return try changed(LeaderResponse.self, message) { $0.kv = $0.kv.map(outside) }
+            return try changed(LeaderResponse.self, message) { $0.kv = $0.kv.map(removingPrefix) }
         default: return nil
         }
     }
@@ -89,14 +89,14 @@ struct ProxyNamespace {
     // MARK: Adding the prefix
 
     /// An empty key without a range end stays empty, so that the member refuses it.
-    private func inside(_ key: [UInt8], _ end: [UInt8]) -> (key: [UInt8], end: [UInt8]) {
+    private func addingPrefix(_ key: [UInt8], _ end: [UInt8]) -> (key: [UInt8], end: [UInt8]) {
         if key.isEmpty && end.isEmpty { return (key, end) }
         if end.isEmpty { return (prefix + key, end) }
-        return (prefix + key, end == [0] ? behindAll : prefix + end)
+        return (prefix + key, end == [0] ? prefixEnd : prefix + end)
     }
 
     /// The first key after all those with the prefix; "\0", which means everything, when there is none.
-    private var behindAll: [UInt8] {
+    private var prefixEnd: [UInt8] {
         var end = prefix
         while let last = end.popLast() {
             if last < 0xff { return end + [last + 1] }
@@ -104,98 +104,98 @@ struct ProxyNamespace {
         return [0]
     }
 
-    private func inside(_ range: RangeRequest) -> RangeRequest {
+    private func addingPrefix(_ range: RangeRequest) -> RangeRequest {
         var range = range
-        (range.key, range.rangeEnd) = inside(range.key, range.rangeEnd)
+        (range.key, range.rangeEnd) = addingPrefix(range.key, range.rangeEnd)
         return range
     }
 
-    private func inside(_ leader: LeaderKey) -> LeaderKey {
-        LeaderKey(name: prefix + leader.name, key: inside(leader.key, []).key, rev: leader.rev, lease: leader.lease)
+    private func addingPrefix(_ leader: LeaderKey) -> LeaderKey {
+        LeaderKey(name: prefix + leader.name, key: addingPrefix(leader.key, []).key, rev: leader.rev, lease: leader.lease)
     }
 
-    private func inside(_ put: PutRequest) -> PutRequest {
+    private func addingPrefix(_ put: PutRequest) -> PutRequest {
         var put = put
         if !put.key.isEmpty { put.key = prefix + put.key }
         return put
     }
 
-    private func inside(_ delete: DeleteRangeRequest) -> DeleteRangeRequest {
+    private func addingPrefix(_ delete: DeleteRangeRequest) -> DeleteRangeRequest {
         var delete = delete
-        (delete.key, delete.rangeEnd) = inside(delete.key, delete.rangeEnd)
+        (delete.key, delete.rangeEnd) = addingPrefix(delete.key, delete.rangeEnd)
         return delete
     }
 
-    private func inside(_ txn: TxnRequest) -> TxnRequest {
+    private func addingPrefix(_ txn: TxnRequest) -> TxnRequest {
         var txn = txn
         for i in txn.compare.indices {
-            (txn.compare[i].key, txn.compare[i].rangeEnd) = inside(txn.compare[i].key, txn.compare[i].rangeEnd)
+            (txn.compare[i].key, txn.compare[i].rangeEnd) = addingPrefix(txn.compare[i].key, txn.compare[i].rangeEnd)
         }
-        txn.success = txn.success.map(inside)
-        txn.failure = txn.failure.map(inside)
+        txn.success = txn.success.map(addingPrefix)
+        txn.failure = txn.failure.map(addingPrefix)
         return txn
     }
 
-    private func inside(_ operation: RequestOp) -> RequestOp {
+    private func addingPrefix(_ operation: RequestOp) -> RequestOp {
         switch operation.request {
-        case .requestRange(let range): RequestOp(request: .requestRange(inside(range)))
-        case .requestPut(let put): RequestOp(request: .requestPut(inside(put)))
-        case .requestDeleteRange(let delete): RequestOp(request: .requestDeleteRange(inside(delete)))
-        case .requestTxn(let txn): RequestOp(request: .requestTxn(inside(txn)))
+        case .requestRange(let range): RequestOp(request: .requestRange(addingPrefix(range)))
+        case .requestPut(let put): RequestOp(request: .requestPut(addingPrefix(put)))
+        case .requestDeleteRange(let delete): RequestOp(request: .requestDeleteRange(addingPrefix(delete)))
+        case .requestTxn(let txn): RequestOp(request: .requestTxn(addingPrefix(txn)))
         case nil: operation
         }
     }
 
-    private func inside(_ watch: WatchRequest) -> WatchRequest {
+    private func addingPrefix(_ watch: WatchRequest) -> WatchRequest {
         guard case .createRequest(var create) = watch.requestUnion else { return watch }
         // For a watch, an empty key means the first one.
         create.key = prefix + create.key
-        if !create.rangeEnd.isEmpty { create.rangeEnd = create.rangeEnd == [0] ? behindAll : prefix + create.rangeEnd }
+        if !create.rangeEnd.isEmpty { create.rangeEnd = create.rangeEnd == [0] ? prefixEnd : prefix + create.rangeEnd }
         return WatchRequest(requestUnion: .createRequest(create))
     }
 
     // MARK: Removing the prefix
 
-    private func outside(_ leader: LeaderKey) -> LeaderKey {
+    private func removingPrefix(_ leader: LeaderKey) -> LeaderKey {
         let (name, key) = (leader.name.dropFirst(prefix.count), leader.key.dropFirst(prefix.count))
         return LeaderKey(name: Array(name), key: Array(key), rev: leader.rev, lease: leader.lease)
     }
 
-    private func outside(_ pair: Protobuf.KeyValue) -> Protobuf.KeyValue {
+    private func removingPrefix(_ pair: Protobuf.KeyValue) -> Protobuf.KeyValue {
         var pair = pair
         if pair.key.starts(with: prefix) { pair.key.removeFirst(prefix.count) }
         return pair
     }
 
-    private func outside(_ answer: RangeResponse) -> RangeResponse {
-        var answer = answer
-        answer.kvs = answer.kvs.map(outside)
-        return answer
+    private func removingPrefix(_ response: RangeResponse) -> RangeResponse {
+        var response = response
+        response.kvs = response.kvs.map(removingPrefix)
+        return response
     }
 
-    private func outside(_ answer: PutResponse) -> PutResponse {
-        var answer = answer
-        answer.prevKv = answer.prevKv.map(outside)
-        return answer
+    private func removingPrefix(_ response: PutResponse) -> PutResponse {
+        var response = response
+        response.prevKv = response.prevKv.map(removingPrefix)
+        return response
     }
 
-    private func outside(_ answer: DeleteRangeResponse) -> DeleteRangeResponse {
-        var answer = answer
-        answer.prevKvs = answer.prevKvs.map(outside)
-        return answer
+    private func removingPrefix(_ response: DeleteRangeResponse) -> DeleteRangeResponse {
+        var response = response
+        response.prevKvs = response.prevKvs.map(removingPrefix)
+        return response
     }
 
-    private func outside(_ answer: TxnResponse) -> TxnResponse {
-        var answer = answer
-        answer.responses = answer.responses.map { operation in
+    private func removingPrefix(_ response: TxnResponse) -> TxnResponse {
+        var response = response
+        response.responses = response.responses.map { operation in
             switch operation.response {
-            case .responseRange(let range): ResponseOp(response: .responseRange(outside(range)))
-            case .responsePut(let put): ResponseOp(response: .responsePut(outside(put)))
-            case .responseDeleteRange(let delete): ResponseOp(response: .responseDeleteRange(outside(delete)))
-            case .responseTxn(let txn): ResponseOp(response: .responseTxn(outside(txn)))
+            case .responseRange(let range): ResponseOp(response: .responseRange(removingPrefix(range)))
+            case .responsePut(let put): ResponseOp(response: .responsePut(removingPrefix(put)))
+            case .responseDeleteRange(let delete): ResponseOp(response: .responseDeleteRange(removingPrefix(delete)))
+            case .responseTxn(let txn): ResponseOp(response: .responseTxn(removingPrefix(txn)))
             case nil: operation
             }
         }
-        return answer
+        return response
     }
 }

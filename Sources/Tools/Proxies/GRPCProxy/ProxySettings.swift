@@ -70,18 +70,18 @@ struct ProxySettings {
     // MARK: Connections to members
 
     private static func cluster(_ values: OptionValues) throws -> ClientConfiguration {
-        let found = try ServiceEndpoints.find(values)
+        let found = try SRVEndpoints.find(values)
         let endpoints = found?.map { ($0.isSecure ? "https://" : "http://") + $0.address } ?? values.list("endpoints")
         guard !endpoints.isEmpty else { throw Refusal("no endpoints found; name members with --endpoints") }
-        let (certificate, key, authority) = (values.text("cert"), values.text("key"), values.text("cacert"))
+        let (certificate, key, ca) = (values.text("cert"), values.text("key"), values.text("cacert"))
         guard certificate.isEmpty == key.isEmpty else {
             throw Refusal("--cert and --key must both be given: the certificate shown to members, and its key")
         }
         var configuration = ClientConfiguration(endpoints: endpoints)
         let skipsVerification = values.bool("insecure-skip-tls-verify")
-        if !certificate.isEmpty || !authority.isEmpty || skipsVerification || endpoints.contains(where: { $0.hasPrefix("https://") }) {
+        if !certificate.isEmpty || !ca.isEmpty || skipsVerification || endpoints.contains(where: { $0.hasPrefix("https://") }) {
             configuration.tls = .init(
-                trustedCA: authority.isEmpty ? nil : authority, certificate: certificate, key: key,
+                trustedCA: ca.isEmpty ? nil : ca, certificate: certificate, key: key,
                 insecureSkipVerify: skipsVerification)
         }
         if !certificate.isEmpty {
@@ -131,9 +131,9 @@ struct ProxySettings {
                 isPeer: false, now: Int64(Clock.wall() / 1_000_000_000))
             (certificate, key) = (files.certificate, files.key)
         }
-        let authority = values.text("trusted-ca-file")
+        let ca = values.text("trusted-ca-file")
         var configuration = TLSConfiguration.server(
-            certificate: certificate, key: key, trustedCA: authority.isEmpty ? nil : authority)
+            certificate: certificate, key: key, trustedCA: ca.isEmpty ? nil : ca)
         configuration.revocationFile = values.text("client-crl-file")
         configuration.cipherSuites = values.list("listen-cipher-suites")
         configuration.minimumVersion = try TLSVersion.parse(values.text("tls-min-version")) ?? .tls12

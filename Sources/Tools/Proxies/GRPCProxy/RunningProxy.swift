@@ -17,11 +17,11 @@ final class RunningProxy {
     private let logger: Logger
     private let tls: TLSContext?
     private let proxy: GRPCProxy
-    private let pages: ProxyPages
+    private let pages: ProxyHTTPEndpoints
     private let members: ProxyMembers
-    private let follower: MemberFollower
+    private let follower: EndpointSync
     /// Serves only health and metrics.
-    private let metricsServer: GRPCServer
+    private let metricsServer: HTTPServer
     private var pools: [ConnectionPool]
     private var listeners: [Listener] = []
     private let http: HTTP1Client
@@ -34,7 +34,7 @@ final class RunningProxy {
             try TLSContext(configuration) { logger.info("proxy certificates: \($0)") }
         }
         let router = GRPCRouter()
-        let server = GRPCServer(loop: loop, router: router, limits: Self.limits(settings))
+        let server = HTTPServer(loop: loop, router: router, limits: Self.limits(settings))
         let toMembers = try settings.cluster.tlsContext(["h2"])
         let pool = ConnectionPool(loop: loop, settings.cluster, tls: toMembers)
         proxy = GRPCProxy(server, pool, namespace: ProxyNamespace(settings.namespace))
@@ -48,14 +48,14 @@ final class RunningProxy {
         members = ProxyMembers(
             proxy, advertised: settings.advertised, name: Self.hostName, prefix: settings.resolverPrefix, ttl: settings.resolverTTL,
             logger)
-        http = HTTP1Client(loop: loop, tls: try settings.cluster.tlsContext(["http/1.1"]), resolver: Resolver(loop))
-        proxy.register(router, members: settings.advertised.isEmpty ? nil : { [members] in members.answer($0) })
-        pages = ProxyPages(proxy, own: own, http, settings.cluster.urls(settings.cluster.endpoints), ProxyMetrics(server))
-        follower = MemberFollower(proxy, every: settings.syncInterval, from: settings.cluster.endpoints, logger) { [pages] endpoints in
+        http = HTTP1Client(loop: loop, tls: try settings.cluster.tlsContext(["http/1.1"]), resolver: DNSResolver(loop))
+        proxy.register(router, members: settings.advertised.isEmpty ? nil : { [members] in members.respond($0) })
+        pages = ProxyHTTPEndpoints(proxy, own: own, http, settings.cluster.urls(settings.cluster.endpoints), ProxyMetrics(server))
+        follower = EndpointSync(proxy, every: settings.syncInterval, from: settings.cluster.endpoints, logger) { [pages] endpoints in
             pages.urls = settings.cluster.urls(endpoints)
         }
         let metricsRouter = GRPCRouter()
-        metricsServer = GRPCServer(loop: loop, router: metricsRouter, limits: GRPCServer.Limits())
+        metricsServer = HTTPServer(loop: loop, router: metricsRouter, limits: HTTPServer.Limits())
         router.http = { [pages, unowned server] request, call, _ in pages.serve(request, call, on: server) }
         metricsRouter.http = { [pages, unowned metricsServer] request, call, _ in pages.serve(request, call, on: metricsServer) }
     }
@@ -68,7 +68,9 @@ final class RunningProxy {
         guard let address = try SocketAddress.resolve(host: host, port: port, passive: true).first else {
             throw ProxySettings.Refusal("--listen-addr: \(host) has no address")
         }
-        if let reason = OwnAddress.refusal(settings.cluster.endpoints, listeningAt: address) { throw ProxySettings.Refusal(reason) }
+        if let reason = SelfForwardingCheck.refusal(settings.cluster.endpoints, listeningAt: address) {
+            throw ProxySettings.Refusal(reason)
+        }
         try listen(address, isSecure: tls != nil) { [proxy] descriptor, tls in proxy.server.add(descriptor, tls: tls) }
         logger.info("listening for gRPC proxy client requests", ["address": .text(settings.listenAddress)])
         if let url = settings.metricsURL {
@@ -85,7 +87,7 @@ final class RunningProxy {
         }
         members.register()
         follower.start()
-        do { try ServiceManager().ready(status: "gRPC proxy to \(settings.cluster.endpoints.joined(separator: ", "))") } catch {
+        do { try SystemdNotifier().ready(status: "gRPC proxy to \(settings.cluster.endpoints.joined(separator: ", "))") } catch {
             logger.error("failed to notify systemd for readiness", ["error": .error(error)])
         }
         logger.info("started gRPC proxy", ["address": .text(settings.listenAddress)])
@@ -97,7 +99,7 @@ final class RunningProxy {
         listeners.append(
             try Listener(
                 address, loop: loop,
-                makeRoom: { [proxy, metricsServer] in GRPCServer.makeRoom(in: [proxy.server, metricsServer], for: $0) },
+                makeRoom: { [proxy, metricsServer] in HTTPServer.evictConnections(in: [proxy.server, metricsServer], for: $0) },
                 report: { [logger] in logger.warn("\($0)") }
             ) { [tls] descriptor in
                 accepted(descriptor, isSecure ? tls?.makeServerSession() : nil)
@@ -119,8 +121,8 @@ final class RunningProxy {
 
     // MARK: Parts
 
-    private static func limits(_ settings: ProxySettings) -> GRPCServer.Limits {
-        var limits = GRPCServer.Limits()
+    private static func limits(_ settings: ProxySettings) -> HTTPServer.Limits {
+        var limits = HTTPServer.Limits()
         limits.messageBytesMax = settings.messageBytesMax
         limits.maxConcurrentStreams = settings.concurrentStreamsMax
         limits.pingIntervalMin = settings.pingIntervalMin

@@ -6,14 +6,14 @@ import Glibc
 import Linux
 
 /// Reports once how an attempt to connect has ended.
-final class Connecting: EventHandler {
+final class PendingConnect: EventHandler {
     private let loop: EventLoop
     private let descriptor: Int32
     private var registration: EventLoop.Registration?
     private let done: (SystemError?) -> Void
 
     static func wait(_ loop: EventLoop, _ descriptor: Int32, _ done: @escaping (SystemError?) -> Void) throws(SystemError) {
-        let it = Connecting(loop, descriptor, done)
+        let it = PendingConnect(loop, descriptor, done)
         it.registration = try loop.register(descriptor, readable: false, writable: true, it)
     }
 
@@ -48,7 +48,7 @@ final class ProxiedConnection {
         func ready(readable: Bool, writable: Bool) { pair?.move() }
     }
 
-    private static let pieceBytes = 65536
+    private static let chunkBytes = 65536
     private let loop: EventLoop
     private let sides: (Side, Side)
 
@@ -100,7 +100,7 @@ final class ProxiedConnection {
     /// Whether any bytes arrived; nil when the connection is broken.
     private func fill(_ target: Side, from source: Side) -> Bool? {
         var got = 0
-        target.waiting = unsafe [UInt8](unsafeUninitializedCapacity: Self.pieceBytes) { buffer, count in
+        target.waiting = unsafe [UInt8](unsafeUninitializedCapacity: Self.chunkBytes) { buffer, count in
             got = unsafe recv(source.descriptor, buffer.baseAddress, buffer.count, 0)
             count = max(0, got)
         }

@@ -14,10 +14,10 @@ final class TCPProxy {
     }
 
     private let loop: EventLoop
-    private let resolver: Resolver
+    private let resolver: DNSResolver
     private let retryDelay: UInt64
     private let report: (_ what: String, _ address: String, _ error: String) -> Void
-    private(set) var order: ProxyOrder
+    private(set) var order: WeightedRoundRobin
 
     init(
         _ loop: EventLoop, _ targets: [Target], retryDelay: UInt64,
@@ -26,8 +26,8 @@ final class TCPProxy {
         self.loop = loop
         self.retryDelay = retryDelay
         self.report = report
-        resolver = Resolver(loop)
-        order = ProxyOrder(targets)
+        resolver = DNSResolver(loop)
+        order = WeightedRoundRobin(targets)
     }
 
     func accepted(_ client: Int32) {
@@ -43,21 +43,21 @@ final class TCPProxy {
         let name = order.targets[index].name
         let tried = tried.union([index])
         guard let (host, port) = HostPort.split(name) else { return failed(index, client, tried, "it is not host:port") }
-        resolver.resolve(host: host, port: port) { [weak self] answer in
+        resolver.resolve(host: host, port: port) { [weak self] response in
             guard let self else { return }
-            switch answer {
+            switch response {
             case .failure(let error): failed(index, client, tried, "\(error)")
             case .success(let addresses):
                 guard let address = addresses.first else { return failed(index, client, tried, "no such host") }
                 do throws(SystemError) {
                     let member = try Socket.connect(address)
-                    try Connecting.wait(loop, member) { [weak self] failure in
+                    try PendingConnect.wait(loop, member) { [weak self] failure in
                         guard let self else { return }
                         if let failure {
                             Glibc.close(member)
                             return failed(index, client, tried, "\(failure)")
                         }
-                        order.isUp(index)
+                        order.markUp(index)
                         join(client, member)
                     }
                 } catch {
@@ -79,16 +79,16 @@ final class TCPProxy {
     }
 
     private func failed(_ index: Int, _ client: Int32, _ tried: Set<Int>, _ error: String) {
-        if order.isDown(index) {
+        if order.markDown(index) {
             report("deactivated endpoint", order.targets[index].name, error)
-            loop.schedule(after: retryDelay) { [weak self] in self?.order.isUp(index) }
+            loop.schedule(after: retryDelay) { [weak self] in self?.order.markUp(index) }
         }
         connect(client, tried: tried)
     }
 }
 
 /// Smooth weighted round-robin within the best priority. Members that are down come last.
-struct ProxyOrder {
+struct WeightedRoundRobin {
     let targets: [TCPProxy.Target]
     private var down: Set<Int> = []
     private var credit: [Int]
@@ -115,8 +115,8 @@ struct ProxyOrder {
         return chosen
     }
 
-    mutating func isUp(_ index: Int) { down.remove(index) }
+    mutating func markUp(_ index: Int) { down.remove(index) }
 
     /// True when the member was not known to be down.
-    mutating func isDown(_ index: Int) -> Bool { down.insert(index).inserted }
+    mutating func markDown(_ index: Int) -> Bool { down.insert(index).inserted }
 }

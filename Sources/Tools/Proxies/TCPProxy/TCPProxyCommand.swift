@@ -19,11 +19,11 @@ enum TCPProxyCommand {
                 "path to the client server TLS CA file for verifying the discovered endpoints when discovery-srv is provided."),
             Option("endpoints", .list, default: "127.0.0.1:2379", "comma separated etcd cluster endpoints"),
             Option("retry-delay", .duration, default: "1m0s", "duration of delay before retrying failed endpoints"),
-        ] + ServiceEndpoints.options)
+        ] + SRVEndpoints.options)
 
     /// `words` must begin with `gateway`.
     static func run(_ words: [String], calledAs program: String) -> Int32 {
-        FrontCommand.run("gateway", start, words, calledAs: program, serve)
+        ProxyCommandLine.run("gateway", start, words, calledAs: program, serve)
     }
 
     private static func serve(_ values: OptionValues, _ words: [String]) -> Int32 {
@@ -48,7 +48,7 @@ enum TCPProxyCommand {
             guard let address = try SocketAddress.resolve(host: host, port: port, passive: true).first else {
                 throw Refusal(description: "--listen-addr: \(host) has no address")
             }
-            if let reason = OwnAddress.refusal(targets.map(\.name), listeningAt: address) { throw Refusal(description: reason) }
+            if let reason = SelfForwardingCheck.refusal(targets.map(\.name), listeningAt: address) { throw Refusal(description: reason) }
             let listener = try Listener(address, loop: loop, report: { logger.warn("\($0)") }) { proxy.accepted($0) }
             if !values.text("discovery-srv").isEmpty, !values.text("trusted-ca-file").isEmpty {
                 logger.warn(
@@ -57,7 +57,7 @@ enum TCPProxyCommand {
             }
             logger.info("notifying init daemon")
             do {
-                try ServiceManager().ready(status: "gateway to \(targets.map(\.name).joined(separator: ", "))")
+                try SystemdNotifier().ready(status: "gateway to \(targets.map(\.name).joined(separator: ", "))")
                 logger.info("successfully notified init daemon")
             } catch { logger.error("failed to notify systemd for readiness", ["error": .error(error)]) }
             logger.info("ready to proxy client requests", ["endpoints": .texts(targets.map(\.name))])
@@ -74,8 +74,8 @@ enum TCPProxyCommand {
 
     private struct Refusal: Error, CustomStringConvertible { var description: String }
 
-    private static func targets(_ values: OptionValues) throws(ServiceEndpoints.NotFound) -> [TCPProxy.Target] {
-        if let found = try ServiceEndpoints.find(values) {
+    private static func targets(_ values: OptionValues) throws(SRVEndpoints.NotFound) -> [TCPProxy.Target] {
+        if let found = try SRVEndpoints.find(values) {
             return found.map { TCPProxy.Target(name: $0.address, priority: $0.priority, weight: $0.weight) }
         }
         return values.list("endpoints").map { text in

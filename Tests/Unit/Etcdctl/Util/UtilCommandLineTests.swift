@@ -6,10 +6,10 @@ import TestSupport
 import Testing
 
 @Suite struct `Util: the binary invoked as etcdutl` {
-    private static let recorded = Recorded.lines("util/etcdutl-3.5.1.jsonl")
+    private static let recorded = RecordedInvocation.lines("util/etcdutl-3.5.1.jsonl")
 
     @Test func `help, output and errors match etcdutl`() {
-        let workshop = Workshop()
+        let workshop = ToolSandbox()
         workshop.place("store-3.5.1.snapshot", as: "s.db")
         workshop.shell("mkdir full && touch full/x && printf x > file")
         for line in Self.recorded {
@@ -24,7 +24,7 @@ import Testing
     }
 
     @Test func `accepts newer and Covey-only commands without listing them`() {
-        let workshop = Workshop()
+        let workshop = ToolSandbox()
         workshop.place("store-3.5.1.snapshot", as: "s.db")
         #expect(workshop.called("etcdutl", ["hashkv", "s.db"]).output == "423053886, 12, 6\n")
         #expect(workshop.called("etcdutl", ["completion", "bash"]).status == 0)
@@ -33,7 +33,7 @@ import Testing
     }
 
     @Test func `etcdctl also has snapshot restore and snapshot status`() {
-        let workshop = Workshop()
+        let workshop = ToolSandbox()
         workshop.place("store-3.5.1.snapshot", as: "s.db")
         let status = workshop.called("etcdctl", ["snapshot", "status", "s.db"])
         #expect(status.output == "a4c7f2ea, 12, 21, 25 kB\n")

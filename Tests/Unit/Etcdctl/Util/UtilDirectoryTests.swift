@@ -8,7 +8,7 @@ private let versions = ["3.7.1", "3.6.14", "3.5.1", "3.4.23"]
 private let segment = "old/member/wal/0000000000000000-0000000000000000.wal"
 
 @Suite struct `Util: data directories` {
-    private let workshop = Workshop()
+    private let workshop = ToolSandbox()
 
     @Test(arguments: versions)
     func `import converts a recorded directory and leaves the source unchanged`(version: String) {
@@ -63,7 +63,7 @@ private let segment = "old/member/wal/0000000000000000-0000000000000000.wal"
     struct Damage: CustomTestStringConvertible, Sendable {
         var name: String
         var says: String
-        var change: @Sendable (Workshop) -> Void
+        var change: @Sendable (ToolSandbox) -> Void
         var testDescription: String { name }
     }
 

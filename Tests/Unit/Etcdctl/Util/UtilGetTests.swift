@@ -6,7 +6,7 @@ import TestSupport
 import Testing
 
 @Suite struct `Util: reading keys from a snapshot` {
-    private let workshop = Workshop()
+    private let workshop = ToolSandbox()
 
     @Test(arguments: ["store-3.5.1.snapshot", "store-3.4.23.snapshot"])
     func `the latest revision of each key is returned`(snapshot: String) throws {

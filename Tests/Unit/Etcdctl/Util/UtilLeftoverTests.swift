@@ -10,7 +10,7 @@ import Testing
 private let segment = "member/wal/0000000000000000-0000000000000000.wal"
 
 @Suite struct `Util: the data of a surviving member` {
-    private let workshop = Workshop()
+    private let workshop = ToolSandbox()
 
     private func inspected(_ directory: String) throws -> JSONValue {
         let run = workshop.util("inspect", directory, "-w", "json")
@@ -78,7 +78,7 @@ private let segment = "member/wal/0000000000000000-0000000000000000.wal"
             "--name", "h1", "--initial-cluster", "h1=https://10.0.0.1:2380", "--initial-advertise-peer-urls", "https://10.0.0.1:2380",
             "--initial-cluster-token", "main-2",
         ]
-        let run = workshop.run(RealTools.covey, ["util", "snapshot", "restore", "left", "--data-dir", "new"] + cluster)
+        let run = workshop.run(ExternalTools.covey, ["util", "snapshot", "restore", "left", "--data-dir", "new"] + cluster)
         #expect(run.status == 0, "\(run.errors)")
         #expect(run.errors.contains("\"entries-applied\": 1"), "\(run.errors)")
         #expect(workshop.fingerprint("left/member/wal") == before)
@@ -88,7 +88,8 @@ private let segment = "member/wal/0000000000000000-0000000000000000.wal"
         let verified = workshop.util("verify", "new")
         #expect(verified.output.contains("revision 13, 6 keys, 1 members"), "\(verified.output)\(verified.errors)")
         let jump = ["--bump-revision", "1000", "--mark-compacted"]
-        #expect(workshop.run(RealTools.covey, ["util", "snapshot", "restore", "left", "--data-dir", "far"] + cluster + jump).status == 0)
+        #expect(
+            workshop.run(ExternalTools.covey, ["util", "snapshot", "restore", "left", "--data-dir", "far"] + cluster + jump).status == 0)
         #expect(workshop.util("verify", "far").output.contains("revision 1013, 6 keys, 1 members"))
         #expect(workshop.util("hashkv", "far", "--rev", "13").errors == "Error: mvcc: required revision has been compacted\n")
     }
@@ -98,7 +99,8 @@ private let segment = "member/wal/0000000000000000-0000000000000000.wal"
         #expect(workshop.called("etcdutl", ["snapshot", "restore", "old", "--data-dir", "new"]).errors.contains("is a directory"))
         #expect(workshop.util("import", "old", "--data-dir", "ours").status == 0)
         let busy = workshop.shell(
-            "exec 9>ours/member/lock && flock -x 9 && \(RealTools.covey) util snapshot restore ours --data-dir new 2>&1; echo status $?")
+            "exec 9>ours/member/lock && flock -x 9 && \(ExternalTools.covey) util snapshot restore ours --data-dir new 2>&1; echo status $?"
+        )
         #expect(busy.contains("is using \"ours/member/lock\"") && busy.hasSuffix("status 1\n"))
         workshop.shell("rm ours/member/store/data.mdb")
         #expect(workshop.util("snapshot", "restore", "ours", "--data-dir", "new").errors.contains("does not exist"))

@@ -5,9 +5,9 @@ import TestSupport
 import Testing
 
 @Suite struct `Util: storage versions` {
-    private let workshop = Workshop()
+    private let workshop = ToolSandbox()
 
-    private func migrate(_ target: String, _ more: String...) -> Workshop.Run {
+    private func migrate(_ target: String, _ more: String...) -> ToolSandbox.Run {
         workshop.called("etcdutl", ["migrate", "--data-dir", "old", "--target-version", target] + more)
     }
 

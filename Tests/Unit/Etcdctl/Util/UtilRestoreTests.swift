@@ -8,26 +8,26 @@ import Testing
 private let snapshots = ["store-3.5.1.snapshot", "store-3.4.23.snapshot", "handwritten-minimal.snapshot"]
 
 @Suite struct `Util: snapshot restore` {
-    private let workshop = Workshop()
+    private let workshop = ToolSandbox()
 
     @Test(arguments: snapshots)
     func `restored keys have the recorded hashes at every revision`(snapshot: String) throws {
         workshop.place(snapshot, as: "s.db")
         #expect(workshop.util("snapshot", "restore", "s.db", "--data-dir", "d").status == 0)
         let name = snapshot.contains("3.4.23") ? "util/store-3.4.23.json" : "util/store-3.5.1.json"
-        let document = try JSONValue(parsing: Workshop.recorded(name).rawSpan)
-        let answers = document["hashkv"]!["after compaction at 6, current revision 12"]!.array!
+        let document = try JSONValue(parsing: ToolSandbox.recorded(name).rawSpan)
+        let responses = document["hashkv"]!["after compaction at 6, current revision 12"]!.array!
         var compared = 0
-        for answer in answers {
-            let revision = answer["revision"]!.int64!
+        for response in responses {
+            let revision = response["revision"]!.int64!
             for place in ["s.db", "d"] {
                 let run = workshop.util("hashkv", place, "--rev", "\(revision)")
-                if let hash = answer["body"]!["hash"]?.int64 {
+                if let hash = response["body"]!["hash"]?.int64 {
                     #expect(run.output == "\(hash), \(revision == 0 ? 12 : revision), 6\n", "\(place) at \(revision)")
                     compared += 1
                 } else if revision != 6 {
                     // Like etcd since 3.5.10, Covey serves reads at the compacted revision itself.
-                    #expect(run.errors == "Error: \(answer["body"]!.string!)\n", "\(place) at \(revision)")
+                    #expect(run.errors == "Error: \(response["body"]!.string!)\n", "\(place) at \(revision)")
                     #expect(run.status == 1)
                 }
             }
@@ -38,7 +38,7 @@ private let snapshots = ["store-3.5.1.snapshot", "store-3.4.23.snapshot", "handw
 
     @Test func `ids are those that real servers computed`() throws {
         workshop.place("store-3.5.1.snapshot", as: "s.db")
-        let table = try JSONValue(parsing: Workshop.recorded("util/member-and-cluster-ids.json").rawSpan)
+        let table = try JSONValue(parsing: ToolSandbox.recorded("util/member-and-cluster-ids.json").rawSpan)
         let cases = table["bootstrap"]!.array!.filter { $0["case"]!.string!.hasPrefix("live") }
         #expect(cases.count >= 2)
         for (i, row) in cases.enumerated() {
@@ -58,9 +58,9 @@ private let snapshots = ["store-3.5.1.snapshot", "store-3.4.23.snapshot", "handw
         }
     }
 
-    @Test(.enabled(if: RealTools.required(RealTools.etcd35)))
+    @Test(.enabled(if: ExternalTools.required(ExternalTools.etcd35)))
     func `the log is the one etcdutl writes, to the byte`() throws {
-        let real = try #require(RealTools.etcd35, "run: make deps") + "/etcdutl"
+        let real = try #require(ExternalTools.etcd35, "run: make deps") + "/etcdutl"
         workshop.place("store-3.5.1.snapshot", as: "s.db")
         let words = [
             "snapshot", "restore", "s.db", "--name", "n2", "--initial-cluster-token", "t9", "--initial-cluster",
@@ -170,6 +170,6 @@ private let snapshots = ["store-3.5.1.snapshot", "store-3.4.23.snapshot", "handw
     }
 }
 
-extension Workshop {
-    static func recorded(_ name: String) -> Bytes { Recorded.read("\(Recorded.folder)/Data/\(name)") }
+extension ToolSandbox {
+    static func recorded(_ name: String) -> Bytes { RecordedInvocation.read("\(RecordedInvocation.directory)/Data/\(name)") }
 }

@@ -6,9 +6,9 @@ import Testing
 
 @Suite(.serialized)
 struct `Util: interoperability with etcd` {
-    private let workshop = Workshop()
+    private let workshop = ToolSandbox()
 
-    private func restoreWords(_ server: EtcdProcess, _ snapshot: String, _ directory: String) -> [String] {
+    private func restoreWords(_ server: TestEtcdServer, _ snapshot: String, _ directory: String) -> [String] {
         let url = "http://127.0.0.1:\(server.peerPort)"
         return [
             "snapshot", "restore", snapshot, "--data-dir", directory, "--name", server.name, "--initial-cluster",
@@ -17,7 +17,7 @@ struct `Util: interoperability with etcd` {
     }
 
     /// Keys, deletions, a lease, a user, a compaction; more entries than a snapshot covers.
-    private func fill(_ control: RealControl) {
+    private func fill(_ control: RealEtcdctl) {
         for i in 0..<30 { #expect(control("put", "k\(i)", "v\(i)") == "OK\n") }
         #expect(control("lease", "grant", "36000").hasPrefix("lease "))
         #expect(control("role", "add", "r") == "Role r created\n")
@@ -27,15 +27,15 @@ struct `Util: interoperability with etcd` {
         #expect(control("del", "k7") == "1\n")
     }
 
-    @Test(.enabled(if: RealTools.required(RealTools.etcd35)))
+    @Test(.enabled(if: ExternalTools.required(ExternalTools.etcd35)))
     func `Covey restores and serves etcd's snapshot, and etcd serves Covey's`() async throws {
-        let tools = try #require(RealTools.etcd35, "run: make deps")
-        let real = await EtcdProcess(tools + "/etcd").start()
-        let control = RealControl(endpoint: "127.0.0.1:\(real.clientPort)")
+        let tools = try #require(ExternalTools.etcd35, "run: make deps")
+        let real = await TestEtcdServer(tools + "/etcd").start()
+        let control = RealEtcdctl(endpoint: "127.0.0.1:\(real.clientPort)")
         fill(control)
         let hash = control.hashKV
         let keys = control("get", "", "--prefix")
-        #expect(!control("snapshot", "save", workshop.folder + "/real.db").hasPrefix("failed"))
+        #expect(!control("snapshot", "save", workshop.directory + "/real.db").hasPrefix("failed"))
         await real.kill()
 
         #expect(workshop.called("etcdutl", restoreWords(real, "real.db", "ours")).status == 0)
@@ -49,7 +49,7 @@ struct `Util: interoperability with etcd` {
         let newHash = control.hashKV
         await ours.kill()
 
-        workshop.shell("mv \(ours.folder)/data stopped")
+        workshop.shell("mv \(ours.directory)/data stopped")
         let export = workshop.util("export", "stopped", "--snapshot", "ours.db")
         #expect(export.status == 0, "\(export.errors)")
         let theirStatus = workshop.run(tools + "/etcdutl", ["snapshot", "status", "ours.db"])
@@ -61,23 +61,23 @@ struct `Util: interoperability with etcd` {
         await theirs.kill()
     }
 
-    private static let servers = [RealTools.etcd35.map { $0 + "/etcd" }, RealTools.etcd34Server].compactMap { $0 }
+    private static let servers = [ExternalTools.etcd35.map { $0 + "/etcd" }, ExternalTools.etcd34Server].compactMap { $0 }
 
-    @Test(.enabled(if: RealTools.required(RealTools.etcd35)), arguments: servers)
+    @Test(.enabled(if: ExternalTools.required(ExternalTools.etcd35)), arguments: servers)
     func `a killed etcd member moves to Covey and back with its unapplied entries`(program: String) async throws {
         // The database is written when a snapshot of the log is, and otherwise stays behind.
         let lazy = ["--snapshot-count", "50", "--backend-batch-interval", "1h", "--backend-batch-limit", "1000000"]
-        let real = await EtcdProcess(program, lazy).start()
-        let control = RealControl(endpoint: "127.0.0.1:\(real.clientPort)")
+        let real = await TestEtcdServer(program, lazy).start()
+        let control = RealEtcdctl(endpoint: "127.0.0.1:\(real.clientPort)")
         fill(control)
         let hash = control.hashKV
         let keys = control("get", "", "--prefix")
-        let running = workshop.util("import", real.folder + "/data", "--data-dir", "no")
+        let running = workshop.util("import", real.directory + "/data", "--data-dir", "no")
         #expect(running.status == 1)
         #expect(running.errors.contains("a running etcd is using"))
         await real.kill()
 
-        workshop.shell("mv \(real.folder)/data old")
+        workshop.shell("mv \(real.directory)/data old")
         let before = workshop.fingerprint("old")
         let run = workshop.util("import", "old", "--data-dir", "new")
         #expect(run.status == 0, "\(run.errors)")
@@ -95,10 +95,10 @@ struct `Util: interoperability with etcd` {
         let newHash = control.hashKV
         await ours.kill()
 
-        workshop.shell("mv \(ours.folder)/data stopped")
+        workshop.shell("mv \(ours.directory)/data stopped")
         let export = workshop.util("export", "stopped", "--data-dir", "back")
         #expect(export.status == 0, "\(export.errors)")
-        let tools = try #require(RealTools.etcd35, "run: make deps")
+        let tools = try #require(ExternalTools.etcd35, "run: make deps")
         let back = await workshop.server(tools + "/etcd", on: "back", like: real).start()
         #expect(control.hashKV == newHash)
         #expect(control("get", "ours") == "ours\nx\n")
@@ -106,32 +106,32 @@ struct `Util: interoperability with etcd` {
         await back.kill()
     }
 
-    @Test(.enabled(if: RealTools.required(RealTools.etcd35)))
+    @Test(.enabled(if: ExternalTools.required(ExternalTools.etcd35)))
     func `three members restored from one file form a new cluster`() async throws {
         let ports = (0..<3).map { _ in (client: freePort(), peer: freePort()) }
         let list = ports.enumerated().map { "m\($0)=http://127.0.0.1:\($1.peer)" }.joined(separator: ",")
         workshop.place("store-3.5.1.snapshot", as: "s.db")
-        var members: [EtcdProcess] = []
+        var members: [TestEtcdServer] = []
         for (i, port) in ports.enumerated() {
             let words = [
                 "snapshot", "restore", "s.db", "--data-dir", "d\(i)", "--name", "m\(i)", "--initial-cluster", list,
                 "--initial-advertise-peer-urls", "http://127.0.0.1:\(port.peer)", "--initial-cluster-token", "new",
             ]
             #expect(workshop.called("etcdutl", words).status == 0)
-            let member = EtcdProcess(workshop.folder + "/etcd", name: "m\(i)", ports: port, cluster: list)
-            workshop.shell("mv d\(i) \(member.folder)/data")
+            let member = TestEtcdServer(workshop.directory + "/etcd", name: "m\(i)", ports: port, cluster: list)
+            workshop.shell("mv d\(i) \(member.directory)/data")
             members.append(member)
         }
         let started = members.map { $0.launched() }
-        let reachable = await comesTrue { ports.allSatisfy { canConnect(port: $0.client) } }
+        let reachable = await eventuallyAsync { ports.allSatisfy { canConnect(port: $0.client) } }
         #expect(reachable)
-        let first = RealControl(endpoint: "127.0.0.1:\(ports[0].client)")
-        let isServing = await comesTrue { first("put", "joined", "yes") == "OK\n" }
+        let first = RealEtcdctl(endpoint: "127.0.0.1:\(ports[0].client)")
+        let isServing = await eventuallyAsync { first("put", "joined", "yes") == "OK\n" }
         #expect(isServing)
-        let second = RealControl(endpoint: "127.0.0.1:\(ports[2].client)")
+        let second = RealEtcdctl(endpoint: "127.0.0.1:\(ports[2].client)")
         #expect(second("get", "joined") == "joined\nyes\n")
         #expect(second("get", "a") == "a\n1c\n")
-        let allPublished = await comesTrue {
+        let allPublished = await eventuallyAsync {
             second("member", "list").split(separator: "\n").count { $0.contains(", started, m") } == 3
         }
         #expect(allPublished)

@@ -1,0 +1,106 @@
+// `covey agent join --server ... --token ... --ca-pin ...`, typed on the host. It checks the authority before it sends the token.
+
+import Certificates
+import CoveyClient
+import Crypto
+import GRPC
+import Glibc
+import Host
+import JSON
+import Linux
+import Operations
+import Planner
+import Primitives
+import Protobuf
+
+struct TokenJoinCommand: Sendable {
+    let directories: AgentPaths
+    /// ADDRESS:PORT
+    let server: String
+    let host: String
+    let token: String
+    let pin: String
+    /// The token printed by `covey agent release`, when the host belongs to another authority; otherwise empty.
+    let release: String
+
+    func run() -> Int32 {
+        do {
+            let loop = try EventLoop()
+            let result = Outcome(loop)
+            let mailbox = loop.mailbox
+            let join = self
+            Task {
+                let failure = await join.perform()
+                mailbox.post {
+                    result.failure = failure
+                    result.loop.stop()
+                }
+            }
+            loop.run()
+            if let failure = result.failure { throw JoinCommand.Refused(description: failure) }
+            return 0
+        } catch {
+            Output.problem("\(error)", of: "agent join")
+            return 3
+        }
+    }
+
+    // Written and read on the loop's thread.
+    private final class Outcome: @unchecked Sendable {
+        let loop: EventLoop
+        var failure: String?
+        init(_ loop: EventLoop) { self.loop = loop }
+    }
+
+    private func perform() async -> String? {
+        do {
+            let command = JoinCommand(directories: directories)
+            let ca = try await fetchCA()
+            // Before the token is used up.
+            try TrustAnchorPin(directories).check(pin: CAFingerprint.of(ca), release: release)
+            let request = try command.prepare(host)
+            let trusted = directories.ca + ".pending"
+            try FileSystem.write(ca.pem, to: trusted, mode: 0o644)
+            defer { unsafe unlink(trusted) }
+            let response: AgentPB.JoinResponse = try await call(
+                .init(trustedCA: trusted, serverName: EnrollmentTokens.serverName), RPC.Enrolment.join,
+                AgentPB.JoinRequest(token: token, host: host, request: Array(request.utf8)))
+            guard let json = try? JSONValue(parsing: response.record), let record = HostRecord(json), record.name == host else {
+                return "the operator's machine returned no valid record for this host"
+            }
+            try command.savePendingHost(record)
+            let started = try command.installCertificate(
+                certificate: response.certificate, ca: response.authority, pin: CAFingerprint.of(ca), release: release)
+            Output.data("\(host) joined; its agent \(started ? "runs" : "starts with: covey agent")\n")
+            return nil
+        } catch let error as ClientError {
+            return error.message
+        } catch { return "\(error)" }
+    }
+
+    /// No secret is sent before the pin has been compared.
+    private func fetchCA() async throws -> Certificate {
+        let response: AgentPB.EnrolmentAuthorityResponse = try await call(
+            .init(insecureSkipVerify: true), RPC.Enrolment.authority, AgentPB.EnrolmentAuthorityRequest())
+        let ca = try Certificate.chain(pem: response.pem, source: "the CA certificate from \(server)")[0]
+        guard CAFingerprint.matches(pin, ca) else {
+            throw JoinCommand.Refused(
+                description:
+                    "the CA of \(server) has fingerprint \(CAFingerprint.of(ca)), which does not match --ca-pin; the "
+                    + "token was not sent. Compare your command with the one that `covey enroll --token` printed")
+        }
+        return ca
+    }
+
+    private func call<Request: WireMessage, Response: WireMessage>(
+        _ tls: ClientConfiguration.TLS, _ method: MethodDescriptor, _ request: Request
+    ) async throws -> Response {
+        var configuration = ClientConfiguration(endpoints: ["https://\(server)"], timeout: .seconds(15))
+        configuration.tls = tls
+        configuration.checksHealth = false
+        let client = try Client(configuration)
+        defer { client.close() }
+        // The first call that arrives uses the token up.
+        return try await client.unary(method, request, CallOptions(deadline: .after(.seconds(15)), isSafe: false))
+    }
+}

@@ -1,0 +1,102 @@
+// Remembers which authority a host belongs to. Once enrolled, a host refuses every other authority. Otherwise a fresh checkout of
+// the inventory could create new authorities and take over a living cluster, host by host, while every command reports success.
+//
+// To change the authority, root runs `covey agent release` on the host itself. It prints a token that admits one other authority,
+// once, within a quarter of an hour.
+
+import Certificates
+import Crypto
+import Glibc
+import Host
+import JSON
+import Linux
+import Operations
+import Planner
+import Primitives
+
+struct TrustAnchorPin {
+    let directories: AgentPaths
+
+    static let releaseSeconds: Int64 = 900
+    /// A release token is for this host, whatever name it gets later.
+    private static let tokenSubject = "this host"
+
+    init(_ directories: AgentPaths) { self.directories = directories }
+
+    private var tokens: EnrollmentTokens { EnrollmentTokens(directory: directories.identity + "/releases") }
+    private var now: Int64 { Int64(Clock.wall() / 1_000_000_000) }
+
+    /// The authorities to which the host belongs: none if it was never enrolled, two while one replaces the other.
+    private func all() throws(PKIError) -> [Certificate] {
+        FileSystem.exists(directories.ca) ? try Certificate.load(directories.ca) : []
+    }
+
+    private func current() throws(PKIError) -> Certificate? { try all().first }
+
+    /// Checks whether an authority with this pin may have the host. An empty pin stands for an authority that does not exist yet.
+    func check(pin: String, release: String) throws {
+        let all = try all()
+        guard let current = all.first, pin.isEmpty || !all.contains(where: { CAFingerprint.matches(pin, $0) }) else { return }
+        guard !release.isEmpty else { throw alreadyEnrolledError(to: current) }
+        do throws(EnrollmentTokens.Refusal) { try tokens.check(release, for: Self.tokenSubject, now: now) } catch {
+            throw tokenError(error)
+        }
+    }
+
+    /// The moment it changes hands.
+    func repin(to ca: Certificate, release: String) throws {
+        let all = try all()
+        guard let current = all.first, !all.contains(where: { $0.fingerprint == ca.fingerprint }) else { return }
+        guard !release.isEmpty else { throw alreadyEnrolledError(to: current) }
+        do throws(EnrollmentTokens.Refusal) { try tokens.redeem(release, for: Self.tokenSubject, now: now) } catch {
+            throw tokenError(error)
+        }
+    }
+
+    private func alreadyEnrolledError(to current: Certificate) -> JoinCommand.Refused {
+        JoinCommand.Refused(
+            description: """
+                this host is already enrolled with the CA "\(current.commonName)" (\(CAFingerprint.of(current).prefix(23))...). Nothing \
+                was changed.
+                To manage its cluster from another machine, run there: covey operator request
+                To enroll it again, run on the machine that has this CA: covey enroll
+                If that CA is lost, run on this host to allow another one: covey agent release
+                """)
+    }
+
+    private func tokenError(_ refusal: EnrollmentTokens.Refusal) -> JoinCommand.Refused {
+        let text =
+            switch refusal {
+            case .used: "has already been used"
+            case .expired(let seconds): "expired \(CertificateExpiryWarning.span(seconds)) ago"
+            case .notValid, .otherHost: "was not created on this host"
+            case .records(let reason): "cannot be checked: \(reason)"
+            }
+        return JoinCommand.Refused(description: "the --release token \(text); create a new one on this host: covey agent release")
+    }
+
+    /// Runs `covey agent release` and returns the exit code.
+    func release() -> Int32 {
+        do {
+            guard let current = try current() else {
+                Output.problem("this host is not enrolled yet, so there is nothing to release", of: "agent release")
+                return 3
+            }
+            tokens.removeExpired(now: now)
+            let token = try tokens.create(for: Self.tokenSubject, lifetimeSeconds: Self.releaseSeconds, now: now)
+            Output.error(
+                """
+                This host is enrolled with the CA "\(current.commonName)". For \(CertificateExpiryWarning.span(Self.releaseSeconds)), this token \
+                allows one enrollment with another CA:
+                covey enroll HOST --release TOKEN, or covey agent join ... --release TOKEN.
+                After that, the machine with the current CA can no longer manage this host. Its members keep running.
+
+                """)
+            if Output.isJSONMode.isSet { Output.json(["token": .string(token)]) } else { Output.data(token + "\n") }
+            return 0
+        } catch {
+            Output.problem("\(error)", of: "agent release")
+            return 1
+        }
+    }
+}

@@ -1,0 +1,62 @@
+// Runs the process that takes backups. It runs on every host with a member if the inventory names a target, and the processes
+// decide among themselves whose turn it is. No backup begins while an operation changes members.
+
+import Backup
+import Crypto
+import Glibc
+import Host
+import Linux
+import Operations
+import Planner
+import Protobuf
+
+struct BackupWorkerSupervisor: PeriodicTask {
+    let service: AgentService
+
+    struct Job: Sendable {
+        var cluster: String
+        var isWanted: Bool
+    }
+
+    func due(_ keeper: HostState) -> [(key: String, order: Job)] {
+        keeper.clusters.compactMap { cluster in
+            // The steps report a ledger that cannot be read; nothing is changed meanwhile.
+            guard let ledger = try? keeper.ledger(cluster) else { return nil }
+            let isMember = ledger.state == .active && ledger.members.contains { $0.name == keeper.host.name && $0.wasStarted }
+            let inventory = keeper.storedInventory(cluster)
+            let isWanted = isMember && inventory?.backup != nil
+            // The time since which backups are expected starts anew when they are configured again.
+            if let inventory, inventory.backup == nil { unsafe unlink(keeper.directories.backups(cluster) + "/" + BackupRunner.reportName) }
+            if isWanted { updateHoldFile(keeper, cluster) }
+            guard let runs = try? keeper.backend.isBackupWorkerRunning(cluster), runs != isWanted else { return nil }
+            return (cluster, Job(cluster: cluster, isWanted: isWanted))
+        }
+    }
+
+    /// An operation that stopped midway may wait for somebody over a weekend, and backups must not stop for so long.
+    private static let holdSecondsMax: Int64 = 3600
+
+    /// A file the process looks for.
+    private func updateHoldFile(_ keeper: HostState, _ cluster: String) {
+        let path = keeper.directories.backups(cluster) + "/" + BackupRunner.holdName
+        let operation = keeper.lastOperation(cluster)
+        let isBusy =
+            operation?.state == "open" && operation?.kind != BackupNowCommand.name
+            && keeper.now - (operation?.changed ?? 0) < Self.holdSecondsMax
+        if isBusy == FileSystem.exists(path) { return }
+        // Before the first run of the process there is no folder, and nothing to hold back.
+        if isBusy { try? FileSystem.write([], to: path, mode: 0o644) } else { unsafe unlink(path) }
+    }
+
+    func perform(_ order: Job) async {
+        await service.host { keeper in
+            // That process may not read the agent's own files, and an adopted member has none of ours. If this fails, it says so.
+            if order.isWanted {
+                try? FileSystem.write(Array(keeper.host.name.utf8), to: keeper.directories.hostNameFile(order.cluster), mode: 0o644)
+            }
+            do throws(SupervisorError) { try keeper.backend.setBackupWorkerRunning(order.cluster, order.isWanted) } catch {
+                Output.error("covey agent: backups of \(order.cluster): \(error)\n")
+            }
+        }
+    }
+}

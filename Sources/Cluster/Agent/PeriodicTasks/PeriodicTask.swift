@@ -1,0 +1,57 @@
+// Work that an agent does regularly without being asked. Each kind has its own file and an entry in `PeriodicTaskScheduler`.
+
+import Host
+import Linux
+
+protocol PeriodicTask: Sendable {
+    associatedtype Job: Sendable
+
+    /// Returns the work that is due now. It is called on the host's thread every few seconds, so it must be fast, and also while
+    /// earlier work is running. Two orders with the same key never run at the same time.
+    func due(_ keeper: HostState) -> [(key: String, order: Job)]
+    /// Runs beside the host's thread, for as long as it takes. It records its result itself, on the host's thread.
+    func perform(_ order: Job) async
+}
+
+// Used on the loop's thread only, but for what it is asked to look at.
+final class PeriodicTaskScheduler: @unchecked Sendable {
+    private let loop: EventLoop
+    private let mailbox: Mailbox
+    private let service: AgentService
+    private let all: [any PeriodicTask]
+    private var running: Set<String> = []
+
+    private static let interval: UInt64 = 5_000_000_000
+
+    init(_ loop: EventLoop, _ service: AgentService, _ directories: AgentPaths, host: String) {
+        self.loop = loop
+        mailbox = loop.mailbox
+        self.service = service
+        let leaves = MemberCertificateRenewal(service: service, directories: directories, host: host)
+        all = [
+            leaves, AgentCertificateRenewal(memberRenewal: leaves), BackupWorkerSupervisor(service: service),
+            SupersededMemberCheck(service: service, directories: directories),
+        ]
+    }
+
+    /// Looks for work now, and then every few seconds.
+    func poll() {
+        service.onHost { [self] keeper in for work in all { poll(work, keeper) } }
+        loop.schedule(after: Self.interval) { [weak self] in self?.poll() }
+    }
+
+    private func poll<Work: PeriodicTask>(_ work: Work, _ keeper: HostState) {
+        let due = work.due(keeper)
+        guard !due.isEmpty else { return }
+        mailbox.post { [self] in for (key, order) in due { begin(work, "\(Work.self) \(key)", order) } }
+    }
+
+    private func begin<Work: PeriodicTask>(_ work: Work, _ name: String, _ order: Work.Job) {
+        guard running.insert(name).inserted else { return }
+        let mailbox = mailbox
+        Task {
+            await work.perform(order)
+            mailbox.post { [self] in running.remove(name) }
+        }
+    }
+}

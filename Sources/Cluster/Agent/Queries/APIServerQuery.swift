@@ -1,0 +1,18 @@
+// Reports the state of the Kubernetes API server on this host.
+
+import GRPC
+import Host
+import JSON
+import Operations
+import Planner
+
+enum APIServerQuery: JSONCommandQuery {
+    typealias Order = APIServerStateRequest
+
+    static func facts(
+        _ order: APIServerStateRequest, of cluster: String, _ caller: AuditCaller, _ agent: AgentService
+    ) async throws(GRPCStatus) -> JSONValue {
+        let places = try await agent.host(as: caller) { keeper throws(GRPCStatus) in APIServerPaths(keeper.directories) }
+        return await runBlocking { places.probe() }?.json ?? .null
+    }
+}

@@ -1,0 +1,16 @@
+// Returns the report of this host's backup process.
+
+import GRPC
+import Host
+import JSON
+import Planner
+
+enum BackupReportQuery: JSONCommandQuery {
+    typealias Order = BackupStatusQuery
+
+    static func facts(
+        _ order: BackupStatusQuery, of cluster: String, _ caller: AuditCaller, _ agent: AgentService
+    ) async throws(GRPCStatus) -> JSONValue {
+        try await agent.host(as: caller) { keeper throws(GRPCStatus) in keeper.backupReport(cluster)?.json ?? .null }
+    }
+}

@@ -1,0 +1,19 @@
+// Returns the plots of the last hours, for an operator who has only just opened the status page.
+
+import Console
+import GRPC
+import Host
+import JSON
+import Planner
+
+enum MetricsHistoryQuery: JSONCommandQuery {
+    typealias Order = PlotHistoryQuery
+
+    static func facts(
+        _ order: PlotHistoryQuery, of cluster: String, _ caller: AuditCaller, _ agent: AgentService
+    ) async throws(GRPCStatus) -> JSONValue {
+        try await agent.host(as: caller) { keeper in
+            PlotHistoryQuery.facts(PlotHistoryFile(keeper.directories.records(cluster) + "/pace").read(now: keeper.now))
+        }
+    }
+}

@@ -1,0 +1,20 @@
+// Returns what is left of this host's member: how far its log goes, and what it remembers of the other members. The server may be
+// running.
+
+import AgentAPI
+import GRPC
+import Host
+import JSON
+import Operations
+import Planner
+
+enum OfflineStateQuery: JSONCommandQuery {
+    typealias Order = OfflineStateRequest
+
+    static func facts(
+        _ order: OfflineStateRequest, of cluster: String, _ caller: AuditCaller, _ agent: AgentService
+    ) async throws(GRPCStatus) -> JSONValue {
+        let places = try await agent.host(as: caller) { keeper throws(GRPCStatus) in try MemberDataPaths(cluster, keeper) }
+        return try await runBlocking { places.inspect() }.get().json
+    }
+}

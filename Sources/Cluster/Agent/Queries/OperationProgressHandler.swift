@@ -1,0 +1,32 @@
+// Takes what an operation tells about itself. It is kept in memory, for the status page and `covey op show`.
+
+import GRPC
+import Host
+import JSON
+import Planner
+
+enum OperationProgressHandler: JSONCommandQuery {
+    typealias Order = OperationStatus
+    static var allowsAgentCallers: Bool { true }
+
+    static func facts(
+        _ order: OperationStatus, of cluster: String, _ caller: AuditCaller, _ agent: AgentService
+    ) async throws(GRPCStatus) -> JSONValue {
+        try await agent.host(as: caller) { keeper throws(GRPCStatus) in
+            try keeper.checkName(cluster)
+            try keeper.cluster(cluster).updateProgress(order, from: caller.name)
+            return .null
+        }
+    }
+}
+
+extension HostedCluster {
+    /// From whoever may carry out the operation.
+    func updateProgress(_ told: OperationStatus, from caller: String) throws(GRPCStatus) {
+        guard let operation = records.lastOperation(), operation.id == told.operation, operation.state == "open",
+            HostState.isOperator(caller) || operation.owner == caller
+        else { throw keeper.denied("\(told.operation) is not an open operation of \(caller) on this host") }
+        if let operationProgress, operationProgress.operation == told.operation, operationProgress.number >= told.number { return }
+        operationProgress = told
+    }
+}

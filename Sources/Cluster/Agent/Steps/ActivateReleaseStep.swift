@@ -1,0 +1,89 @@
+// Selects the program with which the member is started next. The running one continues until it is restarted.
+
+import GRPC
+import Glibc
+import Host
+import Inventory
+import Linux
+import Operations
+import Protobuf
+
+extension AgentPB.ActivateSlotRequest: StepRequest {}
+
+struct ActivateReleaseStep: HostStep {
+    static let method = RPC.Agent.activateSlot
+    static let allowsCoordinators = true
+    static func name(_ request: AgentPB.ActivateSlotRequest) -> String { "activate" }
+
+    private let order: AuthorizedRequest<AgentPB.ActivateSlotRequest>
+    private let host: HostState
+    private let hosted: HostedCluster
+    /// The program in the slot.
+    private var target = ""
+
+    init(_ order: AuthorizedRequest<AgentPB.ActivateSlotRequest>, _ host: HostState) {
+        (self.order, self.host, hosted) = (order, host, host.cluster(order.cluster))
+    }
+
+    /// Allows only what the inventory file names.
+    static func check(
+        _ request: AgentPB.ActivateSlotRequest, coordinatedBy file: InventoryWatcher.Content, _ host: HostState
+    ) throws(GRPCStatus) {
+        let inventory = file.inventory
+        let slot = host.releases.slot(request.slot)
+        let sha256 = slot?.manifest.sha256
+        let isNamed =
+            if inventory.installedBinary != nil {
+                request.slot.isEmpty
+            } else if inventory.artifact.file == nil {
+                sha256 != nil && sha256 == host.packageDigest.of(host.packagedBinary)
+            } else {
+                // The program must be signed, or named by its digest in the file on this very host. Only operators may accept an
+                // unsigned one.
+                slot != nil && slot?.origin == "upload" && (inventory.artifact.sha256 ?? sha256) == sha256
+                    && (inventory.version ?? slot?.manifest.version) == slot?.manifest.version
+                    && (slot?.signer.isEmpty == false || inventory.artifact.sha256 != nil)
+            }
+        guard isNamed else { throw host.denied("an agent may not activate the release \"\(request.slot)\"") }
+    }
+
+    private var link: String { host.directories.binaryLink(order.cluster) }
+
+    mutating func alreadyDone() throws(GRPCStatus) -> String? {
+        try hosted.files.makeDirectory()
+        if order.slot.isEmpty {
+            guard host.linkTarget(link).isEmpty else { return nil }
+            // Another release may have been installed in the same place.
+            try hosted.files.renderForRelease()
+            return Self.package
+        }
+        guard let slot = host.releases.slot(order.slot) else {
+            throw GRPCStatus(.failedPrecondition, "release \(order.slot) is not installed on \(host.host.name)")
+        }
+        try host.perform { () throws(ReleaseError) in try host.releases.check(slot) }
+        target = host.releases.path(slot)
+        guard host.linkTarget(link) == target else { return nil }
+        // A crash may have come between the link and the unit.
+        try hosted.files.renderForRelease()
+        return order.slot
+    }
+
+    func act() throws(GRPCStatus) -> String {
+        let before = host.linkTarget(link)
+        let old = hosted.memberRelease.releaseName(before) ?? Self.package
+        if !before.isEmpty { try host.pointLink(host.directories.previousBinaryLink(order.cluster), to: before) }
+        host.crashPoint("activate/kept")
+        if order.slot.isEmpty {
+            try host.perform { () throws(SystemError) in try FileSystem.removeDurably(link) }
+        } else {
+            try host.pointLink(link, to: target)
+        }
+        host.crashPoint("activate/linked")
+        try hosted.files.renderForRelease()
+        guard !order.slot.isEmpty else { return "\(old) -> \(Self.package)" }
+        let removed = host.releases.clean(inUse: hosted.memberRelease.releasesInUse(), now: host.now)
+        return "\(old) -> \(order.slot)" + (removed.isEmpty ? "" : "; removed \(removed.joined(separator: ", "))")
+    }
+
+    private static let package = "the packaged binary"
+}

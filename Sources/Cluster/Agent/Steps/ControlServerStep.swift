@@ -1,0 +1,92 @@
+// Starts and stops the server of this host's member, sets whether it may be started at all, and pauses or resumes operations.
+
+import Crypto
+import GRPC
+import Glibc
+import Host
+import Linux
+import Protobuf
+
+extension AgentPB.ControlRequest: StepRequest {}
+
+struct ControlServerStep: HostStep {
+    static let method = RPC.Agent.control
+    static let allowsCoordinators = true
+    static func name(_ request: AgentPB.ControlRequest) -> String { request.verbs.map(word).joined(separator: "+") }
+
+    private let order: AuthorizedRequest<AgentPB.ControlRequest>
+    private let host: HostState
+    private let hosted: HostedCluster
+
+    init(_ order: AuthorizedRequest<AgentPB.ControlRequest>, _ host: HostState) {
+        (self.order, self.host, hosted) = (order, host, host.cluster(order.cluster))
+    }
+
+    static func check(
+        _ request: AgentPB.ControlRequest, coordinatedBy file: InventoryWatcher.Content, _ host: HostState
+    ) throws(GRPCStatus) {
+        for verb in request.verbs where ![.start, .restart, .enable, .unmask].contains(verb) {
+            throw host.denied("an agent may not \(word(verb)) a server")
+        }
+        guard request.verbs.contains(.unmask) else { return }
+        guard try host.ledger(file.inventory.name)?.members.contains(where: { $0.name == host.host.name }) == true else {
+            throw host.denied("this host is not a member, so its server stays masked")
+        }
+    }
+
+    /// An operator's order to restart is always carried out.
+    func alreadyDone() throws(GRPCStatus) -> String? {
+        guard order.isFromCoordinator, order.verbs.contains(.restart) else { return nil }
+        let unit = try state()
+        let isNeeded = hosted.server.needsRestart(unit, try hosted.files.wantedFiles()) || hosted.memberRelease.needsRestartForRelease(unit)
+        return isNeeded ? nil : "already running with the current settings"
+    }
+
+    func act() throws(GRPCStatus) -> String {
+        for verb in order.verbs { try apply(verb) }
+        let state = try state()
+        return "\(state.active) (\(state.sub))"
+    }
+
+    private func state() throws(GRPCStatus) -> AgentPB.UnitState {
+        try host.perform { () throws(SupervisorError) in try host.backend.state(order.cluster) }
+    }
+
+    private func apply(_ verb: AgentPB.ControlRequest.Verb) throws(GRPCStatus) {
+        let (cluster, backend) = (order.cluster, host.backend)
+        let pauseFile = host.directories.records(cluster) + "/paused"
+        switch verb {
+        case .start, .restart:
+            try hosted.data.verifyIdentity()
+            try hosted.memberRelease.verifyActiveBinary()
+            try host.perform { () throws(SupervisorError) in
+                if try backend.needsReload(cluster) { try backend.reload() }
+                if verb == .start { try backend.start(cluster) } else { try backend.restart(cluster) }
+            }
+            try hosted.memberRelease.recordStartedRelease()
+        case .stop: try host.perform { () throws(SupervisorError) in try backend.stop(cluster) }
+        case .enable, .disable: try host.perform { () throws(SupervisorError) in try backend.setEnabled(cluster, verb == .enable) }
+        case .mask, .unmask: try host.perform { () throws(SupervisorError) in try backend.setMasked(cluster, verb == .mask) }
+        case .pause:
+            let text = order.reason.isEmpty ? "no reason given" : order.reason
+            try host.perform { () throws(SystemError) in try FileSystem.write(Array(text.utf8), to: pauseFile, mode: 0o600) }
+        case .resume: unsafe unlink(pauseFile)
+        default: throw GRPCStatus(.invalidArgument, "unknown service action: \(verb.rawValue)")
+        }
+    }
+
+    static func word(_ verb: AgentPB.ControlRequest.Verb) -> String {
+        switch verb {
+        case .start: "start"
+        case .stop: "stop"
+        case .restart: "restart"
+        case .enable: "enable"
+        case .disable: "disable"
+        case .mask: "mask"
+        case .unmask: "unmask"
+        case .pause: "pause"
+        case .resume: "resume"
+        default: "verb-\(verb.rawValue)"
+        }
+    }
+}

@@ -1,0 +1,39 @@
+// Makes the key of an issuing authority on the host that will hold it. The operator issues its certificate.
+
+import Crypto
+import GRPC
+import Host
+import Planner
+import Protobuf
+
+extension AgentPB.AuthorityRequest: StepRequest {
+    var validationError: String? { IntermediateCAKind(rawValue: role) == nil ? IntermediateCAKind.unknown(role) : nil }
+}
+
+extension IntermediateCAKind {
+    static func unknown(_ name: String) -> String { "unknown CA role \"\(name)\"" }
+}
+
+struct GenerateCAKeyStep: HostStep {
+    static let method = RPC.Agent.requestAuthority
+    static func name(_ request: AgentPB.AuthorityRequest) -> String { "authority-key" }
+
+    private let order: AuthorizedRequest<AgentPB.AuthorityRequest>
+    private let host: HostState
+    private var request = AgentPB.SigningRequestFile()
+
+    init(_ order: AuthorizedRequest<AgentPB.AuthorityRequest>, _ host: HostState) { (self.order, self.host) = (order, host) }
+
+    mutating func act() throws(GRPCStatus) -> String {
+        let directory = host.directories.caSet(order.cluster)
+        request = try host.perform { () throws(PKIError) in
+            try PKIFile.makeDirectories(directory)
+            let key = try PrivateKey.generate()
+            try PKIFile.write(key.pem, to: "\(directory)/\(order.role).key.pending", mode: 0o600)
+            return AgentPB.SigningRequestFile(name: order.role, pem: try SigningRequest.create(key: key, commonName: host.host.name).pem)
+        }
+        return "generated a key for the intermediate \(order.role) CA"
+    }
+
+    func makeResponse(isChanged: Bool, evidence: String) -> AgentPB.SigningRequestFile { request }
+}

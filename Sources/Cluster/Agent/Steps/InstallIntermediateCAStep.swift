@@ -1,0 +1,51 @@
+// Receives the certificate of an issuing authority whose key was made here, or the order to give the authority up.
+
+import Crypto
+import GRPC
+import Glibc
+import Host
+import Linux
+import Operations
+import Planner
+import Primitives
+import Protobuf
+
+extension AgentPB.InstallAuthorityRequest: StepRequest {
+    var validationError: String? { IntermediateCAKind(rawValue: role) == nil ? IntermediateCAKind.unknown(role) : nil }
+}
+
+struct InstallIntermediateCAStep: HostStep {
+    static let method = RPC.Agent.installAuthority
+    static func name(_ request: AgentPB.InstallAuthorityRequest) -> String { "authority" }
+
+    private let order: AuthorizedRequest<AgentPB.InstallAuthorityRequest>
+    private let host: HostState
+    private var path: String { "\(host.directories.caSet(order.cluster))/\(order.role)" }
+
+    init(_ order: AuthorizedRequest<AgentPB.InstallAuthorityRequest>, _ host: HostState) { (self.order, self.host) = (order, host) }
+
+    func alreadyDone() -> String? {
+        let isHeld = FileSystem.exists(path + ".key") || FileSystem.exists(path + ".crt")
+        return order.pem.isEmpty && !isHeld ? "no intermediate CA to remove" : nil
+    }
+
+    func act() throws(GRPCStatus) -> String {
+        let path = path
+        if order.pem.isEmpty {
+            for end in [".key", ".crt", ".key.pending", ".bundle"] { unsafe unlink(path + end) }
+            return "removed the intermediate \(order.role) CA"
+        }
+        let serial = try host.perform { () throws(PKIError) in
+            let certificate = try Certificate.chain(pem: order.pem, source: order.role)[0]
+            guard certificate.isCA, certificate.belongs(to: try PrivateKey.load(path + ".key.pending")) else {
+                throw PKIError.mismatch(certificate: certificate.subject, key: "the key generated on \(host.host.name)")
+            }
+            try PKIFile.write(order.pem, to: path + ".crt", mode: 0o600)
+            if !order.bundle.isEmpty { try PKIFile.write(order.bundle, to: path + ".bundle", mode: 0o644) }
+            return Hexadecimal.encode(certificate.serial)
+        }
+        try host.check(unsafe rename(path + ".key.pending", path + ".key"), "rename", path + ".key.pending")
+        try host.perform { () throws(SystemError) in try FileSystem.syncParent(of: path) }
+        return "installed the intermediate \(order.role) CA, serial \(serial)"
+    }
+}

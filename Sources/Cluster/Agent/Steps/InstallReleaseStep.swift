@@ -1,0 +1,48 @@
+// Turns a program that was sent, or the host's own package, into a version slot. No member runs it yet.
+
+import GRPC
+import Host
+import Inventory
+import Operations
+import Protobuf
+
+extension AgentPB.InstallSlotRequest: StepRequest {}
+
+struct InstallReleaseStep: HostStep {
+    static let method = RPC.Agent.installSlot
+    static let allowsCoordinators = true
+    static func name(_ request: AgentPB.InstallSlotRequest) -> String { "slot" }
+
+    private let order: AuthorizedRequest<AgentPB.InstallSlotRequest>
+    private let host: HostState
+    private(set) var isChanged = false
+    private var slot = ""
+
+    init(_ order: AuthorizedRequest<AgentPB.InstallSlotRequest>, _ host: HostState) { (self.order, self.host) = (order, host) }
+
+    static func check(
+        _ request: AgentPB.InstallSlotRequest, coordinatedBy file: InventoryWatcher.Content, _ host: HostState
+    ) throws(GRPCStatus) {
+        guard request.sha256.isEmpty else { throw host.denied("only operators may upload binaries") }
+    }
+
+    mutating func act() throws(GRPCStatus) -> String {
+        let program = host.cluster(order.cluster).memberRelease
+        let before = Set(host.releases.all().map(\.name))
+        let found = order.sha256.isEmpty ? try program.installPackage(order.header) : try program.installUpload(order.sha256, order.header)
+        try host.perform { () throws(ReleaseError) in try host.releases.check(found) }
+        try program.checkConfiguration(found)
+        isChanged = !before.contains(found.name)
+        slot = found.name
+        let by = found.signer.isEmpty ? "UNSIGNED" : found.origin == "package" ? "from the package" : "signed by \(found.signer)"
+        return "\(found.name), \(by), SHA-256 \(found.manifest.sha256)"
+    }
+
+    func makeResponse(isChanged: Bool, evidence: String) -> AgentPB.InstallSlotResponse {
+        var response = AgentPB.InstallSlotResponse()
+        response.slot = slot
+        response.isChanged = isChanged
+        response.evidence = evidence
+        return response
+    }
+}

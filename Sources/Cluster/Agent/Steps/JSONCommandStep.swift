@@ -1,0 +1,32 @@
+// Steps whose request is a `AgentCommand` instead of a message of its own in agent.proto.
+
+import JSON
+import Planner
+import Primitives
+import Protobuf
+
+extension CommandRequest: StepRequest {
+    var validationError: String? { command == nil ? "this agent version cannot decode the command \"\(Order.name)\"" : nil }
+}
+
+extension AuthorizedRequest {
+    func wanted<Order>() -> Order where Request == CommandRequest<Order> {
+        guard let wanted = request.command else { unreachable("authorization rejects commands that cannot be decoded") }
+        return wanted
+    }
+}
+
+protocol JSONCommandStep: AgentStep where Request == CommandRequest<Order>, Response == CommandResponse {
+    associatedtype Order: AgentCommand
+    /// Facts for the caller; null when the evidence says everything.
+    var facts: JSONValue { get }
+}
+
+extension JSONCommandStep {
+    static var method: MethodDescriptor { Request.method }
+    static func name(_ request: Request) -> String { Order.name }
+    var facts: JSONValue { .null }
+    func makeResponse(isChanged: Bool, evidence: String) -> Response {
+        CommandResponse(isChanged: isChanged, evidence: evidence, facts: facts)
+    }
+}

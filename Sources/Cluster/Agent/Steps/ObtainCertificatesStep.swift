@@ -1,0 +1,73 @@
+// Obtains certificates for a host that is about to become a member when no operator is present to issue them. The keys are made
+// here, and this host asks the holders' agents itself, under its own name.
+
+import GRPC
+import Host
+import Inventory
+import Protobuf
+
+extension AgentPB.ObtainCertificatesRequest: StepRequest {}
+
+struct ObtainCertificatesStep: LongRunningStep {
+    struct Plan: Sendable {
+        var order: RenewalRequest
+        var requests: [AgentPB.SigningRequestFile]
+        var holders: IssuerClient
+    }
+
+    static let method = RPC.Agent.obtainCertificates
+    static let allowsCoordinators = true
+    static func name(_ request: AgentPB.ObtainCertificatesRequest) -> String { "certificates" }
+
+    private let order: AuthorizedRequest<AgentPB.ObtainCertificatesRequest>
+    private let host: HostState
+    private let hosted: HostedCluster
+    private var renewal: RenewalRequest?
+
+    init(_ order: AuthorizedRequest<AgentPB.ObtainCertificatesRequest>, _ host: HostState) {
+        (self.order, self.host, hosted) = (order, host, host.cluster(order.cluster))
+    }
+
+    /// Valid certificates are left alone.
+    mutating func alreadyDone() throws(GRPCStatus) -> String? {
+        let inventory = try hosted.operationLock.operationInventory(order.header)
+        let all = hosted.certificates.leaves(inventory)
+        guard inventory.hosts.contains(where: { $0.name == host.host.name }) else {
+            throw host.denied("this host is not in the inventory file")
+        }
+        if !order.isForced && all.allSatisfy({ $0.problem == nil && $0.age == .fresh }) { return "already present" }
+        let names = all.flatMap(\.holders)
+        renewal = RenewalRequest(
+            cluster: order.cluster, kinds: all.map(\.kind), holders: inventory.hosts.filter { names.contains($0.name) },
+            inventory: inventory, retrySeconds: 0)
+        return nil
+    }
+
+    func begin() throws(GRPCStatus) -> Plan {
+        try hosted.files.makeDirectory()
+        let renewal = try planned()
+        return Plan(
+            order: renewal, requests: try hosted.certificates.beginRenewal(renewal),
+            holders: IssuerClient(directories: host.directories, host: host.host.name))
+    }
+
+    static func work(_ plan: Plan) async throws(GRPCStatus) -> AgentPB.IssueCertificatesResponse {
+        do throws(IssuerClient.Failure) { return try await plan.holders.requestCertificates(plan.order, plan.requests) } catch {
+            throw GRPCStatus(.unavailable, "\(plan.holders.host): cannot obtain certificates: \(error)")
+        }
+    }
+
+    func finish(_ issued: AgentPB.IssueCertificatesResponse) throws(GRPCStatus) -> String {
+        let proof = try hosted.certificates.activateCertificates(try planned(), issued.certificates, trusted: issued.authorities)
+        try hosted.generations.linkClientFiles()
+        let evidence = "serial \(proof.serials["server"] ?? "")"
+        // No server shows them yet. The handshakes between the members will prove them.
+        try hosted.certificates.endRenewal(proof, evidence, failure: nil)
+        return evidence
+    }
+
+    private func planned() throws(GRPCStatus) -> RenewalRequest {
+        guard let renewal else { throw GRPCStatus(.failedPrecondition, "\(host.host.name): no certificate renewal is in progress") }
+        return renewal
+    }
+}

@@ -1,0 +1,74 @@
+// Moves a member's data aside without ever deleting it. The server must be stopped.
+
+import Crypto
+import GRPC
+import Glibc
+import Host
+import Linux
+import Planner
+import Protobuf
+
+extension AgentPB.QuarantineRequest: StepRequest {}
+
+struct QuarantineDataStep: HostStep {
+    static let method = RPC.Agent.quarantine
+    static func name(_ request: AgentPB.QuarantineRequest) -> String { "quarantine" }
+
+    private let order: AuthorizedRequest<AgentPB.QuarantineRequest>
+    private let host: HostState
+
+    init(_ order: AuthorizedRequest<AgentPB.QuarantineRequest>, _ host: HostState) { (self.order, self.host) = (order, host) }
+
+    private var directories: AgentPaths { host.directories }
+
+    func alreadyDone() throws(GRPCStatus) -> String? {
+        let state = try host.perform { () throws(SupervisorError) in try host.backend.state(order.cluster) }
+        guard state.active == "inactive" || state.active == "failed" else {
+            throw GRPCStatus(
+                .failedPrecondition,
+                "the server on \(host.host.name) is \(state.active); stop it before its data is quarantined")
+        }
+        let inventory = host.storedInventory(order.cluster)
+        let isThere =
+            FileSystem.exists(directories.data(order.cluster, inventory) + "/member")
+            || FileSystem.exists(host.identityFile(order.cluster, inventory))
+        return isThere ? nil : "there is no data"
+    }
+
+    func act() throws(GRPCStatus) -> String {
+        let cluster = order.cluster
+        let inventory = host.storedInventory(cluster)
+        let data = directories.data(cluster, inventory)
+        let label = order.label.isEmpty ? "data" : order.label
+        guard isPlainName(label) else { throw GRPCStatus(.invalidArgument, "\"\(label)\" is not a valid directory name") }
+        let parent = data.lastIndex(of: "/").map { String(data[..<$0]) } ?? data
+        func places(_ moment: Int64) -> [String] { [parent, data].map { "\($0)/quarantine/\(moment)-\(cluster)-\(label)" } }
+        let place = try move(
+            data + "/member", host.identityFile(cluster, inventory), to: places(HostState.unusedTimestamp(host.now, places)))
+        if let wal = inventory?.walDirectory.map({ directories.root + $0 }), FileSystem.exists(wal) {
+            guard unsafe rename(wal, HostState.unusedPath(host.now) { "\(wal).quarantine-\($0)" }) == 0 else {
+                throw GRPCStatus(.failedPrecondition, "\(SystemError("rename", wal))")
+            }
+        }
+        return place
+    }
+
+    /// Moves the data to the first place on the same file system.
+    private func move(_ data: String, _ identity: String, to places: [String]) throws(GRPCStatus) -> String {
+        var failure = SystemError("rename", data, code: EXDEV)
+        for place in places {
+            try host.perform { () throws(SystemError) in try FileSystem.makeDirectories(place) }
+            if FileSystem.exists(data), unsafe rename(data, place + "/member") != 0 {
+                failure = SystemError("rename", data)
+                continue
+            }
+            if FileSystem.exists(identity) {
+                guard let bytes = try? FileSystem.read(identity) else { continue }
+                try host.perform { () throws(SystemError) in try FileSystem.write(bytes, to: place + "/identity.json", mode: 0o600) }
+                unsafe unlink(identity)
+            }
+            return place
+        }
+        throw GRPCStatus(.failedPrecondition, "\(failure)")
+    }
+}

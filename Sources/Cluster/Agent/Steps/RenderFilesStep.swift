@@ -1,0 +1,99 @@
+// Writes all files from which this host's member is started, as the inventory and the ledger define them.
+
+import Crypto
+import GRPC
+import Host
+import Inventory
+import Linux
+import Operations
+import Planner
+import Protobuf
+
+extension AgentPB.RenderRequest: StepRequest {}
+
+struct RenderFilesStep: HostStep {
+    static let method = RPC.Agent.render
+    static let allowsCoordinators = true
+    static func name(_ request: AgentPB.RenderRequest) -> String { "render" }
+
+    private let order: AuthorizedRequest<AgentPB.RenderRequest>
+    private let host: HostState
+    private let hosted: HostedCluster
+    private(set) var isChanged = false
+
+    init(_ order: AuthorizedRequest<AgentPB.RenderRequest>, _ host: HostState) {
+        (self.order, self.host, hosted) = (order, host, host.cluster(order.cluster))
+    }
+
+    static func check(
+        _ request: AgentPB.RenderRequest, coordinatedBy file: InventoryWatcher.Content, _ host: HostState
+    ) throws(GRPCStatus) {
+        guard file.isSame(as: request.inventory) else {
+            throw host.denied("this host's inventory file differs from the one in the request")
+        }
+    }
+
+    mutating func act() throws(GRPCStatus) -> String {
+        let (inventory, me) = try wanted()
+        guard let ledger = try hosted.records.ledger() else {
+            throw GRPCStatus(.failedPrecondition, "\(host.host.name) has no membership ledger for \(order.cluster)")
+        }
+        try checkEngine(inventory)
+        try hosted.adoptedUnit.change(to: isMember(ledger) ? inventory.adoptedUnit(of: me.name) : nil)
+        try hosted.files.makeDirectory()
+        try hosted.revocations.write()
+        let ofServer = try hosted.files.rendered(inventory, me, ledger, forNextStart: true)
+        try hosted.files.checkSettings(inventory, ofServer)
+        let unit = try host.perform { () throws(SupervisorError) in try host.backend.state(order.cluster) }
+        // Must come first: after a crash the files no longer say with which settings the server runs.
+        hosted.server.recordRunningSettings(unit, ofServer)
+        if ledger.state == .pending || ledger.isClosed { try hosted.admission.close(inventory) }
+        var changed: [String] = []
+        for file in [RenderedFile(path: host.directories.inventory(order.cluster), text: order.inventory)] + ofServer
+        where try hosted.files.writeIfChanged(file) { changed.append(file.path) }
+        if !ofServer.isEmpty { changed += try hosted.drift.moveOverridingUnitsAside() + hosted.permissions.repair(ofServer) }
+        if FileSystem.exists(host.directories.tls(order.cluster)) { try hosted.generations.linkClientFiles() }
+        host.crashPoint("render/written")
+        try hosted.files.createDataDirectories(inventory)
+        try reload(changed)
+        hosted.admission.open(ledger)
+        isChanged = !changed.isEmpty
+        return "\(hosted.files.identity(ledger).state.rawValue), \(changed.isEmpty ? "unchanged" : "\(changed.count) files")"
+    }
+
+    private func wanted() throws(GRPCStatus) -> (Inventory, Inventory.Host) {
+        let inventory: Inventory
+        do throws(InventoryFile.Failure) { inventory = try InventoryFile.parse(Array(order.inventory.utf8), "inventory").inventory } catch {
+            throw GRPCStatus(.invalidArgument, error.description)
+        }
+        guard inventory.name == order.cluster, order.host == host.host.name,
+            let me = inventory.hosts.first(where: { $0.name == host.host.name })
+        else { throw GRPCStatus(.failedPrecondition, "this host (\(host.host.name)) is not in the inventory") }
+        return (inventory, me)
+    }
+
+    private func isMember(_ ledger: Ledger) -> Bool { ledger.members.contains { $0.name == host.host.name } }
+
+    private func checkEngine(_ inventory: Inventory) throws(GRPCStatus) {
+        let isForeign = inventory.adoptedUnit(of: host.host.name) != nil
+        if !isForeign, hosted.memberRelease.activeRelease() == nil, let program = inventory.installedBinary {
+            try host.checks.checkEngine(program)
+        }
+        let made = DataDirectoryFormat.engine(host.directories.data(inventory.name, inventory))
+        guard made.isEmpty || made == inventory.engine.name else {
+            throw GRPCStatus(
+                .failedPrecondition,
+                "the data on \(host.host.name) was written by engine \(made); \(inventory.engine.name) cannot be started on it")
+        }
+    }
+
+    /// systemd then runs its generators and reads all units again, which is much work for a host. A new list of members does not
+    /// need it.
+    private func reload(_ changed: [String]) throws(GRPCStatus) {
+        let isOfUnits = changed.contains { $0.hasPrefix(host.directories.root + "/etc/systemd/") }
+        try host.perform { () throws(SupervisorError) in
+            let isStale = try host.backend.needsReload(order.cluster)
+            if isOfUnits || isStale { try host.backend.reload() }
+        }
+    }
+}

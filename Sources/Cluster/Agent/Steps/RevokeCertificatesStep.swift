@@ -1,0 +1,47 @@
+// Revokes certificates before they expire: those of removed hosts, and of people who are no longer operators.
+
+import Certificates
+import Crypto
+import GRPC
+import Host
+import Operations
+import Protobuf
+
+extension AgentPB.RevokeRequest: StepRequest {}
+
+struct RevokeCertificatesStep: HostStep {
+    static let method = RPC.Agent.revoke
+    static func name(_ request: AgentPB.RevokeRequest) -> String { "revoke" }
+
+    private let order: AuthorizedRequest<AgentPB.RevokeRequest>
+    private let host: HostState
+
+    init(_ order: AuthorizedRequest<AgentPB.RevokeRequest>, _ host: HostState) { (self.order, self.host) = (order, host) }
+
+    /// The revocations that this host does not know yet.
+    private var new: [AgentPB.IssuedCertificate] {
+        let known = Set(host.cluster(order.cluster).revocations.all().map(\.serial))
+        return order.certificates.filter { !known.contains($0.serial) && $0.notAfter > host.now }
+    }
+
+    func alreadyDone() throws(GRPCStatus) -> String? {
+        guard order.certificates.allSatisfy(\.isSound) else {
+            throw GRPCStatus(
+                .invalidArgument, "\(host.host.name): each certificate to revoke needs a CA, a serial number and an owner")
+        }
+        guard new.isEmpty else { return nil }
+        // The files may be missing, whatever the book contains.
+        try host.cluster(order.cluster).revocations.write()
+        return "already revoked"
+    }
+
+    func act() throws(GRPCStatus) -> String {
+        let new = new.map { $0.revoked > 0 ? $0 : $0.revoked(at: host.now) }
+        try host.perform { () throws(PKIError) in
+            try IssuedCertificateIndex(host.directories.revoked(order.cluster)).add(new, now: host.now)
+        }
+        host.crashPoint("revoke/noted")
+        try host.cluster(order.cluster).revocations.write()
+        return "\(new.count) of \(Set(new.map(\.owner)).sorted().joined(separator: ", "))"
+    }
+}

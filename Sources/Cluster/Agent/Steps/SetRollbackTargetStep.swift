@@ -1,0 +1,43 @@
+// Sets or removes the link to the program to which `covey rollback` returns. A slot without a link is deleted later, together with
+// others.
+
+import GRPC
+import Glibc
+import Host
+import Linux
+import Operations
+import Planner
+
+struct SetRollbackTargetStep: JSONCommandStep, HostStep {
+    typealias Order = RollbackTargetCommand
+
+    private let order: AuthorizedRequest<CommandRequest<RollbackTargetCommand>>
+    private let host: HostState
+
+    init(_ order: AuthorizedRequest<CommandRequest<RollbackTargetCommand>>, _ host: HostState) { (self.order, self.host) = (order, host) }
+
+    private var link: String { host.directories.previousBinaryLink(order.cluster) }
+    private var former: String { host.cluster(order.cluster).memberRelease.previousRelease() ?? "" }
+    /// If the slot has been deleted meanwhile, there is no way back either.
+    private var wanted: InstalledRelease? { host.releases.slot(order.wanted().slot) }
+
+    func alreadyDone() -> String? {
+        guard former == wanted?.name ?? "" else { return nil }
+        return former.isEmpty ? "no rollback target" : "rollback target is \(former)"
+    }
+
+    func act() throws(GRPCStatus) -> String {
+        if let wanted {
+            try host.pointLink(link, to: host.releases.path(wanted))
+            return "rollback target is \(wanted.name)"
+        }
+        let given = former
+        try host.perform { () throws(SystemError) in try FileSystem.removeDurably(link) }
+        return "rollback target \(given) removed"
+    }
+
+    func verify() throws(GRPCStatus) {
+        guard former != wanted?.name ?? "" else { return }
+        throw GRPCStatus(.failedPrecondition, "the rollback target on \(host.host.name) is still \(former)")
+    }
+}

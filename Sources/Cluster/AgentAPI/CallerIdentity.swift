@@ -1,0 +1,56 @@
+// Who works on a cluster, and with which certificates: the operator, who has the authorities, or the agent of a host that conducts
+// a convergence. Such an agent has no authorities, and other agents let it do only what their own files allow.
+
+import Certificates
+import Crypto
+import Glibc
+import Inventory
+import Linux
+
+package struct CallerIdentity: Sendable {
+    /// The owner that operations record.
+    package var owner: String
+    package var toAgents: TLSCredentials
+    package var toMembers: TLSCredentials
+    /// Nil when holders issue the certificates.
+    package var caSet: ClusterCAs?
+    /// The operator's folder; nil for an agent.
+    package var directory: StateDirectory?
+
+    package init(
+        owner: String, toAgents: TLSCredentials, toMembers: TLSCredentials, caSet: ClusterCAs? = nil, directory: StateDirectory? = nil
+    ) {
+        self.owner = owner
+        self.toAgents = toAgents
+        self.toMembers = toMembers
+        self.caSet = caSet
+        self.directory = directory
+    }
+
+    /// On a machine with the authorities, this also renews the operator's own certificates. On others they were granted with `covey
+    /// operator`.
+    package static func ofOperator(_ directory: StateDirectory, _ inventory: Inventory) throws(PKIError) -> CallerIdentity {
+        var caSet: ClusterCAs?
+        if ClusterCAs.areOnThisMachine(directory) || !FileSystem.exists(ClusterCAs.operatorDirectory(directory) + "/agent.crt") {
+            caSet = try ClusterCAs(directory, inventory)
+        } else {
+            try OperatorGrant.check(directory, inventory)
+        }
+        return CallerIdentity(
+            owner: userAtHost, toAgents: toAgents(directory), toMembers: .init(toMembersOf: inventory, in: directory.client),
+            caSet: caSet, directory: directory)
+    }
+
+    package static func toAgents(_ directory: StateDirectory) -> TLSCredentials {
+        let identity = ClusterCAs.operatorDirectory(directory)
+        return .init(trustedCA: identity + "/ca.crt", certificate: identity + "/agent.crt", key: identity + "/agent.key")
+    }
+
+    private static var userAtHost: String {
+        var name = [CChar](repeating: 0, count: 256)
+        unsafe gethostname(&name, name.count - 1)
+        let host = String(decoding: name.prefix { $0 != 0 }.map { UInt8(bitPattern: $0) }, as: UTF8.self)
+        let user = unsafe getpwuid(getuid()).map { unsafe String(cString: $0.pointee.pw_name) } ?? String(getuid())
+        return "\(user)@\(host)"
+    }
+}

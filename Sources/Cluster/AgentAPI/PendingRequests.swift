@@ -1,0 +1,33 @@
+// Tells people when a command waits for an answer.
+
+import Linux
+import Planner
+
+/// The questions that have not been answered yet, so that a command can say what it is waiting for.
+package final class PendingRequests: Sendable {
+    private struct Entry {
+        var text: String
+        var since: UInt64
+    }
+    private let all = Mutex<(next: Int, open: [Int: Entry])>((0, [:]))
+
+    package func begin(_ text: String) -> Int {
+        all.withLock { all in
+            all.next += 1
+            all.open[all.next] = Entry(text: text, since: Clock.monotonic())
+            return all.next
+        }
+    }
+
+    package func end(_ number: Int) { all.withLock { $0.open[number] = nil } }
+
+    /// Those that have been open for a while, with those that were asked right after them: hosts are asked side by side.
+    package func overdue(at now: UInt64) -> [String] {
+        all.withLock { all in
+            guard let first = all.open.values.map(\.since).min(), now > first + WaitReporter.initialDelay else { return [] }
+            return Set(all.open.values.filter { now > $0.since + WaitReporter.initialDelay - Self.groupingWindow }.map(\.text)).sorted()
+        }
+    }
+
+    private static let groupingWindow: UInt64 = 1_000_000_000
+}

@@ -1,0 +1,95 @@
+// Polls the members for the backup worker: which host takes the backups, whether the local member is caught up, and when revisions were
+// written.
+
+import BackupModel
+import CoveyClient
+import Linux
+import Primitives
+import Protobuf
+
+final class BackupMemberPoller: Sendable {
+    struct State: Sendable {
+        /// The member whose host takes the backups.
+        var backupHost: String?
+        /// The client address of the local member; nil when it is not a voter.
+        var own: String?
+        var voters: [String] = []
+        /// Members report another cluster ID: the cluster was restored or recreated.
+        var isReplaced = false
+    }
+
+    private let client: Client
+    private let host: String
+    private let history: BackupTimeline
+    private let state = Mutex(State())
+    let clock = ClusterClock()
+    /// Members are polled one after another under load, so small differences are normal.
+    private static let lagMax: UInt64 = 20_000
+
+    init(_ client: Client, host: String, _ history: BackupTimeline) {
+        self.client = client
+        self.host = host
+        self.history = history
+    }
+
+    var current: State { state.withLock { $0 } }
+    var isBackupHost: Bool { state.withLock { $0.backupHost == host && $0.own != nil && !$0.isReplaced } }
+
+    func poll() async {
+        // If no member responds, the earlier state is kept.
+        guard let members = try? await client.members(timeout: .seconds(5)) else { return }
+        var (found, seen) = ([BackupHostElection.Member](), State())
+        for member in members where !member.isLearner {
+            guard let endpoint = member.clientURLs.first else { continue }
+            // A member that does not respond counts as down.
+            let status = try? await client.maintenance.status(
+                StatusRequest(), CallOptions(deadline: .after(.seconds(3)), endpoint: endpoint))
+            found.append(
+                BackupHostElection.Member(
+                    name: member.name, isLeader: status?.leader == member.id, isUp: status.map { $0.leader != 0 } ?? false))
+            if let header = status?.header {
+                seen.isReplaced = seen.isReplaced || header.clusterId != history.id
+                clock.record(header.revision)
+            }
+            seen.voters.append(endpoint)
+            if member.name == host { seen.own = endpoint }
+        }
+        seen.backupHost = BackupHostElection.host(found)
+        let now = seen
+        state.withLock { $0 = now }
+    }
+
+    /// Reads only the state of the local member, which is cheap enough to do often.
+    func pollLocalRevision() async {
+        guard let own = current.own else { return }
+        // A failed request is retried a second later.
+        let status = try? await client.maintenance.status(StatusRequest(), CallOptions(deadline: .after(.seconds(3)), endpoint: own))
+        if let revision = status?.header?.revision { clock.record(revision) }
+    }
+
+    /// This host's own member if it is up to date, and all voters. A member that is behind or is receiving a snapshot cannot be
+    /// copied.
+    func source() async throws(ArchiveError) -> (endpoint: String, voters: [String]) {
+        let seen = current
+        guard let source = seen.own else { throw .cluster("\(host) has no voting member to back up") }
+        var (own, newest, isReplaced): (UInt64, UInt64, Bool) = (0, 0, false)
+        for endpoint in seen.voters {
+            do throws(ClientError) {
+                let options = CallOptions(deadline: .after(.seconds(5)), endpoint: endpoint)
+                let status = try await client.maintenance.status(StatusRequest(), options)
+                isReplaced = isReplaced || status.header?.clusterId != history.id
+                newest = max(newest, status.raftAppliedIndex)
+                if endpoint == source { own = status.raftAppliedIndex }
+            } catch {
+                // Other members may be down, which is when a backup is needed most.
+                if endpoint == source { throw .cluster("the member of \(host) is unreachable: \(error)") }
+            }
+        }
+        // The revisions of different incarnations must never be mixed.
+        guard !isReplaced else { throw .cluster("members report another cluster ID: the cluster was restored or recreated") }
+        guard own + Self.lagMax >= newest else {
+            throw .cluster("the member of \(host) is \(newest - own) entries behind the others; the backup waits until it has caught up")
+        }
+        return (source, seen.voters)
+    }
+}

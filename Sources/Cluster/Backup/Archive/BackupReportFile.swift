@@ -1,0 +1,50 @@
+// The backup worker's report, kept in memory and written to a file for the agent.
+
+import BackupModel
+import Crypto
+import Inventory
+import Linux
+import Primitives
+
+final class BackupReportFile: Sendable {
+    private let path: String
+    private let report: Mutex<BackupReport>
+
+    init(_ settings: BackupRunner.Settings) {
+        path = settings.directory + "/" + BackupRunner.reportName
+        let now = Self.now
+        // The time since which backups are wanted affects their health, so it must survive a restart of this process. An unreadable
+        // report counts as missing.
+        let earlier = (try? FileSystem.read(path)).flatMap { BackupReport($0) }
+        var report = BackupReport(cluster: settings.cluster, since: earlier?.since ?? now, written: now)
+        report.isEncrypted = !settings.backup.recipients.isEmpty
+        report.targets = settings.backup.targets.map { BackupReport.Target(name: $0.name) }
+        self.report = Mutex(report)
+    }
+
+    private static var now: Moment { Moment(nanoseconds: Int64(Clock.wall())) }
+
+    func known(_ target: String) -> BackupReport.Target {
+        report.withLock { report in report.targets.first { $0.name == target } } ?? BackupReport.Target(name: target)
+    }
+
+    func update(_ target: String, _ change: (inout BackupReport.Target) -> Void) {
+        report.withLock { report in
+            if let i = report.targets.firstIndex(where: { $0.name == target }) { change(&report.targets[i]) }
+        }
+    }
+
+    func phase(_ text: String) {
+        report.withLock { $0.phase = text }
+        write()
+    }
+
+    func isTaking(_ isOurTurn: Bool) { report.withLock { $0.isTaking = isOurTurn } }
+
+    func write() {
+        var current = report.withLock { $0 }
+        current.written = Self.now
+        // A sync every few seconds would slow the member down. Readers detect a failed write by the age of the report.
+        try? FileSystem.writeUnsynced(Array((current.json.text() + "\n").utf8), to: path, mode: 0o644)
+    }
+}

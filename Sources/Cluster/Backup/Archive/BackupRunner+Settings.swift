@@ -1,0 +1,46 @@
+// The settings of the process that takes a cluster's backups.
+
+import BackupModel
+import CoveyClient
+import Inventory
+
+extension BackupRunner {
+    package struct Settings: Sendable {
+        package var cluster: String
+        package var backup: BackupSettings
+        /// The name of this host, which is also the name of its member.
+        package var host: String
+        /// The members' client URLs.
+        package var endpoints: [String]
+        package var tls: ClientConfiguration.TLS?
+        /// Credentials, if the cluster has authentication enabled.
+        package var login: ClientConfiguration.Credentials?
+        /// A private directory on this host for snapshot copies and test restores.
+        package var directory: String
+        /// The path of `covey`.
+        package var binary: String
+        package var programVersion: String
+        package var inventoryDigest: String
+        package var inventoryGeneration: Int64
+        /// Returns the files other than the data that are needed to rebuild the cluster. Called for each backup, because they change.
+        package var operatorFiles: @Sendable () -> [BundledFile] = { [] }
+        /// How many bytes must stay free on the disk.
+        package var bytesFree: Int64 = 1 << 30
+
+        package init(
+            cluster: String, order: BackupSettings, host: String, endpoints: [String], tls: ClientConfiguration.TLS?,
+            directory: String, program: String, programVersion: String, inventoryDigest: String, inventoryGeneration: Int64
+        ) {
+            self.cluster = cluster
+            self.backup = order
+            self.host = host
+            self.endpoints = endpoints
+            self.tls = tls
+            self.directory = directory
+            self.binary = program
+            self.programVersion = programVersion
+            self.inventoryDigest = inventoryDigest
+            self.inventoryGeneration = inventoryGeneration
+        }
+    }
+}

@@ -1,0 +1,162 @@
+// Verifies a backup with a test restore: it starts a single member on Unix sockets, which must report the same hash and key count as the
+// cluster at that revision. Afterwards the member is stopped and its directory deleted.
+//
+// The server is always Covey, whichever engine the cluster runs; it reads etcd's snapshots exactly as etcd does.
+
+import CoveyClient
+import Glibc
+import LMDB
+import Linux
+import MVCC
+import Primitives
+import Protobuf
+import WAL
+
+package struct TestRestore {
+    /// The path of `covey` itself.
+    package var binary: String
+    /// A temporary directory for the test restore. Its path must be short, because it contains sockets.
+    package var directory: String
+    /// How long the member may take to start on a large store.
+    package var startSeconds: UInt64 = 900
+
+    package init(program: String, directory: String) {
+        self.binary = program
+        self.directory = directory
+    }
+
+    /// What the restored member reports.
+    package struct Outcome: Equatable, Sendable {
+        package var hash: UInt32
+        package var compactRevision: Int64
+        package var keys: Int64
+        package var version: String
+    }
+
+    package struct Failure: Error, Equatable, Sendable, CustomStringConvertible {
+        package var description: String
+        package init(_ description: String) { self.description = description }
+    }
+
+    /// `compactRevision`: the cluster's compaction revision. The restored member compacts to it too, because the hash depends on it. 0
+    /// leaves the backup as it is.
+    package func run(
+        _ snapshot: String, revision: Int64, compactRevision: Int64, usesAuth: Bool
+    ) async throws(Failure) -> Outcome {
+        try makeDirectory()
+        defer { removeDirectory() }
+        let data = directory + "/data"
+        let name = ["--name=trial", "--initial-cluster=trial=http://localhost:2380", "--initial-advertise-peer-urls=http://localhost:2380"]
+        try await finish(start("restore", ["util", "snapshot", "restore", snapshot, "--data-dir=\(data)"] + name), "restore")
+        // The passwords are unknown here, and no other user can reach this member.
+        if usesAuth { try switchOffAuth(data + "/member/store") }
+        let server = try start(
+            "server",
+            [
+                "run-member", String(getpid()), "--data-dir=\(data)", "--listen-client-urls=unix://\(directory)/c",
+                "--advertise-client-urls=http://localhost:2379",
+                "--listen-peer-urls=unix://\(directory)/p", "--quota-backend-bytes=1099511627776",
+            ] + name)
+        defer { stop(server) }
+        var configuration = ClientConfiguration(endpoints: ["unix://\(directory)/c"])
+        configuration.timeout = .seconds(Int64(startSeconds))
+        let client: Client
+        do throws(ClientError) { client = try Client(configuration) } catch { throw Failure("\(error)") }
+        defer { client.close() }
+        let version = try await serving(client, server)
+        do throws(ClientError) {
+            if compactRevision > 0, try await compacted(client, revision) < compactRevision {
+                _ = try await client.kv.compact(CompactionRequest(revision: compactRevision, physical: true))
+            }
+            let response = try await client.maintenance.hashKV(HashKVRequest(revision: revision))
+            let keys = try await BackupVerifier.counted(client, revision)
+            // A member that can count its keys may still have lost some, so the keys are read, too.
+            _ = try await client.kv.range(RangeRequest(key: [0], rangeEnd: [0], limit: 1000))
+            return Outcome(hash: response.hash, compactRevision: max(0, response.compactRevision), keys: keys, version: version)
+        } catch { throw Failure("test restore: a request failed: \(error)") }
+    }
+
+    private func compacted(_ client: Client, _ revision: Int64) async throws(ClientError) -> Int64 {
+        try await client.maintenance.hashKV(HashKVRequest(revision: revision)).compactRevision
+    }
+
+    private func serving(_ client: Client, _ server: SupervisedProcess) async throws(Failure) -> String {
+        let end = Clock.monotonic() + startSeconds * 1_000_000_000
+        while Clock.monotonic() < end {
+            if let exit = server.exit() { throw Failure("test restore: the member failed to start: \(exit): \(logTail("server"))") }
+            // Before the member listens, there is no error to report.
+            if let status = try? await client.maintenance.status(StatusRequest(), CallOptions(deadline: .after(.seconds(5)))),
+                status.leader != 0
+            {
+                return status.version
+            }
+            try? await Task.sleep(nanoseconds: 50_000_000)
+        }
+        throw Failure("test restore: the member is not serving after \(startSeconds) s: \(logTail("server"))")
+    }
+
+    private func switchOffAuth(_ path: String) throws(Failure) {
+        do throws(StoreError) {
+            let store = try LMDBStore.open(path)
+            var batch = StoreBatch(number: 1)
+            batch.put(.auth, Array("authEnabled".utf8), [0])
+            store.submit(batch)
+            store.waitUntilCommitted()
+            if let failure = store.failure { throw failure }
+        } catch { throw Failure("\(error)") }
+    }
+
+    // MARK: Processes and files
+
+    private func start(_ name: String, _ words: [String]) throws(Failure) -> SupervisedProcess {
+        do throws(SystemError) { return try SupervisedProcess.start(binary, ["covey"] + words, log: "\(directory)/\(name).log") } catch {
+            throw Failure("\(error)")
+        }
+    }
+
+    private func finish(_ process: SupervisedProcess, _ name: String) async throws(Failure) {
+        while true {
+            if let exit = process.exit() {
+                guard exit == .code(0) else { throw Failure("test restore failed: \(logTail(name))") }
+                return
+            }
+            do { try await Task.sleep(nanoseconds: 20_000_000) } catch {
+                stop(process)
+                throw Failure("stopped")
+            }
+        }
+    }
+
+    /// Kills the process; its data is disposable.
+    private func stop(_ process: SupervisedProcess) {
+        if process.exit() != nil { return }
+        process.send(SIGKILL)
+        while process.exit() == nil { usleep(5_000) }
+    }
+
+    private func logTail(_ name: String) -> String {
+        // An unreadable log counts as empty.
+        guard let file = try? DatabaseFile("\(directory)/\(name).log"), let bytes = try? file.read(max(0, file.bytes - 2000), 2000) else {
+            return ""
+        }
+        return String(decoding: bytes, as: UTF8.self).split(whereSeparator: \.isNewline).suffix(2).joined(separator: " | ")
+    }
+
+    private func makeDirectory() throws(Failure) {
+        removeDirectory()
+        guard unsafe mkdir(directory, 0o700) == 0 else { throw Failure("\(SystemError("make", directory))") }
+    }
+
+    func removeDirectory() {
+        // If something cannot be deleted, the next test restore fails and reports it.
+        try? Self.remove(directory)
+    }
+
+    private static func remove(_ path: String) throws(SystemError) {
+        var status = stat()
+        guard unsafe lstat(path, &status) == 0 else { return }
+        guard status.st_mode & S_IFMT == S_IFDIR else { return try FileSystem.remove(path) }
+        for name in try FileSystem.names(in: path) { try remove(path + "/" + name) }
+        _ = unsafe rmdir(path)
+    }
+}

@@ -1,0 +1,23 @@
+// An authority that somebody else manages. Its files are read each time they are needed, and never written.
+
+import Crypto
+import Inventory
+
+package struct ExternalCA {
+    package let ca: CertificateAuthority
+    /// The authority's certificate and those that follow it in the file. All of them are trusted.
+    package let bundle: [UInt8]
+
+    /// Nil when the cluster has its own authority.
+    package init?(_ settings: Inventory.CASettings, now: Int64) throws(PKIError) {
+        guard let files = settings.files else { return nil }
+        bundle = try PKIFile.read(files.certificate)
+        let certificate = try Certificate.chain(pem: bundle, source: files.certificate)[0]
+        guard certificate.isCA else {
+            throw .library(what: files.certificate, reason: "is not a CA certificate, so it cannot issue certificates")
+        }
+        guard certificate.notAfter > now else { throw .library(what: files.certificate, reason: "the CA has expired") }
+        ca = try CertificateAuthority(
+            certificate: certificate, key: try PrivateKey.load(files.key, mustBePrivate: true))
+    }
+}

@@ -1,0 +1,98 @@
+// Certificates that somebody else issues, from an authority whose key nobody here has (spec.tls.*CA.mode is `leaves`). Others write
+// them into a folder on each host, and the agent only reads them:
+//
+//     client-ca.crt  server.crt server.key  client.crt client.key      of clientCA
+//     peer-ca.crt    peer.crt peer.key                                 of peerCA
+//
+// New files are checked like certificates from a holder and copied into the member's folder. The agent looks at them regularly. A
+// replaced certificate is treated like a renewal: the ports must show it, or the old one comes back.
+
+import Crypto
+import Inventory
+import Linux
+import Planner
+
+package struct ExternalCertificate {
+    package struct Refusal: Error, Equatable, CustomStringConvertible {
+        package var description: String
+        package init(description: String) { self.description = description }
+    }
+
+    package let certificate: [UInt8]
+    package let key: [UInt8]
+    package let bundle: [UInt8]
+
+    /// Nil when the certificate is issued by an authority of the cluster, or by one whose key the operator has.
+    package static func directory(_ kind: CertificateKind, _ inventory: Inventory) -> String? {
+        kind.ca.settings(inventory).externalDirectory
+    }
+
+    /// `root`: the agent's root folder, which precedes the path in the inventory.
+    package init(_ kind: CertificateKind, _ host: Inventory.Host, _ inventory: Inventory, root: String, now: Int64) throws(Refusal) {
+        let directory = root + (Self.directory(kind, inventory) ?? "")
+        let path = "\(directory)/\(kind.rawValue)"
+        let setting = "spec.tls.\(kind.ca.rawValue)CA"
+        let trusted: [Certificate]
+        let chain: [Certificate]
+        let own: PrivateKey
+        do throws(PKIError) {
+            (bundle, certificate) = (try PKIFile.read("\(directory)/\(kind.ca.bundle)"), try PKIFile.read(path + ".crt"))
+            trusted = try Certificate.chain(pem: bundle, source: "\(directory)/\(kind.ca.bundle)")
+            chain = try Certificate.chain(pem: certificate, source: path + ".crt")
+            own = try PrivateKey.load(path + ".key", mustBePrivate: true)
+            key = try PKIFile.read(path + ".key")
+        } catch {
+            var text = "\(error)"
+            if case .file = error { text += "; \(setting) has mode external, so you must provide this file" }
+            throw Refusal(description: text)
+        }
+        guard let problem = kind.problem(chain, own, trusted: trusted, host, inventory, now: now) else { return }
+        let names = kind.names(host, inventory)
+        throw Refusal(
+            description: "\(path).crt \(problem); have it reissued for \(names.isEmpty ? "a client" : names.joined(separator: ", ")) ("
+                + kind.usages.map(\.rawValue).joined(separator: ", ") + "), by a CA in \(directory)/\(kind.ca.bundle)")
+    }
+
+    /// Whether these files differ from the ones in use.
+    package func differs(_ kind: CertificateKind, than directory: String) -> Bool {
+        // Files that cannot be read count as different.
+        (try? FileSystem.read("\(directory)/\(kind.rawValue).crt")) != certificate
+            || (try? FileSystem.read("\(directory)/\(kind.ca.bundle)")) != bundle
+    }
+
+    package func write(_ kind: CertificateKind, to directory: String) throws(PKIError) {
+        try PKIFile.write(bundle, to: "\(directory)/\(kind.ca.bundle)", mode: 0o644)
+        try PKIFile.write(key, to: "\(directory)/\(kind.rawValue).key", mode: 0o600)
+        try PKIFile.write(certificate, to: "\(directory)/\(kind.rawValue).crt", mode: 0o644)
+    }
+}
+
+/// The same for the operator: the certificate to show to members is in the folder of that name on the operator's machine.
+package struct ExternalOperatorCertificate {
+    package let bundle: [UInt8]
+
+    /// Copies the certificate to the folder in which commands look for it.
+    package init?(_ inventory: Inventory, to place: String, now: Int64) throws(PKIError) {
+        guard let given = inventory.clientCA.externalDirectory else { return nil }
+        // Of an adopted cluster `covey adopt` has put them in place. When this is one of the hosts, the folder has what the host shows
+        // its member.
+        let isAdopted = inventory.hosts.contains { $0.unit != nil }
+        let isInPlace = isAdopted && FileSystem.exists(place + "/client.crt")
+        let path = (isInPlace ? place : given) + "/client"
+        let ca = isInPlace ? place + "/ca.crt" : "\(given)/\(CARole.client.bundle)"
+        bundle = try PKIFile.read(ca)
+        let trusted = try Certificate.chain(pem: bundle, source: ca)
+        let chain = try Certificate.load(path + ".crt")
+        let key = try PrivateKey.load(path + ".key", mustBePrivate: true)
+        guard chain[0].belongs(to: key) else { throw .mismatch(certificate: path + ".crt", key: path + ".key") }
+        if let problem = CertificateChain.verificationError(chain, trusted: trusted, usages: [.client], at: now) {
+            throw .library(
+                what: path + ".crt",
+                reason: "\(problem); spec.tls.clientCA has mode external, so obtain a new operator certificate from your CA")
+        }
+        try PKIFile.makeDirectories(place)
+        try PKIFile.write(bundle, to: place + "/ca.crt", mode: 0o644)
+        try PKIFile.write(try PKIFile.read(path + ".key"), to: place + "/client.key", mode: 0o600)
+        try PKIFile.write(try PKIFile.read(path + ".crt"), to: place + "/client.crt", mode: 0o644)
+    }
+}

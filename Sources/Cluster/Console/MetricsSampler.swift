@@ -1,0 +1,42 @@
+// Samples the members' metrics: every twenty seconds for the plots, and more often while the status page is open.
+
+import Inventory
+import Linux
+import Operations
+import Planner
+
+package struct MetricsSampler: Sendable {
+    private let file: PlotHistoryFile?
+    private var live = RateTracker()
+    private var slow = RateTracker()
+    private var lastPoint: UInt64 = 0
+
+    /// `file`: nil to save nothing.
+    package init(_ file: PlotHistoryFile?) { self.file = file }
+
+    /// Unreachable members are missing from the result.
+    package static func scrape(_ hosts: [Inventory.Host], _ gateway: MemberHTTPClient) async -> [String: MemberCounters] {
+        let counts = await hosts.concurrentMap { host -> (String, MemberCounters?) in
+            guard case .success(let page) = await gateway.send(host.address, host.clientPort, "/metrics"), page.status == 200 else {
+                return (host.name, nil)
+            }
+            return (host.name, MemberCounters(page.body))
+        }
+        return Dictionary(counts.compactMap { name, counts in counts.map { (name, $0) } }, uniquingKeysWith: { first, _ in first })
+    }
+
+    /// Whether the plots need another point.
+    package func isDue(at now: UInt64) -> Bool { lastPoint == 0 || now &- lastPoint >= UInt64(PlotHistoryFile.interval) * 1_000_000_000 }
+
+    /// `now`: monotonic nanoseconds; `time`: seconds since 1970. `point` is nil when no point is due.
+    package mutating func record(
+        _ counts: [String: MemberCounters], at now: UInt64, time: Int64
+    ) -> (paces: [String: MemberRates], point: ClusterRates?) {
+        let paces = live.record(counts, at: now)
+        guard isDue(at: now), !counts.isEmpty else { return (paces, nil) }
+        lastPoint = now
+        let point = ClusterRates(slow.record(counts, at: now), time: time)
+        if let point { file?.add(point) }
+        return (paces, point)
+    }
+}

@@ -1,0 +1,43 @@
+// Stores the last day of a cluster's plots in a fixed-size ring file. There is a record every twenty seconds, at an offset derived from its
+// time. Reading skips records that are stale, torn or invalid. The file is never synced; after a power failure the plots have a gap.
+
+import CLinux
+import Crypto
+import Glibc
+import Linux
+import Planner
+import Primitives
+
+package struct PlotHistoryFile: Sendable {
+    package static let interval: Int64 = 20
+    private static let places: Int64 = 86_400 / interval
+    /// The number of points that the page shows.
+    package static let pointsShown = 6 * 180
+
+    let path: String
+
+    package init(_ path: String) { self.path = path }
+
+    /// If a point cannot be saved, it is missing later, but nothing else depends on it.
+    package func add(_ pace: ClusterRates) {
+        let descriptor = unsafe covey_open(path, O_WRONLY | O_CREAT | O_NOFOLLOW, 0o600)
+        guard descriptor >= 0 else { return }
+        defer { close(descriptor) }
+        let place = pace.time / Self.interval % Self.places * Int64(ClusterRates.recordBytes)
+        let record = pace.record
+        _ = unsafe record.withUnsafeBytes { unsafe pwrite(descriptor, $0.baseAddress, $0.count, off_t(place)) }
+    }
+
+    /// The points of the last hours, the oldest first. `now`: seconds since 1970.
+    package func read(now: Int64) -> [ClusterRates] {
+        // There is no file before the first point.
+        guard let bytes = try? FileSystem.read(path) else { return [] }
+        let since = now - Int64(Self.pointsShown) * Self.interval
+        var points: [ClusterRates] = []
+        for start in stride(from: 0, to: min(bytes.count, Int(Self.places) * ClusterRates.recordBytes), by: ClusterRates.recordBytes) {
+            guard let point = ClusterRates(record: bytes[start..<min(start + ClusterRates.recordBytes, bytes.count)]) else { continue }
+            if point.time > since && point.time <= now { points.append(point) }
+        }
+        return points.sorted { $0.time < $1.time }
+    }
+}

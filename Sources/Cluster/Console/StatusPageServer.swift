@@ -1,0 +1,168 @@
+// Serves the read-only status page, and pushes updates as server-sent events. The caller needs to collect data only while a browser
+// has the page open (`isWatched`).
+//
+//     GET /              the page
+//     GET /events        the current state and the plot history, followed by each change
+//     GET /status.json   the current state, for scripts
+
+import HTTP1
+import JSON
+import Linux
+import Planner
+import Primitives
+import TLS
+import Transport
+
+// Used on the loop's thread only.
+package final class StatusPageServer {
+    /// Additional browsers have to wait for a free connection.
+    private static let connectionsMax = 64
+    /// Above this many queued bytes, a slow browser skips updates until it catches up.
+    private static let waitingMax = 1 << 20
+    /// The keep-alive interval. Proxies and browsers close idle connections.
+    private static let keepAliveInterval: UInt64 = 10_000_000_000
+
+    private let loop: EventLoop
+    private let server: HTTPServer
+    private var access: StatusPageAccess?
+    private var listener: Listener?
+    private var viewers: [Viewer] = []
+    private var state: [UInt8]
+    private var plots: [String: [ClusterRates]] = [:]
+
+    package init(_ loop: EventLoop) {
+        self.loop = loop
+        var limits = HTTPServer.Limits()
+        limits.connectionsMax = Self.connectionsMax
+        limits.bodyBytesMax = 1024
+        limits.headTimeout = 10_000_000_000
+        limits.idleTimeout = 60_000_000_000
+        limits.writeTimeout = 30_000_000_000
+        server = HTTPServer(loop: loop, router: GRPCRouter(), limits: limits)
+        state = Array(JSONValue.object([.init("clusters", .array([]))]).text().utf8)
+        server.router.http = { [unowned self] request, call, peer in respond(request, call, peer) }
+        loop.schedule(after: Self.keepAliveInterval) { [weak self] in self?.sendKeepAlive() }
+    }
+
+    /// Starts to listen. `tls`: nil when only this machine can reach the page.
+    @discardableResult
+    package func listen(_ address: SocketAddress, _ rule: StatusPageAccess.Rule, tls: TLSContext? = nil) throws(SystemError)
+        -> StatusPageAccess
+    {
+        let listener = try Listener(
+            address, loop: loop, makeRoom: { [server] in HTTPServer.evictConnections(in: [server], for: $0) }
+        ) { [server] descriptor in server.add(descriptor, tls: tls?.makeServerSession(), httpOnly: true) }
+        let gate = StatusPageAccess(rule, port: listener.address.port, now: loop.now)
+        self.listener = listener
+        self.access = gate
+        return gate
+    }
+
+    package func stop() {
+        listener?.stop()
+        server.closeAll()
+    }
+
+    /// Whether any browser has the page open.
+    package var isWatched: Bool { !viewers.isEmpty }
+
+    // MARK: Content
+
+    package func show(_ clusters: [StatusPageModel]) {
+        let text = Array(JSONValue.object([.init("clusters", .array(clusters.map(\.json)))]).text().utf8)
+        guard text != state else { return }
+        state = text
+        for viewer in viewers { send("state", state, viewer) }
+    }
+
+    /// Shows the plots of the last hours. `points`: oldest first.
+    package func show(plots points: [ClusterRates], of cluster: String) {
+        plots[cluster] = points
+        for viewer in viewers { send("plots", plotsText(cluster, points), viewer) }
+    }
+
+    package func add(_ point: ClusterRates, to cluster: String) {
+        plots[cluster, default: []].append(point)
+        if let count = plots[cluster]?.count, count > PlotHistoryFile.pointsShown {
+            plots[cluster]?.removeFirst(count - PlotHistoryFile.pointsShown)
+        }
+        for viewer in viewers { send("point", plotsText(cluster, [point]), viewer) }
+    }
+
+    /// Sends the points column by column, which takes a few kilobytes instead of a hundred.
+    private func plotsText(_ cluster: String, _ points: [ClusterRates]) -> [UInt8] {
+        func column(_ name: String, _ value: (ClusterRates) -> Float) -> JSONValue.Member {
+            // Three digits are more exact than a pixel.
+            .init(name, .array(points.map { .number(StatusPageModel.short(Double(value($0)))) }))
+        }
+        let json = JSONValue.object([
+            .init("cluster", .string(cluster)), .init("time", .array(points.map { .number($0.time) })),
+            column("writes", \.writes), column("reads", \.reads), column("writeTime", \.writeTime), column("syncTime", \.syncTime),
+            column("storeBytes", \.storeBytes), column("leaderChanges", \.leaderChanges),
+        ])
+        return Array(json.text().utf8)
+    }
+
+    // MARK: Responses
+
+    private final class Viewer: CallObserver {
+        let call: Call
+        private let left: (Viewer) -> Void
+
+        init(_ call: Call, _ left: @escaping (Viewer) -> Void) {
+            self.call = call
+            self.left = left
+        }
+
+        func cancelled(_ call: Call) { left(self) }
+    }
+
+    private func respond(_ request: HTTPRequest, _ call: Call, _ peer: PeerIdentity) {
+        guard let access else { return }
+        switch access.authorize(request, peer, now: loop.now) {
+        case .refused(let status, let reason): return refuse(call, status, reason)
+        case .newSession(let cookie):
+            let headers = StatusPageHTML.common + [(name: "Location", value: "/"), (name: "Set-Cookie", value: cookie)]
+            return server.respond(call, status: 303, headers: headers, body: [])
+        case .allowed: break
+        }
+        guard request.method == "GET" || request.method == "HEAD" else { return refuse(call, 405, "this page is read-only") }
+        switch request.path {
+        case "/": server.respond(call, status: 200, headers: StatusPageHTML.common + StatusPageHTML.headers, body: StatusPageHTML.html)
+        case "/status.json":
+            server.respond(
+                call, status: 200, headers: StatusPageHTML.common + [(name: "Content-Type", value: "application/json")], body: state)
+        case "/events" where request.method == "GET": follow(call)
+        // The link was opened before, by this same browser.
+        case StatusPageAccess.linkPath:
+            server.respond(call, status: 303, headers: StatusPageHTML.common + [(name: "Location", value: "/")], body: [])
+        default: refuse(call, 404, "not found; the available paths are /, /events and /status.json")
+        }
+    }
+
+    private func refuse(_ call: Call, _ status: Int, _ reason: String) {
+        let headers = StatusPageHTML.common + [(name: "Content-Type", value: "text/plain; charset=utf-8")]
+        server.respond(call, status: status, headers: headers, body: Array((reason + "\n").utf8))
+    }
+
+    private func follow(_ call: Call) {
+        let viewer = Viewer(call) { [weak self] gone in self?.viewers.removeAll { $0 === gone } }
+        server.startEndless(
+            call, status: 200, headers: StatusPageHTML.common + [(name: "Content-Type", value: "text/event-stream; charset=utf-8")])
+        server.observe(call, viewer)
+        viewers.append(viewer)
+        send("state", state, viewer)
+        for (cluster, points) in plots.sorted(by: { $0.key < $1.key }) { send("plots", plotsText(cluster, points), viewer) }
+    }
+
+    /// The compact JSON contains no line breaks, so it fits into one line.
+    private func send(_ event: String, _ data: [UInt8], _ viewer: Viewer) {
+        guard server.queuedBytes(viewer.call) < Self.waitingMax else { return }
+        server.sendChunk(viewer.call, Array("event: \(event)\ndata: ".utf8) + data + [0x0a, 0x0a])
+    }
+
+    private func sendKeepAlive() {
+        for viewer in viewers { server.sendChunk(viewer.call, Array("event: alive\ndata: {}\n\n".utf8)) }
+        loop.schedule(after: Self.keepAliveInterval) { [weak self] in self?.sendKeepAlive() }
+    }
+}

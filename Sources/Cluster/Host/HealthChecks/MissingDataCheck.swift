@@ -1,0 +1,18 @@
+// Notices when a member's data folder is gone. The server may still be running without noticing.
+
+import Crypto
+import Linux
+import Planner
+
+enum MissingDataCheck: HostHealthCheck {
+    static func evaluate(_ member: HealthCheckContext, _ host: HostState) -> HealthFinding? {
+        if HealthProblem.isDataQuarantined(by: host.lastOperation(member.cluster), member.unit) { return nil }
+        let data = member.data + "/member"
+        guard let gone = [data, member.log].first(where: { !FileSystem.exists($0) }) else { return nil }
+        let loss =
+            member.unit.mainProcess > 0
+            ? ", but the server is still running: data that only this server has will be lost when it exits" : ""
+        return HealthFinding(
+            trouble: .data, evidence: "\(host.displayPath(gone)) is missing\(loss)", remedy: "covey member rebuild \(host.host.name)")
+    }
+}

@@ -1,0 +1,17 @@
+// A member whose store is damaged. It does not serve until another member has repaired it.
+
+import Crypto
+import Linux
+import Planner
+
+enum StoreDamageCheck: HostHealthCheck {
+    static func evaluate(_ member: HealthCheckContext, _ host: HostState) -> HealthFinding? {
+        // The server writes the file when it finds damage, and removes it when the store is whole again.
+        let file = member.data + "/member/damaged"
+        guard FileSystem.exists(file) else { return nil }
+        guard let note = try? FileSystem.readWithMode(file) else { return nil }
+        let what = String(decoding: note.bytes.prefix { $0 != 0x0a }, as: UTF8.self)
+        return HealthFinding(
+            trouble: .damagedData, evidence: "on-disk corruption in \(what)", remedy: "covey member rebuild \(host.host.name)")
+    }
+}

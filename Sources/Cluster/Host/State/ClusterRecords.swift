@@ -1,0 +1,132 @@
+// What this host has recorded about a cluster: its ledger, the current or last operation, and the journal of steps.
+//
+// Lost records are restored from other sources and never guessed. The ledger comes from its copy beside the configuration, or from
+// the configuration that the member runs with. Otherwise the next `covey apply` brings it from the other hosts.
+
+import Crypto
+import Formats
+import GRPC
+import Glibc
+import Inventory
+import JSON
+import Linux
+import Planner
+import Protobuf
+
+package struct ClusterRecords: ClusterComponent {
+    let hosted: HostedCluster
+
+    /// The tokens of clusters that were given up or ended. A record that cannot be read gets a token that nobody has.
+    func discardedTokens() -> [String] {
+        let directory = directories.records(cluster)
+        return FileSystem.namesIfReadable(in: directory).filter { $0.hasPrefix("ledger.json.void-") }.sorted().map { name in
+            guard let bytes = try? FileSystem.read("\(directory)/\(name)"), let json = try? JSONValue(parsing: bytes),
+                let ledger = Ledger(json)
+            else { return "" }
+            return ledger.token
+        }
+    }
+
+    package func hadLedger() -> Bool { !discardedTokens().isEmpty }
+
+    package func saveLedger(_ ledger: Ledger) throws(GRPCStatus) {
+        try perform { () throws(PKIError) in
+            try PKIFile.makeDirectories(directories.records(ledger.cluster))
+            try ledger.save(directories.ledger(ledger.cluster))
+            // A copy for readers who may not open the records. It contains no secrets.
+            try PKIFile.makeDirectories(directories.configuration(ledger.cluster), mode: 0o755)
+            try PKIFile.write(Array(PrettyJSON.text(ledger.json).utf8), to: directories.ledgerCopy(ledger.cluster), mode: 0o644)
+        }
+    }
+
+    /// Nil when nothing here knows of an existing cluster, or when the cluster was given up.
+    func recoveredLedger() -> Ledger? {
+        // A missing or invalid copy says nothing.
+        let copy = (try? FileSystem.read(directories.ledgerCopy(cluster))).flatMap { Ledger(text: String(decoding: $0, as: UTF8.self)) }
+        guard let found = copy ?? configuredLedger(), found.cluster == cluster, !discardedTokens().contains(found.token)
+        else { return nil }
+        // If it cannot be written, it will be restored again next time.
+        guard (try? saveLedger(found)) != nil else { return found }
+        emit(.recordsRecovered(in: directories.records(cluster)))
+        return found
+    }
+
+    /// Rebuilds the ledger from the settings with which this host's server was started, and from the data it runs on. The ids of
+    /// other members are not known.
+    private func configuredLedger() -> Ledger? {
+        guard let inventory = hosted.inventory, let owner = hosted.data.storedOwner(),
+            let bytes = try? FileSystem.read(directories.configuration(cluster) + "/server.yaml")
+        else { return nil }
+        var settings: [Substring: String] = [:]
+        for line in String(decoding: bytes, as: UTF8.self).split(separator: "\n") {
+            let parts = line.split(separator: ":", maxSplits: 1)
+            if parts.count == 2 { settings[parts[0]] = parts[1].filter { $0 != " " && $0 != "\"" } }
+        }
+        guard settings["initial-cluster-state"] == "existing", let token = settings["initial-cluster-token"] else { return nil }
+        let members = (settings["initial-cluster"] ?? "").split(separator: ",").compactMap { pair -> Ledger.Member? in
+            let parts = pair.split(separator: "=", maxSplits: 1).map(String.init)
+            guard parts.count == 2 else { return nil }
+            let id = parts[0] == host.name ? hex16(owner.member.rawValue) : ""
+            return Ledger.Member(name: parts[0], peerURL: parts[1], wasStarted: true, id: id)
+        }
+        guard members.contains(where: { $0.name == host.name }) else { return nil }
+        return Ledger(
+            cluster: cluster, state: .active, token: token, clusterID: hex16(owner.cluster.rawValue),
+            generation: max(1, inventory.generation), digest: inventory.digest, members: members)
+    }
+
+    package func ledger() throws(GRPCStatus) -> Ledger? {
+        guard FileSystem.exists(directories.ledger(cluster)) else { return recoveredLedger() }
+        guard let bytes = try? FileSystem.read(directories.ledger(cluster)), let json = try? JSONValue(parsing: bytes),
+            let ledger = Ledger(json)
+        else {
+            throw GRPCStatus(
+                .failedPrecondition, "\(directories.ledger(cluster)) on \(host.name) is not a valid membership ledger")
+        }
+        return ledger
+    }
+
+    package func lastOperation() -> AgentPB.Operation? {
+        // A cluster without this file was never claimed.
+        guard let bytes = try? FileSystem.read(directories.operation(cluster)) else { return nil }
+        return try? AgentPB.Operation(decoding: bytes.dropFirst(0).map { $0 })
+    }
+
+    func save(_ operation: AgentPB.Operation) throws(GRPCStatus) {
+        var bytes: [UInt8] = []
+        operation.append(to: &bytes)
+        try perform { () throws(SystemError) in
+            try FileSystem.makeDirectories(directories.records(cluster))
+            try FileSystem.write(bytes, to: directories.operation(cluster), mode: 0o600)
+            try FileSystem.syncParent(of: directories.operation(cluster))
+        }
+    }
+
+    func appendToJournal(_ record: StepJournal.Record) throws(GRPCStatus) {
+        let path = directories.journal(cluster)
+        if hosted.journal == nil {
+            try perform { () throws(PKIError) in
+                try PKIFile.makeDirectories(directories.records(cluster))
+                hosted.journal = try StepJournal(path)
+            }
+        }
+        if let damage = hosted.journal?.damage { throw GRPCStatus(.dataLoss, damage) }
+        try hosted.audit.open()
+        let number = hosted.journal?.count ?? 0
+        do throws(SystemError) { try hosted.journal?.append(record, at: now) } catch {
+            throw GRPCStatus(.unavailable, "\(error)")
+        }
+        keeper.crashPoint(record.step + "/journalled")
+        try hosted.audit.copy(record, journal: number)
+    }
+
+    /// Seconds since 1970; 0 without any.
+    func lastStep() -> Int64 {
+        var status = stat()
+        return unsafe stat(directories.journal(cluster), &status) == 0 ? Int64(status.st_mtim.tv_sec) : 0
+    }
+
+    package func journalDamage() -> String {
+        (try? StepJournal(directories.journal(cluster)))?.damage ?? ""
+    }
+}

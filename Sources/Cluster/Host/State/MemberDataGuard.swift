@@ -1,0 +1,96 @@
+// Finds out whose data is on this host from the data's own log, the record beside it, and the ledger. A server is started only when
+// all three agree.
+
+import CLinux
+import Crypto
+import Formats
+import GRPC
+import Glibc
+import Inventory
+import Linux
+import Operations
+import Planner
+import Primitives
+
+package struct MemberDataGuard: ClusterComponent {
+    let hosted: HostedCluster
+
+    /// False only when the directory is known to hold no member data. A directory that cannot be read may hold some.
+    static func mayExist(in dataDirectory: String) -> Bool {
+        unsafe access(dataDirectory + "/member", F_OK) == 0 || errno != ENOENT && errno != ENOTDIR
+    }
+
+    /// The member that wrote the data, according to its log. Nil when there is no readable log.
+    func storedOwner() -> LogIdentity? {
+        let inventory = hosted.inventory
+        let directory = inventory?.walDirectory.map { directories.root + $0 } ?? directories.data(cluster, inventory) + "/member/wal"
+        for name in FileSystem.namesIfReadable(in: directory).sorted(by: >) where SegmentName(name) != nil {
+            if let owner = LogIdentity(segment: head(directory + "/" + name)) { return owner }
+        }
+        return nil
+    }
+
+    private func head(_ path: String) -> [UInt8] {
+        let descriptor = unsafe covey_open(path, O_RDONLY, 0)
+        guard descriptor >= 0 else { return [] }
+        defer { close(descriptor) }
+        var bytes = [UInt8](repeating: 0, count: 4096)
+        let count = unsafe read(descriptor, &bytes, bytes.count)
+        return Array(bytes.prefix(max(0, count)))
+    }
+
+    /// Why the data is not that of the member in the ledger; nil when it is, or when either of them does not say.
+    func ownershipMismatch(_ ledger: Ledger) -> String? {
+        guard let me = ledger.members.first(where: { $0.name == host.name }), let owner = storedOwner(),
+            let cluster = UInt64(ledger.clusterID, radix: 16), let member = UInt64(me.id, radix: 16),
+            owner != LogIdentity(member: MemberID(member), cluster: ClusterID(cluster))
+        else { return nil }
+        let other = ledger.members.first { UInt64($0.id, radix: 16) == owner.member.rawValue }
+        return "the data on \(host.name) belongs to \(owner)\(other.map { " (\($0.name), \($0.peerURL))" } ?? ""); \(host.name) is "
+            + "member \(MemberID(member)) of cluster \(ClusterID(cluster)). Move each member's data back to its own host; if the "
+            + "data of \(host.name) is lost: covey member rebuild \(host.name)"
+    }
+
+    /// A server is started only on the data that the ledger expects, and an old member never starts with an empty folder.
+    package func verifyIdentity() throws(GRPCStatus) {
+        guard let ledger = try hosted.records.ledger() else {
+            throw GRPCStatus(.failedPrecondition, "refusing to start the server: \(host.name) has no membership ledger for \(cluster)")
+        }
+        guard let me = ledger.members.first(where: { $0.name == host.name }) else {
+            throw refused("\(host.name) is not a member of \(cluster)")
+        }
+        if let foreign = ownershipMismatch(ledger) { throw refused(foreign) }
+        let inventory = hosted.inventory
+        let path = keeper.identityFile(cluster, inventory)
+        let hasData = FileSystem.exists(directories.data(cluster, inventory) + "/member")
+        let token = MemberIdentityFile.token(path)
+        if hasData && token != ledger.token && !isOwn(ledger, me) {
+            throw refused(
+                "the data on \(host.name) belongs to another cluster or incarnation, or its owner is unknown; to quarantine "
+                    + "it and resync from the other members: covey member rebuild \(host.name)")
+        }
+        if !hasData && me.wasStarted && ledger.state == .active {
+            throw refused(
+                "the data of \(host.name) (member \(me.id)) is missing; to resync from the other members: covey member "
+                    + "rebuild \(host.name)"
+            )
+        }
+        if token != ledger.token {
+            try perform { () throws(PKIError) in
+                if let slash = path.lastIndex(of: "/") { try PKIFile.makeDirectories(String(path[..<slash]), mode: 0o755) }
+                try MemberIdentityFile.write(path, cluster, host.name, token: ledger.token)
+            }
+        }
+    }
+
+    /// The data says this itself; the record beside it can be restored.
+    private func isOwn(_ ledger: Ledger, _ me: Ledger.Member) -> Bool {
+        guard let owner = storedOwner() else { return false }
+        return UInt64(ledger.clusterID, radix: 16) == owner.cluster.rawValue && UInt64(me.id, radix: 16) == owner.member.rawValue
+    }
+
+    private func refused(_ text: String) -> GRPCStatus {
+        emit(.startRefused(text))
+        return GRPCStatus(.failedPrecondition, text)
+    }
+}

@@ -1,0 +1,171 @@
+// The program with which the member is started: one link per cluster, `/etc/covey/NAME/program`. A rename switches it, so a crash
+// leaves either the old or the new program.
+
+import AgentAPI
+import Crypto
+import GRPC
+import Glibc
+import Inventory
+import Linux
+import Operations
+import Planner
+import Primitives
+import Protobuf
+import Systemd
+
+package struct MemberRelease: ClusterComponent {
+    let hosted: HostedCluster
+
+    /// The slot with which the member is started next; nil: the package's program in its own place.
+    package func activeRelease() -> String? { releaseName(keeper.linkTarget(directories.binaryLink(cluster))) }
+
+    /// The running program, according to the kernel where it tells, and otherwise according to the last start.
+    func runningRelease(_ unit: AgentPB.UnitState) -> String? {
+        guard unit.mainProcess > 0 else { return nil }
+        let program = keeper.linkTarget("/proc/\(unit.mainProcess)/exe")
+        if !program.isEmpty { return releaseName(program.hasSuffix(" (deleted)") ? String(program.dropLast(10)) : program) }
+        // For hosts that hide the processes of other users from the agent.
+        guard let bytes = try? FileSystem.read(directories.startedReleaseFile(cluster)), !bytes.isEmpty else { return nil }
+        return String(decoding: bytes, as: UTF8.self)
+    }
+
+    /// The member was switched to another program than the one that runs.
+    package func needsRestartForRelease(_ unit: AgentPB.UnitState) -> Bool {
+        unit.mainProcess > 0 && activeRelease() != runningRelease(unit)
+    }
+
+    /// Called after an order to start: records the program that will run.
+    package func recordStartedRelease() throws(GRPCStatus) {
+        let slot = activeRelease() ?? ""
+        guard slot != "" || FileSystem.exists(directories.startedReleaseFile(cluster)) else { return }
+        try perform { () throws(SystemError) in
+            try FileSystem.write(Array(slot.utf8), to: directories.startedReleaseFile(cluster), mode: 0o600)
+        }
+    }
+
+    /// The slot before that, until somebody gives it up.
+    package func previousRelease() -> String? { releaseName(keeper.linkTarget(directories.previousBinaryLink(cluster))) }
+
+    package func releaseName(_ program: String) -> String? {
+        guard program.hasPrefix(directories.versions + "/") else { return nil }
+        return program.dropFirst(directories.versions.utf8.count + 1).split(separator: "/").first.map(String.init)
+    }
+
+    func describe(_ seen: inout AgentPB.ObserveResponse) {
+        seen.slot = activeRelease() ?? ""
+        seen.runningSlot = runningRelease(seen.unit ?? AgentPB.UnitState()) ?? ""
+        let used = releasesInUse()
+        seen.slots = keeper.releases.all().map { slot in
+            AgentPB.SlotState(
+                name: slot.name, version: slot.manifest.version, sha256: slot.manifest.sha256, signer: slot.signer,
+                size: slot.manifest.size, problem: slot.problem, isUsed: used.contains(slot.name))
+        }
+    }
+
+    /// The slots in use by any cluster of this host: those that run, those that start next, and those that ran before.
+    package func releasesInUse() -> Set<String> {
+        var used: Set<String> = []
+        // A cluster that is about to be made here has no ledger yet.
+        for name in Set(keeper.clusters + [cluster]) {
+            let other = keeper.cluster(name).memberRelease
+            for link in [directories.binaryLink(name), directories.previousBinaryLink(name)] {
+                if let slot = releaseName(keeper.linkTarget(link)) { used.insert(slot) }
+            }
+            // If the supervisor cannot be asked, the links say what could be running.
+            if let unit = try? backend.state(name), let slot = other.runningRelease(unit) { used.insert(slot) }
+        }
+        return used
+    }
+
+    private func refused(_ slot: String, _ why: String) -> GRPCStatus {
+        GRPCStatus(AgentStatusCode.releaseRejected, "ARTIFACT: \(slot) is not installed on \(host.name): \(why)")
+    }
+
+    /// Checks, before anything is sent, who signed the program and whether the inventory wants it.
+    package func verifyManifest(_ bytes: [UInt8], _ signature: [UInt8], _ header: AgentPB.StepHeader) throws(GRPCStatus) -> (
+        manifest: ArtifactManifest, signer: String
+    ) {
+        guard let manifest = ArtifactManifest(bytes) else {
+            throw refused("the offered binary", "its manifest is not valid (\(ArtifactManifest.first))")
+        }
+        let inventory = try hosted.operationLock.operationInventory(header)
+        if let wanted = inventory.artifact.sha256, wanted != manifest.sha256 {
+            throw refused(
+                manifest.slot, "spec.server.artifact.sha256 is \(wanted.prefix(12)), but the binary has \(manifest.sha256.prefix(12))")
+        }
+        if let wanted = inventory.version, wanted != manifest.version {
+            throw refused(manifest.slot, "spec.server.version is \(wanted), but the binary is \(manifest.version)")
+        }
+        guard manifest.engine == inventory.engine.name else {
+            throw refused(manifest.slot, "the binary is engine \(manifest.engine), but the inventory specifies \(inventory.engine.name)")
+        }
+        guard manifest.platform == BinaryInfo.platform else {
+            throw refused(manifest.slot, "the binary is for \(manifest.platform), but this host is \(BinaryInfo.platform)")
+        }
+        let keys = ReleaseKeys(inventory.artifact, directory: directories.releaseKeys)
+        do throws(ReleaseKeys.Refusal) {
+            return (manifest, try keys.verifySignature(bytes, signature, inventory.artifact))
+        } catch { throw refused(manifest.slot, error.text) }
+    }
+
+    package func installUpload(_ sha256: String, _ header: AgentPB.StepHeader) throws(GRPCStatus) -> InstalledRelease {
+        if let there = keeper.releases.slot(sha256: sha256) { return there }
+        let place = "\(directories.versions)/.incoming-\(sha256)"
+        guard sha256.utf8.count == 64, Hexadecimal.decode(sha256) != nil, let manifest = try? FileSystem.read(place + "/manifest")
+        else { throw GRPCStatus(.failedPrecondition, "no binary with SHA-256 \(sha256.prefix(12)) was uploaded to \(host.name)") }
+        // Without the file the program is unsigned; a damaged file counts as a wrong signature.
+        let signature = (try? FileSystem.read(place + "/manifest.sig")).map { SignatureFile.parse($0) ?? [0] } ?? []
+        let (_, signer) = try verifyManifest(manifest, signature, header)
+        return try perform { () throws(ReleaseError) in
+            try keeper.releases.install(sha256, signer: signer, now: now) { keeper.crashPoint($0) }
+        }
+    }
+
+    /// Under systemd the package's program must belong to root.
+    package func installPackage(_ header: AgentPB.StepHeader) throws(GRPCStatus) -> InstalledRelease {
+        let path = keeper.packagedBinary
+        let inventory = try hosted.operationLock.operationInventory(header)
+        if backend.name == "systemd" {
+            var status = stat()
+            guard unsafe stat(path, &status) == 0, status.st_uid == 0, status.st_mode & 0o022 == 0 else {
+                throw refused(path, "the binary is not owned by root, or is writable by other users; install the package")
+            }
+        }
+        let slot = try perform { () throws(ReleaseError) in
+            try keeper.releases.install(package: path, now: now) { keeper.crashPoint($0) }
+        }
+        if let wanted = inventory.artifact.sha256, wanted != slot.manifest.sha256 {
+            throw refused(slot.name, "spec.server.artifact.sha256 is \(wanted.prefix(12)), but the installed package has a different hash")
+        }
+        if let wanted = inventory.version, wanted != slot.manifest.version {
+            throw refused(slot.name, "spec.server.version is \(wanted), but the installed package is \(slot.manifest.version)")
+        }
+        return slot
+    }
+
+    /// Lets the program check the existing configuration, so that settings it no longer has are found before anything is restarted.
+    package func checkConfiguration(_ slot: InstalledRelease) throws(GRPCStatus) {
+        guard slot.manifest.engine == "covey", let bytes = try? FileSystem.read(directories.configuration(cluster) + "/server.yaml")
+        else { return }
+        let reason = try perform { () throws(PKIError) in
+            try BinarySandbox(backend).configurationError(keeper.releases.path(slot), configuration: bytes, copiedTo: directories.versions)
+        }
+        if let reason { throw refused(slot.name, "the binary does not start with the existing configuration: \(reason)") }
+    }
+
+    /// Called before a start: refuses a program that was changed or was not installed here.
+    package func verifyActiveBinary() throws(GRPCStatus) {
+        let target = keeper.linkTarget(directories.binaryLink(cluster))
+        guard !target.isEmpty else { return }
+        guard let name = releaseName(target), let slot = keeper.releases.slot(name), keeper.releases.path(slot) == target else {
+            throw GRPCStatus(
+                .failedPrecondition,
+                "\(directories.binaryLink(cluster)) on \(host.name) points to \(target), which is not an installed release")
+        }
+        try perform { () throws(ReleaseError) in try keeper.releases.check(slot) }
+    }
+}
+
+extension BinarySandbox {
+    init(_ backend: any ServiceBackend) { self = backend.name == "systemd" && SystemBus.isPresent ? .unit : .child }
+}

@@ -1,0 +1,67 @@
+// Decides which other agents this host trusts, and what they may ask. A certificate proves who an agent is, but not that it still
+// belongs to the cluster. That follows from the inventories on this host: the file put there, those in effect, and that of a
+// current operation.
+//
+// Agents may only look. They cannot make this host run a program or read a folder of their choice: an inventory on this very host
+// must name it.
+
+import GRPC
+import Glibc
+import Inventory
+import Linux
+import Operations
+import Planner
+import Protobuf
+
+package struct PeerAllowlist: HostComponent {
+    unowned let keeper: HostState
+
+    /// Empty on a host that was enrolled but has no inventory yet.
+    private var knownInventories: [Inventory] {
+        _ = keeper.hostInventory?.reloadIfChanged()
+        var all: [Inventory] = keeper.hostInventory?.content.map { [$0.inventory] } ?? []
+        for cluster in FileSystem.namesIfReadable(in: directories.state) where isPlainName(cluster) {
+            if let inventory = keeper.storedInventory(cluster) { all.append(inventory) }
+            guard let operation = keeper.lastOperation(cluster), operation.state == "open" else { continue }
+            // An operation without an inventory (a pause) names nobody.
+            if let file = try? InventoryFile.parse(Array(operation.inventory.utf8), "inventory") { all.append(file.inventory) }
+        }
+        return all
+    }
+
+    /// Operators are recognised by their authority, and agents by their host, as long as it is one of ours.
+    package func authorize(_ caller: String) throws(GRPCStatus) {
+        guard !HostState.isOperator(caller) else { return }
+        let known = knownInventories
+        guard known.isEmpty || known.contains(where: { $0.hosts.contains { AgentIdentity.commonName($0.name) == caller } }) else {
+            throw GRPCStatus(.permissionDenied, "\(host.name): \(caller) is not, or is no longer, in any inventory on this host")
+        }
+    }
+
+    package func describe(_ request: AgentPB.DescribeRequest, by caller: String) throws(GRPCStatus) -> AgentPB.DescribeResponse {
+        if !HostState.isOperator(caller) {
+            let known = knownInventories
+            guard request.program.isEmpty || known.contains(where: { $0.installedBinary == request.program }) else {
+                throw GRPCStatus(
+                    .permissionDenied,
+                    "\(host.name): \(caller) may not probe the binary \(request.program): no inventory on this host names it")
+            }
+            guard request.dataDirectory.isEmpty || known.contains(where: { $0.dataDirectory == request.dataDirectory }) else {
+                throw GRPCStatus(
+                    .permissionDenied,
+                    "\(host.name): \(caller) may not probe the directory \(request.dataDirectory): no inventory on this host "
+                        + "names it")
+            }
+        }
+        return try keeper.checks.describe(request)
+    }
+
+    /// Handshakes are made in this host's name, so others cannot choose arbitrary targets.
+    package func authorize(_ edges: [AgentPB.Edge], by caller: String) throws(GRPCStatus) {
+        try authorize(caller)
+        guard !HostState.isOperator(caller) else { return }
+        let addresses = Set(knownInventories.flatMap { $0.hosts.map(\.address) })
+        guard let outsider = edges.first(where: { !addresses.contains($0.address) }) else { return }
+        throw GRPCStatus(.permissionDenied, "\(host.name): \(outsider.address) is not in any inventory on this host")
+    }
+}

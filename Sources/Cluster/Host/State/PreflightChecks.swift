@@ -1,0 +1,244 @@
+// Checks whether this host can run a member. Each check says what was found and what to do about it.
+
+import CLI
+import CLinux
+import Compatibility
+import Crypto
+import GRPC
+import Glibc
+import Inventory
+import Linux
+import Operations
+import Planner
+import Protobuf
+
+package struct PreflightChecks: HostComponent {
+    unowned let keeper: HostState
+
+    func describe(_ request: AgentPB.DescribeRequest) throws(GRPCStatus) -> AgentPB.DescribeResponse {
+        var response = AgentPB.DescribeResponse(
+            host: host.name, version: ReleaseVersion.covey, machineId: firstLine("/etc/machine-id"), kernel: kernel,
+            supervisor: backend.name, wallClock: Int64(Clock.wall()))
+        if !request.program.isEmpty { response.engineVersion = engineVersion(request.program) }
+        response.programDigest = keeper.packageDigest.of(keeper.packagedBinary)
+        response.isClockKept = isClockSynchronized
+        guard !request.cluster.isEmpty else { return response }
+        try keeper.checkName(request.cluster)
+        let parent = parentOfData(request)
+        var checks = [clock, swap, diskSpace(parent), fileSystem(parent)]
+        if let ledger = try keeper.cluster(request.cluster).records.ledger() {
+            let foreign = keeper.cluster(request.cluster).data.ownershipMismatch(ledger)
+            checks.append(
+                check(
+                    "data.owner", foreign == nil ? .pass : .fail, foreign ?? "the data belongs to this member",
+                    "follow the instructions in the finding"))
+        } else {
+            let path = directories.root + (request.dataDirectory.isEmpty ? "/var/lib/covey/\(request.cluster)" : request.dataDirectory)
+            let isInUse = isInUse(path, request.cluster)
+            checks.append(emptyDataCheck(path, request.cluster, isInUse: isInUse))
+            // A member that runs has them.
+            if !isInUse { checks += request.ports.map { port(Int($0), request.address) } }
+        }
+        if request.measureDisk {
+            let (time, check) = diskSpeed(parent)
+            response.syncTime = time
+            checks.append(check)
+        }
+        var room = statvfs()
+        if unsafe statvfs(parent, &room) == 0 {
+            response.diskFree = UInt64(room.f_bavail) * UInt64(room.f_frsize)
+            response.diskSize = UInt64(room.f_blocks) * UInt64(room.f_frsize)
+        }
+        if backend.name == "systemd" { checks.append(units) }
+        checks.append(executableMountCheck(parent))
+        if !request.program.isEmpty {
+            let version = response.engineVersion
+            checks.append(
+                check(
+                    "engine.program", version.isEmpty ? .fail : .pass,
+                    "\(request.program): \(version.isEmpty ? "no working \(EtcdUpgradeCheck.known)" : version)",
+                    "apt install etcd-server, or set spec.server.binary to another binary"))
+        }
+        response.checks = checks
+        return response
+    }
+
+    private func check(
+        _ name: String, _ verdict: AgentPB.Check.Verdict, _ evidence: String, _ remedy: String = ""
+    ) -> AgentPB.Check {
+        AgentPB.Check(name: name, verdict: verdict, evidence: evidence, remedy: verdict == .pass ? "" : remedy)
+    }
+
+    /// A member that started before a library was upgraded still uses the old one.
+    package func libraries(_ replaced: Int) -> AgentPB.Check {
+        let evidence = "the member still uses \(replaced) shared libraries that have since been replaced on disk"
+        return check(
+            "member.libraries", replaced == 0 ? .pass : .warn, replaced == 0 ? "up to date" : evidence, "covey restart \(host.name)")
+    }
+
+    /// The nearest existing folder above the data.
+    private func parentOfData(_ request: AgentPB.DescribeRequest) -> String {
+        var path =
+            directories.root + (request.dataDirectory.isEmpty ? "/var/lib/covey/\(request.cluster)" : request.dataDirectory)
+        while !FileSystem.exists(path), let slash = path.lastIndex(of: "/"), slash > path.startIndex {
+            path = String(path[..<slash])
+        }
+        return path
+    }
+
+    private var isClockSynchronized: Bool { covey_clock_is_synchronised() != 0 }
+
+    private var clock: AgentPB.Check {
+        check(
+            "clock.synchronised", isClockSynchronized ? .pass : .warn,
+            isClockSynchronized ? "synchronised" : "clock is not NTP-synchronized",
+            "run an NTP service (systemd-timesyncd, chrony)")
+    }
+
+    private var swap: AgentPB.Check {
+        let devices = lines("/proc/swaps").dropFirst().count
+        return check(
+            "os.swap", devices == 0 ? .pass : .warn, "\(devices) swap devices",
+            "swapping slows members down; disable swap")
+    }
+
+    private func diskSpace(_ path: String) -> AgentPB.Check {
+        var status = statvfs()
+        guard unsafe statvfs(path, &status) == 0 else {
+            return check("disk.space", .fail, "\(SystemError("statvfs", path))")
+        }
+        let free = UInt64(status.f_bavail) * UInt64(status.f_frsize)
+        let text = "\(ByteSize.format(free)) free in \(path)"
+        return check(
+            "disk.space", free < 256 << 20 ? .fail : free < 4 << 30 ? .warn : .pass, text,
+            "free some space or use another disk")
+    }
+
+    private func fileSystem(_ path: String) -> AgentPB.Check {
+        let kind = unsafe covey_file_system(path)
+        guard kind != 0 else { return check("disk.filesystem", .fail, "\(SystemError("statfs", path))") }
+        let names: [UInt32: String] = [
+            0x6969: "nfs", 0x0102_1994: "tmpfs", 0x794c_7630: "overlay", 0x5346_544e: "ntfs",
+        ]
+        guard let name = names[kind] else {
+            return check("disk.filesystem", .pass, "type 0x\(String(kind, radix: 16))")
+        }
+        // NFS does not keep its promises about durability; the others are only for experiments.
+        return check(
+            "disk.filesystem", name == "nfs" ? .fail : .warn, name, "use a local file system for the data: ext4 or xfs")
+    }
+
+    /// Whatever the records lack, nobody is told to touch data that a server is using.
+    private func emptyDataCheck(_ path: String, _ cluster: String, isInUse: Bool) -> AgentPB.Check {
+        guard FileSystem.exists(path + "/member") else { return check("data.empty", .pass, path) }
+        let owner = keeper.cluster(cluster).data.storedOwner().map { "the data of \($0)" } ?? "data"
+        if isInUse {
+            return check(
+                "data.empty", .fail, "a running member uses \(owner) in \(path), but the agent has no record of it",
+                "do not touch the data; covey apply restores the record from the other hosts")
+        }
+        return check(
+            "data.empty", .fail, "\(path) contains \(owner), but the agent has no record of it",
+            "if it belongs to this cluster, covey apply adds the record; if it is not needed any more: mv \(path) \(path).old")
+    }
+
+    /// Judged by the lock that each server holds on its folder, or by the supervisor, because upstream's server uses a different
+    /// lock.
+    private func isInUse(_ path: String, _ cluster: String) -> Bool {
+        if let unit = try? backend.state(cluster), unit.mainProcess > 0 { return true }
+        let descriptor = unsafe covey_open(path + "/member/lock", O_RDONLY, 0)
+        guard descriptor >= 0 else { return false }
+        defer { close(descriptor) }
+        return flock(descriptor, LOCK_SH | LOCK_NB) != 0 && errno == EWOULDBLOCK
+    }
+
+    private func port(_ port: Int, _ address: String) -> AgentPB.Check {
+        do throws(SystemError) {
+            guard let place = try SocketAddress.resolve(host: address, port: String(port), passive: true).first else {
+                return check("port.\(port)", .fail, "\(address) is not a valid address")
+            }
+            close(try Socket.listen(place))
+            return check("port.\(port)", .pass, "free on \(address)")
+        } catch {
+            return check("port.\(port)", .fail, "\(address): \(error.reason)", "another process is using the port; find it with: ss -ltnp")
+        }
+    }
+
+    /// Writes a hundred records of the size of a log entry. Elections depend on the slowest of them.
+    private func diskSpeed(_ directory: String) -> (time: UInt64, AgentPB.Check) {
+        let path = "\(directory)/.covey-disk-check"
+        // The folder's owner might want root to write to another file, so an existing link is removed and never followed.
+        unsafe unlink(path)
+        let descriptor = unsafe covey_open(path, O_WRONLY | O_CREAT | O_EXCL | O_NOFOLLOW, 0o600)
+        guard descriptor >= 0 else { return (0, check("disk.fdatasync", .fail, "\(SystemError("open", path))")) }
+        defer {
+            close(descriptor)
+            unsafe unlink(path)
+        }
+        let record = [UInt8](repeating: 0x5a, count: 2300)
+        var times: [UInt64] = []
+        for _ in 0..<100 {
+            let start = Clock.monotonic()
+            let written = unsafe record.withUnsafeBytes { unsafe write(descriptor, $0.baseAddress, $0.count) }
+            guard written == record.count, fdatasync(descriptor) == 0 else {
+                return (0, check("disk.fdatasync", .fail, "\(SystemError("write", path))"))
+            }
+            times.append(Clock.monotonic() - start)
+        }
+        times.sort()
+        let p99 = times[98]
+        let text = "p99 \(p99 / 1_000_000).\(p99 / 100_000 % 10) ms, worst \(times[99] / 1_000_000) ms in \(directory)"
+        return (
+            p99,
+            check(
+                "disk.fdatasync", p99 > 25_000_000 ? .fail : p99 > 10_000_000 ? .warn : .pass, text,
+                "fsync p99 should be at most 10 ms: use a faster or dedicated disk")
+        )
+    }
+
+    /// ST_NOEXEC of statvfs.
+    private static let noExecution: UInt = 8
+
+    /// Programs are started from /var/lib/covey/versions.
+    private func executableMountCheck(_ parent: String) -> AgentPB.Check {
+        var path = directories.versions
+        while !FileSystem.exists(path), let slash = path.lastIndex(of: "/"), slash > path.startIndex { path = String(path[..<slash]) }
+        var status = statvfs()
+        let isRefused = unsafe statvfs(path, &status) == 0 && status.f_flag & Self.noExecution != 0
+        return check(
+            "slots.exec", isRefused ? .fail : .pass, isRefused ? "\(path) is on a file system mounted noexec" : path,
+            "mount \(directories.versions) without noexec: server binaries are run from there")
+    }
+
+    private var units: AgentPB.Check {
+        do throws(SupervisorError) {
+            _ = try backend.state("preflight")
+            return check("systemd.bus", .pass, "reachable")
+        } catch {
+            return check("systemd.bus", .fail, error.description, "the agent must reach systemd over the system bus")
+        }
+    }
+
+    private var kernel: String { firstLine("/proc/sys/kernel/osrelease") }
+
+    private func lines(_ path: String) -> [Substring] {
+        // Missing files in /proc say nothing.
+        guard let bytes = try? FileSystem.read(path) else { return [] }
+        return String(decoding: bytes, as: UTF8.self).split(separator: "\n").map { $0 }
+    }
+
+    private func firstLine(_ path: String) -> String { lines(path).first.map(String.init) ?? "" }
+
+    package func checkEngine(_ program: String) throws(GRPCStatus) {
+        guard engineVersion(program).isEmpty else { return }
+        throw GRPCStatus(
+            .failedPrecondition,
+            "\(program) on \(host.name) is not a working \(EtcdUpgradeCheck.known); install it (apt install etcd-server), or set "
+                + "spec.server.binary to another binary")
+    }
+
+    /// For example `3.5.1`; empty when the program does not run or is not an etcd of these versions.
+    func engineVersion(_ program: String) -> String {
+        EtcdUpgradeCheck.version(saying: BinarySandbox(backend).firstLine(program) ?? "")
+    }
+}

@@ -1,0 +1,109 @@
+// Remembers the settings with which the running server was started, because new settings need a restart. When the agent sees a
+// process for the first time it records the settings on disk at that moment. A restart is needed when the inventory leads to
+// settings that the process does not have; changes on disk alone are no reason. No clock is involved.
+
+import Crypto
+import Inventory
+import Linux
+import Operations
+import Protobuf
+
+/// A server process and the settings it was started with.
+package struct RunningSettings: Sendable, Equatable {
+    var process: String
+    var settings: [String]
+
+    var text: String { ([process] + settings).joined(separator: "\n") }
+
+    init(process: String, settings: [String]) {
+        self.process = process
+        self.settings = settings
+    }
+
+    init?(_ text: String) {
+        let lines = text.split(separator: "\n", omittingEmptySubsequences: false).map(String.init)
+        guard let first = lines.first, !first.isEmpty else { return nil }
+        self.init(process: first, settings: Array(lines.dropFirst()))
+    }
+}
+
+package struct ServerLifecycle: ClusterComponent {
+    let hosted: HostedCluster
+
+    private func record() -> String { directories.records(cluster) + "/running-settings" }
+
+    private var boot: String {
+        let path = "/proc/sys/kernel/random/boot_id"
+        // Without this, a process id that is reused after a reboot could cause an unnecessary restart.
+        return (try? FileSystem.read(path)).map { String(decoding: $0, as: UTF8.self).filter { !$0.isWhitespace } } ?? "-"
+    }
+
+    /// The settings in a member's files on disk that a running server would need to know. Nil when there are no files.
+    private func settings(_ files: [RenderedFile]) -> [String]? {
+        var lines: [String] = []
+        var isThere = false
+        for file in files {
+            guard let bytes = try? FileSystem.read(file.path) else { continue }
+            isThere = true
+            lines += Self.settings(String(decoding: bytes, as: UTF8.self))
+        }
+        return isThere ? lines : nil
+    }
+
+    /// Leaves out the list of members, which a running server knows better, the flag for new clusters, and comments.
+    static func settings(_ text: String) -> [String] {
+        let known = ["initial-cluster", "client-admission-file", "expected-"]
+        return SettingsDifference.settings(text).filter { line in !known.contains { line.hasPrefix($0) } }
+    }
+
+    /// Called at each look, and before files are written. `files`: those of the member, wherever they come from.
+    @discardableResult
+    package func recordRunningSettings(_ unit: AgentPB.UnitState, _ files: [RenderedFile]) -> RunningSettings? {
+        guard unit.mainProcess > 0 else { return nil }
+        let process = "\(boot) \(unit.mainProcess)"
+        if let known = hosted.running, known.process == process { return known }
+        // A record that cannot be read was not written by an agent that knew this process.
+        let bytes = try? FileSystem.read(record())
+        if let known = bytes.flatMap({ RunningSettings(String(decoding: $0, as: UTF8.self)) }), known.process == process {
+            hosted.running = known
+            return known
+        }
+        guard let there = settings(files) else { return nil }
+        let found = RunningSettings(process: process, settings: there)
+        hosted.running = found
+        // On a full disk it is at least remembered while this agent runs.
+        try? FileSystem.write(Array(found.text.utf8), to: record(), mode: 0o600)
+        return found
+    }
+
+    /// Whether the server was started with other settings than these files have, or will have.
+    package func needsRestart(_ unit: AgentPB.UnitState, _ files: [RenderedFile]) -> Bool {
+        guard !files.isEmpty, let began = recordRunningSettings(unit, files) else { return false }
+        return began.settings != files.flatMap { Self.settings($0.text) }
+    }
+
+    /// Called from time to time. An agent that was killed between writing a unit's file and telling systemd left the old unit
+    /// active. If this does not help, it is not repeated until the unit was in order again.
+    package func reloadUnitsIfNeeded() {
+        do throws(SupervisorError) {
+            guard try backend.needsReload(cluster) else {
+                hosted.reloadHadNoEffect = false
+                return
+            }
+            guard !hosted.reloadHadNoEffect else { return }
+            try backend.reload()
+            if try backend.needsReload(cluster) { hosted.reloadHadNoEffect = true }
+            emit(.unitsReloaded(by: backend.name))
+        } catch {
+            // Checked again before anything is started, which is when it matters and is reported.
+            Output.error("covey agent: \(cluster): \(error)\n")
+        }
+    }
+
+    /// This host is no longer a member. Nothing may start its server, and its last exit is not a failure.
+    package func stopAndMask() throws(SupervisorError) {
+        try backend.stop(cluster)
+        try backend.setEnabled(cluster, false)
+        try backend.setMasked(cluster, true)
+    }
+}

@@ -1,0 +1,46 @@
+// The systemd units of adopted members, which Covey did not install.
+
+import Crypto
+import Glibc
+import Linux
+
+/// What the supervisor must know of it.
+package struct AdoptedUnitRegistry: Sendable {
+    package let directories: AgentPaths
+
+    package init(directories: AgentPaths) {
+        self.directories = directories
+    }
+
+    func record(_ cluster: String) -> String { directories.records(cluster) + "/unit" }
+
+    /// Nil for a member that runs as ours.
+    func name(_ cluster: String) -> String? {
+        guard let bytes = try? FileSystem.read(record(cluster)), !bytes.isEmpty else { return nil }
+        return String(decoding: bytes, as: UTF8.self)
+    }
+
+    /// A unit in /etc/systemd/system cannot be masked, so one that must not start has a condition that never holds.
+    private func fence(_ unit: String) -> String { "\(directories.root)/etc/systemd/system/\(unit).d/50-covey.conf" }
+
+    func isFenced(_ unit: String) -> Bool { FileSystem.exists(fence(unit)) }
+
+    func setFenced(_ unit: String, _ cluster: String, _ on: Bool) throws(PKIError) {
+        let path = fence(unit)
+        guard on else {
+            unsafe unlink(path)
+            // Only when it is empty: others may have drop-ins of their own.
+            unsafe rmdir(String(path[..<(path.lastIndex(of: "/") ?? path.endIndex)]))
+            return
+        }
+        let text = """
+            # The data of this member is Covey's: covey-server@\(cluster).service runs it, and etcd must not be started on it.
+            # `covey migrate --to etcd` gives the data back and removes this file.
+            [Unit]
+            ConditionPathExists=/etc/covey/\(cluster)/\(unit).may-start
+
+            """
+        try PKIFile.makeDirectories(String(path[..<(path.lastIndex(of: "/") ?? path.endIndex)]), mode: 0o755)
+        try PKIFile.write(Array(text.utf8), to: path, mode: 0o644)
+    }
+}

@@ -1,0 +1,76 @@
+// The backup settings of an inventory: targets, schedule, encryption recipients and retention.
+
+import BackupModel
+import CLI
+
+package struct BackupSettings: Sendable, Equatable {
+    package var targets: [TargetSettings]
+    /// The public keys (`age1...`) to which backups are encrypted. Without any, anyone who can read the target can read the backups.
+    package var recipients: [String]
+    package var schedule: Schedule
+    /// The interval between change segments; 0 if continuous backup is off.
+    package var changesSeconds: Int64
+    package var rateBytesMax: Int64
+    package var retention: Retention
+
+    /// Nil when no target is configured. The schema has checked every value.
+    init?(_ spec: ResolvedValue) {
+        targets = (spec.find("backup.targets")?.members ?? []).compactMap { TargetSettings(name: $0.name, $0.value) }
+        guard !targets.isEmpty, let schedule = try? Schedule(spec.text("backup.schedule")) else { return nil }
+        self.schedule = schedule
+        recipients = spec.texts("backup.encryptTo")
+        changesSeconds = spec.integer("backup.changes") / GoDuration.second
+        rateBytesMax = spec.integer("backup.rate")
+        retention = Retention(
+            hourly: Int(spec.integer("backup.retention.hourly")), daily: Int(spec.integer("backup.retention.daily")),
+            monthly: Int(spec.integer("backup.retention.monthly")),
+            pointInTimeSeconds: spec.integer("backup.retention.pointInTime") / GoDuration.second)
+    }
+}
+
+extension TargetSettings {
+    fileprivate init?(name: String, _ value: ResolvedValue) {
+        guard let place = Self.location(value.text("url")) else { return nil }
+        self.init(name: name, place: place)
+        endpoint = value.textIfAny("endpoint")
+        region = value.text("region")
+        trustedCA = value.textIfAny("trustedCA")
+        objectLockSeconds = value.integer("objectLock") / GoDuration.second
+        credentials = value.textIfAny("credentials")
+    }
+}
+
+extension Inventory {
+    func backupChecks() -> [InventoryProblem] {
+        let path = "spec.backup"
+        func isGiven(_ key: String) -> SourcePosition? { resolved.find("\(path).\(key)")?.place }
+        guard let backup else {
+            return ["encryptTo", "schedule", "changes", "rate"].compactMap { key in
+                isGiven(key).map {
+                    InventoryProblem(
+                        .warning, at: $0, "\(path).\(key)", "has no effect: there is no target", remedy: "add one: spec.backup.targets")
+                }
+            }
+        }
+        var found: [InventoryProblem] = []
+        if backup.recipients.isEmpty, let place = isGiven("targets") {
+            found.append(
+                InventoryProblem(
+                    .warning, at: place, "\(path).targets", "backups are not encrypted: anybody who can read a target can read the cluster",
+                    remedy: "add public keys: spec.backup.encryptTo"))
+        }
+        if backup.changesSeconds == 0 && resolved.integer("\(path).changes") > 0, let place = isGiven("changes") {
+            found.append(InventoryProblem(at: place, "\(path).changes", "is less than a second", remedy: "at least 1s, or 0s for never"))
+        }
+        for target in backup.targets {
+            if case .s3 = target.location { continue }
+            for key in ["endpoint", "region", "trustedCA", "objectLock"] {
+                guard let place = isGiven("targets.\(target.name).\(key)") else { continue }
+                found.append(
+                    InventoryProblem(
+                        at: place, "\(path).targets.\(target.name).\(key)", "applies only to s3:// targets", remedy: "leave it out"))
+            }
+        }
+        return found
+    }
+}

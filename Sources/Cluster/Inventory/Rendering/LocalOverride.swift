@@ -1,0 +1,79 @@
+// A local override: a server setting for one host that is not in the inventory. Users put these in /etc/covey/NAME/server.d/*.yaml, in the
+// format of the server's configuration file. Covey never overwrites them.
+
+package struct LocalOverride: Sendable, Equatable {
+    /// The name of the file with the setting.
+    package var file: String
+    /// The section, such as `peer-transport-security`; empty at the top level.
+    package var section: String
+    package var key: String
+    /// The setting as it is written back.
+    package var yaml: String
+
+    package struct Refusal: Error, Equatable, CustomStringConvertible {
+        package var description: String
+        package init(description: String) { self.description = description }
+    }
+
+    /// Reads the settings of one file. `name` appears in messages, together with lines from `root`.
+    package static func read(_ name: String, _ root: SourceNode?) throws(Refusal) -> [LocalOverride] {
+        guard let root else { return [] }
+        guard case .mapping(let entries) = root.content else {
+            throw Refusal(description: "\(name):\(root.place.line): settings are written as NAME: VALUE, each on a line")
+        }
+        var found: [LocalOverride] = []
+        for entry in entries {
+            guard case .scalar(let key, _) = entry.key.content else { continue }
+            if case .mapping(let inside) = entry.value.content {
+                for entry in inside {
+                    guard case .scalar(let inner, _) = entry.key.content else { continue }
+                    found.append(try one(name, key, inner, entry.value))
+                }
+            } else {
+                found.append(try one(name, "", key, entry.value))
+            }
+        }
+        return found
+    }
+
+    /// Merges the settings of several files. The last value counts.
+    package static func merge(_ all: [LocalOverride]) -> [LocalOverride] {
+        var merged: [LocalOverride] = []
+        for setting in all {
+            merged.removeAll { $0.section == setting.section && $0.key == setting.key }
+            merged.append(setting)
+        }
+        return merged
+    }
+
+    private static func one(_ file: String, _ section: String, _ key: String, _ value: SourceNode) throws(Refusal) -> LocalOverride {
+        let name = section.isEmpty ? key : "\(section).\(key)"
+        if isReservedForInventory(section, key) {
+            throw Refusal(
+                description: "\(file):\(value.place.line): \(name) affects the member's identity or addresses; set it in "
+                    + "the inventory, not here")
+        }
+        return LocalOverride(file: file, section: section, key: key, yaml: try yaml(file, name, value))
+    }
+
+    /// Settings on which the agent, the other members or certificates depend. Only the inventory may set them.
+    private static func isReservedForInventory(_ section: String, _ key: String) -> Bool {
+        if section.hasSuffix("-transport-security") {
+            return ["cert-file", "key-file", "trusted-ca-file", "client-cert-auth", "auto-tls"].contains(key)
+        }
+        return ["name", "data-dir", "wal-dir", "force-new-cluster", "client-admission-file"].contains(key) || key.hasPrefix("initial-")
+            || key.hasSuffix("-urls") || key.hasPrefix("discovery")
+    }
+
+    private static func yaml(_ file: String, _ name: String, _ value: SourceNode) throws(Refusal) -> String {
+        switch value.content {
+        case .scalar(let text, let isPlain): return isPlain ? text : ServerSettings.quoted(text)
+        case .sequence(let items):
+            var texts: [String] = []
+            for item in items { texts.append(try yaml(file, name, item)) }
+            return "[" + texts.joined(separator: ", ") + "]"
+        case .mapping:
+            throw Refusal(description: "\(file):\(value.place.line): \(name) is nested too deeply; the server has no such setting")
+        }
+    }
+}

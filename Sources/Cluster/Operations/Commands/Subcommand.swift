@@ -1,0 +1,56 @@
+// One command: its definition and its code, together in one file and named once in a list. The parser, help, manual pages and
+// completion all use the same definition.
+//
+//     extension Verb {
+//         static let pause = Verb.onFleet(
+//             Command("pause", "[INVENTORY]", "refuse all operations until `covey resume`", options: ...)
+//         ) { command, fleet async throws(OperationError) -> Int32 in ... }
+//     }
+
+import CLI
+
+package struct Subcommand: Sendable {
+    /// Returns the exit code.
+    package typealias Run = @Sendable (ParsedCommand) -> Int32
+
+    private let definition: Command
+    private let unusedOptions: [UnusedOptionCheck]
+    let subcommands: [Subcommand]
+    let run: Run?
+
+    /// `definition`: the command without its sub-commands, which are `verbs`. Without `run`, the command only groups others. All that
+    /// run take `-o json`, except the few that are no command with an answer (`supportsJSON`): a daemon, or a text in a format of its own.
+    package init(
+        _ definition: Command, unusedOptions: [UnusedOptionCheck] = [], verbs: [Subcommand] = [], supportsJSON: Bool = true, run: Run? = nil
+    ) {
+        var definition = definition
+        let isNew = !definition.options.contains { $0.name == Output.option.name }
+        if run != nil && supportsJSON && isNew { definition.options.append(Output.option) }
+        self.definition = definition
+        self.unusedOptions = unusedOptions
+        self.subcommands = verbs
+        self.run = run
+    }
+
+    package static func group(_ name: String, _ summary: String, description: String = "", _ verbs: [Subcommand]) -> Subcommand {
+        Subcommand(Command(name, "", summary, description: description), verbs: verbs)
+    }
+
+    /// A command that does something itself and also has sub-commands.
+    package func with(_ verbs: [Subcommand]) -> Subcommand { Subcommand(definition, unusedOptions: unusedOptions, verbs: verbs, run: run) }
+
+    /// The definition including all sub-commands.
+    package var command: Command {
+        var command = definition
+        command.commands = subcommands.map(\.command)
+        command.runnable = run != nil
+        return command
+    }
+
+    var name: String { definition.name }
+
+    /// The message for arguments that would have no effect; nil when there are none.
+    func usageError(_ typed: ParsedCommand) -> String? {
+        unusedOptions.lazy.compactMap { $0.violation(typed.values) }.first ?? UnusedOptionCheck.commonViolation(typed)
+    }
+}

@@ -1,0 +1,73 @@
+// All commands of the program, found by their first words.
+
+import CLI
+import Compatibility
+import Glibc
+
+package struct SubcommandTree: Sendable {
+    /// The definition, for help, manual pages and completion.
+    package let command: Command
+    private let subcommands: [Subcommand]
+
+    package init(_ verbs: [Subcommand]) {
+        self.subcommands = verbs
+        command = Command("covey", "<command>", "run and operate etcd-compatible clusters", commands: verbs.map(\.command))
+    }
+
+    /// The exit code; nil when the words are none of these commands.
+    package func run(_ words: [String]) -> Int32? {
+        guard let first = words.first, subcommands.contains(where: { $0.name == first }) else { return nil }
+        do throws(CommandLineFailure) {
+            switch try CommandLineParser(command, prefixMatching: false, isStrict: true).parse(words) {
+            case .run(var typed):
+                Self.findStateDirectory(&typed.values)
+                Output.isJSONMode.set(typed.values.asJSON)
+                if let complaint = usageError(typed) { return reportUsageError(complaint, typed.path) }
+                let code = subcommand(typed.path)?.run?(typed)
+                if let code { Output.end(typed.name, code) }
+                return code
+            case .help(let path, let command):
+                let usage = LegacyEtcdctlUsage(root: self.command, version: ReleaseVersion.covey, apiVersion: ReleaseVersion.etcd)
+                Output.data(usage.text(path, command))
+                return 0
+            case .unknownHelpTopic: return nil
+            }
+        } catch {
+            Output.isJSONMode.set(Self.wantJSON(words))
+            if case .badFlag(_, let path, _) = error { return reportUsageError("\(error)", path) }
+            return reportUsageError("\(error)", [])
+        }
+    }
+
+    /// Of a command line that cannot be read.
+    private static func wantJSON(_ words: [String]) -> Bool {
+        ["-ojson", "-o=json", "--output=json"].contains(where: words.contains)
+            || zip(words, words.dropFirst()).contains { ["-o", "--output"].contains($0) && $1 == "json" }
+    }
+
+    /// People who manage a cluster from many folders can name the one with its authorities once.
+    private static func findStateDirectory(_ values: inout OptionValues) {
+        guard values.option("state-dir") != nil, !values.isSet("state-dir"), let place = unsafe getenv("COVEY_STATE_DIR") else { return }
+        let text = unsafe String(cString: place)
+        if !text.isEmpty { values.set("state-dir", .text(text), from: .environment) }
+    }
+
+    /// What was typed but would have no effect; nil when everything counts.
+    package func usageError(_ typed: ParsedCommand) -> String? { subcommand(typed.path)?.usageError(typed) }
+
+    private func subcommand(_ path: [String]) -> Subcommand? {
+        var (found, below): (Subcommand?, [Subcommand]) = (nil, subcommands)
+        for name in path {
+            found = below.first { $0.name == name }
+            below = found?.subcommands ?? []
+        }
+        return found
+    }
+
+    private func reportUsageError(_ text: String, _ path: [String]) -> Int32 {
+        let command = path.joined(separator: " ")
+        Output.problem(command.isEmpty ? "covey: \(text)" : text, of: command)
+        Output.end(command, 2)
+        return 2
+    }
+}

@@ -1,0 +1,163 @@
+// Watches a member that was restarted with another program (`CanaryMonitor`). If it does worse than its neighbours, it gets its old
+// program back.
+
+import AgentAPI
+import Inventory
+import JSON
+import Linux
+import Planner
+import Primitives
+import Protobuf
+
+/// What to restore if a member does badly with its new program.
+struct RollbackTarget: Sendable, Equatable {
+    /// The version slot with the old program.
+    var slot: String
+    /// The slot to which `covey rollback` led before the change, and will lead again; empty when there was none.
+    var before = ""
+}
+
+extension MemberRestarter {
+    /// How many test requests each look makes.
+    private static let requests = 5
+    private static let hashSeconds: Int64 = 15
+    /// What servers of etcd and ours say when they refuse to start on such data.
+    private static let inconsistencyMessage = "found data inconsistency"
+
+    /// Nil when no trial is needed, because the member keeps its program or gets one that has proven itself before.
+    func rollbackTarget(
+        of name: String, _ agent: AgentPB.ObserveResponse?, from slot: String?, _ destination: TargetRelease
+    ) async throws(OperationError) -> RollbackTarget? {
+        let isUpgrade: Bool
+        switch destination {
+        case .former: return nil
+        case .staged: isUpgrade = true
+        case .inventory: isUpgrade = false
+        }
+        guard let agent, let slot, agent.runningSlot != slot else { return nil }
+        // A member that was down and starts with its old program is not an upgrade, unless an upgrade was interrupted halfway.
+        if agent.slot == slot && agent.runningSlot.isEmpty && !isUpgrade { return nil }
+        let before = try await fleet.query(RollbackTargetQuery(), of: name).string ?? ""
+        // An interrupted operation may have switched the member already. The way back then leads to the program before that.
+        let isSwitched = agent.slot == slot
+        let former = !agent.runningSlot.isEmpty ? agent.runningSlot : isSwitched ? before : agent.slot
+        return former.isEmpty ? nil : RollbackTarget(slot: former, before: isSwitched ? "" : before)
+    }
+
+    /// A member that already runs another program, but whose trial was interrupted.
+    package func resumeCanary(_ held: LockToken, _ name: String, _ names: [String], for soak: Duration) async throws(OperationError) {
+        let former = try await fleet.query(RollbackTargetQuery(), of: name).string ?? ""
+        if !former.isEmpty { try await observeCanary(held, name, names, for: soak, RollbackTarget(slot: former)) }
+    }
+
+    /// Watches the member until it has done as well as its neighbours for this long.
+    func observeCanary(
+        _ held: LockToken, _ name: String, _ names: [String], for soak: Duration, _ wayBack: RollbackTarget
+    ) async throws(OperationError) {
+        let hosts = inventory.hosts.filter { names.contains($0.name) }
+        let first = await agents.observe([name], cluster)[name]?.unit?.restarts ?? 0
+        var watch = CanaryMonitor(name, soak: Int64(soak / .seconds(1)))
+        var waiting = WaitReporter(since: Clock.monotonic())
+        let began = Clock.monotonic()
+        var nextHash: Int64 = 0
+        events.log(name, "healthy; observing it as a canary for \(Int64(soak / .seconds(1))) s")
+        while true {
+            let now = Int64((Clock.monotonic() - began) / 1_000_000_000)
+            var looks = await canarySamples(at: hosts)
+            // The supervisor's count starts anew when somebody restarts the unit by hand.
+            let unit = await agents.observe([name], cluster, retriesWhenBusy: false)[name]?.unit
+            looks[name]?.exits = unit.map { $0.restarts - min(first, $0.restarts) } ?? 0
+            var hashes: [String: String] = [:]
+            if now >= nextHash, hosts.count > 1, looks.values.allSatisfy(\.isHealthy) {
+                hashes = await dataHashes()
+                nextHash = now + Self.hashSeconds
+            }
+            switch watch.record(looks, hashes: hashes, at: now) {
+            case .passed(let evidence): return events.log(name, "canary passed: \(evidence)")
+            case .rollBack(let reason):
+                let differs = Set(hashes.values).count > 1
+                try await rollBack(held, name, names, wayBack, reason + (unit?.lastLogSuffix ?? ""), dataDiffers: differs)
+            case .shouldContinue(let why):
+                if let why, let line = waiting.line("canary \(name) is still under observation; \(why)", at: Clock.monotonic()) {
+                    events.log(line)
+                }
+            }
+            try await fleet.sleep(.seconds(1), before: "completing the canary check of \(name)")
+        }
+    }
+
+    /// Always throws, because the requested change did not happen. `dataDiffers`: the old program does not change that.
+    func rollBack(
+        _ held: LockToken, _ name: String, _ names: [String], _ wayBack: RollbackTarget, _ reason: String, dataDiffers: Bool = false
+    ) async throws(OperationError) {
+        let former = ArtifactManifest.version(ofSlot: wayBack.slot)
+        if inventory.engine.binary != nil, case let level = await fleet.engines.clusterVersion(),
+            let obstacle = EtcdUpgradeCheck(from: [name: level], to: [name: former], cluster: level).obstacle
+        {
+            throw OperationError(code: 4, text: "\(reason). The member cannot be rolled back: \(obstacle)")
+        }
+        events.log(name, "\(reason); rolling back to \(wayBack.slot)")
+        var isDown = false
+        do throws(OperationError) { try await restart(held, name, names, into: wayBack.slot) } catch {
+            // No program serves data that differs from that of the others, so this one does not come back before it is replaced.
+            isDown = error.isCrashLooping && error.text.contains(Self.inconsistencyMessage)
+            guard isDown else {
+                throw OperationError(code: 4, text: "\(reason); the member does not start with its previous release either: \(error.text)")
+            }
+        }
+        do throws(OperationError) { try await fleet.execute(RollbackTargetCommand(to: wayBack.before), held, on: name) } catch {
+            throw OperationError(
+                code: 4, text: "\(reason). The member runs \(wayBack.slot) again, but its rollback target could not be reset: \(error.text)"
+            )
+        }
+        let seen = await agents.observe(names, cluster)
+        let changed = names.filter { other in other != name && seen[other].map { $0.runningSlot != wayBack.slot } == true }
+        let rest = changed.isEmpty ? "" : "; \(changed.joined(separator: ", ")) still run the new release (to revert them: covey rollback)"
+        let still = dataDiffers ? ". Its data still differs" : ""
+        let data = isDown ? ", but refuses to start because its data differs from the other members'" : still
+        let advice = data.isEmpty ? "" : ". Replace it: covey member replace \(name) ANOTHER-HOST"
+        let state = isDown ? "has" : "runs"
+        throw OperationError(text: "\(reason). \(name) \(state) its previous release again\(data)\(rest)\(advice)", wasRolledBack: true)
+    }
+
+    // MARK: Looking
+
+    private func canarySamples(at hosts: [Inventory.Host]) async -> [String: CanaryMonitor.Sample] {
+        let views = await fleet.members(hosts)
+        let looks = await hosts.concurrentMap { [self] host -> CanaryMonitor.Sample in
+            let view = views[host.name]
+            var look = CanaryMonitor.Sample(isHealthy: view?.isHealthy == true && (views.lag(of: host.name) ?? .max) <= MemberView.lagMax)
+            look.alarms = Set(view?.facts?.errors ?? [])
+            guard look.isHealthy else { return look }
+            // These reads need a majority, like those of clients.
+            let request = JSONValue.object([.init("key", .string(Base64.encode([0]))), .init("count_only", .bool(true))])
+            for _ in 0..<Self.requests {
+                let asked = Clock.monotonic()
+                guard case .success(let response) = await gateway.send(host.address, host.clientPort, "/v3/kv/range", request),
+                    response.status == 200
+                else {
+                    look.lost += 1
+                    continue
+                }
+                look.delays.append(Clock.monotonic() - asked)
+            }
+            if case .success(let page) = await gateway.send(host.address, host.clientPort, "/metrics"), page.status == 200 {
+                let counts = CallCounts(page: String(decoding: page.body, as: UTF8.self))
+                (look.calls, look.failures) = (counts.calls, counts.failures)
+            }
+            return look
+        }
+        return Dictionary(uniqueKeysWithValues: zip(hosts.map(\.name), looks))
+    }
+
+    /// The hashes of healthy members at one revision.
+    private func dataHashes() async -> [String: String] {
+        let view = await fleet.observe()
+        guard let ledger = view.ledger else { return [:] }
+        let facts = await fleet.safetyFacts.facts(
+            SafetyCheckContext(inventory: inventory, ledger: ledger, gates: [.hash]), view, isRecheck: true)
+        let hashes = facts.voters.compactMapValues(\.hash)
+        // A member that has compacted further hashes less, which says nothing about its data.
+        return Set(hashes.values.map(\.compacted)).count == 1 ? hashes.mapValues(\.value) : [:]
+    }
+}

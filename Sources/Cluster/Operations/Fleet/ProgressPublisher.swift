@@ -1,0 +1,57 @@
+// Tells the hosts how an operation is getting on. Nobody waits for their answers: news that is lost is followed by other news.
+
+import Linux
+import Planner
+import Protobuf
+
+package struct ProgressPublisher: FleetComponent {
+    package let fleet: Fleet
+
+    /// Gates are judged before there is an operation; they are told as soon as there is one.
+    func publish(_ change: (inout OperationStatus) -> Void) {
+        guard let (news, held) = fleet.progressState.change(change) else { return }
+        let (fleet, request) = (fleet, CommandRequest(news, header: held.header(cluster, OperationStatus.name)))
+        for host in held.hosts {
+            Task {
+                let _: CommandResponse? = try? await fleet.agents.call(
+                    host, CommandRequest<OperationStatus>.method, request, seconds: 2, isStep: false)
+            }
+        }
+    }
+
+    func begin(_ held: LockToken) {
+        fleet.progressState.attach(to: held)
+        publish { $0.operation = held.operation.id }
+    }
+
+    func end() { fleet.progressState.attach(to: nil) }
+}
+
+/// What was told last, and of which operation.
+final class ProgressState: Sendable {
+    private struct State: Sendable {
+        var news = OperationStatus()
+        var held: Fleet.LockToken?
+    }
+
+    private let state = Mutex(State())
+
+    func attach(to held: Fleet.LockToken?) {
+        state.withLock { state in
+            state.held = held
+            if held == nil { state.news = OperationStatus() }
+        }
+    }
+
+    /// Nil when nobody is to be told.
+    func change(_ body: (inout OperationStatus) -> Void) -> (news: OperationStatus, held: Fleet.LockToken)? {
+        state.withLock { state in
+            let before = state.news
+            body(&state.news)
+            guard let held = state.held, state.news != before else { return nil }
+            // Whoever resumes the operation on another machine goes on from here.
+            state.news.number = max(state.news.number + 1, Int64(Clock.wall() / 1_000_000))
+            return (state.news, held)
+        }
+    }
+}

@@ -1,0 +1,92 @@
+// Delivers a program to the hosts and switches members to it. All hosts have the program before the first member is touched. A
+// member is switched right before its restart, and must then prove itself (`MemberRestarter+Canary`).
+
+import AgentAPI
+import Inventory
+import Linux
+import Protobuf
+
+package struct ReleaseDistribution: FleetComponent {
+    package let fleet: Fleet
+
+    private static let chunkBytes = 1 << 20
+
+    /// Installs the program on each host and returns the version slots: from the inventory's program, or from the host's own
+    /// package. Does nothing for an installed upstream program.
+    @discardableResult
+    package func stage(_ held: LockToken, _ hosts: [String]) async throws(OperationError) -> [String: String] {
+        guard inventory.installedBinary == nil else { return [:] }
+        let artifact = try ReleaseArtifact(inventory)
+        if let artifact, artifact.signature.isEmpty {
+            events.log("! \(artifact.manifest.slot) is not signed; the inventory allows this")
+        }
+        let slots = HostResults()
+        do throws(OperationError) {
+            try await agents.runOnAll(hosts) { [self] host throws(OperationError) in
+                if let artifact {
+                    slots.add(host, try await send(held, artifact, host))
+                } else {
+                    slots.add(host, try await install(held, host, ""))
+                }
+            }
+        } catch {
+            // Code 3 means that a host has refused the program, as opposed to a failure on the way.
+            guard error.code == 3 else { throw error }
+            throw OperationError(code: 3, text: "\(error.text)\nNothing was changed.")
+        }
+        return slots.all
+    }
+
+    private func install(_ held: LockToken, _ host: String, _ sha256: String) async throws(OperationError) -> String {
+        let response: AgentPB.InstallSlotResponse = try await agents.call(
+            host, RPC.Agent.installSlot,
+            AgentPB.InstallSlotRequest(header: held.header(cluster, "slot"), sha256: sha256), seconds: 30)
+        return response.slot
+    }
+
+    private func send(_ held: LockToken, _ artifact: ReleaseArtifact, _ host: String) async throws(OperationError) -> String {
+        let sha256 = artifact.manifest.sha256
+        let offer: AgentPB.OfferArtifactResponse = try await agents.call(
+            host, RPC.Agent.offerArtifact,
+            AgentPB.OfferArtifactRequest(
+                header: held.header(cluster, "offer"), manifest: artifact.text, signature: artifact.signature))
+        if !offer.slot.isEmpty { return try await install(held, host, sha256) }
+        var offset = offer.received
+        // One round for each piece, and more for pieces that were lost.
+        var rounds = 4 * (artifact.manifest.size / UInt64(Self.chunkBytes) + 2)
+        while offset < artifact.manifest.size {
+            guard rounds > 0 else {
+                throw OperationError(text: "the upload of \(artifact.manifest.slot) to \(host) is not making progress")
+            }
+            rounds -= 1
+            let response: AgentPB.UploadArtifactResponse = try await agents.call(
+                host, RPC.Agent.uploadArtifact,
+                AgentPB.UploadArtifactRequest(
+                    header: held.header(cluster, "upload"), sha256: sha256, offset: offset,
+                    data: try artifact.read(at: offset, Self.chunkBytes)), seconds: 30)
+            offset = response.received
+        }
+        return try await install(held, host, sha256)
+    }
+
+    /// The member runs the program in this slot from its next start on. `slot`: nil for an installed upstream program.
+    package func activate(_ held: LockToken, _ host: String, _ slot: String?) async throws(OperationError) {
+        let _: AgentPB.StepResponse = try await agents.call(
+            host, RPC.Agent.activateSlot,
+            AgentPB.ActivateSlotRequest(header: held.header(cluster, "activate"), slot: slot ?? ""))
+    }
+
+    /// For members that have never been started.
+    package func stageAndActivate(_ held: LockToken, _ hosts: [String]) async throws(OperationError) {
+        let slots = try await stage(held, hosts)
+        try await agents.runOnAll(hosts) { [self] host throws(OperationError) in try await activate(held, host, slots[host]) }
+    }
+}
+
+/// Collects the results of parallel tasks, by host.
+private final class HostResults: Sendable {
+    private let found = Mutex<[String: String]>([:])
+
+    func add(_ host: String, _ value: String) { found.withLock { $0[host] = value } }
+    var all: [String: String] { found.withLock { $0 } }
+}

@@ -1,0 +1,372 @@
+// Rebuilds a cluster from one copy of its data: a surviving member's, or a backup. One host creates the first member of a new
+// incarnation, with ids, a token and revisions that have never been used. The other hosts join empty, as learners first. Clients
+// have to wait until all of this is done.
+//
+//     fence     no server of the old incarnation runs, and none can be started
+//     data      made beside the old; until here everything can be taken back: covey op abort
+//     place     the old is set aside everywhere, the new takes its place, and the hosts get the new ledger
+//     start     one voter, closed to clients; it is proven to be who was meant
+//     members   whoever answers comes back
+//     open
+//     kubernetes   where API servers were stopped first: they answer
+//
+// Each step looks first, so that the same procedure continues where an earlier one ended.
+
+import AgentAPI
+import Crypto
+import Formats
+import Inventory
+import JSON
+import Linux
+import Planner
+import Primitives
+import Protobuf
+import Recovery
+import StateMachine
+
+/// After the loss of a majority: continue with the best data that is left.
+package struct QuorumLossRecovery: Procedure {
+    package static let kind = "recover"
+    private let refounding: DisasterRecovery
+
+    package init(_ founding: RebuildSpec) { refounding = DisasterRecovery(founding) }
+    package init(recorded arguments: [String]) { refounding = DisasterRecovery(recorded: arguments) }
+
+    package var arguments: [String] { refounding.arguments }
+    package var requiresAllAgents: Bool { true }
+    package var absent: Set<String> { refounding.absent }
+
+    package func steps(_ fleet: Fleet, _ held: Fleet.LockToken, isResuming: Bool) async throws(OperationError) -> [ProcedureStep] {
+        try await refounding.steps(fleet, held)
+    }
+
+    package func rollBack(_ fleet: Fleet, _ held: Fleet.LockToken) async throws(OperationError) {
+        try await refounding.rollBack(fleet, held)
+    }
+}
+
+/// Continue from a backup.
+package struct ClusterRestore: Procedure {
+    package static let kind = "restore"
+    private let refounding: DisasterRecovery
+
+    package init(_ founding: RebuildSpec) { refounding = DisasterRecovery(founding) }
+    package init(recorded arguments: [String]) { refounding = DisasterRecovery(recorded: arguments) }
+
+    package var arguments: [String] { refounding.arguments }
+    package var requiresAllAgents: Bool { true }
+    package var absent: Set<String> { refounding.absent }
+
+    package func steps(_ fleet: Fleet, _ held: Fleet.LockToken, isResuming: Bool) async throws(OperationError) -> [ProcedureStep] {
+        try await refounding.steps(fleet, held)
+    }
+
+    package func rollBack(_ fleet: Fleet, _ held: Fleet.LockToken) async throws(OperationError) {
+        try await refounding.rollBack(fleet, held)
+    }
+}
+
+extension RebuildSpec {
+    /// The first member of the next incarnation, with the ids that its server will compute. `bump` is added to the revision.
+    package init(
+        _ host: Inventory.Host, _ cluster: String, ended: String, backup: Backup? = nil, bump: Int64, lost: [String]
+    ) {
+        let token = "\(cluster)-\(Hexadecimal.encode(SecureRandom.bytes(8)))"
+        let founders = InitialMembers(token: token, members: [(host.name, [host.peerURL])])
+        self.init(
+            host: host.name, peerURL: host.peerURL, token: token, member: founders.members[0].id, cluster: founders.cluster, ended: ended,
+            backup: backup, bump: bump, lost: lost)
+    }
+}
+
+private struct DisasterRecovery: Sendable {
+    /// Nil when the recorded text is not an order.
+    private let founding: RebuildSpec?
+
+    init(_ founding: RebuildSpec) { self.founding = founding }
+
+    private static let argumentPrefix = "--founding="
+
+    init(recorded arguments: [String]) {
+        let text = arguments.first { $0.hasPrefix(Self.argumentPrefix) }?.dropFirst(Self.argumentPrefix.count) ?? ""
+        // Text that is not JSON is not an order.
+        founding = (try? JSONValue(parsing: String(text))).flatMap { RebuildSpec($0) }
+    }
+
+    var arguments: [String] { founding.map { [Self.argumentPrefix + $0.json.text()] } ?? [] }
+    var absent: Set<String> { Set(founding?.lost ?? []) }
+
+    private func order() throws(OperationError) -> RebuildSpec {
+        guard let founding else {
+            throw OperationError(code: 3, text: "the operation's record is incomplete; abort it: covey op abort")
+        }
+        return founding
+    }
+
+    func steps(_ fleet: Fleet, _ held: Fleet.LockToken) async throws(OperationError) -> [ProcedureStep] {
+        let order = try order()
+        // Nobody waits for hosts that are declared off. They are looked for once, before the point of no return.
+        fleet.agents.skippedHosts.add(absent.filter { !held.hosts.contains($0) })
+        let view = await fleet.observe()
+        let host = order.host
+        // Once a host has the new ledger, the new incarnation exists, and its members must not be stopped.
+        let isFounded = Self.ledger(order, view) != nil
+        let old = isFounded ? nil : view.ledger
+        let olds = held.hosts.filter { name in
+            name == host || view.agents[name]?.hasData == true || old?.members.contains { $0.name == name } == true
+        }
+        let shown = olds.joined(separator: ", ")
+        let source = order.backup == nil ? "the data of \(host)" : "the backup"
+        // Only hosts that never had a member: on others, the old one may have to be started again as it was.
+        let bare = fleet.inventory.voters.map(\.name).filter { name in
+            guard held.hosts.contains(name), !isFounded, let agent = view.agents[name] else { return false }
+            return !agent.hasData && agent.certificates.isEmpty && agent.slot.isEmpty && old?.members.contains { $0.name == name } != true
+        }
+        let ready = PreparedHosts()
+        let apiServers = order.apiServers.filter(held.hosts.contains)
+        let kubernetes = apiServers.joined(separator: ", ")
+        let stop = ProcedureStep.step("api servers", "stopped on \(kubernetes)") { fleet, held throws(OperationError) in
+            if !isFounded { try await fleet.apiServers.stop(apiServers, held) }
+        }
+        let start = ProcedureStep.step("kubernetes", "the API servers on \(kubernetes) are ready") { fleet, held throws(OperationError) in
+            try await fleet.apiServers.start(apiServers, held)
+        }
+        return (apiServers.isEmpty ? [] : [stop]) + [
+            .step("fence", "old servers stopped and masked on \(shown)") { fleet, held throws(OperationError) in
+                if isFounded { return }
+                try await fleet.control(held, olds, [.stop, .disable, .mask])
+                for name in olds { try await fleet.waitUntilDown(name) }
+            },
+            .step("data", "\(host) created member \(order.member) of cluster \(order.cluster) from \(source)") {
+                fleet, held throws(OperationError) in
+                if isFounded { return }
+                async let others: Void = ready.prepare(bare, fleet, held)
+                let made = await Self.stageData(order, fleet, held)
+                await others
+                try made.get()
+                // This is the last moment before the point of no return.
+                try await Self.checkLostHostsStayOffline(order, fleet, held)
+            },
+            .step("place", "old data quarantined on \(shown), new data activated on \(host)") { fleet, held throws(OperationError) in
+                if !isFounded { try await Self.replaceData(olds, order, fleet, held) }
+                try await Self.distributeLedger(order, old, fleet, held)
+            },
+            .step("start", "\(host) is running, still closed to clients") { fleet, held throws(OperationError) in
+                try await Self.start(order, fleet, held)
+            },
+            .step("members", "reachable members have rejoined") { fleet, held throws(OperationError) in
+                await Self.addOthers(order, ready.names, fleet, held)
+            },
+            .step("open", "open to clients") { fleet, held throws(OperationError) in
+                var ledger = try Self.requireLedger(order, await fleet.observe())
+                ledger.isClosed = false
+                ledger.generation += 1
+                try await fleet.publish(ledger, held)
+                await Self.logOutcome(ledger, fleet)
+            },
+        ] + (apiServers.isEmpty ? [] : [start])
+    }
+
+    private static func stageData(_ order: RebuildSpec, _ fleet: Fleet, _ held: Fleet.LockToken) async -> Result<Void, OperationError> {
+        do throws(OperationError) {
+            try await fleet.recoveryProbe.uploadBackup(order, held)
+            try await fleet.execute(StageDataCommand(order), held, on: order.host, seconds: timeout)
+            return .success(())
+        } catch { return .failure(error) }
+    }
+
+    /// In seconds. A host with a lot of data needs time.
+    private static let timeout = 6 * 3600
+
+    /// The ledger of the new incarnation, once a host has it.
+    private static func ledger(_ order: RebuildSpec, _ view: Fleet.Observation) -> Ledger? {
+        Ledger.newest(view.agents.values.compactMap { Ledger(text: $0.ledger) }.filter { $0.token == order.token })
+    }
+
+    private static func requireLedger(_ order: RebuildSpec, _ view: Fleet.Observation) throws(OperationError) -> Ledger {
+        guard let ledger = ledger(order, view) else { throw OperationError(code: 4, text: "no reachable host has the new ledger") }
+        return ledger
+    }
+
+    /// A host that was thought lost may have data that nobody else has.
+    private static func checkLostHostsStayOffline(_ order: RebuildSpec, _ fleet: Fleet, _ held: Fleet.LockToken)
+        async throws(OperationError)
+    {
+        let names = order.lost.filter { !held.hosts.contains($0) }
+        guard !names.isEmpty else { return }
+        let hosts = fleet.inventory.hosts.filter { names.contains($0.name) }
+        async let members = [String: MemberView].observe(hosts, fleet.gateway)
+        let haveData = await names.concurrentMap { name -> Bool in
+            let request = AgentPB.ObserveRequest(cluster: fleet.cluster)
+            // A host that does not answer has not come back.
+            let seen: AgentPB.ObserveResponse? = try? await fleet.agents.call(name, RPC.Agent.observe, request, seconds: 4)
+            return seen?.hasData == true
+        }
+        let views = await members
+        let returned = zip(names, haveData).filter { $0.1 || views[$0.0]?.facts != nil }.map(\.0)
+        guard let first = returned.first else { return }
+        throw OperationError(
+            code: 4,
+            text: "\(returned.joined(separator: " and ")) came back online and may have data that was presumed lost. Nothing has "
+                + "been discarded yet: covey op abort restarts the old members, including \(first)")
+    }
+
+    private static func replaceData(
+        _ hosts: [String], _ order: RebuildSpec, _ fleet: Fleet, _ held: Fleet.LockToken
+    ) async throws(OperationError) {
+        // An earlier attempt may already have put the new data in place, and then it must not be set aside.
+        let isInPlace = try await fleet.execute(StageDataCommand(order), held, on: order.host, seconds: timeout).facts.bool == true
+        for name in hosts where name != order.host || !isInPlace {
+            fleet.events.log(
+                name, "data quarantined: \(try await fleet.quarantineData(held, name, order.backup == nil ? "recovered" : "restored"))")
+        }
+        try await fleet.execute(ActivateStagedDataCommand(order), held, on: order.host)
+    }
+
+    // MARK: The ledger
+
+    private static func distributeLedger(
+        _ order: RebuildSpec, _ old: Ledger?, _ fleet: Fleet, _ held: Fleet.LockToken
+    ) async throws(OperationError) {
+        let view = await fleet.observe()
+        for name in held.hosts {
+            guard let there = view.agents[name].flatMap({ Ledger(text: $0.ledger) }), there.token != order.token else { continue }
+            let _: AgentPB.StepResponse = try await fleet.agents.call(
+                name, RPC.Agent.writeLedger, AgentPB.WriteLedgerRequest(header: held.header(fleet.cluster, "void")), isSafe: false)
+        }
+        let ledger: Ledger
+        if let there = Self.ledger(order, view) { ledger = there } else { ledger = try first(order, old, fleet) }
+        // Written first to the host that begins. From then on the operation is continued, never started anew.
+        try await fleet.writeLedger(held, ledger, to: [order.host])
+        try await fleet.writeLedger(held, ledger, to: held.hosts.filter { $0 != order.host })
+    }
+
+    private static func first(_ order: RebuildSpec, _ old: Ledger?, _ fleet: Fleet) throws(OperationError) -> Ledger {
+        let member = Ledger.Member(
+            name: order.host, peerURL: order.peerURL, wasStarted: true, id: hex16(order.member.rawValue))
+        let now = Int64(Clock.wall() / 1_000_000_000)
+        var ledger = Ledger(
+            cluster: fleet.cluster, state: .active, token: order.token, clusterID: hex16(order.cluster.rawValue),
+            bootstrapped: now, generation: (old?.generation ?? 0) + 1, digest: fleet.inventory.digest,
+            members: [member])
+        ledger.isClosed = true
+        ledger.replaced = old?.replaced ?? []
+        if !order.ended.isEmpty {
+            do throws(PKIError) {
+                ledger.replaced.append(
+                    try IncarnationRecord.signReplacement(
+                        order.ended, by: order.token, cluster: fleet.cluster, at: now, fleet.identity.toAgents))
+            } catch { throw OperationError(code: 4, text: "cannot sign the record that retires the old cluster: \(error)") }
+        }
+        ledger.adopt(fleet.inventory)
+        return ledger
+    }
+
+    // MARK: Members
+
+    private static func start(_ order: RebuildSpec, _ fleet: Fleet, _ held: Fleet.LockToken) async throws(OperationError) {
+        let view = await fleet.observe()
+        let ledger = try requireLedger(order, view)
+        // The other members have joined by now, so this one was started before.
+        guard ledger.members.count == 1 else { return }
+        let (name, agent) = (order.host, view.agents[order.host])
+        // The host may not have had a member before, and then it has no certificates.
+        if agent?.certificates.isEmpty != false || agent?.certificates.contains(where: { !$0.problem.isEmpty }) == true {
+            try await fleet.issueCertificates(held, [name])
+        }
+        if agent?.slot.isEmpty != false { try await fleet.releaseDistribution.stageAndActivate(held, [name]) }
+        try await fleet.render(held, [name])
+        try await fleet.control(held, [name], [.unmask, .enable, .start])
+        let host = try fleet.host(name)
+        try await fleet.wait(seconds: timeout, "\(name) is not healthy", of: name) {
+            await fleet.members([host])[name]?.isHealthy == true
+        }
+        let proven = try await fleet.bootstrapper.verify(ledger, [name])
+        guard proven.memberIDs == [name: hex16(order.member.rawValue)] else {
+            throw OperationError(code: 4, text: "\(name) is not the only member, or has an unexpected member ID: \(proven.memberIDs)")
+        }
+    }
+
+    /// Adds the other members one by one. If one of them fails, the others still join, and clients are served.
+    private static func addOthers(_ order: RebuildSpec, _ ready: Set<String>, _ fleet: Fleet, _ held: Fleet.LockToken) async {
+        for name in fleet.inventory.voters.map(\.name) where name != order.host && held.hosts.contains(name) {
+            do throws(OperationError) { try await add(name, isReady: ready.contains(name), order, fleet, held) } catch {
+                fleet.events.log(name, "did not rejoin: \(error.text)")
+                // A learner that never arrives would block the next one.
+                do throws(OperationError) { try await fleet.membership.removeLearners(held) } catch { fleet.events.log(name, error.text) }
+            }
+        }
+        _ = await fleet.intermediateCAs.distribute(held)
+    }
+
+    private static func add(
+        _ name: String, isReady: Bool, _ order: RebuildSpec, _ fleet: Fleet, _ held: Fleet.LockToken
+    ) async throws(OperationError) {
+        let view = await fleet.observe()
+        let members = try requireLedger(order, view).members.filter(\.wasStarted).map(\.name)
+        if members.contains(name) { return }
+        var wish = ChangePlan.DesiredState(inventory: fleet.inventory, voters: (members + [name]).sorted())
+        wish.acceptsAnyCount = true
+        let plan: ChangePlan
+        do throws(ChangePlan.Refusal) { plan = try ChangePlan.decide(wish, fleet.observedState(view)) } catch {
+            throw OperationError(code: 4, text: "\(error)")
+        }
+        try await fleet.membership.perform(plan, held, attestedDead: [], ready: isReady ? [name] : [], isLast: false)
+    }
+
+    private static func logOutcome(_ ledger: Ledger, _ fleet: Fleet) async {
+        let count = ledger.members.count
+        let views = await fleet.members(fleet.inventory.hosts.filter(ledger.has))
+        let revision = views.values.compactMap(\.facts?.revision).max().map { " at revision \($0)" } ?? ""
+        fleet.events.log(
+            "\(fleet.cluster) is serving\(revision): \(count) \(count == 1 ? "voter" : "voters"), can lose "
+                + "\((count - 1) / 2). Existing watches must be restarted")
+        let missing = fleet.inventory.voters.filter { !ledger.has($0) }.map(\.name)
+        guard !missing.isEmpty else { return }
+        fleet.events.log(
+            "not rejoined: \(missing.joined(separator: ", ")); when they are reachable again, with or without their old "
+                + "data, run: covey apply -f "
+                + fleet.file.path
+        )
+    }
+
+    // MARK: The way back
+
+    /// As long as the new data is not in place, it can be set aside and the old servers started again.
+    func rollBack(_ fleet: Fleet, _ held: Fleet.LockToken) async throws(OperationError) {
+        guard let founding else { return }
+        let view = await fleet.observe()
+        guard Self.ledger(founding, view) == nil else {
+            throw OperationError(
+                code: 3, text: "the new data is already active, which cannot be undone automatically; to continue: covey op resume")
+        }
+        if held.hosts.contains(founding.host) { try await fleet.execute(DiscardStagedDataCommand(founding), held, on: founding.host) }
+        let members = view.ledger?.members.map(\.name) ?? []
+        let names = held.hosts.filter { members.contains($0) }
+        if !names.isEmpty {
+            try await fleet.control(held, names, [.unmask, .enable, .start])
+            fleet.events.log("restarted the members on \(names.joined(separator: ", ")) with their previous data")
+        }
+        let apiServers = founding.apiServers.filter(held.hosts.contains)
+        for name in apiServers { try await fleet.execute(StartAPIServerCommand(), held, on: name) }
+        if !apiServers.isEmpty { fleet.events.log("restarted the API servers on \(apiServers.joined(separator: ", "))") }
+    }
+}
+
+/// New hosts get their certificates and the program while the first one is still busy with the data.
+private final class PreparedHosts: Sendable {
+    private let ready = Mutex<Set<String>>([])
+    var names: Set<String> { ready.withLock { $0 } }
+
+    func prepare(_ hosts: [String], _ fleet: Fleet, _ held: Fleet.LockToken) async {
+        _ = await hosts.concurrentMap { [self] name in
+            do throws(OperationError) {
+                try await fleet.issueCertificates(held, [name])
+                try await fleet.releaseDistribution.stageAndActivate(held, [name])
+                _ = ready.withLock { $0.insert(name) }
+            } catch {
+                // It is tried again when the host's turn comes, and the reason is told then.
+            }
+        }
+    }
+}

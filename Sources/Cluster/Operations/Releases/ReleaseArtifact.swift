@@ -1,0 +1,129 @@
+// The program that the inventory names, on the operator's machine. It is checked before any host is asked to do anything.
+//
+//     covey-0.5.0              spec.server.artifact.file
+//     covey-0.5.0.manifest     what it is
+//     covey-0.5.0.manifest.sig who says so
+
+import AgentAPI
+import CLinux
+import Crypto
+import Glibc
+import Inventory
+import Linux
+import Planner
+import Primitives
+
+package struct ReleaseArtifact: Sendable {
+    package let path: String
+    package let manifest: ArtifactManifest
+    /// The exact text of the manifest that was signed.
+    package let text: [UInt8]
+    /// Empty when nobody has signed the program.
+    package let signature: [UInt8]
+
+    package static func manifestPath(_ program: String) -> String { program + ".manifest" }
+    package static func signaturePath(_ program: String) -> String { program + ".manifest.sig" }
+
+    /// Nil when the inventory names no program.
+    package init?(_ inventory: Inventory) throws(OperationError) {
+        guard let path = inventory.artifact.file else { return nil }
+        do throws(ReleaseError) {
+            try self.init(path)
+            try check(inventory)
+        } catch { throw OperationError(code: 3, text: "ARTIFACT: \(path): \(error).\nNothing was changed.") }
+    }
+
+    /// Reads the program's manifest. Without one, the program is asked for its version.
+    package init(_ path: String) throws(ReleaseError) {
+        let facts: FileDigest.Summary
+        do throws(PKIError) { facts = try FileDigest.of(path) } catch { throw ReleaseError("\(error)") }
+        self.path = path
+        let manifestPath = Self.manifestPath(path)
+        let signaturePath = Self.signaturePath(path)
+        guard FileSystem.exists(manifestPath) else {
+            guard !FileSystem.exists(signaturePath) else { throw ReleaseError("\(signaturePath) exists, but \(manifestPath) is missing") }
+            manifest = try Self.describe(path, facts)
+            text = Array(manifest.text.utf8)
+            signature = []
+            return
+        }
+        do throws(PKIError) {
+            text = try PKIFile.read(manifestPath)
+            guard let read = ArtifactManifest(text) else { throw PKIError.library(what: manifestPath, reason: "is not a manifest") }
+            manifest = read
+            if FileSystem.exists(signaturePath) {
+                guard let parsed = SignatureFile.parse(try PKIFile.read(signaturePath)) else {
+                    throw PKIError.library(what: signaturePath, reason: "is not a signature: 64 bytes in base64 are expected")
+                }
+                signature = parsed
+            } else {
+                signature = []
+            }
+        } catch { throw ReleaseError("\(error)") }
+        guard facts.sha256 == manifest.sha256, facts.size == manifest.size else {
+            throw ReleaseError(
+                "the binary has SHA-256 \(facts.sha256.prefix(12)) and \(facts.size) bytes, but its manifest specifies "
+                    + "\(manifest.sha256.prefix(12)) and \(manifest.size): it was modified, or the manifest belongs to another "
+                    + "binary")
+        }
+    }
+
+    package static func describe(_ path: String) throws(ReleaseError) -> ArtifactManifest {
+        let facts: FileDigest.Summary
+        do throws(PKIError) { facts = try FileDigest.of(path) } catch { throw ReleaseError("\(error)") }
+        return try describe(path, facts)
+    }
+
+    /// Runs the program to learn its engine and version.
+    package static func describe(_ path: String, _ facts: FileDigest.Summary) throws(ReleaseError) -> ArtifactManifest {
+        guard let said = BinaryInfo.of(path, .child) else {
+            throw ReleaseError("the binary does not run on this machine, or its --version output is not that of covey or etcd")
+        }
+        return ArtifactManifest(
+            engine: said.engine, version: said.version, platform: BinaryInfo.platform, size: facts.size, sha256: facts.sha256)
+    }
+
+    private func check(_ inventory: Inventory) throws(ReleaseError) {
+        if let wanted = inventory.artifact.sha256, wanted != manifest.sha256 {
+            throw ReleaseError(
+                "the binary has SHA-256 \(manifest.sha256.prefix(12)), but spec.server.artifact.sha256 is \(wanted.prefix(12))")
+        }
+        if let wanted = inventory.version, wanted != manifest.version {
+            throw ReleaseError("the binary is version \(manifest.version), but spec.server.version is \(wanted)")
+        }
+        guard manifest.engine == inventory.engine.name else {
+            throw ReleaseError("the binary is engine \(manifest.engine), but spec.server.engine is \(inventory.engine.name)")
+        }
+        // If only the hosts have keys, they check the signature.
+        let keys = ReleaseKeys(inventory.artifact, directory: "")
+        guard signature.isEmpty || !keys.keys.isEmpty else { return }
+        do throws(ReleaseKeys.Refusal) { _ = try keys.verifySignature(text, signature, inventory.artifact) } catch {
+            if signature.isEmpty || inventory.artifact.signer.map({ name in keys.keys.contains { $0.name == name } }) == true {
+                throw ReleaseError(error.text)
+            }
+        }
+    }
+
+    package var desiredRelease: ChangePlan.Release {
+        ChangePlan.Release(slot: manifest.slot, sha256: manifest.sha256, isUnsigned: signature.isEmpty)
+    }
+
+    /// Reads a piece of the program; empty at the end of the file.
+    package func read(at offset: UInt64, _ count: Int) throws(OperationError) -> [UInt8] {
+        let descriptor = unsafe covey_open(path, O_RDONLY, 0)
+        guard descriptor >= 0 else { throw OperationError(text: "\(SystemError("open", path))") }
+        defer { close(descriptor) }
+        var buffer = [UInt8](repeating: 0, count: count)
+        while true {
+            let got = unsafe pread(descriptor, &buffer, count, off_t(offset))
+            if got < 0 && errno == EINTR { continue }
+            guard got >= 0 else { throw OperationError(text: "\(SystemError("read", path))") }
+            return Array(buffer[..<got])
+        }
+    }
+}
+
+package struct ReleaseError: Error, Equatable, CustomStringConvertible {
+    package var description: String
+    package init(_ text: String) { description = text }
+}

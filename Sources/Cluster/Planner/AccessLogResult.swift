@@ -1,0 +1,147 @@
+// Finds out who last changed a key: the request to each host, and the result from its member's access log.
+
+import JSON
+import Primitives
+
+package struct LastChangeQuery: AgentCommand {
+    package static let name = "who-changed"
+
+    /// The revision of the change; 0 for the key's latest change.
+    package var revision: Int64
+    package var key: [UInt8]
+
+    package init(revision: Int64, key: [UInt8]) {
+        self.revision = revision
+        self.key = key
+    }
+
+    package init?(_ json: JSONValue) {
+        guard let revision = json["revision"]?.int64, let key = json["key"]?.string.flatMap({ Base64.decode($0.utf8) }) else { return nil }
+        self.init(revision: revision, key: key)
+    }
+
+    package var json: JSONValue {
+        .object([.init("revision", .number(revision)), .init("key", .string(Base64.encode(key)))])
+    }
+}
+
+/// The result of searching one member's access log.
+package struct AccessLogResult: Sendable, Equatable {
+    /// The log's location; empty if the member has no access log.
+    package var location = ""
+    /// The log line that records the change.
+    package var line: JSONValue?
+    /// When the oldest line was written, if that is known.
+    package var since: String?
+    /// Why the log could not be searched.
+    package var failure: String?
+
+    package init(place: String = "", line: JSONValue? = nil, since: String? = nil, trouble: String? = nil) {
+        self.location = place
+        self.line = line
+        self.since = since
+        self.failure = trouble
+    }
+
+    package init(_ json: JSONValue) {
+        location = json["place"]?.string ?? ""
+        line = json["line"].flatMap { $0 == .null ? nil : $0 }
+        since = json["since"]?.string
+        failure = json["trouble"]?.string
+    }
+
+    package var json: JSONValue {
+        .object([
+            .init("place", .string(location)), .init("line", line ?? .null), .init("since", since.map { .string($0) } ?? .null),
+            .init("trouble", failure.map { .string($0) } ?? .null),
+        ])
+    }
+
+    var wasSearched: Bool { failure == nil && !location.isEmpty }
+
+    fileprivate var noResultReason: String {
+        if let failure { return failure }
+        if location.isEmpty { return "access log is disabled (spec.server.accessLog in the inventory)" }
+        return "no entry in \(location)" + (since.map { ", which begins at \($0)" } ?? "")
+    }
+}
+
+/// Combines the key's current state with the results from all access logs.
+package struct LastChangeReport: Sendable {
+    /// A key as it is now.
+    package struct Current: Sendable {
+        package var revision: Int64
+        package var created: Int64
+        package var version: Int64
+        package var lease: Int64
+
+        package init(revision: Int64, created: Int64, version: Int64, lease: Int64) {
+            (self.revision, self.created, self.version, self.lease) = (revision, created, version, lease)
+        }
+    }
+
+    package var name: String
+    /// Nil if the key does not exist or could not be read.
+    package var current: Current?
+    /// Why the key could not be read.
+    package var readFailure: String?
+    /// In the order of the inventory's hosts.
+    package var findings: [(host: String, finding: AccessLogResult)]
+
+    package init(name: String, current: Current?, silence: String?, findings: [(host: String, finding: AccessLogResult)]) {
+        self.name = name
+        self.current = current
+        self.readFailure = silence
+        self.findings = findings
+    }
+
+    /// The latest change found in any log.
+    package var change: (host: String, line: JSONValue)? {
+        let all = findings.compactMap { host, finding in finding.line.map { (host: host, line: $0) } }
+        return all.max { ($0.line["revision"]?.int64 ?? 0) < ($1.line["revision"]?.int64 ?? 0) }
+    }
+
+    package var text: String {
+        var out = name + "\n"
+        if let current {
+            out += "  revision \(current.revision), version \(current.version), created at revision \(current.created)"
+            out += current.lease == 0 ? "\n" : ", with lease \(String(UInt64(bitPattern: current.lease), radix: 16))\n"
+        } else {
+            out += readFailure.map { "  Cannot read the key's current state: \($0)\n" } ?? "  The key does not exist.\n"
+        }
+        guard let (host, line) = change else { return out + "No record of the last change:\n" + describeMissing(findings) }
+        out += describeChange(host, line)
+        // Only one member logs each revision. If the current revision is unknown, an unsearched log may hold a newer change.
+        let unseen = findings.filter { !$0.finding.wasSearched }
+        if current == nil && !unseen.isEmpty {
+            out += "These logs were not searched and may contain a newer change:\n" + describeMissing(unseen)
+        }
+        return out
+    }
+
+    private func describeChange(_ host: String, _ line: JSONValue) -> String {
+        func text(_ name: String) -> String { line[name]?.string ?? "" }
+        let isDeletion = line["keys"]?.array?.contains { $0["delete"] != nil } ?? false
+        let deed = current != nil ? "written" : readFailure != nil ? "last changed" : isDeletion ? "deleted" : "last written"
+        let names = [("user", text("user")), ("certificate", text("certificate"))].filter { !$0.1.isEmpty }.map { "\($0) \($1)" }
+        let who =
+            text("call") == "LeaseExpired" ? "lease expiry" : names.isEmpty ? "an unnamed client" : names.joined(separator: ", ")
+        var out = "\(deed) by \(who), from \(text("from"))\n"
+        out += "  \(text("ts")), revision \(line["revision"]?.int64 ?? 0), \(text("call")) through \(host)\n"
+        if deed == "last written" { out += "  The deletion is not recorded.\n" }
+        return out
+    }
+
+    private func describeMissing(_ findings: [(host: String, finding: AccessLogResult)]) -> String {
+        findings.map { "  \($0.host): \($0.finding.noResultReason)\n" }.joined()
+    }
+
+    package var json: JSONValue {
+        .object([
+            .init("schemaVersion", .number(1)), .init("key", .string(name)),
+            .init("revision", current.map { .number($0.revision) } ?? .null), .init("silence", readFailure.map { .string($0) } ?? .null),
+            .init("change", change.map { .object([.init("through", .string($0.host))] + ($0.line.members ?? [])) } ?? .null),
+            .init("members", .array(findings.map { .object([.init("host", .string($0.host))] + ($0.finding.json.members ?? [])) })),
+        ])
+    }
+}

@@ -1,0 +1,66 @@
+// The client certificates that a member has seen (`/covey/clients`). CA rotation uses this to find clients that still depend on the old CA.
+
+import JSON
+
+package struct ClientCertificateUsage: Sendable, Equatable {
+    package struct Client: Sendable, Equatable {
+        /// The distinguished names, as the certificates contain them.
+        package var ca: String
+        package var subject: String
+        package var issuer: String
+        /// Seconds since 1970.
+        package var notAfter: Int64
+        package var address: String
+        package var open: Int
+        package var last: Int64
+    }
+
+    /// The member's clock, and the time since which its list is complete, in seconds since 1970.
+    package var now: Int64
+    package var completeSince: Int64
+    package var clients: [Client]
+    /// The address from which this request reached the member.
+    package var requesterAddress: String
+
+    /// Nil if the JSON is not such a response.
+    package init?(_ json: JSONValue) {
+        guard let now = json["now"]?.int64, let since = json["completeSince"]?.int64, let all = json["clients"]?.array else { return nil }
+        (self.now, completeSince, requesterAddress) = (now, since, json["asker"]?.string ?? "")
+        clients = all.compactMap { one in
+            guard let ca = one["authority"]?.string, let subject = one["subject"]?.string, let address = one["address"]?.string
+            else { return nil }
+            return Client(
+                ca: ca, subject: subject, issuer: one["issuer"]?.string ?? "", notAfter: one["notAfter"]?.int64 ?? 0,
+                address: address, open: Int(clamping: one["open"]?.int64 ?? 0), last: one["last"]?.int64 ?? now)
+        }
+    }
+
+    /// How many seconds ago the client was last connected.
+    package func age(_ client: Client) -> Int64 { client.open > 0 ? 0 : max(0, now - client.last) }
+
+    /// External clients that used a certificate from `authority` within the last `quiet` seconds. A member whose records cover a shorter
+    /// time is listed itself, because it cannot rule out such clients. `waived`: names and addresses that the operator has chosen to
+    /// ignore.
+    package func clientsDependingOn(_ ca: String, of member: String, quiet: Int64, waived: Set<String>) -> [CARotation.Client] {
+        var all = clients.filter { client in
+            // Hosts and the caller already have new certificates, so their earlier ones do not matter.
+            let isAsker = client.address == requesterAddress && DistinguishedName.common(client.subject) == "root" && client.open == 0
+            let isOwn = client.subject.contains("OU=covey host") || isAsker
+            return DistinguishedName.common(client.ca) == ca && !isOwn && (client.open > 0 || age(client) < quiet)
+        }.map { CARotation.Client(name: DistinguishedName.common($0.subject), address: $0.address, age: age($0)) }
+        if now - completeSince < quiet {
+            all.append(
+                CARotation.Client(name: "(\(member) has recorded clients for only \(now - completeSince) s)", address: member, age: 0))
+        }
+        return all.filter { !waived.contains($0.name) && !waived.contains($0.address) }
+    }
+}
+
+/// Reads names as certificates write them: `O=main,OU=covey host,CN=kv1`.
+package enum DistinguishedName {
+    /// The last common name in the distinguished name, or the whole name when it has none.
+    package static func common(_ name: String) -> String {
+        let part = name.split(separator: ",").last { $0.hasPrefix("CN=") }
+        return part.map { String($0.dropFirst(3)) } ?? name
+    }
+}

@@ -1,0 +1,49 @@
+// Decides whether a cluster can change between the engines Covey and etcd, and whether it can change back. An etcd server starts
+// only in a cluster of its own version or lower, and a cluster of Covey alone is at 3.5 or higher (docs/server/levels.md).
+
+import Compatibility
+
+package struct EngineMigrationCheck: Sendable, Equatable {
+    /// Why the change is impossible, and what to do first; nil when it is possible.
+    package var obstacle: String?
+    /// What the operator should know before deciding.
+    package var notes: [String] = []
+
+    package init(obstacle: String? = nil, notes: [String] = []) { (self.obstacle, self.notes) = (obstacle, notes) }
+
+    /// `cluster`: the cluster version that members report. `programs`: the installed etcd version by host; empty if none works.
+    package static func toEtcd(_ cluster: String, _ programs: [String: String], path: String) -> EngineMigrationCheck {
+        let missing = programs.filter(\.value.isEmpty).keys.sorted()
+        guard missing.isEmpty else {
+            return EngineMigrationCheck(
+                obstacle: "\(path) on \(missing.joined(separator: ", ")) is not a working \(EtcdUpgradeCheck.known).\n"
+                    + "Install it there, or set another path in spec.server.binary.")
+        }
+        guard let level = release(cluster) else {
+            return EngineMigrationCheck(obstacle: "the members do not report the cluster's version.\nWait until they do: covey status")
+        }
+        let older = programs.sorted { $0.key < $1.key }.first { release($0.value).map { $0 < level } ?? true }
+        guard let older else { return EngineMigrationCheck() }
+        let what = "the cluster version is 3.\(level.minor), which is too new for etcd \(older.value) on \(older.key)"
+        guard let wanted = release(older.value), wanted.minor >= 5 else {
+            return EngineMigrationCheck(obstacle: "\(what).\nA downgrade to 3.4 is not possible: install etcd 3.5 there.")
+        }
+        return EngineMigrationCheck(
+            obstacle:
+                "\(what).\nDowngrade the cluster first, one minor version at a time: covey ctl downgrade enable 3.\(level.minor - 1)\n"
+                + "The downgrade is complete when /version shows it on every member; docs/server/levels.md has the steps.")
+    }
+
+    package static func toCovey(_ cluster: String) -> EngineMigrationCheck {
+        guard let level = release(cluster) else {
+            return EngineMigrationCheck(obstacle: "the members do not report the cluster's version.\nWait until they do: covey status")
+        }
+        let back =
+            level.minor < 5
+            ? "after the last member is migrated the cluster version is 3.5: you can migrate back to etcd 3.5 or later, but not to 3.4"
+            : "the cluster version stays 3.\(level.minor), so you can migrate back: covey migrate --to etcd"
+        return EngineMigrationCheck(notes: [back])
+    }
+
+    private static func release(_ text: String) -> ClusterVersion? { ClusterVersion(text).map { ClusterVersion($0.major, $0.minor) } }
+}

@@ -1,0 +1,63 @@
+// Checks an upgrade or downgrade of upstream etcd against upstream's rules: one minor version at a time, starting from a recent enough
+// patch release. Earlier patch releases store a member list that the next minor version misreads: removed members reappear and voters
+// become learners (see upstream's upgrade guides for 3.6 and 3.7).
+
+import Compatibility
+
+package struct EtcdUpgradeCheck: Sendable, Equatable {
+    /// Why the version change is not possible, and what to do first; nil if it is possible.
+    package private(set) var obstacle: String?
+    /// What the operator should know before the first member is touched.
+    package private(set) var note: String?
+
+    /// By minor version of 3.x: the first patch release from which an upgrade to the next minor version is safe.
+    private static let patches = [5: 26, 6: 11]
+    /// The etcd versions that Covey can manage.
+    private static let releases = ClusterVersion(3, 4)...ClusterVersion(3, 7)
+    package static let known = "etcd \(releases.lowerBound.short) to \(releases.upperBound.short)"
+
+    /// `3.5.1` for `etcd Version: 3.5.1`; empty for anything but a supported etcd.
+    package static func version(saying line: String) -> String {
+        guard let said = ArtifactManifest.engine(saying: line[...]), said.engine == "etcd", let version = ClusterVersion(said.version),
+            releases.contains(version.release)
+        else { return "" }
+        return said.version
+    }
+
+    /// Until 3.5 the newer settings begin with `experimental-`, and from 3.7 on those names are gone.
+    package static func hasStableFlagNames(_ version: String) -> Bool {
+        ClusterVersion(version).map { $0 >= ClusterVersion(3, 6) } ?? false
+    }
+
+    /// `running` and `wanted`: the current and the next version, by host. `cluster`: the cluster version.
+    package init(from running: [String: String], to wanted: [String: String], cluster: String) {
+        for (host, text) in wanted.sorted(by: { $0.key < $1.key }) {
+            // An unreachable member's version is unknown, so it is not checked.
+            guard let now = ClusterVersion(running[host] ?? ""), let next = ClusterVersion(text), now.release != next.release else {
+                continue
+            }
+            if next < now {
+                guard let level = ClusterVersion(cluster), level.release > next.release else { continue }
+                obstacle =
+                    "the cluster version is \(level.short), which is too new for etcd \(text) on \(host).\nDowngrade the cluster "
+                    + "first, one minor version at a time: covey ctl downgrade enable \(level.major).\(level.minor - 1)"
+                return
+            }
+            if next.minor > now.minor + 1 {
+                obstacle =
+                    "\(host) runs etcd \(now), which cannot be upgraded directly to \(next.short).\nUpgrade to 3.\(now.minor + 1) first."
+                return
+            }
+            if let patch = Self.patches[now.minor], now.patch < patch {
+                obstacle =
+                    "\(host) runs etcd \(now), and \(next.short) may misread its member list: removed members could reappear and "
+                    + "voters become learners.\nUpgrade to 3.\(now.minor).\(patch) or later first, or migrate through Covey: "
+                    + "covey migrate --to covey, then --to etcd with \(next.short) installed."
+                return
+            }
+            note =
+                "once the last member runs \(next.short) the cluster version is \(next.short), and a rollback requires: "
+                + "covey ctl downgrade enable \(now.short)"
+        }
+    }
+}

@@ -1,0 +1,87 @@
+// The progress that an operation publishes to the hosts for observers: its safety check results, its current step, and what it is waiting
+// for. Only the coordinator knows this; agents see individual steps.
+
+import JSON
+import Primitives
+import Protobuf
+
+package struct OperationStatus: AgentCommand {
+    package static let name = "news"
+
+    package struct Check: Sendable, Equatable {
+        package enum State: String, Sendable { case passed, told, overridden, refused, waits }
+
+        package var name: String
+        package var state: State
+        /// What was found, or what is waited for.
+        package var details: String
+
+        package init(_ name: String, _ state: State, _ seen: String) {
+            self.name = name
+            self.state = state
+            self.details = seen
+        }
+    }
+
+    private static let checksMax = 32
+    private static let textMax = 500
+
+    package var operation = ""
+    /// A sequence number. Updates can arrive out of order, and the highest number wins.
+    package var number: Int64 = 0
+    package var checks: [Check] = []
+    /// `3 of 9: add kv4 as a learner`
+    package var step = ""
+    /// Empty while nothing is waited for.
+    package var waiting = ""
+
+    package init() {}
+
+    package init?(_ json: JSONValue) {
+        guard let operation = json["operation"]?.string, let number = json["number"]?.int64 else { return nil }
+        func text(_ value: JSONValue?) -> String { String((value?.string ?? "").prefix(Self.textMax)) }
+        self.operation = operation
+        self.number = number
+        step = text(json["step"])
+        waiting = text(json["waiting"])
+        checks = (json["gates"]?.array ?? []).prefix(Self.checksMax).compactMap { gate in
+            guard let state = gate["state"]?.string.flatMap(Check.State.init) else { return nil }
+            return Check(text(gate["name"]), state, text(gate["seen"]))
+        }
+    }
+
+    package var json: JSONValue {
+        .object([
+            .init("operation", .string(operation)), .init("number", .number(number)), .init("step", .string(step)),
+            .init("waiting", .string(waiting)),
+            .init(
+                "gates",
+                .array(
+                    checks.map { gate in
+                        .object([
+                            .init("name", .string(gate.name)), .init("state", .string(gate.state.rawValue)),
+                            .init("seen", .string(gate.details)),
+                        ])
+                    })),
+        ])
+    }
+
+    /// A check may be evaluated more than once; the latest result replaces earlier ones.
+    package mutating func record(_ gate: Check) {
+        if let place = checks.firstIndex(where: { $0.name == gate.name }) { checks[place] = gate } else { checks.append(gate) }
+    }
+
+    package mutating func record(_ report: SafetyCheckReport) {
+        let refusals = report.refusals
+        for verdict in report.verdicts where verdict.check != .margin {
+            let state: Check.State =
+                verdict.isInformational ? .told : verdict.passes ? .passed : refusals.contains(verdict) ? .refused : .overridden
+            record(Check(verdict.check.rawValue, state, verdict.evidence))
+        }
+    }
+}
+
+extension AgentPB.Operation {
+    /// Nil if the coordinator has published no progress.
+    package var parsedStatus: OperationStatus? { news.isEmpty ? nil : (try? JSONValue(parsing: news)).flatMap(OperationStatus.init) }
+}

@@ -1,0 +1,57 @@
+// Problems that a member does not report itself. The agent checks for them (HostTroubles), and they appear in `covey status`, `covey
+// doctor`, the metrics and the journal.
+
+import Protobuf
+
+package enum HealthProblem: String, Sendable, CaseIterable {
+    case disk = "disk.full"
+    case data = "data.gone"
+    case damagedData = "data.damaged"
+    case foreignData = "data.owner"
+    case oldData = "data.old"
+    case restarts = "unit.restarts"
+    case backups = "backup.none"
+    case backup = "backup.missed"
+    case backupTarget = "backup.target"
+    /// Not a problem: the state of backups is reported even when they are fine.
+    case backupsAreGood = "backup.verified"
+
+    /// `fail`: the cluster is at risk; `warn`: it is degraded.
+    package var verdict: AgentPB.Check.Verdict {
+        switch self {
+        case .disk, .data, .damagedData, .foreignData, .oldData, .restarts, .backups: .fail
+        case .backup, .backupTarget: .warn
+        case .backupsAreGood: .pass
+        }
+    }
+
+    /// Whether the finding prevents `covey apply` from reporting "Nothing to do". Restarts count only while the member is unhealthy.
+    package func blocksNothingToDo(isHealthy: Bool) -> Bool {
+        switch self {
+        case .disk, .data, .damagedData, .foreignData, .oldData: true
+        case .restarts: !isHealthy
+        case .backups, .backup, .backupTarget, .backupsAreGood: false
+        }
+    }
+
+    /// Whether missing data is expected: an operation stops a member and quarantines its data before it updates the ledger.
+    package static func isDataQuarantined(by operation: AgentPB.Operation?, _ unit: AgentPB.UnitState?) -> Bool {
+        operation?.state == "open" && (unit?.mainProcess ?? 0) == 0
+    }
+
+    /// A generic message, for callers that know only the finding's name.
+    package var text: String {
+        switch self {
+        case .disk: "the disk with its data is full"
+        case .data: "its data is gone"
+        case .damagedData: "parts of its data are damaged"
+        case .foreignData: "its data belongs to another member"
+        case .oldData: "its data is older than what it has acknowledged"
+        case .restarts: "its server keeps crashing"
+        case .backups: "there is no verified backup"
+        case .backup: "a backup was missed"
+        case .backupTarget: "backups do not reach their target"
+        case .backupsAreGood: "backups are verified"
+        }
+    }
+}

@@ -1,0 +1,81 @@
+// Reports why a command is waiting: after three seconds, again when the reason changes, and otherwise every 30 seconds. It also detects
+// that waiting is pointless because a server is in a crash loop.
+
+import Protobuf
+
+/// Decides when to print a line. Times are monotonic nanoseconds.
+package struct WaitReporter: Sendable {
+    package static let initialDelay: UInt64 = 3_000_000_000
+    /// The shortest time between two lines. Numbers in a reason change all the time, and each change would give a new line.
+    private static let changed: UInt64 = 10_000_000_000
+    private static let unchanged: UInt64 = 30_000_000_000
+
+    private var reportedAt: UInt64?
+    private var lastReason = ""
+    private let began: UInt64
+
+    package init(since now: UInt64) { began = now }
+
+    /// Whether it is time to check the reason again.
+    package func isDue(at now: UInt64) -> Bool {
+        guard let reportedAt else { return now - began >= Self.initialDelay }
+        return now - reportedAt >= Self.changed
+    }
+
+    /// Nil when the same reason was just given.
+    package mutating func line(_ reason: String, at now: UInt64) -> String? {
+        guard isDue(at: now), reason != lastReason || now - (reportedAt ?? 0) >= Self.unchanged else { return nil }
+        (reportedAt, lastReason) = (now, reason)
+        return "waiting (\((now - began) / 1_000_000_000) s): \(reason)"
+    }
+}
+
+/// A server that is starting, observed repeatedly through its supervisor.
+package struct StartupMonitor: Sendable {
+    /// How often the server may exit before the wait is abandoned, and in how many consecutive polls it must be down. At the first poll, a
+    /// requested start may not have begun yet.
+    package static let exitsMax: UInt32 = 3
+    private static let pollsDownMax = 5
+
+    private let exitsMax: UInt32
+    private var first: UInt32?
+    private var last: UInt32 = 0
+    private var down = 0
+
+    package init(endsMax: UInt32 = StartupMonitor.exitsMax) { self.exitsMax = endsMax }
+
+    /// Why the server will not start; nil while it still may.
+    package mutating func failureReason(_ unit: AgentPB.UnitState) -> String? {
+        // A manual start resets the supervisor's count.
+        if unit.restarts < last { first = 0 }
+        last = unit.restarts
+        let ends = unit.restarts - (first ?? unit.restarts)
+        first = first ?? unit.restarts
+        down = unit.active == "inactive" || unit.active == "failed" ? down + 1 : 0
+        if ends >= exitsMax { return "its server exited \(ends) times since it was started\(unit.lastLogSuffix)" }
+        return down >= Self.pollsDownMax ? "its server is \(unit.active), exit \(unit.exitStatus)\(unit.lastLogSuffix)" : nil
+    }
+}
+
+extension AgentPB.UnitState {
+    /// The server's last log message, formatted to be appended to a sentence.
+    package var lastLogSuffix: String { lastWords.isEmpty ? "" : "; last log message: \(lastWords)" }
+
+    /// `activating (auto-restart)`
+    package var summary: String { "\(active)\(sub.isEmpty || sub == active ? "" : " (\(sub))")" }
+}
+
+extension AgentPB.Operation {
+    /// Seconds without a step after which an operation may be abandoned. Waiting for a member to catch up is not a step.
+    private static let idleSecondsMax: Int64 = 120
+
+    /// Advice for a caller that finds the cluster locked. It must not suggest aborting an operation that is still running.
+    package func advice(now: Int64) -> String {
+        let idle = max(0, now - changed)
+        let wait = "Wait for the operation to finish (covey op show \(id)), then try again."
+        guard idle >= Self.idleSecondsMax else { return wait }
+        return wait
+            + "\nIts last step was \(ClusterReport.age(idle)) ago. If it is no longer running, resume it: covey op resume \(id); "
+            + "or abort it: covey op abort \(id)"
+    }
+}

@@ -1,0 +1,82 @@
+// Estimates which writes are lost if the cluster is recovered from one member's data.
+//
+// A write is acknowledged once a majority has logged it. Members exchange their ack watermarks every second, so a survivor knows how far
+// the lost members had got. An entry that a majority had but the best surviving log lacks is certainly lost. An entry that fewer members
+// had may never have been acknowledged.
+//
+//     h1 (left)   ... 1040 1041                  h1 ends at 1041
+//     h2 (lost)   ... 1040 1041 1042 1043        h2 and h3 had 1042: lost for certain
+//     h3 (lost)   ... 1040 1041 1042             1043: perhaps
+//
+// A former leader has every write acknowledged during its term, because entries are replicated from its log.
+
+import Primitives
+
+package struct DataLossEstimate: Sendable, Equatable {
+    /// The end of the log with which the cluster would continue.
+    package var best: OfflineMemberState.LogPosition
+    /// The last entry that a majority had but the best log lacks; nil when no survivor knows of one.
+    package var certain: OfflineMemberState.LogPosition?
+    /// The last entry that any lost member had but the best log lacks; nil when no survivor knows of one.
+    package var possible: OfflineMemberState.LogPosition?
+    /// The member with the best log was the leader when the others were lost.
+    package var wasLeader: Bool
+    /// Entries at the end of its log that may never have been confirmed to a client. They take effect from now on.
+    package var uncommitted: LogIndex
+
+    package init(of best: OfflineMemberState, among witnesses: [OfflineMemberState]) {
+        let end = best.end
+        self.best = end
+        let voters = best.voters.map(\.id)
+        let told = witnesses.flatMap(\.acknowledged)
+        let had = voters.map { voter -> OfflineMemberState.LogPosition in
+            let own = witnesses.filter { $0.member == voter }.map(\.end)
+            return (own + told.filter { $0.member == voter }.map(\.end)).max() ?? OfflineMemberState.LogPosition()
+        }.sorted(by: >)
+        let majority = voters.count / 2
+        let settled = majority < had.count && had[majority] > end ? had[majority] : nil
+        certain = settled
+        possible = had.first.flatMap { $0 > end && $0 != settled ? $0 : nil }
+        let followers = Set(told.filter { $0.term == best.term && $0.vote == best.member && $0.member != best.member }.map(\.member))
+        // A follower that joined after the election cast no vote, so votes alone would not identify the leader.
+        let wasElected = best.lastLeaderTerm == best.term || best.vote == best.member && followers.count >= majority
+        wasLeader = best.end.term == best.term && wasElected && !told.contains { $0.term > best.term }
+        uncommitted = best.end.index - min(best.end.index, max(best.commit, best.applied))
+    }
+
+    /// Explains the loss to the person who decides. `name`: the member whose data is used; `lost`: the others; `changed`: when its
+    /// store was last written.
+    package func messages(_ name: String, lost: [String], changed: String) -> [String] {
+        let others = lost.isEmpty ? "the others" : lost.joined(separator: " and ")
+        var all: [String] = []
+        if let certain {
+            all.append(
+                "CERTAIN DATA LOSS: \(Self.count(from: best, to: certain)) that a majority had acknowledged, up to \(certain); the "
+                    + "log of \(name) ends at \(best).")
+        }
+        if let possible {
+            let from = certain ?? best
+            all.append("Possible data loss: \(Self.count(from: from, to: possible)) that only a minority had logged, up to \(possible).")
+        }
+        if certain == nil && possible == nil {
+            all.append(
+                wasLeader
+                    ? "Expected data loss: none. \(name) was the leader, so it has every write that was acknowledged until it lost contact."
+                    : "Expected data loss: none, but writes acknowledged in the last second before the failure may be missing.")
+        }
+        all.append("The last write on \(name) was at \(changed). Any later writes that \(others) accepted without it are lost.")
+        if uncommitted > 0 {
+            all.append(
+                "\(uncommitted) \(uncommitted == 1 ? "entry" : "entries") at the end of its log may never have been confirmed to a client; "
+                    + "they will be committed.")
+        }
+        return all
+    }
+
+    /// An entry is at most one change. If the terms differ, the number of lost entries may be unknown.
+    private static func count(from: OfflineMemberState.LogPosition, to: OfflineMemberState.LogPosition) -> String {
+        guard to.index > from.index else { return "changes" }
+        let count = to.index - from.index
+        return count == 1 ? "1 change" : "up to \(count) changes"
+    }
+}

@@ -1,0 +1,87 @@
+// Assesses a cluster after a disaster from the hosts' reports: which members survive, which only need to be started, and which has the most
+// recent data.
+//
+//     a majority of voters have their data    no data loss; start the stopped ones
+//     only a minority have it                 wait for the others to come back (no data loss),
+//                                             or recover from the best surviving data (possible data loss)
+//     no voter has data                       restore a backup
+
+import Primitives
+
+/// One voter's state, as its agent and its member report it.
+package struct VoterReport: Sendable, Equatable {
+    package var name: String
+    package var hasAgent: Bool
+    /// The member's server runs, even if it cannot serve alone.
+    package var isRunning: Bool
+    /// Nil if the data could not be inspected or is unusable.
+    package var offlineState: OfflineMemberState?
+    /// Why there is no data, or why the server is not running; empty if unknown.
+    package var problem: String
+
+    package init(name: String, hasAgent: Bool = true, isRunning: Bool = false, remains: OfflineMemberState? = nil, trouble: String = "") {
+        self.name = name
+        self.hasAgent = hasAgent
+        self.isRunning = isRunning
+        self.offlineState = remains
+        self.problem = trouble
+    }
+}
+
+package struct RecoveryAssessment: Sendable, Equatable {
+    package enum Verdict: Sendable, Equatable {
+        /// A majority has its data. `start`: voters that have their data but are not running.
+        case hasQuorum(start: [String])
+        /// Quorum can be restored without data loss if this many of the named members come back.
+        case lacks(Int, of: [String])
+        case noData
+    }
+
+    package let voters: [VoterReport]
+    /// The members with data of this cluster, the best first.
+    package let ranked: [VoterReport]
+
+    /// `witnesses`: all voters. `cluster`: the cluster whose data counts; nil: the one that most of them have.
+    package init(_ witnesses: [VoterReport], cluster: ClusterID? = nil) {
+        let wanted = cluster ?? Self.commonCluster(witnesses)
+        self.voters = witnesses.map { witness in
+            guard let remains = witness.offlineState, remains.cluster != wanted else { return witness }
+            var witness = witness
+            witness.offlineState = nil
+            witness.problem = "it has the data of another cluster, \(remains.cluster)"
+            return witness
+        }
+        ranked = self.voters.filter { $0.offlineState != nil }.sorted(by: Self.isBetter)
+    }
+
+    package var needed: Int { voters.count / 2 + 1 }
+    package var best: VoterReport? { ranked.first }
+
+    /// Voters that are unreachable. `bare` lists those that are reachable but have lost their data.
+    package var unreachable: [VoterReport] { voters.filter { $0.offlineState == nil && !$0.hasAgent && !$0.isRunning } }
+    package var withoutData: [VoterReport] { voters.filter { $0.offlineState == nil && $0.hasAgent && !$0.isRunning } }
+
+    package var verdict: Verdict {
+        // A fenced member cannot vote. A running member whose data cannot be inspected counts as present.
+        let present = voters.filter { $0.offlineState.map { !$0.isFenced } ?? $0.isRunning }
+        if present.count >= needed { return .hasQuorum(start: present.filter { !$0.isRunning }.map(\.name)) }
+        if ranked.isEmpty && present.isEmpty && unreachable.isEmpty { return .noData }
+        return .lacks(needed - present.count, of: unreachable.map(\.name))
+    }
+
+    private static func commonCluster(_ witnesses: [VoterReport]) -> ClusterID? {
+        var counts: [ClusterID: Int] = [:]
+        for remains in witnesses.compactMap(\.offlineState) { counts[remains.cluster, default: 0] += 1 }
+        return counts.max { ($0.value, $1.key.rawValue) < ($1.value, $0.key.rawValue) }?.key
+    }
+
+    /// Damaged stores rank last. Otherwise ranks by the end of the log, then unfenced before fenced, then by applied index.
+    private static func isBetter(_ a: VoterReport, _ b: VoterReport) -> Bool {
+        guard let first = a.offlineState, let second = b.offlineState else { return a.offlineState != nil }
+        if first.isDamaged != second.isDamaged { return !first.isDamaged }
+        if first.end != second.end { return first.end > second.end }
+        if first.isFenced != second.isFenced { return !first.isFenced }
+        if first.applied != second.applied { return first.applied > second.applied }
+        return a.name < b.name
+    }
+}

@@ -1,0 +1,15 @@
+// Bumps the revision after a restore. If the restored cluster reused revisions, a watcher would wait forever or mistake new events for old
+// ones. The cluster therefore starts far beyond any revision that a client may have seen, and marks earlier ones as compacted so that
+// watchers resynchronize.
+
+package enum RevisionBump {
+    /// More revisions than clients can have written without any survivor knowing.
+    package static let distance: Int64 = 1_000_000_000
+
+    /// The amount to add to the restored revision. `seen`: the highest known revision. Nil if the revision would overflow.
+    package static func bump(restored: Int64, seen: Int64) -> Int64? {
+        let (ahead, isOver) = (max(seen, restored) - restored).addingReportingOverflow(distance)
+        // One revision must remain for the next write.
+        return isOver || ahead >= Int64.max - restored ? nil : ahead
+    }
+}

@@ -1,0 +1,55 @@
+// Caches recently decoded request heads. A client usually sends the same header block with every call. While the connection's HPACK table
+// is unchanged, the same bytes decode to the same fields and need neither decoding nor validation.
+
+import Primitives
+
+struct RequestHeadCache {
+    private struct Entry {
+        /// The table's generation after the block was decoded without changing the table.
+        var generation: UInt64 = .max
+        var block: [UInt8] = []
+        var fields = FieldList()
+        var places = ParsedRequestHead()
+
+        func isFor(_ other: RawSpan) -> Bool { block.rawSpan.elementsEqual(other) }
+    }
+
+    /// The number of different kinds of calls that a connection probably has.
+    private static let entriesMax = 4
+    private static let blockBytesMax = 512
+    private static let fieldBytesMax = FieldList.largeBytes
+
+    private var entries: [Entry] = []
+    private var oldest = 0
+
+    /// Fills in the head for a known block. False when the block is unknown.
+    @inline(__always)
+    func find(_ block: RawSpan, _ generation: UInt64, _ fields: inout FieldList, _ places: inout ParsedRequestHead) -> Bool {
+        for i in 0..<entries.count where entries[i].generation == generation && entries[i].isFor(block) {
+            fields.assign(entries[i].fields)
+            places = entries[i].places
+            return true
+        }
+        return false
+    }
+
+    /// Remembers a valid head whose block did not change the table.
+    mutating func insert(_ block: RawSpan, _ generation: UInt64, _ fields: FieldList, _ places: ParsedRequestHead) {
+        guard block.byteCount <= RequestHeadCache.blockBytesMax, fields.bytes.count <= RequestHeadCache.fieldBytesMax else { return }
+        let at: Int
+        if let useless = entries.firstIndex(where: { $0.generation != generation }) {
+            at = useless
+        } else if entries.count < RequestHeadCache.entriesMax {
+            at = entries.count
+            entries.append(Entry())
+        } else {
+            at = oldest
+            oldest = (oldest + 1) % RequestHeadCache.entriesMax
+        }
+        entries[at].generation = generation
+        entries[at].block.removeAll(keepingCapacity: true)
+        entries[at].block.append(block)
+        entries[at].fields.assign(fields)
+        entries[at].places = places
+    }
+}

@@ -1,0 +1,64 @@
+// The operations that a server performs on a connection, whether the connection is on the server's own loop (`ServerConnection`) or on an
+// I/O thread (`ConnectionProxy`). `HTTPServer` documents each function, and calls them only for open calls.
+
+import GRPC
+
+protocol CallConnection: AnyObject {
+    var peer: PeerIdentity { get }
+    func takeTransferred() -> UInt64
+
+    func finish(_ call: Call, _ status: GRPCStatus)
+    func queuedBytes(_ call: Call) -> Int
+    func notifyWritable(_ call: Call)
+    func observe(_ call: Call, _ observer: any CallObserver)
+
+    func setResponseSource(_ call: Call, _ source: any ResponseSource)
+    func setRemainingLength(_ call: Call, bytes: Int)
+    func appendRemainder(_ call: Call, _ make: (inout [UInt8]) throws(GRPCStatus) -> Bool) throws(GRPCStatus)
+    func beginMessage(_ call: Call, rest: Int, _ encode: (inout [UInt8]) -> Void)
+    func sendRemainder(_ call: Call, _ part: RawSpan)
+
+    func respond(_ call: Call, status: Int, headers: [(name: String, value: String)], body: [UInt8])
+    func startChunks(_ call: Call, status: Int, headers: [(name: String, value: String)])
+    func sendChunk(_ call: Call, _ bytes: [UInt8]) -> Int?
+    func endChunks(_ call: Call)
+
+    func announceDrain(_ status: GRPCStatus)
+    func drain(_ status: GRPCStatus)
+    func evict()
+    func close()
+}
+
+/// A snapshot of a connection's state that can be passed between threads.
+struct ConnectionSnapshot: Sendable {
+    var index: Int32
+    var firstSerial: UInt64
+    var peer: PeerIdentity
+    var use: (use: ServerConnection.Activity, since: UInt64)
+    var lastRead: UInt64
+    var load: ConnectionLoad
+}
+
+extension HTTPServer {
+    func connectionProxy(_ index: Int32) -> ConnectionProxy? {
+        guard let loops, loops.connections.indices.contains(Int(index)) else { return nil }
+        return loops.connections[Int(index)]
+    }
+
+    func connectionProxy(_ call: Call) -> ConnectionProxy? { connectionProxy(call.connection).flatMap { $0.isCurrent(call) ? $0 : nil } }
+
+    func carrier(_ index: Int32) -> (any CallConnection)? { connections[Int(index)] ?? connectionProxy(index) }
+
+    func carrier(_ call: Call) -> (any CallConnection)? { current(call) ?? connectionProxy(call) }
+
+    var carriers: [any CallConnection] { connections.indices.compactMap { carrier(Int32($0)) } }
+
+    /// Returns a snapshot of every connection. Blocks until the I/O threads have responded.
+    func connectionSnapshots() -> [ConnectionSnapshot] {
+        let near = connections.lazy.compactMap { $0 }.map {
+            ConnectionSnapshot(
+                index: $0.index, firstSerial: $0.firstSerial, peer: $0.peer, use: $0.use, lastRead: $0.lastRead, load: $0.load)
+        }
+        return Array(near) + (loops?.handles ?? []).flatMap { door in door.query { $0.connectionSnapshots() } ?? [] }
+    }
+}

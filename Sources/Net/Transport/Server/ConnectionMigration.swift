@@ -1,0 +1,54 @@
+// An HTTP/2 connection being moved to an I/O thread, between two loop iterations. Its socket, TLS session, streams and partially read or
+// sent data move with it. The handlers and observers of its calls stay in the `ConnectionProxy` that replaces it.
+
+import HTTP2
+
+struct ConnectionMigration {
+    private let connection: ServerConnection
+    private let socket: AcceptedSocket
+    /// The calls that have a stream handler, and the start times of calls by serial number.
+    private var streaming: [Call] = []
+    private var starts: [UInt64: UInt64] = [:]
+
+    /// Nil if the connection cannot be moved right now.
+    init?(_ connection: ServerConnection, leaving distant: ConnectionProxy) {
+        let server = connection.server
+        guard let session = connection.session, let socket = connection.detach(distant) else { return nil }
+        self.connection = connection
+        self.socket = socket
+        for slot in 0..<session.slotCount where session.withStream(slot, { $0.isOpen }) {
+            let call = connection.call(slot, session)
+            let (objects, needsResponse, queued) = session.withStream(slot) { stream in
+                defer { stream.object = nil }
+                return (stream.objects, stream.trailers != nil, stream.queuedBytes)
+            }
+            if needsResponse { continue }
+            distant.open(call)
+            distant.streams[slot].objects = objects
+            distant.streams[slot].submitted = queued
+            if objects?.handler != nil { streaming.append(call) }
+            starts[call.serial] = server.starts.removeValue(forKey: call.serial)
+            // A response whose length is still being computed is not sending yet, and its source requests the notification itself.
+            let isSending = queued > server.limits.highWater && session.withStream(slot) { $0.headSent }
+            if session.awaitsWritable(slot) || isSending { awaitingWritable.append(call) }
+        }
+        server.unfinishedBytes -= connection.unfinishedBytes
+        server.countUnsent(0, for: connection)
+        session.leaveLoop()
+    }
+
+    /// The calls whose writable notification must be requested again after the move.
+    private(set) var awaitingWritable: [Call] = []
+
+    /// Called on the I/O thread.
+    func arrive(at loop: IOLoop) {
+        let server = loop.server
+        guard let session = connection.session else { return }
+        session.joinLoop(server.spares, server.streamBudget)
+        for call in streaming { connection.objects(Int(call.slot), session).handler = RelayedStream(loop, call) }
+        server.starts.merge(starts) { $1 }
+        server.unfinishedBytes += connection.unfinishedBytes
+        server.insert(connection)
+        connection.attach(server, socket)
+    }
+}

@@ -1,0 +1,157 @@
+// Responses for a connection on an I/O thread become commands to that thread. Small messages are encoded directly into the batch; large
+// ones keep the array in which they were built.
+
+import GRPC
+import Primitives
+
+extension ConnectionProxy: CallConnection {
+    func reply(_ call: Call, _ encode: (inout [UInt8]) -> Void) {
+        guard lacksResponse(call) else { return }
+        let start = ioLoop.commands.bytes.count
+        encode(&ioLoop.commands.bytes)
+        ioLoop.enqueue(call, .reply(start..<ioLoop.commands.bytes.count))
+        responded(call)
+    }
+
+    func replyOrFail(_ call: Call, _ encode: (inout [UInt8]) throws(GRPCStatus) -> Bool) {
+        guard lacksResponse(call) else { return }
+        let start = ioLoop.commands.bytes.count
+        do throws(GRPCStatus) {
+            if try encode(&ioLoop.commands.bytes) {
+                ioLoop.enqueue(call, .reply(start..<ioLoop.commands.bytes.count))
+                return responded(call)
+            }
+        } catch {
+            ioLoop.commands.bytes.removeSubrange(start...)
+            return finish(call, error)
+        }
+        let beginning = Array(ioLoop.commands.bytes[start...])
+        ioLoop.commands.bytes.removeSubrange(start...)
+        streams[Int(call.slot)].submitted = GRPCFraming.headerSize + beginning.count
+        runOnIOThread(call, bytes: beginning.count) { server in
+            server.replyOrFail(call, isLarge: true) { (output) throws(GRPCStatus) in
+                output += beginning
+                return false
+            }
+        }
+    }
+
+    func send(_ call: Call, _ encode: (inout [UInt8]) -> Void) {
+        guard lacksResponse(call) else { return }
+        let start = ioLoop.commands.bytes.count
+        encode(&ioLoop.commands.bytes)
+        ioLoop.enqueue(call, .send(start..<ioLoop.commands.bytes.count))
+        queued(call, GRPCFraming.headerSize + ioLoop.commands.bytes.count - start)
+    }
+
+    func finish(_ call: Call, _ status: GRPCStatus) {
+        runOnIOThread(call) { $0.finish(call, status) }
+        responded(call)
+    }
+
+    func queuedBytes(_ call: Call) -> Int { streams[Int(call.slot)].submitted - streams[Int(call.slot)].sent }
+
+    func notifyWritable(_ call: Call) {
+        guard lacksResponse(call), !streams[Int(call.slot)].awaitsWritable else { return }
+        streams[Int(call.slot)].awaitsWritable = true
+        ioLoop.enqueue(call, .requestWritable(streams[Int(call.slot)].submitted))
+    }
+
+    func observe(_ call: Call, _ observer: any CallObserver) { objects(call)?.observer = observer }
+
+    func takeTransferred() -> UInt64 {
+        defer { transferred.before = transferred.now }
+        return transferred.now - transferred.before
+    }
+
+    // MARK: Messages in parts
+
+    func setResponseSource(_ call: Call, _ source: any ResponseSource) {
+        objects(call)?.observer = source
+        objects(call)?.source = source
+    }
+
+    func setRemainingLength(_ call: Call, bytes: Int) {
+        runOnIOThread(call) { $0.setRemainingLength(call, bytes: bytes) }
+        notifyWritable(call)
+    }
+
+    func appendRemainder(_ call: Call, _ make: (inout [UInt8]) throws(GRPCStatus) -> Bool) throws(GRPCStatus) {
+        guard lacksResponse(call) else { return }
+        var chunk: [UInt8] = []
+        let isLast = try make(&chunk)
+        runOnIOThread(call, bytes: chunk.count) { [chunk] server in
+            // Only the closure could fail.
+            try? server.appendRemainder(call) { (output) throws(GRPCStatus) in
+                output += chunk
+                return isLast
+            }
+        }
+        if isLast { responded(call) } else { queued(call, chunk.count, isPart: true) }
+    }
+
+    func beginMessage(_ call: Call, rest: Int, _ encode: (inout [UInt8]) -> Void) {
+        var part: [UInt8] = []
+        encode(&part)
+        runOnIOThread(call, bytes: part.count) { [part] server in server.beginMessage(call, rest: rest) { $0 += part } }
+        queued(call, GRPCFraming.headerSize + part.count, isPart: true)
+    }
+
+    func sendRemainder(_ call: Call, _ part: RawSpan) {
+        let part = [UInt8](part)
+        runOnIOThread(call, bytes: part.count) { $0.sendRemainder(call, part.rawSpan) }
+        queued(call, part.count, isPart: true)
+    }
+
+    // MARK: Plain HTTP
+
+    func respond(_ call: Call, status: Int, headers: [(name: String, value: String)], body: [UInt8]) {
+        runOnIOThread(call, bytes: body.count) { $0.respond(call, status: status, headers: headers, body: body) }
+        responded(call)
+    }
+
+    func startChunks(_ call: Call, status: Int, headers: [(name: String, value: String)]) {
+        runOnIOThread(call) { $0.startChunks(call, status: status, headers: headers) }
+    }
+
+    func sendChunk(_ call: Call, _ bytes: [UInt8]) -> Int? {
+        guard lacksResponse(call) else { return nil }
+        runOnIOThread(call, bytes: bytes.count) { $0.sendChunk(call, bytes) }
+        queued(call, bytes.count)
+        return queuedBytes(call)
+    }
+
+    func endChunks(_ call: Call) {
+        runOnIOThread(call) { $0.endChunks(call) }
+        responded(call)
+    }
+
+    // MARK: The connection
+
+    func announceDrain(_ status: GRPCStatus) { withConnection { $0.announceDrain(status) } }
+    func drain(_ status: GRPCStatus) { withConnection { $0.drain(status) } }
+    func evict() { withConnection { $0.evict() } }
+    func close() { withConnection { $0.close() } }
+
+    /// Runs `body` on the I/O thread. The index is safe to use: it is not reused until that thread has reported the connection closed.
+    private func withConnection(_ body: @escaping @Sendable (ServerConnection) -> Void) {
+        ioLoop.enqueueTask { [index] in $0.server.connections[Int(index)].map(body) }
+    }
+
+    private func runOnIOThread(_ call: Call, bytes: Int = 0, _ body: @escaping @Sendable (HTTPServer) -> Void) {
+        if lacksResponse(call) { ioLoop.enqueueTask(bytes: bytes) { body($0.server) } }
+    }
+
+    private func queued(_ call: Call, _ bytes: Int, isPart: Bool = false) {
+        streams[Int(call.slot)].submitted += bytes
+        if isPart || queuedBytes(call) > server.limits.highWater { notifyWritable(call) }
+        ioLoop.sendIfLarge()
+    }
+
+    private func responded(_ call: Call) {
+        streams[Int(call.slot)].needsResponse = true
+        // Move the objects out first, because a handler may call the server from its deinit.
+        let objects = streams[Int(call.slot)].objects.take()
+        withExtendedLifetime(objects) { ioLoop.sendIfLarge() }
+    }
+}

@@ -1,0 +1,170 @@
+// The main server's proxy for a connection that lives on an I/O thread. It dispatches incoming calls to their handlers, one time slice at a
+// time, and tracks for each call whether it is open, its observer, and how many bytes are queued for the client.
+
+import HTTP2
+import Linux
+import Primitives
+
+final class ConnectionProxy {
+    struct Stream {
+        /// Zero when the call was cancelled.
+        var serial: UInt64 = 0
+        var needsResponse = false
+        var objects: CallHandlers?
+        /// The response bytes submitted to the I/O thread, and those confirmed as sent. The difference counts as queued.
+        var submitted = 0
+        var sent = 0
+        var awaitsWritable = false
+    }
+
+    unowned let server: HTTPServer
+    let ioLoop: IOLoopHandle
+    let index: Int32
+    let peer: PeerIdentity
+    /// Indexed by slot.
+    var streams: [Stream] = []
+    /// The metadata of the call whose handler is running; empty if it has none.
+    private(set) var head = FieldList()
+    var certificateNumber: Int?
+    var transferred: (now: UInt64, before: UInt64) = (0, 0)
+
+    private var inbox = Deque<(letter: IOEventBatch, run: IOEventBatch.Run)>()
+    /// The number of items of the first run in `inbox` that have been processed.
+    private var done = 0
+    /// Bytes of processed events not yet acknowledged to the I/O thread.
+    private var taken = 0
+    private var share: (turn: UInt64, used: UInt64) = (0, 0)
+    private var lastRoute: Int32 = -1
+    private var isClosed = false
+
+    init(_ server: HTTPServer, _ door: IOLoopHandle, index: Int32, peer: PeerIdentity) {
+        self.server = server
+        self.ioLoop = door
+        self.index = index
+        self.peer = peer
+    }
+
+    func isCurrent(_ call: Call) -> Bool { Int(call.slot) < streams.count && streams[Int(call.slot)].serial == call.serial }
+
+    func lacksResponse(_ call: Call) -> Bool { isCurrent(call) && !streams[Int(call.slot)].needsResponse }
+
+    func open(_ call: Call) {
+        let slot = Int(call.slot)
+        if slot >= streams.count { streams += repeatElement(Stream(), count: slot + 1 - streams.count) }
+        streams[slot] = Stream(serial: call.serial)
+    }
+
+    func objects(_ call: Call) -> CallHandlers? {
+        guard lacksResponse(call) else { return nil }
+        if streams[Int(call.slot)].objects == nil { streams[Int(call.slot)].objects = CallHandlers() }
+        return streams[Int(call.slot)].objects
+    }
+
+    // MARK: Events from the I/O thread
+
+    func receive(_ letter: IOEventBatch, _ run: IOEventBatch.Run) {
+        inbox.append((letter, run))
+        // If the inbox was not empty, the connection is already waiting for a time slice.
+        guard inbox.count == 1 else { return }
+        let isLate = Clock.monotonic() &- server.loop.now > FairScheduler.iterationMax
+        if isLate || processEvents() { server.scheduler.add(index) }
+    }
+
+    /// Processes events for one time slice. Returns true if it needs another.
+    func processEvents() -> Bool {
+        if share.turn != server.loop.iterations { share = (server.loop.iterations, 0) }
+        let began = Clock.monotonic() - share.used
+        defer {
+            share.used = Clock.monotonic() - began
+            if share.used > FairScheduler.timeSlice { server.reportSliceExceeded(by: peer, lastRoute, share.used) }
+        }
+        if share.used > FairScheduler.timeSlice { return !inbox.isEmpty }
+        var count = 0
+        while let (letter, run) = inbox.first {
+            transferred.now = max(transferred.now, run.transferred)
+            let (items, bytes) = (letter.items, letter.bytes)
+            while done < run.items.count {
+                if ioLoop.isBehind {
+                    ioLoop.stalled.append(index)
+                    return false
+                }
+                count += 1
+                if count % FairScheduler.callsPerClockRead == 0, Clock.monotonic() - began > FairScheduler.timeSlice { return true }
+                let (call, what) = items[run.items.lowerBound + done]
+                done += 1
+                if !isClosed { dispatch(call, what, bytes.rawSpan, letter) }
+            }
+            inbox.removeFirst()
+            done = 0
+            acknowledge(run.bytes)
+        }
+        return false
+    }
+
+    private func acknowledge(_ bytes: Int) {
+        ioLoop.acknowledge(bytes)
+        taken += bytes
+        guard taken > IOLoopChannel.connectionPendingMax / 4, !isClosed else { return }
+        ioLoop.enqueue(Call(of: index), .acknowledged(taken))
+        taken = 0
+    }
+
+    private func dispatch(_ call: Call, _ what: IOEventBatch.Kind, _ bytes: RawSpan, _ letter: IOEventBatch) {
+        switch what {
+        case .unary(let route, let deadline, let head, let message):
+            guard case .unary(let serve) = server.router.handlers[Int(route)].handler else { unreachable("loops have the same routes") }
+            serve(begin(call, route, deadline, bytes.extracting(head)), bytes.extracting(message))
+        case .stream(let route, let deadline, let head):
+            guard case .stream(let open) = server.router.handlers[Int(route)].handler else { unreachable("loops have the same routes") }
+            let handler = open(begin(call, route, deadline, bytes.extracting(head)))
+            objects(call)?.handler = handler
+        case .message(let message): objects(call)?.handler?.message(bytes.extracting(message))
+        case .halfClosed: objects(call)?.handler?.halfClosed()
+        case .http(let number, isWhole: false):
+            open(call)
+            _ = server.router.httpBodies?(letter.requests[number], call, peer)
+        case .http(let number, isWhole: true): if lacksResponse(call) { server.router.http?(letter.requests[number], call, peer) }
+        case .sent(let count, let hasRoom): if lacksResponse(call) { sent(call, count, hasRoom: hasRoom) }
+        case .ended: cancel(call)
+        case .closed: closed()
+        }
+    }
+
+    private func begin(_ call: Call, _ route: Int32, _ deadline: UInt64, _ records: RawSpan) -> CallContext {
+        open(call)
+        lastRoute = route
+        if !head.isEmpty || records.byteCount > 0 { head.assign(records: records) }
+        return CallContext(call: call, deadline: deadline, source: .proxied(self))
+    }
+
+    private func sent(_ call: Call, _ count: Int, hasRoom: Bool) {
+        let slot = Int(call.slot)
+        streams[slot].sent = max(streams[slot].sent, count)
+        guard hasRoom else { return }
+        streams[slot].awaitsWritable = false
+        // More data was submitted after the notification was requested.
+        if queuedBytes(call) > server.limits.highWater / 2 { return notifyWritable(call) }
+        let objects = streams[slot].objects
+        objects?.handler?.writable()
+        objects?.source?.canSendMore()
+    }
+
+    private func cancel(_ call: Call) {
+        guard isCurrent(call) else { return }
+        streams[Int(call.slot)].needsResponse = true
+        // The serial is cleared last, because the handler and observer may still query the call's peer.
+        let objects = streams[Int(call.slot)].objects.take()
+        objects?.handler?.cancelled()
+        objects?.observer?.cancelled(call)
+        streams[Int(call.slot)].serial = 0
+    }
+
+    /// Called when the connection has closed or its I/O thread has stopped.
+    func closed() {
+        isClosed = true
+        for slot in streams.indices { cancel(Call(connection: index, slot: Int32(slot), serial: streams[slot].serial)) }
+        if let certificateNumber { server.certificateObserver?.ended(certificateNumber) }
+        ioLoop.connectionCount -= 1
+        server.removed(index)
+    }
+}

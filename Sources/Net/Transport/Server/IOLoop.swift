@@ -1,0 +1,218 @@
+// An I/O thread that serves HTTP/2 connections moved off the main server's loop. It has its own `HTTPServer`, whose handlers forward each
+// call to the main server, and it sends the main server's responses.
+//
+// The main server's thread initializes it. Once its own thread runs, only that thread uses it; others post to its mailbox. It never blocks
+// on the main server, so the main server may block on it without deadlock.
+
+import GRPC
+import HTTP1
+import HTTP2
+import Linux
+import Primitives
+
+/// Serves one unary method directly on an I/O thread, where possible.
+package protocol IOLoopService: AnyObject {
+    var method: String { get }
+    /// Returns false if the call must go to the main server. Otherwise the service responds, or forwards the call later.
+    func tryServe(_ context: CallContext, _ message: RawSpan) -> Bool
+    /// Called at the end of each loop iteration, before responses are flushed.
+    func endIteration()
+}
+
+package final class IOLoop: @unchecked Sendable {
+    package let server: HTTPServer
+    var service: (any IOLoopService)?
+
+    private let post: IOLoopChannel
+    /// Wakes the main server to read the shared queue.
+    private let wake: @Sendable () -> Void
+    private var events = IOEventBatch()
+    private var remarks: [IOLoopChannel.Observation] = []
+    /// The bytes of events that the main server has not processed, and the connections paused because there are too many.
+    private var pendingEventBytes = 0
+    private var paused: Set<Int32> = []
+    /// Calls that wait for a writable notification, with the bytes submitted when it was requested.
+    private var awaited: [Call: Int] = [:]
+
+    init(_ loop: EventLoop, _ limits: HTTPServer.Limits, _ post: IOLoopChannel, wake: @escaping @Sendable () -> Void) {
+        self.post = post
+        self.wake = wake
+        server = HTTPServer(loop: loop, router: GRPCRouter(), limits: limits)
+        server.relay = self
+    }
+
+    /// Registers the main server's methods under the same route numbers, and forwards to the same observers.
+    func mirror(_ first: HTTPServer) {
+        for (route, (path, handler)) in first.router.handlers.enumerated() {
+            if case .stream = handler {
+                server.router.stream(path) { [unowned self] context in
+                    let head = appendHead(context)
+                    emit(context.call, .stream(route: Int32(route), deadline: context.deadline, head: head), bytes: head.count)
+                    return RelayedStream(self, context.call)
+                }
+            } else if let service, service.method == path {
+                server.router.unary(path) { [unowned self] in if !service.tryServe($0, $1) { forward($0, $1) } }
+            } else {
+                server.router.unary(path) { [unowned self] in forward($0, $1) }
+            }
+        }
+        // Calls that started on the main server may end here, so their counters must exist.
+        server.growCounts(0)
+        if first.router.http != nil { server.router.http = { [unowned self] request, call, _ in emit(call, request, isWhole: true) } }
+        server.router.httpBodies = { [unowned self] request, call, _ in
+            emit(call, request, isWhole: false)
+            return nil
+        }
+        server.observeFailure = { [unowned self] in remarks.append(.failure($0, $1)) }
+        server.observeRejection = { [unowned self] in remarks.append(.rejection(address: $0, serverName: $1, reason: $2)) }
+        if first.observeDuration != nil { server.observeDuration = { [unowned self] in remarks.append(.duration($0, $1)) } }
+        if first.observeHead != nil { server.observeHead = { [unowned self] in remarks.append(.head($0)) } }
+    }
+
+    func run() {
+        reportProgress()
+        server.loop.run()
+        server.closeAll()
+        server.relay = nil
+    }
+
+    // MARK: Events to the main server
+
+    /// Forwards a unary call to the main server, unless the call has ended.
+    package func forward(_ context: CallContext, _ message: RawSpan) {
+        let call = context.call
+        guard let route = server.current(call)?.session?.withStream(Int(call.slot), { $0.trailers == nil ? $0.route : nil }) else { return }
+        let (head, message) = (appendHead(context), append(message))
+        emit(call, .unary(route: route, deadline: context.deadline, head: head, message: message), bytes: head.count + message.count)
+    }
+
+    private func appendHead(_ context: CallContext) -> Range<Int> {
+        let (news, start) = (events, events.bytes.count)
+        _ = context.withMetadata { $0.appendRecords(to: &news.bytes) }
+        return start..<news.bytes.count
+    }
+
+    fileprivate func append(_ bytes: RawSpan) -> Range<Int> {
+        events.bytes.append(bytes)
+        return events.bytes.count - bytes.byteCount..<events.bytes.count
+    }
+
+    private func emit(_ call: Call, _ request: HTTPRequest, isWhole: Bool) {
+        events.requests.append(request)
+        let head = request.headers.reduce(request.target.utf8.count) { $0 + 32 + $1.name.utf8.count + $1.value.utf8.count }
+        emit(call, .http(events.requests.count - 1, isWhole: isWhole), bytes: head + request.body.count)
+    }
+
+    fileprivate func emit(_ call: Call, _ what: IOEventBatch.Kind, bytes: Int = 0) {
+        let (news, weight) = (events, bytes + IOLoopChannel.itemBytes)
+        if news.runs.last?.connection != call.connection {
+            let transferred = server.connections[Int(call.connection)]?.transferred ?? 0
+            news.runs.append(
+                IOEventBatch.Run(connection: call.connection, items: news.items.count..<news.items.count, transferred: transferred))
+        }
+        news.items.append((call, what))
+        let last = news.runs.count - 1
+        news.runs[last].items = news.runs[last].items.lowerBound..<news.items.count
+        news.runs[last].bytes += weight
+        server.connections[Int(call.connection)]?.pendingEventBytes += weight
+        pendingEventBytes += weight
+    }
+
+    func ended(_ call: Call) {
+        awaited[call] = nil
+        emit(call, .ended)
+    }
+
+    func closed(_ connection: Int32) { emit(Call(of: connection), .closed) }
+
+    func canSendMore(_ call: Call) {
+        if let ordered = awaited.removeValue(forKey: call) { emit(call, .sent(ordered, hasRoom: true)) }
+    }
+
+    /// Reports send progress once a second, so that the main server can distinguish a slow reader from a stalled one.
+    private func reportProgress() {
+        awaited = awaited.filter { server.isOpen($0.key) }
+        for (call, ordered) in awaited where server.current(call).map(needsBackpressure) == false {
+            emit(call, .sent(ordered - server.queuedBytes(call), hasRoom: false))
+        }
+        server.loop.schedule(after: 1_000_000_000) { [unowned self] in reportProgress() }
+    }
+
+    /// Whether reading from the connection must pause for backpressure. `readAgain` triggers a new check when that may have changed.
+    func needsBackpressure(_ connection: ServerConnection) -> Bool {
+        if pendingEventBytes > IOLoopChannel.loopPendingMax { paused.insert(connection.index) }
+        return pendingEventBytes > IOLoopChannel.loopPendingMax || connection.pendingEventBytes > IOLoopChannel.connectionPendingMax
+    }
+
+    func endIteration() {
+        service?.endIteration()
+        // Send before flushing: calls then do not wait for socket writes, and a client that has a response finds it in the metrics.
+        send()
+        server.flush()
+        if !events.items.isEmpty || !remarks.isEmpty { send() }
+    }
+
+    private func send() {
+        let (letter, remarks, totals) = (events.items.isEmpty ? nil : events, remarks, server.ownTotals)
+        if letter != nil { events = IOEventBatch() }
+        self.remarks = []
+        let wasEmpty = post.content.withLock { content in
+            let wasEmpty = content.events.isEmpty && content.remarks.isEmpty
+            if let letter { content.events.append(letter) }
+            content.remarks += remarks
+            content.totals = totals
+            return wasEmpty
+        }
+        if wasEmpty, letter != nil || !remarks.isEmpty { wake() }
+    }
+
+    // MARK: Commands from the main server
+
+    func execute(_ orders: IOCommandBatch) {
+        let bytes = orders.bytes
+        for (call, what) in orders.items {
+            switch what {
+            case .reply(let part): server.reply(call) { $0.append(bytes.rawSpan.extracting(part)) }
+            case .send(let part): server.send(call) { $0.append(bytes.rawSpan.extracting(part)) }
+            case .requestWritable(let ordered):
+                awaited[call] = ordered
+                server.notifyWritable(call)
+            case .acknowledged(let count):
+                server.connections[Int(call.connection)]?.pendingEventBytes -= count
+                server.connections[Int(call.connection)]?.readAgain()
+            case .task(let number): orders.tasks[number](self)
+            }
+        }
+        let weight = orders.weight
+        let isAwaited = post.content.withLock { content in
+            content.pendingCommandBytes -= weight
+            return content.pendingCommandBytes + weight > IOLoopChannel.pendingCommandBytesMax
+        }
+        if isAwaited { wake() }
+    }
+
+    /// Called when the main server has processed this many bytes of events.
+    func acknowledge(_ bytes: Int) {
+        pendingEventBytes -= bytes
+        guard pendingEventBytes <= IOLoopChannel.loopPendingMax else { return }
+        for index in paused { server.connections[Int(index)]?.readAgain() }
+        paused = []
+    }
+}
+
+/// Forwards stream events to the real handler on the main server.
+final class RelayedStream: StreamHandler {
+    private unowned let loop: IOLoop
+    private let call: Call
+
+    init(_ loop: IOLoop, _ call: Call) {
+        self.loop = loop
+        self.call = call
+    }
+
+    func message(_ message: RawSpan) { loop.emit(call, .message(loop.append(message)), bytes: message.byteCount) }
+    func halfClosed() { loop.emit(call, .halfClosed) }
+    // The I/O loop reports these two events itself, for all kinds of calls.
+    func cancelled() {}
+    func writable() {}
+}

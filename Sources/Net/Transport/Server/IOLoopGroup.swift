@@ -1,0 +1,87 @@
+// Decides which connections move from the main server's loop, and to which I/O thread.
+//
+// Calls have the lowest latency on the main loop, and most servers are lightly loaded, so connections stay there unless the operator
+// configures otherwise. While the main thread is more than 50 % busy, half of the active connections are moved each second. They never move
+// back.
+
+import Linux
+import Primitives
+
+final class IOLoopGroup {
+    /// The maximum number of connections moved at once, to keep the loop iteration short.
+    private static let movedMax = 256
+
+    private unowned let server: HTTPServer
+    let handles: [IOLoopHandle]
+    /// Whether every connection is moved as soon as possible.
+    let takesAll: Bool
+    /// Indexed by connection index, which a connection keeps when it moves.
+    var connections: [ConnectionProxy?] = []
+    /// The connections to move at the end of this loop iteration.
+    var leaving: [Int32] = []
+    private var seen = (time: UInt64(0), running: UInt64(0))
+
+    init(_ count: Int, for server: HTTPServer, takesAll: Bool) throws(SystemError) {
+        self.server = server
+        self.takesAll = takesAll
+        // The I/O threads share a second memory budget, but each must fit two connections with messages of the maximum size.
+        var limits = server.limits
+        limits.unfinishedBytesMax = min(limits.unfinishedBytesMax, max(limits.unfinishedBytesMax / count, 2 * limits.share))
+        limits.unsentBytesMax /= min(count, 4)
+        var doors: [IOLoopHandle] = []
+        for _ in 0..<count { doors.append(try IOLoopHandle(server, limits)) }
+        self.handles = doors
+    }
+
+    func send() { for door in handles { door.send() } }
+
+    /// Called after the last flush of a loop iteration.
+    func endIteration() {
+        for index in leaving { _ = move(index) }
+        leaving.removeAll(keepingCapacity: true)
+        send()
+    }
+
+    /// Blocks until all commands have been executed, so that the descriptors of closed connections are free.
+    func waitForCommands() { for door in handles { _ = door.query { _ in } } }
+
+    func stop() {
+        for door in handles { door.stop() }
+        for connection in connections { connection?.closed() }
+    }
+
+    /// Called once a second.
+    func tick() {
+        let now = (time: Clock.monotonic(), running: Clock.ofThread())
+        defer { seen = now }
+        if !takesAll, seen.time != 0, 2 * (now.running - seen.running) > now.time - seen.time { _ = offloadConnections() }
+    }
+
+    /// Moves the busiest connections to I/O threads. Returns how many were moved.
+    func offloadConnections() -> Int {
+        server.flush()
+        var used: [(index: Int32, bytes: UInt64)] = []
+        for case let connection? in server.connections where connection.session != nil {
+            if connection.lastRead + 1_000_000_000 > server.loop.now { used.append((connection.index, connection.transferred)) }
+        }
+        used.sort { $0.bytes > $1.bytes }
+        return used.prefix(min((used.count + 1) / 2, Self.movedMax)).count { move($0.index) }
+    }
+
+    /// The handover command is sent after this returns, when this thread no longer references the connection.
+    private func move(_ index: Int32) -> Bool {
+        guard !server.isDraining, let connection = server.connections[Int(index)],
+            let door = handles.min(by: { $0.connectionCount < $1.connectionCount })
+        else { return false }
+        let distant = ConnectionProxy(server, door, index: index, peer: connection.peer)
+        guard let moving = ConnectionMigration(connection, leaving: distant) else { return false }
+        server.connections[Int(index)] = nil
+        if connections.count <= Int(index) { connections += repeatElement(nil, count: Int(index) + 1 - connections.count) }
+        connections[Int(index)] = distant
+        door.connectionCount += 1
+        door.start()
+        door.enqueueTask { [handover = OwnershipTransfer(moving)] in handover.take()?.arrive(at: $0) }
+        for call in moving.awaitingWritable { distant.notifyWritable(call) }
+        return true
+    }
+}

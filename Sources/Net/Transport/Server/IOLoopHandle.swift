@@ -1,0 +1,139 @@
+// The main server's handle for one I/O thread. The main thread owns it. The I/O thread starts with its first connection.
+
+import Linux
+import Primitives
+
+final class IOLoopHandle {
+    /// A batch larger than this is sent before the end of the loop iteration.
+    private static let batchBytes = 256 << 10
+
+    private unowned let server: HTTPServer
+    private let loop: IOLoop
+    private let mailbox: Mailbox
+    private let post = IOLoopChannel()
+    private var thread: BackgroundThread?
+    var commands = IOCommandBatch()
+    var connectionCount = 0
+    /// Whether the I/O thread has too many unexecuted commands. `stalled` lists the connections whose calls wait for it to catch up.
+    private(set) var isBehind = false
+    var stalled: [Int32] = []
+    /// Bytes of processed events not yet acknowledged to the I/O thread.
+    private var taken = 0
+
+    init(_ server: HTTPServer, _ limits: HTTPServer.Limits) throws(SystemError) {
+        self.server = server
+        let (events, home, bell) = (try EventLoop(), server.loop.mailbox, WeakHandle())
+        mailbox = events.mailbox
+        loop = IOLoop(events, limits, post) { home.post { bell.handle?.receiveEvents() } }
+        bell.handle = self
+    }
+
+    /// A weak reference that other threads only pass along; it is dereferenced on the main loop alone.
+    private final class WeakHandle: @unchecked Sendable { weak var handle: IOLoopHandle? }
+
+    func start() {
+        guard thread == nil else { return }
+        loop.service = server.makeLoopService?(loop)
+        loop.mirror(server)
+        thread = BackgroundThread(name: "clients") { [loop] in loop.run() }
+    }
+
+    /// Executes the remaining commands, closes all connections and joins the thread.
+    func stop() {
+        guard let thread else {
+            loop.server.closeAll()
+            loop.server.relay = nil
+            return
+        }
+        enqueueTask { $0.server.loop.stop() }
+        send()
+        thread.join()
+        self.thread = nil
+    }
+
+    // MARK: Commands
+
+    func enqueue(_ call: Call, _ what: IOCommandBatch.Kind) {
+        if commands.items.isEmpty { server.requestFlush() }
+        commands.items.append((call, what))
+    }
+
+    /// Queues a closure to run on the I/O thread. `bytes`: the memory that it captures.
+    func enqueueTask(bytes: Int = 0, _ body: @escaping @Sendable (IOLoop) -> Void) {
+        commands.tasks.append(body)
+        commands.taskBytes += bytes
+        enqueue(Call(of: 0), .task(commands.tasks.count - 1))
+    }
+
+    func sendIfLarge() { if commands.weight > Self.batchBytes { send() } }
+
+    func send() {
+        guard !commands.items.isEmpty else { return }
+        let (letter, weight) = (commands, commands.weight)
+        commands = IOCommandBatch()
+        commands.items.reserveCapacity(min(letter.items.count, 1024))
+        commands.bytes.reserveCapacity(min(letter.bytes.count, 64 << 10))
+        isBehind = post.content.withLock { content in
+            content.pendingCommandBytes += weight
+            return content.pendingCommandBytes > IOLoopChannel.pendingCommandBytesMax
+        }
+        mailbox.post { [loop] in loop.execute(letter) }
+    }
+
+    /// Runs a query on the I/O thread after all queued commands, and blocks for the result. This may take a loop iteration, so use it
+    /// rarely. Returns nil if the thread is not running.
+    func query<Response: Sendable>(_ request: @escaping @Sendable (HTTPServer) -> Response) -> Response? {
+        guard thread != nil else { return nil }
+        let responses = BlockingQueue<Response>()
+        enqueueTask { responses.push(request($0.server)) }
+        send()
+        return responses.takeAll()?.first
+    }
+
+    // MARK: Events
+
+    private func receiveEvents() {
+        // Take events and observations together, because the I/O thread wakes this one only if both were empty.
+        let (letters, remarks, pendingCommandBytes) = post.content.withLock { content in
+            defer { (content.events, content.remarks) = ([], []) }
+            return (content.events, content.remarks, content.pendingCommandBytes)
+        }
+        observe(remarks)
+        isBehind = pendingCommandBytes > IOLoopChannel.pendingCommandBytesMax
+        if !isBehind {
+            for index in stalled { server.scheduler.add(index) }
+            stalled = []
+        }
+        for letter in letters {
+            for run in letter.runs { server.connectionProxy(run.connection)?.receive(letter, run) }
+        }
+    }
+
+    func acknowledge(_ bytes: Int) {
+        taken += bytes
+        guard taken > IOLoopChannel.loopPendingMax / 8 else { return }
+        enqueueTask { [taken] in $0.acknowledge(taken) }
+        taken = 0
+    }
+
+    /// Returns the I/O thread's counters, after notifying the observers of everything that they include.
+    func totals() -> HTTPServer.Totals {
+        let (totals, remarks) = post.content.withLock { content in
+            defer { content.remarks = [] }
+            return (content.totals, content.remarks)
+        }
+        observe(remarks)
+        return totals
+    }
+
+    private func observe(_ remarks: [IOLoopChannel.Observation]) {
+        for remark in remarks {
+            switch remark {
+            case .failure(let method, let code): server.observeFailure?(method, code)
+            case .duration(let method, let nanoseconds): server.observeDuration?(method, nanoseconds)
+            case .rejection(let address, let name, let reason): server.observeRejection?(address, name, reason)
+            case .head(let head): server.observeHead?(head)
+            }
+        }
+    }
+}

@@ -1,0 +1,32 @@
+// Completes an access log record for a call that is not a plain gRPC reply: a gateway call, an internal call, or one with other
+// interceptors.
+
+import GRPC
+import MVCC
+import Primitives
+import Replica
+
+final class AccessLoggedCall: CallInterceptor {
+    let reply: Reply
+    private unowned let log: AccessLog
+    private let note: AccessLogHandle
+    private var hasChanges = false
+    private var areChangesNoted = false
+
+    init(_ log: AccessLog, _ note: AccessLogHandle, _ reply: Reply) {
+        self.log = log
+        self.note = note
+        self.reply = reply
+    }
+
+    func didChangeManyKeys(in kv: KeyValueStore) {
+        log.addChangedKeys(to: note, kv)
+        areChangesNoted = true
+    }
+
+    func applied(hasChanges: Bool) { self.hasChanges = hasChanges }
+
+    func end(responseBytes: Int, _ failure: GRPCStatus?) {
+        log.end(note, responseBytes: responseBytes, hasChanges: hasChanges, areChangesNoted: areChangesNoted, failure)
+    }
+}

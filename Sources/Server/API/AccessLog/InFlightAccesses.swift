@@ -1,0 +1,157 @@
+// Tracks in-flight calls and their callers for the access log. A member may serve 100,000 calls per second, so table slots are reused and a
+// call needs no allocation or reference counting.
+
+import Primitives
+import Replica
+import Telemetry
+import Transport
+
+struct InFlightAccesses {
+    private struct Entry {
+        var record = AccessLogRecord(.put)
+        var keys: AccessedKeys
+        var started: UInt64 = 0
+        var caller = 0
+        /// The caller's unverified credentials, kept if they may determine the user name.
+        var claim: Caller?
+    }
+
+    private let wanted: AccessLog.Filter
+    private var entries: [Entry] = []
+    private var free: [Int32] = []
+    private var callers = AccessCallers()
+    private(set) var page = AccessLogBatch()
+    private var pageNumber = 1
+
+    init(_ wanted: AccessLog.Filter) { self.wanted = wanted }
+
+    /// Returns nil if the filter matches none of the call's keys. `isEarly`: the keys are only known when the call completes.
+    mutating func open(isEarly: Bool, _ read: (inout AccessedKeys) -> Void) -> AccessLogHandle? {
+        var place = free.popLast() ?? -1
+        if place < 0 {
+            place = Int32(entries.count)
+            entries.append(Entry(keys: AccessedKeys(wanted)))
+        }
+        read(&entries[Int(place)].keys)
+        if isEarly || entries[Int(place)].keys.count > 0 { return AccessLogHandle(place: place) }
+        free.append(place)
+        return nil
+    }
+
+    mutating func begin(
+        _ note: AccessLogHandle, _ method: AccessLogMethod, _ caller: Caller, _ call: Call?, started: UInt64, byteCount: Int
+    ) {
+        let place = Int(note.slot)
+        entries[place].record = AccessLogRecord(method)
+        entries[place].record.byteCount = byteCount
+        entries[place].started = started
+        if caller.token != nil || caller.commonName != nil || caller.user != nil { entries[place].claim = caller }
+        entries[place].caller = caller.isInternal ? AccessCallers.thisMember : call.flatMap { callers.find($0) } ?? AccessCallers.unknown
+        callers.beginCall(entries[place].caller)
+    }
+
+    /// Whether the call's connection is not registered yet. Register it with `introduce`.
+    func isUnregistered(_ call: Call) -> Bool { callers.find(call) == nil }
+    mutating func register(_ call: Call, _ peer: PeerIdentity?) { callers.add(call, peer) }
+
+    func hasKeys(_ note: AccessLogHandle) -> Bool { entries[Int(note.slot)].keys.count > 0 }
+    func keyBytes(_ note: AccessLogHandle) -> Int { entries[Int(note.slot)].keys.list.bytes.count }
+    func credentials(_ note: AccessLogHandle) -> Caller? { entries[Int(note.slot)].claim }
+    mutating func add(_ note: AccessLogHandle, _ verb: AccessLogKeys.Verb, _ key: RawSpan) {
+        entries[Int(note.slot)].keys.add(verb, key, key.extracting(first: 0))
+    }
+
+    /// Appends the call's record to the page. Returns false if the page is full.
+    mutating func write(
+        _ note: AccessLogHandle, responseBytes: Int, revision: Int64, isChange: Bool, monotonic: UInt64, wall: UInt64, user: Bytes,
+        failure: Bytes
+    ) -> Bool {
+        let place = Int(note.slot)
+        var record = entries[place].record
+        // A write is logged with the size of its request, a read with the size of its response.
+        if record.byteCount == 0 { record.byteCount = responseBytes }
+        record.revision = revision
+        record.isChange = isChange
+        record.time = wall
+        record.nanoseconds = monotonic &- entries[place].started
+        record.caller = callers.number(entries[place].caller, on: &page, pageNumber)
+        return page.append(record, keys: entries[place].keys.list, user: user, failure: failure)
+    }
+
+    mutating func takePage() -> AccessLogBatch {
+        let full = page
+        page = AccessLogBatch()
+        pageNumber += 1
+        return full
+    }
+
+    mutating func close(_ note: AccessLogHandle) {
+        let place = Int(note.slot)
+        callers.endCall(entries[place].caller)
+        entries[place].keys.removeAll()
+        if entries[place].claim != nil { entries[place].claim = nil }
+        free.append(note.slot)
+    }
+}
+
+/// The formatted identity of the client on each connection.
+private struct AccessCallers {
+    private struct Entry {
+        /// The server's unique serial number for the connection.
+        var connection: UInt64 = 0
+        var text: Bytes
+        /// The last page that contains `text`, and its index among that page's callers.
+        var page = 0
+        var number = 0
+        /// In-flight calls. They are logged even if their connection has closed.
+        var waiting = 0
+        var isGone = false
+    }
+
+    static let thisMember = 0, unknown = 1
+    private var entries = ["this member", ""].map { Entry(text: AccessLogFormatter.caller(certificate: nil, address: $0)) }
+    private var free: [Int] = []
+    /// Indexed by the connection's slot in the server's table. A closed connection's entry stays until the slot is reused.
+    private var places: [Int] = []
+
+    func find(_ call: Call) -> Int? {
+        let connection = Int(call.connection)
+        guard connection < places.count else { return nil }
+        let place = places[connection]
+        return place >= 0 && entries[place].connection == call.serial >> 32 ? place : nil
+    }
+
+    mutating func add(_ call: Call, _ peer: PeerIdentity?) {
+        let connection = Int(call.connection)
+        while places.count <= connection { places.append(-1) }
+        let former = places[connection]
+        if former >= 0 {
+            entries[former].isGone = true
+            if entries[former].waiting == 0 { free.append(former) }
+        }
+        let text = AccessLogFormatter.caller(certificate: peer?.commonName, address: peer?.address ?? "")
+        let entry = Entry(connection: call.serial >> 32, text: text)
+        if let place = free.popLast() {
+            entries[place] = entry
+            places[connection] = place
+        } else {
+            places[connection] = entries.count
+            entries.append(entry)
+        }
+    }
+
+    mutating func number(_ place: Int, on page: inout AccessLogBatch, _ pageNumber: Int) -> Int {
+        if entries[place].page != pageNumber {
+            entries[place].page = pageNumber
+            entries[place].number = page.add(caller: entries[place].text)
+        }
+        return entries[place].number
+    }
+
+    mutating func beginCall(_ place: Int) { entries[place].waiting += 1 }
+
+    mutating func endCall(_ place: Int) {
+        entries[place].waiting -= 1
+        if entries[place].isGone, entries[place].waiting == 0 { free.append(place) }
+    }
+}

@@ -1,0 +1,36 @@
+// Lets an I/O thread run a request on the main thread asynchronously. The completion handler never leaves the I/O thread.
+
+import Linux
+import Primitives
+import Replica
+
+// Safe: the weak reference is only used on the main thread, and the mutable state only on the I/O thread.
+final class MainThreadChannel: @unchecked Sendable {
+    private let member: UnsafeWeakBox<ReplicaServer>
+    private let main: Mailbox
+    private let home: Mailbox
+    private var open: [UInt64: (any Sendable) -> Void] = [:]
+    private var lastRequestID: UInt64 = 0
+
+    init(_ member: UnsafeWeakBox<ReplicaServer>, on main: Mailbox, from loop: EventLoop) {
+        self.member = member
+        self.main = main
+        home = loop.mailbox
+    }
+
+    /// Runs `question` on the main thread. It must call its completion exactly once.
+    func request<Response: Sendable>(
+        _ query: @escaping @Sendable (ReplicaServer, _ response: @escaping (Response) -> Void) -> Void,
+        then done: @escaping (Response) -> Void
+    ) {
+        lastRequestID += 1
+        open[lastRequestID] = { response in
+            guard let response = response as? Response else { unreachable("a response has the requested type") }
+            done(response)
+        }
+        main.post { [self, lastRequestID] in
+            guard let member = member.owner else { return }
+            query(member) { response in self.home.post { self.open.removeValue(forKey: lastRequestID)?(response) } }
+        }
+    }
+}

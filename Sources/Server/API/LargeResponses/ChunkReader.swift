@@ -1,0 +1,94 @@
+// Produces the chunks of a large response in order. The main thread only locates the pairs in the index. Reading them from the store is the
+// dominant cost and may block on the disk, so reader threads (`LongReadScheduler`) do it a few chunks ahead.
+//
+//     main thread        find 1 | find 2 | find 3, take 1 | find 4, take 2 | ...
+//     "ranges"                read 1   read 3           read 5
+//     "ranges"                         read 2           read 4
+
+import GRPC
+import MVCC
+import Primitives
+import Replica
+import StateMachine
+
+package final class ChunkReader {
+    package let cursor: ResponseCursor
+    private unowned let longReads: LongReadScheduler
+    private weak var owner: (any LongRead)?
+    private let aheadMax: Int
+    /// Prefetched chunks. Some may still be in the hands of a reader thread.
+    private var ahead = Deque<Chunk>()
+    /// The buffer of a sent chunk, kept for reuse.
+    private var spare: Bytes = []
+    private var isAwaited = false
+
+    private final class Chunk: @unchecked Sendable {
+        // Owned by the reader thread until `isRead` is set, then by the main thread.
+        var bytes: Bytes = []
+        var isRead = false
+    }
+
+    /// Compaction preserves the response's revision until `owner` releases this object.
+    package init(_ longReads: LongReadScheduler, _ rest: ResponseCursor, for owner: any LongRead, aheadMax: Int = 3) {
+        self.longReads = longReads
+        self.cursor = rest
+        self.owner = owner
+        self.aheadMax = aheadMax
+    }
+
+    /// Whether the last chunk was taken.
+    package var isFinished: Bool { ahead.isEmpty && cursor.isFinished }
+
+    /// Measures another part. True when `rest.bytesLeft` is known.
+    package func measure() throws(GRPCStatus) -> Bool {
+        do throws(KeyValueError) { return try cursor.measure(longReads.member.state.kv) } catch { throw GRPCStatus(error) }
+    }
+
+    /// Nil while the next chunk is being read; the owner is resumed when it is there. A chunk may be empty.
+    func takeChunk() -> Bytes? {
+        guard ahead.first?.isRead == true else {
+            isAwaited = true
+            return nil
+        }
+        var bytes: Bytes = []
+        swap(&bytes, &ahead.removeFirst().bytes)
+        cursor.recordSent(bytes.count)
+        return bytes
+    }
+
+    /// `take`, and then `readAhead`.
+    package func next(weightMax: Int) throws(GRPCStatus) -> Bytes? {
+        let chunk = takeChunk()
+        try readAhead(weightMax: weightMax)
+        return chunk
+    }
+
+    /// Starts reading chunks until `aheadMax` are prefetched. `weightMax`: see `RangeOptions.weight`.
+    func readAhead(weightMax: Int, keysMax: Int = .max) throws(GRPCStatus) {
+        while ahead.count < aheadMax, !cursor.isFinished {
+            let pairs: LocatedPairs
+            do throws(KeyValueError) { pairs = try cursor.find(longReads.member.state.kv, weightMax: weightMax, keysMax: keysMax) } catch {
+                throw GRPCStatus(error)
+            }
+            let (store, chunk) = (longReads.member.store, Chunk())
+            swap(&chunk.bytes, &spare)
+            ahead.append(chunk)
+            longReads.read(cursor, { pairs.read(store.viewAfterGrowth(), into: &chunk.bytes) }) { [weak self] in
+                chunk.isRead = true
+                if let self, isAwaited { resumeWhenRead() }
+            }
+        }
+    }
+
+    /// Resumes the owner as soon as the next chunk is available.
+    func resumeWhenRead() {
+        isAwaited = ahead.first?.isRead != true
+        if !isAwaited, let owner { longReads.resume(owner) }
+    }
+
+    /// Recycles a sent chunk's buffer for a later read.
+    func reuse(_ bytes: inout Bytes) {
+        swap(&spare, &bytes)
+        spare.removeAll(keepingCapacity: true)
+    }
+}

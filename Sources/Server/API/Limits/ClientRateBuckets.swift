@@ -1,0 +1,121 @@
+// Per-client rate limits. A client is identified by its token's user, else its certificate's common name, else its address. Each client has
+// a token bucket that refills within a second. An overdraft must be paid back before the next request is admitted.
+
+import CLI
+import GRPC
+import Linux
+import Primitives
+import Transport
+
+package struct ClientLimit: Sendable, Equatable {
+    /// Per second.
+    package var requests: UInt64?
+    package var bytes: UInt64?
+    /// The number of large ranges in progress at the same time.
+    package var largeReads: UInt64?
+
+    package init(requests: UInt64? = nil, bytes: UInt64? = nil, largeReads: UInt64? = nil) {
+        self.requests = requests
+        self.bytes = bytes
+        self.largeReads = largeReads
+    }
+}
+
+package struct ClientLimitRules: Sendable, Equatable {
+    package var byName: [String: ClientLimit] = [:]
+    /// For each client that has no limit of its own.
+    package var others: ClientLimit?
+
+    package init() {}
+
+    /// Parses the value of --client-limits: `batch requests=100 bytes=20MB reads=2, * requests=5000`.
+    package init(_ entries: [String]) throws(ParseError) {
+        for entry in entries {
+            let words = entry.split(separator: " ").map(String.init)
+            let name = words.prefix { !$0.contains("=") }.joined(separator: " ")
+            guard !name.isEmpty, words.last?.contains("=") == true else {
+                throw ParseError("\"\(entry)\" is not a limit; expected a form like: NAME requests=100")
+            }
+            var limit = ClientLimit()
+            for word in words.drop(while: { !$0.contains("=") }) {
+                let mark = word.firstIndex(of: "=") ?? word.endIndex
+                let (key, value) = (word[..<mark], String(word[mark...].dropFirst()))
+                switch key {
+                case "requests": limit.requests = try Self.number(UInt64(value), word)
+                case "bytes": limit.bytes = try Self.number(SizeLiteral.parse(value).map { UInt64($0) }, word)
+                case "reads": limit.largeReads = try Self.number(UInt64(value), word)
+                default: throw ParseError("\"\(word)\" is not a limit; expected requests=, bytes= or reads=")
+                }
+            }
+            guard name == "*" ? others == nil : byName[name] == nil else { throw ParseError("\(name) has two limits") }
+            if name == "*" { others = limit } else { byName[name] = limit }
+        }
+    }
+
+    package struct ParseError: Error, Equatable, CustomStringConvertible {
+        package var description: String
+        init(_ description: String) { self.description = description }
+    }
+
+    private static func number(_ value: UInt64?, _ word: String) throws(ParseError) -> UInt64 {
+        guard let value, value > 0 else { throw ParseError("\"\(word)\" must have a positive value") }
+        return value
+    }
+
+    package var isEmpty: Bool { byName.isEmpty && others == nil }
+    func limit(for client: String) -> ClientLimit? { byName[client] ?? others }
+}
+
+struct ClientRateBuckets {
+    private struct Budget {
+        /// Negative after an overdraft.
+        var requests: Double
+        var bytes: Double
+        var at: UInt64
+    }
+
+    /// Above this size, clients that have been idle for a second are evicted, once per second. A client that does not fit in the table is
+    /// not limited.
+    private static let clientsMax = 10_000
+
+    let rules: ClientLimitRules
+    private var budgets: [String: Budget] = [:]
+    private var sweptAt: UInt64 = 0
+
+    init(_ rules: ClientLimitRules) { self.rules = rules }
+
+    /// Charges one request, plus the bytes transferred on the client's connection since its previous request. Returns nil if the request is
+    /// admitted, otherwise the error for the client.
+    mutating func charge(_ client: String, bytes: UInt64, now: UInt64) -> GRPCStatus? {
+        guard let limit = rules.limit(for: client) else { return nil }
+        var budget = budgets[client] ?? Budget(requests: Double(limit.requests ?? 0), bytes: Double(limit.bytes ?? 0), at: now)
+        let seconds = Double(now &- budget.at) / 1e9
+        budget.at = now
+        var refusal: GRPCStatus?
+        if let most = limit.requests {
+            budget.requests = min(Double(most), budget.requests + Double(most) * seconds)
+            if budget.requests < 1 { refusal = Self.refusal(client, "\(most) requests a second") }
+        }
+        if let most = limit.bytes {
+            budget.bytes = min(Double(most), budget.bytes + Double(most) * seconds) - Double(bytes)
+            if budget.bytes < 0 { refusal = Self.refusal(client, "\(most) bytes a second") }
+        }
+        if refusal == nil { budget.requests -= 1 }
+        if budgets.count >= Self.clientsMax, now &- sweptAt >= 1_000_000_000 {
+            sweptAt = now
+            budgets = budgets.filter { now &- $0.value.at < 1_000_000_000 }
+        }
+        if budgets.count < Self.clientsMax || budgets[client] != nil { budgets[client] = budget }
+        return refusal
+    }
+
+    func admitLargeRead(_ client: String, underWay count: Int) throws(GRPCStatus) {
+        guard let most = rules.limit(for: client)?.largeReads, count >= most else { return }
+        throw Self.refusal(client, "\(most) large reads at a time")
+    }
+
+    /// Uses a status code that clients retry.
+    private static func refusal(_ client: String, _ limit: String) -> GRPCStatus {
+        GRPCStatus(.unavailable, "covey: too many requests: \(client) may make \(limit)")
+    }
+}

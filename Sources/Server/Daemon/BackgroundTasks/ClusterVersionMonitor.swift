@@ -1,0 +1,91 @@
+// The leader sets the cluster version to the lowest version of its members. It polls them every few seconds, and immediately when its term
+// begins. A downgrade lowers the version, and ends when every member runs the lower release.
+
+import Compatibility
+import Primitives
+import Protobuf
+import Replica
+import StateMachine
+
+package final class ClusterVersionMonitor {
+    private static let interval: UInt64 = 4_000_000_000
+    /// How long a new cluster waits for unreachable members before it sets its version. Without them the version would be the uninformative
+    /// 3.0.
+    private static let timeout: UInt64 = 2_000_000_000
+    private static let pause: UInt64 = 100_000_000
+
+    private unowned let member: ReplicaServer
+    private let versions: MemberVersions
+    private let downgradeInterval: UInt64
+    private var isPolling = false
+    private let report: (String, [(String, String)]) -> Void
+
+    /// `downgradeInterval`: how often members are checked while the cluster is being downgraded; 0 for never.
+    package init(_ member: ReplicaServer, downgradeInterval: UInt64, report: @escaping (String, [(String, String)]) -> Void) {
+        self.member = member
+        self.downgradeInterval = downgradeInterval
+        self.report = report
+        versions = MemberVersions(member, report: report)
+        schedule(ClusterVersionMonitor.interval) { $0.poll() }
+        if downgradeInterval > 0 { schedule(downgradeInterval) { $0.pollDowngrade() } }
+    }
+
+    private func schedule(_ interval: UInt64, _ body: @escaping (ClusterVersionMonitor) -> Void) {
+        member.loop.schedule(after: interval) { [weak self] in
+            guard let self, !member.isStopped else { return }
+            body(self)
+            schedule(interval, body)
+        }
+    }
+
+    package func poll() {
+        guard member.isEstablishedLeader, !isPolling else { return }
+        isPolling = true
+        versions.fetch { [weak self] versions in
+            guard let self else { return }
+            isPolling = false
+            if member.isEstablishedLeader, !member.isStopped { decide(versions) }
+        }
+    }
+
+    private func decide(_ versions: [ClusterVersion?]) {
+        let membership = member.state.membership
+        if membership.version == nil, versions.contains(nil), member.loop.now &- member.leaderSince < ClusterVersionMonitor.timeout {
+            member.loop.schedule(after: ClusterVersionMonitor.pause) { [weak self] in self?.poll() }
+            return
+        }
+        guard
+            let version = ClusterVersion.decide(
+                current: membership.version, members: versions,
+                downgradeTarget: membership.downgrade.isEnabled ? ClusterVersion(membership.downgrade.target) : nil)
+        else { return }
+        if membership.version == nil {
+            report(
+                "setting up initial cluster version using \(member.compatibilityVersion.initialVersionAPI)",
+                [("cluster-version", version.short)])
+        }
+        member.propose(version, MembershipEncoding.needed(cluster: membership.version, members: versions) ?? .requests)
+    }
+
+    private func pollDowngrade() {
+        guard member.isEstablishedLeader, member.state.membership.downgrade.isEnabled else { return }
+        versions.fetch { [weak self] versions in
+            guard let self, member.isEstablishedLeader, !member.isStopped else { return }
+            let downgrade = member.state.membership.downgrade
+            guard downgrade.isEnabled, let target = ClusterVersion(downgrade.target),
+                ClusterVersion.isDowngraded(to: target, members: versions)
+            else { return }
+            report("the cluster has been downgraded", [("cluster-version", downgrade.target)])
+            member.propose(MembershipPB.DowngradeInfoSetRequest(), .discard)
+        }
+    }
+}
+
+extension ReplicaServer {
+    fileprivate func propose(_ version: ClusterVersion, _ form: MembershipEncoding) {
+        switch form {
+        case .legacy: propose(LegacyEntry.clusterVersion(requestID: registerID(.body { _ in }), version))
+        case .requests: propose(MembershipPB.ClusterVersionSetRequest(ver: "\(version)"), .discard)
+        }
+    }
+}

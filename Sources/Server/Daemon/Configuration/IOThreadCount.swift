@@ -1,0 +1,17 @@
+// The number of I/O threads. The first is the main thread, which also runs Raft and applies entries. Each additional one serves client
+// connections: TLS, HTTP/2 and small reads.
+
+package enum IOThreadCount {
+    /// Far more than one member can keep busy.
+    package static let most = 64
+
+    /// `wanted`: the value of --io-threads; 0 chooses by the number of processors.
+    ///
+    /// An additional I/O thread only helps if it has a processor to itself. On a small machine the WAL, the store and TLS handshakes need
+    /// the other processors, and passing calls between threads is pure overhead. One member cannot feed more than a few threads with
+    /// writes.
+    package static func chosen(_ wanted: UInt64, processors: Int) -> Int {
+        if wanted > 0 { return min(Int(clamping: wanted), most) }
+        return processors < 4 ? 1 : processors < 8 ? 2 : 3
+    }
+}

@@ -1,0 +1,56 @@
+// --import-etcd-data converts etcd's data directory before it is opened. The converter belongs to the tools (`covey util import`), and the
+// executable passes it to the server as a function.
+
+import Compatibility
+import Formats
+import Linux
+import Replica
+import StateMachine
+import Telemetry
+
+/// Converts a data directory if `isWanted`, and otherwise only cleans up after an interrupted conversion. Returns nil, or why the server
+/// cannot start. Before changing anything it calls `objection`, which returns a reason if the server must not run on this data.
+package typealias EtcdDataImporter = (
+    _ directory: String, _ wal: String?, _ isWanted: Bool, _ objection: (LogIdentity, Membership) -> String?,
+    _ report: (String, [(String, String)]) -> Void
+) -> String?
+
+struct EtcdDataImport {
+    private let configuration: ServerConfiguration
+    private let owner: DataOwnershipCheck
+    private let logger: Logger
+
+    init(_ configuration: ServerConfiguration, _ owner: DataOwnershipCheck, _ logger: Logger) {
+        self.configuration = configuration
+        self.owner = owner
+        self.logger = logger
+    }
+
+    /// Nil when the data directory can be opened. `isForGood`: another attempt would fail in the same way.
+    func takeOver(by way: EtcdDataImporter) -> (reason: String, isForGood: Bool)? {
+        var isForGood = false
+        func ask() -> String? {
+            way(
+                configuration.dataDirectory, configuration.walDirectory.isEmpty ? nil : configuration.walDirectory,
+                configuration.importsEtcdData,
+                { identity, members in
+                    let objection = objection(identity, members)
+                    isForGood = objection != nil
+                    return objection
+                }
+            ) { message, fields in logger.log(.info, message, list: fields.map { ($0.0, .text($0.1)) }) }
+        }
+        // The whole data has to be read and written, which may take minutes.
+        let reason = configuration.importsEtcdData ? ProcessControl.endedBySignals(ask) : ask()
+        return reason.map { ($0, isForGood) }
+    }
+
+    /// Applies the same checks as a start on Covey's own data.
+    private func objection(_ identity: LogIdentity, _ members: Membership) -> String? {
+        let own = (configuration.compatibilityVersion ?? .newest).version
+        if let cluster = members.version, cluster.release > own.release {
+            return "\(HaltReason.clusterVersionAboveOwn(cluster: cluster, own: own))"
+        }
+        return owner.mismatch(identity, members)
+    }
+}

@@ -1,0 +1,16 @@
+import Primitives
+import Raft
+import RaftTransport
+import StateMachine
+
+/// The peer handler while there is no member yet, during bootstrap or store repair. It responds with 503 "not ready".
+class NotReadyPeerHandler: PeerTransportOwner {
+    func received(_ message: Raft.Message) {}
+    func receivedSnapshot(_ message: Raft.Message, _ database: ReceivedDatabase) {}
+    func unreachable(_ id: MemberID) {}
+    func gone(_ id: MemberID) {}
+    func snapshotSent(to id: MemberID, ok: Bool) {}
+    func isRemoved(_ id: MemberID) -> Bool { false }
+    func selfRemoved(_ reason: String) {}
+    func serveEndpoint(_ page: PeerEndpoint, _ response: @escaping (PeerEndpointResponse) -> Void) { response(.error(503, "not ready")) }
+}

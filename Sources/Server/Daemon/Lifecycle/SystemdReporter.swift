@@ -1,0 +1,65 @@
+// Notifies systemd of readiness, pings its watchdog, and keeps a one-line status up to date.
+
+import Linux
+import Primitives
+import Replica
+import Systemd
+import TLS
+
+final class SystemdReporter {
+    private let manager = SystemdNotifier()
+    private unowned let member: ReplicaServer
+    private let certificates: [TLSContext]
+    private var lastStatus = ""
+
+    init(_ member: ReplicaServer, _ certificates: [TLSContext]) {
+        self.member = member
+        self.certificates = certificates
+    }
+
+    /// Returns nil if systemd was notified or is not the supervisor.
+    func ready() -> SystemError? {
+        do throws(SystemError) { try manager.ready(status: line()) } catch { return error }
+        if manager.isPresent { updateStatus() }
+        if let interval = manager.watchdogInterval { pingWatchdog(every: interval / 2) }
+        return nil
+    }
+
+    /// `systemctl status` shows the reason until the server runs again.
+    static func failed(_ reason: String) { try? SystemdNotifier().stopping(status: reason) }
+
+    func stopping() { try? manager.stopping(status: "stopping") }
+
+    private func pingWatchdog(every interval: UInt64) {
+        try? manager.watchdog()
+        member.loop.schedule(after: interval) { [weak self] in self?.pingWatchdog(every: interval) }
+    }
+
+    private func updateStatus() {
+        let text = line()
+        if text != lastStatus {
+            lastStatus = text
+            try? manager.status(text)
+        }
+        member.loop.schedule(after: 2_000_000_000) { [weak self] in
+            guard let self, !member.isStopped else { return }
+            updateStatus()
+        }
+    }
+
+    private func line() -> String {
+        let role = member.isLearner ? "learner" : member.isLeader ? "leader" : member.hasLeader ? "follower" : "NO LEADER"
+        var parts = [role]
+        if member.isFenced { parts.append("FENCED: lost acknowledged data and does not vote") }
+        if let leader = member.state.membership[member.leader], !member.isLeader { parts.append("leader \(leader.name)") }
+        parts.append("\(member.state.membership.voters.count) voters")
+        parts.append("lag \(member.committed - min(member.committed, member.state.appliedIndex))")
+        parts.append("db \(member.store.usedBytes / 1_048_576) MiB")
+        let now = Int64(Clock.wall() / 1_000_000_000)
+        if let seconds = certificates.compactMap({ $0.certificate?.secondsLeft(now: now) }).min() {
+            parts.append("certificate \(seconds / 86_400) d")
+        }
+        for alarm in member.state.alarms.list() { parts.append("ALARM \(alarm.type == .nospace ? "NOSPACE" : "CORRUPT")") }
+        return parts.joined(separator: ", ")
+    }
+}

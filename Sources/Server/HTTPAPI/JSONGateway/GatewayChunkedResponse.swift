@@ -1,0 +1,114 @@
+// Sends a large response through the JSON gateway chunk by chunk: read, converted and sent. Neither HTTP nor a WebSocket needs the length
+// in advance.
+
+import API
+import GRPC
+import JSON
+import Linux
+import MVCC
+import Primitives
+import Protobuf
+import Replica
+import StateMachine
+import Transport
+
+final class GatewayChunkedResponse: LongRead, CallObserver {
+    /// Sends a part of the text. False when the client has gone.
+    typealias Send = (_ text: Bytes, _ isLast: Bool) -> Bool
+
+    /// Chunks are smaller than for gRPC, because JSON costs several times as much as copying.
+    static let chunkBytes = 32 << 10
+    private static let queuedMax = 512 << 10
+    private static let pollInterval: UInt64 = 5_000_000
+
+    private unowned let api: ClientAPI
+    private let call: Call
+    private let count: GatewayCallMetrics
+    private let deadline: UInt64
+    private let send: Send
+    private var json: StreamingJSONConverter
+    /// Nil once the response is complete.
+    private var chunks: ChunkReader?
+    private var isMeasured: Bool
+    /// What was read last, and how much of it is converted.
+    private var chunk: Bytes = []
+    private var converted = 0
+
+    init(
+        _ api: ClientAPI, _ call: Call, _ descriptor: MessageDescriptor, _ rest: ResponseCursor, _ count: GatewayCallMetrics,
+        until deadline: UInt64,
+        _ send: @escaping Send
+    ) {
+        self.api = api
+        self.call = call
+        self.count = count
+        self.deadline = deadline
+        self.send = send
+        json = StreamingJSONConverter(descriptor)
+        isMeasured = !rest.hasInnerLengths
+        chunks = ChunkReader(api.longReads, rest, for: self)
+    }
+
+    var connection: Int32 { call.connection }
+    var queuedBytes: Int { api.server.queuedBytes(call) }
+    var revision: Int64? { chunks?.cursor.revision }
+
+    func start(_ beginning: Bytes) {
+        chunk = beginning
+        api.server.observe(call, self)
+        api.longReads.begin(self)
+    }
+
+    func runStep() -> Bool {
+        guard let chunks else { return false }
+        if Linux.Clock.monotonic() > deadline { return fail(.deadlineExceeded) }
+        if queuedBytes > GatewayChunkedResponse.queuedMax {
+            api.member.loop.schedule(after: GatewayChunkedResponse.pollInterval) { [weak self] in
+                if let self, self.chunks != nil { api.longReads.resume(self) }
+            }
+            return false
+        }
+        do throws(GRPCStatus) {
+            if !isMeasured {
+                isMeasured = try chunks.measure()
+                return true
+            }
+            if converted == chunk.count {
+                guard let next = try chunks.next(weightMax: GatewayChunkedResponse.chunkBytes) else { return false }
+                (chunk, converted) = (next, 0)
+            }
+        } catch { return fail(error.code) }
+        let (chunk, part) = (chunk, converted..<min(chunk.count, converted + GatewayChunkedResponse.chunkBytes))
+        converted = part.upperBound
+        count.sent(part.count)
+        let isLast = converted == chunk.count && chunks.isFinished
+        let text = json.text(chunk.rawSpan.extracting(part), isLast: isLast)
+        if isLast { end(.ok) }
+        if !text.isEmpty, !send(text, isLast) { end(.cancelled) }
+        return self.chunks != nil
+    }
+
+    /// The status has already been sent, so only an aborted response can show that something is missing.
+    private func fail(_ code: GRPCCode) -> Bool {
+        end(code)
+        api.server.abort(call)
+        return false
+    }
+
+    func abort() { _ = fail(.unavailable) }
+    func cancelled(_ call: Call) { end(.cancelled) }
+
+    private func end(_ code: GRPCCode) {
+        guard chunks != nil else { return }
+        // Compactions no longer have to keep this revision.
+        chunks = nil
+        count.ended(code)
+        api.longReads.end(self)
+    }
+}
+
+extension StreamingJSONConverter {
+    mutating func text(_ chunk: RawSpan, isLast: Bool) -> Bytes {
+        do throws(WireError) { return try convert(chunk, isLast: isLast) } catch { unreachable("a service's answer can be read: \(error)") }
+    }
+}

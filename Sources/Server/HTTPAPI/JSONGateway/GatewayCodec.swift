@@ -1,0 +1,67 @@
+// Converts between JSON and protobuf. Short messages are converted inline. A long one would block the main thread for milliseconds, so it
+// is converted on a low-priority thread.
+
+import GRPC
+import JSON
+import Linux
+import Primitives
+import Protobuf
+
+final class GatewayCodec {
+    /// Texts and messages longer than this are converted on the other thread.
+    static let shortMax = 16 << 10
+    /// The size of the texts that wait for that thread; more are refused.
+    private static let waitingBytesMax = 64 << 20
+    static let isBusy = GRPCStatus(.resourceExhausted, "too many large requests wait to be read; try again")
+
+    private let loop: EventLoop
+    private lazy var thread = Worker(name: "json", isLowPriority: true)
+    private var waitingBytes = 0
+
+    init(_ loop: EventLoop) { self.loop = loop }
+
+    /// The messages read from a text, up to the first error.
+    struct Requests: Sendable {
+        var messages: [Bytes] = []
+        var failure: JSONError?
+    }
+
+    /// Reads all requests in a text, or only the first one. In the second case an empty text is an empty message, and anything
+    /// after the first request is ignored. `behind`: another text of the same client is still being read, and this one must not
+    /// overtake it. False when too much is waiting.
+    func read(
+        _ text: Bytes, as descriptor: MessageDescriptor, _ rules: JSONGatewayRules, all: Bool, behind: Bool = false,
+        _ done: @escaping (Requests) -> Void
+    ) -> Bool {
+        guard behind || text.count > GatewayCodec.shortMax else {
+            done(GatewayCodec.requests(text, descriptor, rules, all: all))
+            return true
+        }
+        guard waitingBytes + text.count <= GatewayCodec.waitingBytesMax else { return false }
+        waitingBytes += text.count
+        thread.run(loop, { GatewayCodec.requests(text, descriptor, rules, all: all) }) { [weak self] requests in
+            self?.waitingBytes -= text.count
+            done(requests)
+        }
+        return true
+    }
+
+    /// Converts a response to JSON. Responses are never refused, however much is waiting, because their work has already been done.
+    func write(_ message: Bytes, as descriptor: MessageDescriptor, _ done: @escaping (Bytes) -> Void) {
+        guard message.count > GatewayCodec.shortMax else { return done(JSONGateway.json(message, descriptor)) }
+        thread.run(loop, { JSONGateway.json(message, descriptor) }, done)
+    }
+
+    private static func requests(_ text: Bytes, _ descriptor: MessageDescriptor, _ rules: JSONGatewayRules, all: Bool) -> Requests {
+        var requests = Requests()
+        do throws(JSONError) {
+            var reader = JSONReader(text.rawSpan)
+            while let value = try reader.next() {
+                requests.messages.append(try value.encoded(as: descriptor, rules))
+                if !all { return requests }
+            }
+            if !all { requests.messages = [[]] }
+        } catch { requests.failure = error }
+        return requests
+    }
+}

@@ -1,0 +1,83 @@
+// Endpoints on the client port that only operators may call; `covey certs clients`, `covey top` and `covey finalize` use them. An operator
+// has a verified certificate with the common name `root`, the same name that authenticates a client as root. Host certificates do not
+// count, whatever name they carry.
+
+import HTTP1
+import JSON
+import Linux
+import Primitives
+import Replica
+import Transport
+
+package final class OperatorEndpoints: CertificateObserver {
+    package static let prefix = "/covey/"
+
+    private var clients: ClientCertificates
+    private let now: () -> Int64
+    /// Returns the storage format, after raising it to the given one if there is one. Set as soon as there is a member.
+    package var format: (_ raisedTo: Int?) -> Result<DataFormatVersions, StorageFormatRefusal> = { _ in
+        .failure(StorageFormatRefusal(description: "the member has no data yet"))
+    }
+
+    /// Per-client load since the previous call. Set as soon as clients are served.
+    package var load: () -> (nanoseconds: UInt64, clients: [ClientLoad]) = { (0, []) }
+
+    package struct StorageFormatRefusal: Error, Equatable, CustomStringConvertible {
+        package var description: String
+        package init(description: String) { self.description = description }
+    }
+
+    package init(now: @escaping () -> Int64 = { Int64(Clock.wall() / 1_000_000_000) }) {
+        self.now = now
+        clients = ClientCertificates(since: now())
+    }
+
+    // MARK: Client certificates
+
+    package func began(_ certificate: VerifiedClientCertificate, from address: String) -> Int? {
+        clients.began(certificate, from: PeerIdentity.host(of: address), at: now())
+    }
+
+    package func ended(_ number: Int) { clients.ended(number, at: now()) }
+
+    package var counts: [String: (recent: Int, open: Int)] { clients.counts(at: now()) }
+
+    // MARK: Requests
+
+    package func serve(_ request: HTTPRequest, _ peer: PeerIdentity) -> PlainResponse {
+        guard peer.isTLS, peer.commonName == "root", !peer.isHost else {
+            return .text(403, "this endpoint requires a client certificate with the common name root\n")
+        }
+        switch (request.method, request.path) {
+        case ("GET", "/covey/clients"): return .json(clients.json(at: now(), for: peer.host).text() + "\n")
+        case ("GET", "/covey/load"): return .json(Self.json(load()).text() + "\n")
+        case ("GET", "/covey/storage-format"): return formatResponse(format(nil))
+        case ("POST", "/covey/storage-format"):
+            // Invalid JSON gets the same error as a missing number.
+            guard let wanted = (try? JSONValue(parsing: request.body))?["format"]?.int64, let number = Int(exactly: wanted) else {
+                return .text(400, "want {\"format\": NUMBER}\n")
+            }
+            return formatResponse(format(number))
+        case (_, "/covey/clients"), (_, "/covey/load"), (_, "/covey/storage-format"): return .methodNotAllowed()
+        default: return .notFound
+        }
+    }
+
+    private static func json(_ load: (nanoseconds: UInt64, clients: [ClientLoad])) -> JSONValue {
+        let clients = load.clients.map { client in
+            JSONValue.object([
+                .init("name", .string(client.name)), .init("address", .string(client.host)),
+                .init("connections", .number(client.connections)), .init("calls", .number(client.calls)),
+                .init("receivedBytes", .number(client.receivedBytes)), .init("sentBytes", .number(client.sentBytes)),
+            ])
+        }
+        return .object([.init("nanoseconds", .number(load.nanoseconds)), .init("clients", .array(clients))])
+    }
+
+    private func formatResponse(_ result: Result<DataFormatVersions, StorageFormatRefusal>) -> PlainResponse {
+        switch result {
+        case .failure(let refusal): .text(409, "\(refusal)\n")
+        case .success(let format): .json("{\"format\":\(format.current),\"newest\":\(format.newest)}\n")
+        }
+    }
+}

@@ -1,0 +1,68 @@
+// Builds a store from a database while it arrives: each pair is read from its page and stored. A gibibyte is thus written once,
+// instead of being written to a file, synced, read, and written again. This works only for images that say where their buckets are
+// (`BoltTree`), as ours do.
+
+import Formats
+import LMDB
+import Linux
+import MVCC
+import Primitives
+import StateMachine
+import WAL
+
+// Sent to the writing thread and used only there, one call after the other.
+final class SnapshotStoreSink: SnapshotSink, @unchecked Sendable {
+    private let directory: String
+    private let sums: Bool
+    private var stream: BoltStream
+    private var load: BulkLoad?
+    private var check: RecordCheck?
+
+    /// `sums`: whether its records get checksums.
+    init(_ directory: String, _ trees: [BoltTree], sums: Bool, checks: Bool) {
+        check = checks ? RecordCheck() : nil
+        self.directory = directory
+        self.sums = sums
+        stream = BoltStream(trees)
+    }
+
+    var result: ReceivedDatabase { .store(directory: directory) }
+
+    func write(_ bytes: Bytes) throws(PeerFailure) {
+        try mappingErrors { () throws in
+            let load = try self.load ?? BulkLoad(directory, sums: sums)
+            self.load = load
+            var failure: StoreError?
+            try stream.feed(bytes.rawSpan) { bucket, key, value throws(BoltDamage) in
+                // Newer members may have additional buckets, which are ignored as in any image.
+                guard failure == nil, let table = SnapshotStoreSink.tables[bucket] else { return }
+                if let wrong = check?.problem(table, key, value) { throw BoltDamage(wrong) }
+                do throws(StoreError) { try load.put(table, key, value, append: table == .key) } catch { failure = error }
+            }
+            if let failure { throw failure }
+        }
+    }
+
+    func finish() throws(PeerFailure) {
+        try mappingErrors { () throws in
+            try stream.finish()
+            for table in [StoreTable.key, .meta] where !stream.buckets.contains(table.bucketName) {
+                throw BoltDamage("it has no bucket \(table.bucketName)")
+            }
+            try load?.finish()
+        }
+    }
+
+    /// An unfinished load removes its files when it is released; a finished one has left them to us.
+    func remove() {
+        load = nil
+        try? FileSystem.removeFlatDirectory(directory)
+    }
+
+    private func mappingErrors(_ body: () throws -> Void) throws(PeerFailure) {
+        do { try body() } catch { throw PeerFailure(description: "\(error)") }
+    }
+
+    private static let tables: [String: StoreTable] = [String: StoreTable](
+        uniqueKeysWithValues: StoreTable.allCases.map { ($0.bucketName, $0) })
+}

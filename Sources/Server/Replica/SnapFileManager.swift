@@ -1,0 +1,62 @@
+// Writes the `.snap` files of a member, and deletes the log segments that are no longer needed. `WALRetention` decides when and in
+// which order.
+
+import Formats
+import Primitives
+import Raft
+import ReplicaCore
+import WAL
+
+final class SnapFileManager {
+    typealias Times = (encoding: UInt64, writing: UInt64)
+
+    private let log: DiskLog
+    private let directory: SnapDirectory
+    private var marks: WALRetention
+    /// The size of the entries that were in the WAL at startup.
+    private let bytesRead: Int
+
+    /// When entries are large, a file is written after so many bytes of log, because the next start reads all that follows it.
+    private static let bytesMost = 32 << 20
+
+    init(
+        _ log: DiskLog, _ directory: SnapDirectory, every interval: LogIndex, lastIndex: LogIndex, indexes: [LogIndex], bytesRead: Int
+    ) {
+        self.log = log
+        self.directory = directory
+        self.bytesRead = bytesRead
+        marks = WALRetention(
+            every: interval, bytesMost: SnapFileManager.bytesMost, filesKept: SnapDirectory.keptFiles, lastIndex: lastIndex,
+            indexes: indexes)
+    }
+
+    private var bytes: Int { bytesRead + log.writtenBytes }
+
+    var lastIndex: LogIndex { marks.lastIndex }
+
+    func isDue(at index: LogIndex, needed: LogIndex) -> Bool { marks.isDue(at: index, bytes: bytes, needed: needed) }
+
+    /// Describes the store as it will be once it has the batch that is submitted now.
+    func describe(_ file: SnapFile) { marks.capture(file, bytes: bytes) }
+
+    /// Returns the file to write now that the store has everything up to `index`.
+    func take(storedThrough index: LogIndex) -> SnapFile? { marks.takeFileToWrite(storedThrough: index) }
+
+    /// Once a file is on the disk, this writes its mark to the log. False when the file is no longer of any use.
+    func mark(_ file: SnapFile, after ticket: WriteTicket) -> Bool {
+        guard let mark = marks.mark(file, after: ticket) else { return false }
+        log.append(mark)
+        return true
+    }
+
+    /// Called when the log has been synced up to `ticket`.
+    func synced(_ ticket: WriteTicket, keepingSegments: Bool) throws(LogError) {
+        if let mark = marks.synced(ticket) { try marked(mark, keepingSegments: keepingSegments) }
+    }
+
+    /// Called when the mark of a file is on the disk.
+    func marked(_ mark: LogSnapshot, keepingSegments: Bool) throws(LogError) {
+        try directory.purge()
+        if let index = marks.keep(mark), !keepingSegments { log.release(upTo: index) }
+    }
+}

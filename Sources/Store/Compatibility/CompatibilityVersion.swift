@@ -1,0 +1,90 @@
+// The table of differences between etcd's minor versions: what a server of each writes, reads, accepts and prints. The compatibility
+// version is set with --api-level, or follows the cluster version. Other code consults this table and never compares versions itself.
+//
+//     compatibility version   the version that a server reports, and the form of its responses   fixed while the server runs
+//     cluster version         the lowest of all members: what the log and the store may contain  set by the leader
+//
+// The cluster version rises automatically once the last member is upgraded. Only a downgrade lowers it (docs/server/levels.md).
+
+package struct CompatibilityVersion: Hashable, Comparable, Sendable, CustomStringConvertible {
+    /// The minor version, such as 3.6.0.
+    package let version: ClusterVersion
+    /// The last patch release whose fixes are all included. A server with this compatibility version reports it as its version.
+    package let release: ClusterVersion
+    /// Whether the store contains its own version, and responses report it.
+    package let hasStorageVersion: Bool
+    /// How the log records the first version of a new cluster.
+    package let initialVersionAPI: String
+    /// Whether a downgrade response writes the version as 3.6 instead of 3.6.0.
+    package let shortensVersions: Bool
+    /// Whether the JSON gateway is the second generation, which has its own errors and rules.
+    package let hasSecondGateway: Bool
+    /// The default for the number of applied entries between two snapshots of raft.
+    package let snapshotCount: UInt64
+    /// Whether the entries with which a cluster's log begins leave out their id, which is zero.
+    package var omitsBootstrapID: Bool { self >= .v3_7 }
+
+    package static let v3_5 = CompatibilityVersion(
+        version: ClusterVersion(3, 5), release: ClusterVersion(3, 5, 33), hasStorageVersion: false, initialVersionAPI: "v2 API",
+        shortensVersions: false, hasSecondGateway: false, snapshotCount: 100_000)
+    package static let v3_6 = CompatibilityVersion(
+        version: ClusterVersion(3, 6), release: ClusterVersion(3, 6, 14), hasStorageVersion: true, initialVersionAPI: "v3 API",
+        shortensVersions: true, hasSecondGateway: true, snapshotCount: 10_000)
+    package static let v3_7 = CompatibilityVersion(
+        version: ClusterVersion(3, 7), release: ClusterVersion(3, 7, 1), hasStorageVersion: true, initialVersionAPI: "v3 API",
+        shortensVersions: true, hasSecondGateway: true, snapshotCount: 10_000)
+
+    /// All compatibility versions, oldest first.
+    package static let all = [v3_5, v3_6, v3_7]
+    package static let newest = v3_7
+    /// The default for a new cluster. Members of 3.5 to 3.7 can join it, and the tools behave like those of this release.
+    package static let standard = v3_5
+
+    /// The lowest compatibility version that can be in a cluster with this version.
+    package static func least(for cluster: ClusterVersion) -> CompatibilityVersion {
+        all.first { $0.version >= cluster.release } ?? newest
+    }
+
+    /// For example `3.6`.
+    package var name: String { version.short }
+    package var description: String { name }
+
+    package init?(named name: String) {
+        guard let level = CompatibilityVersion.all.first(where: { $0.name == name }) else { return nil }
+        self = level
+    }
+
+    package static func < (a: CompatibilityVersion, b: CompatibilityVersion) -> Bool { a.version < b.version }
+
+    private init(
+        version: ClusterVersion, release: ClusterVersion, hasStorageVersion: Bool, initialVersionAPI: String, shortensVersions: Bool,
+        hasSecondGateway: Bool, snapshotCount: UInt64
+    ) {
+        self.version = version
+        self.release = release
+        self.hasStorageVersion = hasStorageVersion
+        self.initialVersionAPI = initialVersionAPI
+        self.shortensVersions = shortensVersions
+        self.hasSecondGateway = hasSecondGateway
+        self.snapshotCount = snapshotCount
+    }
+
+    /// Formats a cluster version as the responses of this compatibility version do.
+    package func formatted(_ version: ClusterVersion) -> String { shortensVersions ? version.short : "\(version)" }
+}
+
+extension ClusterVersion {
+    /// Whether all members of a cluster with this version, including future ones, know the requests that publish names and
+    /// versions. Older members crash on these requests, and those of 3.7 crash on the older form.
+    package var knowsMembershipRequests: Bool { self >= CompatibilityVersion.v3_5.version }
+
+    /// Whether all members of a cluster with this version check the ranges directly in a logged transaction before its writes.
+    package var checksLoggedRanges: Bool { self >= CompatibilityVersion.v3_7.version }
+
+    /// Whether a logged transaction with a nested put is refused under NOSPACE. Most releases before 3.7 apply and acknowledge it, so
+    /// refusing it would lose their write (docs/spec/apply.md).
+    package var refusesNestedPutsAtApply: Bool { self >= CompatibilityVersion.v3_7.version }
+
+    /// The version that a member's store contains while the cluster has this version; nil when it contains none.
+    package var storageVersion: ClusterVersion? { self >= CompatibilityVersion.v3_6.version ? release : nil }
+}

@@ -1,0 +1,14 @@
+// The versions that the binaries report. Clients and tools use the etcd version to learn what a server can do; `Level` has the table.
+
+package enum ReleaseVersion {
+    package static let covey = "0.1.0"
+    package static let etcd = "\(CompatibilityVersion.standard.release)"
+
+    #if arch(x86_64)
+        package static let architecture = "amd64"
+    #elseif arch(arm64)
+        package static let architecture = "arm64"
+    #else
+        package static let architecture = "unknown"
+    #endif
+}

@@ -1,0 +1,279 @@
+// One LMDB environment with a table for each StoreTable. It opens the files, refuses those that are not ours, hands out read
+// transactions, and grows.
+//
+// The map is virtual address space, so it is large from the start. If it is ever too small, it can be replaced only while no
+// transaction uses it. Readers are therefore counted, and growth waits until the count is zero.
+
+import CLMDB
+import Glibc
+import Linux
+import MVCC
+import Primitives
+
+package struct StoreOptions: Sendable {
+    /// The initial address space for the file, which is doubled when necessary.
+    package var mapBytes = 16 << 30
+    /// How many changes are committed together when several batches are waiting.
+    package var operationsPerCommitMax = 10_000
+    /// With more waiting bytes than this, `isBacklogged` is true.
+    package var backlogBytesMax = 64 << 20
+    /// A saved index smaller than this is used for one start only, because rebuilding it costs no more than keeping it valid.
+    package var keptIndexBytesMin = 32 << 20
+    /// How much a defragmentation copies between two commits.
+    package var defragmentationSliceBytes = 4 << 20
+    /// Receives the damage that reads detect.
+    package var damage = DamageReporter()
+
+    package init() {}
+}
+
+// Safe to share: the environment's pointer and table handles never change; LMDB allows read transactions from any thread
+// (MDB_NOTLS) and the one write transaction stays on the thread that began it; the rest is behind the mutex.
+@safe final class LMDBEnvironment: @unchecked Sendable {
+    /// Since format 2 there is a checksum behind each value. A store of format 1 stays as it is until it is copied.
+    static let formats = ["1", "2"]
+    static let formatKey = Bytes("covey.format".utf8)
+    static let dataFile = "data.mdb"
+
+    let path: String
+    @safe let handle: OpaquePointer
+    private(set) var tables: [MDB_dbi] = []
+    let pageBytes: Int
+    /// Whether the records have checksums.
+    private(set) var hasChecksums: Bool
+    let damage: DamageReporter
+
+    private struct ReaderPool: ~Copyable {
+        /// The transaction ID that each active reader sees.
+        var states: [Int] = []
+        var idle: [ReadTransaction] = []
+        var mapBytes: Int
+    }
+    private let readerPool: Mutex<ReaderPool>
+
+    /// Opens the environment in an existing directory, or creates it there. `sums`: whether a new one gets checksums.
+    /// `fileName`: a data file other than the usual one, which gets a lock file of its own.
+    /// `library`: only tests pass another version than the loaded one.
+    init(
+        _ path: String, mapBytes: Int, creating: Bool, sums: Bool = true, damage: DamageReporter = DamageReporter(), flags: UInt32 = 0,
+        fileName: String? = nil, library: LMDBVersion = .loaded
+    ) throws(StoreError) {
+        guard library.isSupported else { throw .unsupportedLibrary(path: path, version: "\(library)") }
+        self.path = path
+        self.damage = damage
+        hasChecksums = sums
+        let file = path + "/" + (fileName ?? LMDBEnvironment.dataFile)
+        if !creating { try LMDBEnvironment.checkFile(file) }
+        var made: OpaquePointer?
+        try check(unsafe mdb_env_create(&made), "create", path)
+        guard let made = unsafe made else { throw .failed(call: "create", path: path, code: ENOMEM) }
+        handle = unsafe made
+        readerPool = Mutex(ReaderPool(mapBytes: mapBytes))
+        var stat = MDB_stat()
+        do throws(StoreError) {
+            unsafe try check(mdb_env_set_maxdbs(made, MDB_dbi(StoreTable.allCases.count)), "configure", path)
+            unsafe try check(mdb_env_set_maxreaders(made, 1024), "configure", path)
+            unsafe try check(mdb_env_set_mapsize(made, mapBytes), "configure", path)
+            let flags = flags | UInt32(MDB_NOTLS) | (fileName == nil ? 0 : UInt32(MDB_NOSUBDIR))
+            let code = unsafe mdb_env_open(made, fileName == nil ? path : file, flags, 0o600)
+            switch code {
+            case MDB_INVALID: throw .foreign(path: file)
+            case MDB_VERSION_MISMATCH: throw .foreign(path: file)
+            case MDB_CORRUPTED: throw .damaged(path: file, what: "LMDB reports MDB_CORRUPTED")
+            default: try check(code, "open", path)
+            }
+            try check(unsafe mdb_env_stat(made, &stat), "stat", path)
+        } catch {
+            unsafe mdb_env_close(made)
+            throw error
+        }
+        // All fields are set from here on, so deinit closes the environment if something throws.
+        pageBytes = Int(stat.ms_psize)
+        if !creating { try checkLength(file) }
+        tables = try openTables(creating: creating)
+    }
+
+    deinit {
+        readerPool.withLock { gate in
+            for reader in gate.idle { reader.abort() }
+            gate.idle = []
+        }
+        unsafe mdb_env_close(handle)
+    }
+
+    /// The number of open read transactions.
+    var openReads: Int { readerPool.withLock { $0.states.count } }
+
+    // MARK: Opening
+
+    /// LMDB would take an empty file for a new store and overwrite it.
+    private static func checkFile(_ file: String) throws(StoreError) {
+        var status = stat()
+        guard unsafe stat(file, &status) == 0 else {
+            if errno == ENOENT { throw .missing(path: file) }
+            throw .failed(call: "stat", path: file, code: errno)
+        }
+        if status.st_size == 0 { throw .damaged(path: file, what: "it is empty") }
+    }
+
+    /// Reading a mapped page beyond the end of the file raises SIGBUS, so the length is checked without the map.
+    private func checkLength(_ file: String) throws(StoreError) {
+        let pages = try StorePages(file, bypassingCache: false)
+        do throws(PageDamage) { _ = try pages.newestCompleteMetaPage() } catch { throw .damaged(path: file, what: "\(error)") }
+    }
+
+    private func openTables(creating: Bool) throws(StoreError) -> [MDB_dbi] {
+        let txn = unsafe try begin(write: creating)
+        do throws(StoreError) {
+            if creating {
+                unsafe try putFormat(txn)
+            } else {
+                unsafe try checkFormat(txn)
+            }
+            var handles: [MDB_dbi] = []
+            for table in StoreTable.allCases {
+                var dbi: MDB_dbi = 0
+                let code = unsafe mdb_dbi_open(txn, table.bucketName, creating ? UInt32(MDB_CREATE) : 0, &dbi)
+                if code == MDB_NOTFOUND { throw .damaged(path: path, what: "table \(table.bucketName) is missing") }
+                try check(code, "open table", path)
+                handles.append(dbi)
+            }
+            unsafe try check(mdb_txn_commit(txn), "commit", path)
+            return handles
+        } catch {
+            // A failed commit has already freed the transaction. All other errors happen before the commit.
+            if case .failed(call: "commit", _, _) = error { throw error }
+            unsafe mdb_txn_abort(txn)
+            throw error
+        }
+    }
+
+    func main(_ txn: OpaquePointer) throws(StoreError) -> MDB_dbi {
+        var dbi: MDB_dbi = 0
+        try check(unsafe mdb_dbi_open(txn, nil, 0, &dbi), "open", path)
+        return dbi
+    }
+
+    private func putFormat(_ txn: OpaquePointer) throws(StoreError) {
+        let dbi = unsafe try main(txn)
+        let code = unsafe withValue(LMDBEnvironment.formatKey.rawSpan) { key in
+            unsafe withValue(Array(LMDBEnvironment.formats[hasChecksums ? 1 : 0].utf8).rawSpan) { value in
+                unsafe mdb_put(txn, dbi, &key, &value, 0)
+            }
+        }
+        try check(code, "write", path)
+    }
+
+    private func checkFormat(_ txn: OpaquePointer) throws(StoreError) {
+        let dbi = unsafe try main(txn)
+        var value = unsafe MDB_val()
+        let code = unsafe withValue(LMDBEnvironment.formatKey.rawSpan) { key in
+            unsafe mdb_get(txn, dbi, &key, &value)
+        }
+        if code == MDB_NOTFOUND { throw .foreign(path: path + "/" + LMDBEnvironment.dataFile) }
+        try check(code, "read", path)
+        let found = String(decoding: Bytes(unsafe span(value)), as: UTF8.self)
+        guard let format = LMDBEnvironment.formats.firstIndex(of: found) else { throw .newerFormat(path: path, found: found) }
+        hasChecksums = format == 1
+    }
+
+    // MARK: Transactions
+
+    func begin(write: Bool) throws(StoreError) -> OpaquePointer {
+        var txn: OpaquePointer?
+        try check(unsafe mdb_txn_begin(handle, nil, write ? 0 : UInt32(MDB_RDONLY), &txn), "begin", path)
+        guard let txn = unsafe txn else { throw .failed(call: "begin", path: path, code: ENOMEM) }
+        return unsafe txn
+    }
+
+    /// A reader of the committed state. Return it with `release`.
+    func acquireReader() throws(StoreError) -> ReadTransaction {
+        try readerPool.withLock { gate throws(StoreError) in
+            while let reader = gate.idle.popLast() {
+                if reader.renew() {
+                    gate.states.append(reader.state)
+                    return reader
+                }
+                reader.abort()
+            }
+            let reader = unsafe ReadTransaction(try begin(write: false), self)
+            gate.states.append(reader.state)
+            return reader
+        }
+    }
+
+    func release(_ reader: ReadTransaction) {
+        let state = reader.state
+        reader.reset()
+        readerPool.withLock { gate in
+            if let index = gate.states.lastIndex(of: state) { gate.states.remove(at: index) }
+            if gate.idle.count < 16 { gate.idle.append(reader) } else { reader.abort() }
+        }
+    }
+
+    var mapBytes: Int { readerPool.withLock { $0.mapBytes } }
+
+    /// The transaction ID of the oldest active reader.
+    var oldestReader: Int? { readerPool.withLock { $0.states.min() } }
+
+    /// Doubles the map. Returns false if a reader is active. There must be no open write transaction.
+    func grow() throws(StoreError) -> Bool {
+        try readerPool.withLock { gate throws(StoreError) in
+            guard gate.states.isEmpty else { return false }
+            unsafe try check(mdb_env_set_mapsize(handle, gate.mapBytes * 2), "grow", path)
+            gate.mapBytes *= 2
+            return true
+        }
+    }
+
+    func descriptor() throws(StoreError) -> Int32 {
+        var descriptor: Int32 = -1
+        try check(unsafe mdb_env_get_fd(handle, &descriptor), "use", path)
+        return descriptor
+    }
+
+    /// The number of bytes up to the end of the last page that was ever used.
+    func extentBytes() -> Int {
+        var info = unsafe MDB_envinfo()
+        guard unsafe mdb_env_info(handle, &info) == MDB_SUCCESS else { return 0 }
+        return unsafe (Int(info.me_last_pgno) + 1) * pageBytes
+    }
+
+    /// How much space the file takes in the file system, including free pages.
+    func allocatedBytes() -> Int {
+        var status = stat()
+        let extent = extentBytes()
+        guard let descriptor = try? descriptor(), unsafe fstat(descriptor, &status) == 0 else { return extent }
+        // A file system may allocate more than has been written.
+        return min(extent, Int(status.st_blocks) * 512)
+    }
+
+    /// The size of all pages that contain data, as the transaction sees it.
+    func usedBytes(_ txn: OpaquePointer) -> Int {
+        var pages = 2 + 1
+        for dbi in tables {
+            var stat = MDB_stat()
+            guard unsafe mdb_stat(txn, dbi, &stat) == MDB_SUCCESS else { continue }
+            pages += Int(stat.ms_branch_pages + stat.ms_leaf_pages + stat.ms_overflow_pages)
+        }
+        return pages * pageBytes
+    }
+}
+
+/// Runs `body` with LMDB's form of a byte view. LMDB reads keys and values and does not write through the pointer.
+@inline(__always)
+func withValue<Result>(_ bytes: RawSpan, _ body: (inout MDB_val) -> Result) -> Result {
+    unsafe bytes.withUnsafeBytes { buffer in
+        var value = unsafe MDB_val(
+            mv_size: buffer.count, mv_data: UnsafeMutableRawPointer(mutating: buffer.baseAddress))
+        return unsafe body(&value)
+    }
+}
+
+/// The bytes LMDB points to; valid while the transaction lasts and, in a write transaction, until the next change.
+@unsafe @inline(__always)
+@_lifetime(immortal)
+func span(_ value: MDB_val) -> RawSpan {
+    guard let start = unsafe value.mv_data else { return RawSpan() }
+    return unsafe _overrideLifetime(RawSpan(_unsafeStart: start, byteCount: value.mv_size), copying: ())
+}

@@ -1,0 +1,134 @@
+// A read transaction with a cursor for each table. It is renewed instead of created again, so that opening a view costs no
+// allocation inside LMDB.
+
+import CLMDB
+import MVCC
+import Primitives
+
+// Safe to share: one view, and so one thread, uses a reader at a time. The environment's pool hands it to the next.
+@safe final class ReadTransaction: @unchecked Sendable {
+    @safe let txn: OpaquePointer
+    private let tables: [MDB_dbi]
+    private let path: String
+    private let hasChecksums: Bool
+    private let damage: DamageReporter
+    /// The environment outlives its readers.
+    private unowned let environment: LMDBEnvironment
+    /// If set, damage only sets `hasMetDamage` and is not reported. The caller must then discard what it has read.
+    var suppressesDamageReports = false
+    private(set) var hasMetDamage = false
+    /// A cursor is removed from here while it is in use, so that a scan within a scan gets its own.
+    @safe private var cursors: [OpaquePointer?]
+    private var stale = [Bool](repeating: false, count: StoreTable.allCases.count)
+
+    init(_ txn: OpaquePointer, _ environment: LMDBEnvironment) {
+        self.txn = unsafe txn
+        tables = environment.tables
+        path = environment.path
+        hasChecksums = environment.hasChecksums
+        damage = environment.damage
+        self.environment = environment
+        cursors = unsafe .init(repeating: nil, count: StoreTable.allCases.count)
+    }
+
+    /// The ID of the transaction that this reader sees.
+    var state: Int { Int(unsafe mdb_txn_id(txn)) }
+
+    func renew() -> Bool { unsafe mdb_txn_renew(txn) == MDB_SUCCESS }
+
+    func reset() {
+        suppressesDamageReports = false
+        hasMetDamage = false
+        unsafe mdb_txn_reset(txn)
+        for i in stale.indices { stale[i] = true }
+    }
+
+    func abort() {
+        for i in unsafe cursors.indices {
+            if let cursor = unsafe cursors[i] { unsafe mdb_cursor_close(cursor) }
+            unsafe cursors[i] = nil
+        }
+        unsafe mdb_txn_abort(txn)
+    }
+
+    /// A finder for this transaction; nil for an empty table.
+    func finder(_ table: StoreTable) -> RecordFinder? {
+        guard let main = unsafe try? environment.main(txn) else { return nil }
+        return unsafe RecordFinder(
+            txn, main, table, pageBytes: environment.pageBytes, pageCount: environment.extentBytes() / environment.pageBytes)
+    }
+
+    var pageBytes: Int { environment.pageBytes }
+
+    /// The number of records that the table should have.
+    func entries(_ table: StoreTable) -> Int {
+        var stat = MDB_stat()
+        mustSucceed(unsafe mdb_stat(txn, dbi(table), &stat), "count")
+        return Int(stat.ms_entries)
+    }
+
+    /// Reports damage other than a checksum mismatch. The damage handler may not return.
+    func reportDamage(_ what: String) {
+        hasMetDamage = true
+        if !suppressesDamageReports { damage.found(StoreDamage(path, what: what)) }
+    }
+
+    func dbi(_ table: StoreTable) -> MDB_dbi { tables[Int(table.rawValue)] }
+
+    func takeCursor(_ table: StoreTable) -> OpaquePointer {
+        let i = Int(table.rawValue)
+        if let cursor = unsafe cursors[i] {
+            unsafe cursors[i] = nil
+            if stale[i] {
+                unsafe mustSucceed(mdb_cursor_renew(txn, cursor), "renew cursor")
+                stale[i] = false
+            }
+            return unsafe cursor
+        }
+        var cursor: OpaquePointer?
+        mustSucceed(unsafe mdb_cursor_open(txn, tables[i], &cursor), "open cursor")
+        guard let cursor = unsafe cursor else { unreachable("LMDB gave no cursor") }
+        return unsafe cursor
+    }
+
+    func returnCursor(_ cursor: OpaquePointer, _ table: StoreTable) {
+        let i = Int(table.rawValue)
+        if unsafe cursors[i] == nil { unsafe cursors[i] = unsafe cursor } else { unsafe mdb_cursor_close(cursor) }
+    }
+
+    /// The value of a record that LMDB has found, without its checksum.
+    @inline(__always)
+    @_lifetime(copy stored)
+    func content(_ table: StoreTable, _ key: RawSpan, _ stored: RawSpan) -> RawSpan {
+        if !hasChecksums { return stored }
+        if let value = RecordChecksum.verified(table, key, stored) { return value }
+        return damaged(table, key, stored)
+    }
+
+    /// Like `content`, but returns nil on a checksum mismatch. For a record that the caller can look up again.
+    @inline(__always)
+    @_lifetime(copy stored)
+    func intact(_ table: StoreTable, _ key: RawSpan, _ stored: RawSpan) -> RawSpan? {
+        hasChecksums ? RecordChecksum.verified(table, key, stored) : stored
+    }
+
+    /// Reports the damage. Returns the damaged bytes if the damage handler returns.
+    @inline(never)
+    @_lifetime(copy stored)
+    private func damaged(_ table: StoreTable, _ key: RawSpan, _ stored: RawSpan) -> RawSpan {
+        hasMetDamage = true
+        if !suppressesDamageReports { damage.found(StoreDamage(path, table, Bytes(key))) }
+        return stored.extracting(first: max(0, stored.byteCount - RecordChecksum.byteCount))
+    }
+
+    /// Reading an open store fails only if memory has run out or the file was damaged meanwhile. No correct response is possible then, so
+    /// the process ends.
+    func mustSucceed(_ code: Int32, _ call: String) {
+        if code == MDB_SUCCESS { return }
+        let error = StoreError.failed(call: call, path: path, code: code)
+        if error.isDamage { damage.found(StoreDamage(path, what: "\(error)")) }
+        invariantViolated("\(error)")
+    }
+}
+
+func invariantViolated(_ message: String) -> Never { unreachable(message) }

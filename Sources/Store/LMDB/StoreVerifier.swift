@@ -1,0 +1,174 @@
+// Verifies a whole store that is not open, and classifies the damage by its remedy: single revisions can be fetched from another member,
+// and anything else needs a whole new store. It never crashes on damage; see `StorePages`.
+
+import MVCC
+import Primitives
+
+/// Damaged revisions between two good ones.
+package struct DamagedRevisions: Sendable, Equatable {
+    /// The good key before them; nil at the beginning of the table.
+    package var after: Bytes?
+    /// The good key behind them; nil at the end.
+    package var before: Bytes?
+    package var keys: [Bytes]
+}
+
+package struct StoreDamageReport: Sendable, Equatable {
+    package var records = 0
+    package var revisions: [DamagedRevisions] = []
+    /// Damage that can only be repaired by replacing the whole store.
+    package var otherDamage: String?
+    /// Why one of the damaged revisions cannot be decoded.
+    var undecodable: String?
+    /// The records of members that could be read.
+    package var members: [Bytes] = []
+    /// Without checksums only the structure of the file can be verified.
+    package var hasChecksums = true
+
+    package var isGood: Bool { revisions.isEmpty && otherDamage == nil }
+
+    /// Why no member could start on the store even with new checksums; nil when an operator can accept the damage.
+    package var unacceptable: String? { otherDamage ?? undecodable }
+
+    /// What is wrong, in one line.
+    package var summary: String {
+        if let otherDamage { return otherDamage }
+        let count = revisions.reduce(0) { $0 + $1.keys.count }
+        let names = revisions.lazy.flatMap(\.keys).prefix(5).map { key in
+            RevisionKey.decode(key.rawSpan).map { "\($0.revision)" } ?? Hexadecimal.encode(key)
+        }
+        return "\(count == 1 ? "revision" : "\(count) revisions:") \(names.joined(separator: ", "))\(count > 5 ? ", ..." : "")"
+    }
+}
+
+package enum StoreVerifier {
+    /// With more damaged ranges than this, fetching a whole store is quicker and safer.
+    private static let placesMax = 1000
+
+    /// `alive`: a progress callback, called periodically because a large store takes a while.
+    package static func run(_ directory: String, alive: () -> Void = {}) -> StoreDamageReport {
+        var findings = StoreDamageReport()
+        do throws(StoreError) {
+            let pages = try StorePages(directory + "/" + LMDBEnvironment.dataFile, bypassingCache: false)
+            do throws(PageDamage) { try examine(pages, &findings, alive) } catch { findings.otherDamage = "\(error)" }
+        } catch { findings.otherDamage = "\(error)" }
+        return findings
+    }
+
+    private static func examine(_ pages: StorePages, _ findings: inout StoreDamageReport, _ alive: () -> Void) throws(PageDamage) {
+        let mark = try pages.newestCompleteMetaPage()
+        var taken = PageSet(mark.lastPage + 1)
+        try markFree(pages, mark, &taken)
+        findings.hasChecksums = try hasChecksums(pages, mark)
+        let used = PageSetBox(taken)
+        pages.visit = { used.set.add($0, $1) }
+        let tables = try pages.tables(mark)
+        for table in StoreTable.allCases {
+            // Continue after an error, because the other tables may be intact.
+            do throws(PageDamage) {
+                guard let tree = tables[table.bucketName] else { throw PageDamage(page: 0, what: "has no table \(table.bucketName)") }
+                try examine(table, tree, pages, &findings, alive)
+            } catch { findings.otherDamage = findings.otherDamage ?? "\(error)" }
+        }
+    }
+
+    private static func decodingFailure(_ key: RawSpan, _ stored: RawSpan) -> String? {
+        var check = RevisionCheck()
+        let value = stored.extracting(first: max(0, stored.byteCount - RecordChecksum.byteCount))
+        do throws(RestoreError) { _ = try check.decode(key, value) } catch { return error.cause }
+        return nil
+    }
+
+    /// Boxes a `PageSet` for an escaping closure.
+    private final class PageSetBox {
+        var set: PageSet
+        init(_ set: PageSet) { self.set = set }
+    }
+
+    private static func hasChecksums(_ pages: StorePages, _ mark: StorePages.MetaPage) throws(PageDamage) -> Bool {
+        var format: Bytes?
+        try pages.walk(mark.tables) { key, value, _ in
+            if Bytes(key) == LMDBEnvironment.formatKey { format = Bytes(value) }
+            return true
+        }
+        guard let format, let number = LMDBEnvironment.formats.firstIndex(of: String(decoding: format, as: UTF8.self)) else {
+            throw PageDamage(page: 0, what: "has no valid store format record")
+        }
+        return number > 0
+    }
+
+    /// A page that is both free and in use would be overwritten by the next commit.
+    private static func markFree(_ pages: StorePages, _ mark: StorePages.MetaPage, _ taken: inout PageSet) throws(PageDamage) {
+        for page in try pages.freePages(mark) {
+            guard page > 1, taken.add(page, 1) else { throw PageDamage(page: page, what: "appears twice in the list of free pages") }
+        }
+    }
+
+    private static func examine(
+        _ table: StoreTable, _ tree: StorePages.Tree, _ pages: StorePages, _ findings: inout StoreDamageReport, _ alive: () -> Void
+    ) throws(PageDamage) {
+        // The memory of these bytes is used again for each record.
+        var last: Bytes = []
+        var open: DamagedRevisions?
+        var wrong: Bytes?
+        var found = findings
+        try pages.walk(tree) { key, stored, _ in
+            found.records += 1
+            if found.records % 100_000 == 0 { alive() }
+            guard !found.hasChecksums || RecordChecksum.verified(table, key, stored) != nil else {
+                if table != .key || found.revisions.count >= placesMax {
+                    wrong = Bytes(key)
+                    return false
+                }
+                open = open ?? DamagedRevisions(after: last.isEmpty ? nil : last, before: nil, keys: [])
+                open?.keys.append(Bytes(key))
+                if found.undecodable == nil { found.undecodable = decodingFailure(key, stored) }
+                return true
+            }
+            if table == .members {
+                found.members.append(
+                    Bytes(stored.extracting(first: stored.byteCount - (found.hasChecksums ? RecordChecksum.byteCount : 0))))
+            }
+            if table == .key {
+                last.removeAll(keepingCapacity: true)
+                last.append(key)
+                if var closed = open {
+                    closed.before = last
+                    found.revisions.append(closed)
+                    open = nil
+                }
+            }
+            return true
+        }
+        if let open { found.revisions.append(open) }
+        findings = found
+        guard let wrong else { return }
+        findings.otherDamage =
+            findings.otherDamage
+            ?? (table == .key
+                ? "more than \(placesMax) damaged ranges in the key table"
+                : "record \(Hexadecimal.encode(wrong)) of table \(table.bucketName) does not match its checksum")
+    }
+}
+
+/// A set of page numbers.
+struct PageSet {
+    private var words: [UInt64]
+    private let count: Int
+
+    init(_ count: Int) {
+        self.count = count
+        words = [UInt64](repeating: 0, count: count / 64 + 1)
+    }
+
+    /// Returns false if one of the pages is already in the set, or is out of range.
+    mutating func add(_ page: Int, _ length: Int) -> Bool {
+        guard page >= 0, length > 0, length <= count, page <= count - length else { return false }
+        for number in page..<page + length {
+            let bit: UInt64 = 1 << UInt64(number % 64)
+            guard words[number / 64] & bit == 0 else { return false }
+            words[number / 64] |= bit
+        }
+        return true
+    }
+}

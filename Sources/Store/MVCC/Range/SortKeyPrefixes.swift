@@ -1,0 +1,43 @@
+// Sorts by value without holding all values, by keeping only a prefix of each. If two prefixes are equal, the stored values decide.
+
+import Primitives
+
+struct SortKeyPrefixes {
+    private static let keptBytes = 32
+
+    /// `keptBytes` for each value, filled up with zeros.
+    private var bytes: [UInt8] = []
+
+    mutating func reserveCapacity(for count: Int) { bytes.reserveCapacity(count * Self.keptBytes) }
+
+    /// Returns the number of the value.
+    mutating func add(_ revision: Revision, _ store: KeyValueStore) -> Int {
+        let number = bytes.count / Self.keptBytes
+        store.withValue(revision) { bytes.append($0.extracting(first: Self.keptBytes)) }
+        bytes += repeatElement(0, count: (number + 1) * Self.keptBytes - bytes.count)
+        return number
+    }
+
+    /// Negative if the first value sorts first; nil if the prefixes are equal.
+    func order(_ one: Int, _ other: Int) -> Int? {
+        let (bytes, size) = (bytes, Self.keptBytes)
+        let all = bytes.rawSpan
+        let order = all.extracting(one * size..<(one + 1) * size).compare(all.extracting(other * size..<(other + 1) * size))
+        return order == 0 ? nil : order
+    }
+}
+
+extension KeyValueStore {
+    func withValue(_ revision: Revision, _ body: (RawSpan) -> Void) {
+        withStored(revision) { stored in
+            guard let parts = StoredKeyValue(stored) else { unreachable("stored bytes are a KeyValue") }
+            body(stored.extracting(parts.value))
+        }
+    }
+
+    func valueOrder(_ one: Revision, _ other: Revision) -> Int {
+        var order = 0
+        withValue(one) { first in withValue(other) { order = first.compare($0) } }
+        return order
+    }
+}

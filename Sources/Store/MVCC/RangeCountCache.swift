@@ -1,0 +1,34 @@
+// Caches how many keys remain in paginated lists. Each page reports the count of all keys from its first key on. At a past revision,
+// computing that count means visiting every key again for each page, but the previous page already knows it.
+
+struct RangeCountCache {
+    private struct Entry {
+        var revision: Int64
+        var first: [UInt8]
+        var end: [UInt8]
+        var count: Int64
+    }
+
+    /// The number of concurrent lists that are cached. The keys of an evicted list are counted again.
+    private static let most = 256
+    /// Smaller counts are cheap enough to recompute.
+    private static let countMin: Int64 = 1_000
+    /// Limits the key size, because keys can be as large as a request and stay here until they are evicted.
+    private static let bytesMost = 4_096
+
+    private var entries: [Entry] = []
+    private var oldest = 0
+
+    /// `last`: the last key of this page. The next page starts after it.
+    mutating func note(_ revision: Int64, after last: RawSpan, _ end: RawSpan, _ count: Int64) {
+        guard count >= Self.countMin, last.byteCount + end.byteCount <= Self.bytesMost else { return }
+        let entry = Entry(revision: revision, first: [UInt8](last) + [0], end: [UInt8](end), count: count)
+        if entries.count < Self.most { return entries.append(entry) }
+        entries[oldest] = entry
+        oldest = (oldest + 1) % Self.most
+    }
+
+    func find(_ revision: Int64, _ first: RawSpan, _ end: RawSpan) -> Int64? {
+        entries.first { $0.revision == revision && $0.first.rawSpan.elementsEqual(first) && $0.end.rawSpan.elementsEqual(end) }?.count
+    }
+}

@@ -1,0 +1,182 @@
+// A run of stored revisions, prepared for rebuilding the index at startup: validated, without values, and sorted by key.
+//
+// Revisions are stored in write order, so their keys are scattered over the index. Inserted one by one, each would need a descent from the
+// root with a cold CPU cache. In a sorted run most keys belong next to the previous one. Reading, validating and sorting do not need the
+// index, so a store may do them on another thread while the previous run is being inserted (`OrderedStore.read`).
+
+import Primitives
+
+/// Reads all revisions of a store, run by run.
+struct RevisionRunReader: StoreChunkReader {
+    /// With this many revisions in a run, a leaf of a large index gets several keys at a time. Tests use fewer.
+    static let revisionsMost = 1_500_000
+    static let keyBytesMost = 64 << 20
+    /// The run size after a saved index. One or two million revisions usually follow it, and inserting should start before all are read.
+    static let laterMost = 250_000
+
+    private var revisionsMost: Int
+    private var from: [UInt8] = []
+    private var isAtEnd = false
+    /// Compacted deletions, which are merged into the stored revisions in order.
+    private var forgotten = CompactedTombstone.List()
+    private var check = RevisionCheck()
+
+    init(revisionsMost: Int = RevisionRunReader.revisionsMost) { self.revisionsMost = revisionsMost }
+
+    /// Skips the revisions that a saved index already contains.
+    mutating func begin(after revision: Int64, _ forgotten: CompactedTombstone.List) {
+        from = RevisionKey.encode(Revision(main: revision + 1))
+        revisionsMost = min(revisionsMost, RevisionRunReader.laterMost)
+        self.forgotten = forgotten
+    }
+
+    mutating func next(_ view: any StoreView) -> RevisionRun? {
+        if isAtEnd { return nil }
+        var run = RevisionRun()
+        var following: [UInt8]?
+        var (forgotten, check) = (forgotten, check)
+        view.scan(.key, from: from, to: nil) { key, value in
+            if run.count >= revisionsMost || run.keyBytes >= RevisionRunReader.keyBytesMost {
+                following = [UInt8](key)
+                return false
+            }
+            forgotten.move(before: key, to: &run)
+            run.add(key, value, &check)
+            return run.failure == nil
+        }
+        if following == nil { forgotten.move(before: nil, to: &run) }
+        (self.forgotten, self.check) = (forgotten, check)
+        run.sort()
+        if let following { from = following } else { isAtEnd = true }
+        return run
+    }
+}
+
+struct RevisionRun: Sendable {
+    /// Kept small, because a run has over a million items.
+    private struct Item {
+        var main: Int64
+        var sub: UInt32
+        var keyStart: UInt32
+        var keyCount: UInt32
+        var storedBytes: UInt32
+        /// The position in `details`; nil in the common case of a key's first revision without a lease.
+        var detail: UInt32?
+
+        var revision: Revision { Revision(main: main, sub: Int64(sub)) }
+        /// The position of the key in `keys`.
+        var key: Range<Int> { Int(keyStart)..<Int(keyStart) + Int(keyCount) }
+    }
+
+    private struct Detail {
+        var createRevision: Int64
+        /// Zero for a tombstone.
+        var version: Int64
+        var lease: Int64
+    }
+
+    /// A sort record: an item's position, and the eight bytes of its key that follow the run's common prefix.
+    private struct Place {
+        var head: UInt64
+        var item: UInt32
+    }
+
+    /// Set if the run ends at an invalid record.
+    private(set) var failure: RestoreError?
+    private(set) var newestRevision: Int64 = 0
+    /// Stored revisions without a key.
+    private(set) var orphans: [(revision: Revision, isTombstone: Bool)] = []
+    private var items: [Item] = []
+    private var details: [Detail] = []
+    private var keys: [UInt8] = []
+    private var order: [Place] = []
+    /// How many leading bytes all keys share.
+    private var prefix = Int.max
+
+    var count: Int { items.count }
+    var keyBytes: Int { keys.count }
+
+    // MARK: Filling
+
+    mutating func add(_ key: RawSpan, _ value: RawSpan, _ check: inout RevisionCheck) {
+        let revision: Revision, isTombstone: Bool, parts: StoredKeyValue
+        do throws(RestoreError) { (revision, isTombstone, parts) = try check.decode(key, value) } catch { return failure = error }
+        newestRevision = max(newestRevision, revision.main)
+        if parts.key.isEmpty {
+            // A restore that raises the revision writes such a record to mark the new one.
+            return orphans.append((revision, isTombstone))
+        }
+        var item = Item(
+            main: revision.main, sub: UInt32(revision.sub), keyStart: UInt32(keys.count), keyCount: UInt32(parts.key.count),
+            storedBytes: UInt32(value.byteCount))
+        if isTombstone || parts.version > 1 || parts.createRevision != revision.main || parts.lease != 0 {
+            item.detail = UInt32(details.count)
+            details.append(
+                Detail(
+                    createRevision: isTombstone ? 0 : parts.createRevision, version: isTombstone ? 0 : parts.version, lease: parts.lease))
+        }
+        add(item, value.extracting(parts.key))
+    }
+
+    /// A deletion that the store no longer has.
+    mutating func add(_ forgotten: CompactedTombstone) {
+        let item = Item(
+            main: forgotten.revision.main, sub: UInt32(forgotten.revision.sub), keyStart: UInt32(keys.count),
+            keyCount: UInt32(forgotten.key.count), storedBytes: 0, detail: UInt32(details.count))
+        details.append(Detail(createRevision: 0, version: 0, lease: 0))
+        newestRevision = max(newestRevision, forgotten.revision.main)
+        add(item, forgotten.key.rawSpan)
+    }
+
+    private mutating func add(_ item: Item, _ name: RawSpan) {
+        prefix = items.isEmpty ? name.byteCount : min(prefix, name.sharedPrefix(with: keys.rawSpan.extracting(items[0].key)))
+        keys.append(name)
+        items.append(item)
+    }
+
+    /// Puts the items in the order of their keys. Those of the same key stay in the order of revisions.
+    mutating func sort() {
+        var places: [Place] = []
+        places.reserveCapacity(items.count)
+        for (i, item) in items.enumerated() {
+            places.append(Place(head: keys.rawSpan.extracting(item.key).head(at: prefix), item: UInt32(i)))
+        }
+        places.sort { a, b in
+            if a.head != b.head { return a.head < b.head }
+            let (first, second) = (items[Int(a.item)].key, items[Int(b.item)].key)
+            let difference = keys.rawSpan.extracting(first).compare(keys.rawSpan.extracting(second))
+            return difference == 0 ? a.item < b.item : difference < 0
+        }
+        order = places
+    }
+
+    // MARK: Reading
+
+    func forEach(_ body: (_ key: RawSpan, _ version: KeyVersion, _ storedBytes: Int, _ lease: Int64) -> Void) {
+        for place in order {
+            let item = items[Int(place.item)]
+            let detail = item.detail.map { details[Int($0)] } ?? Detail(createRevision: item.main, version: 1, lease: 0)
+            let version = KeyVersion(
+                revision: item.revision, isTombstone: detail.version == 0, createRevision: detail.createRevision, version: detail.version)
+            body(keys.rawSpan.extracting(item.key), version, Int(item.storedBytes), detail.lease)
+        }
+    }
+}
+
+extension RawSpan {
+    /// Eight bytes from an offset on as a number, padded with zeros. Numbers are in the order of the bytes.
+    fileprivate func head(at offset: Int) -> UInt64 {
+        if offset + 8 <= byteCount { return unsafe unsafeLoadUnaligned(fromByteOffset: offset, as: UInt64.self).bigEndian }
+        var head: UInt64 = 0
+        for i in offset..<offset + 8 { head = head << 8 | (i < byteCount ? UInt64(self[byte: i]) : 0) }
+        return head
+    }
+
+    func sharedPrefix(with other: RawSpan) -> Int {
+        let shorter = min(byteCount, other.byteCount)
+        var i = 0
+        while i + 8 <= shorter, eightBytes(at: i) == other.eightBytes(at: i) { i += 8 }
+        while i < shorter, self[byte: i] == other[byte: i] { i += 1 }
+        return i
+    }
+}

@@ -1,0 +1,28 @@
+// The memory budget for ranges that must be sorted as a whole (`SortedRangeSearch`). They are the only ranges whose memory grows with their
+// length, so without a limit a thousand 20-byte requests could exhaust the machine's memory.
+//
+// The oldest search may be of any size, so that every range can eventually be served. All others share `pairsMax`, and one that needs more
+// is refused. Waiting is not an option: the ranges of one transaction would deadlock.
+
+final class SortMemoryBudget {
+    /// A search of up to this many pairs is not counted: it needs no more memory than a chunk of any other response.
+    static let freePairs = 2_000
+    /// These pairs take 48 MB, and up to 160 MB during the sort.
+    var pairsMax = 2_000_000
+
+    /// The oldest first. There are about `pairsMax / freePairs` at most.
+    private var taken: [(search: ObjectIdentifier, pairs: Int)] = []
+
+    /// Records the current number of pairs of a search. Returns false if the search is over budget.
+    func note(_ pairs: Int, of search: ObjectIdentifier) -> Bool {
+        guard pairs > Self.freePairs else { return true }
+        if let place = taken.firstIndex(where: { $0.search == search }) {
+            taken[place].pairs = pairs
+        } else {
+            taken.append((search, pairs))
+        }
+        return taken[0].search == search || taken.dropFirst().reduce(0) { $0 + $1.pairs } <= pairsMax
+    }
+
+    func release(_ search: ObjectIdentifier) { taken.removeAll { $0.search == search } }
+}

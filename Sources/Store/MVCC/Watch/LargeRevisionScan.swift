@@ -1,0 +1,45 @@
+// Determines, in slices, which watchers match changes of a large revision, and in which span of its changes. One pass over the changes
+// serves all watchers, and only three numbers are kept per matching watcher.
+
+import Primitives
+
+struct LargeRevisionScan {
+    /// The span of changes that contains one watcher's events, and their number.
+    struct EventSpan {
+        var changes: Range<Int64>
+        var count: Int
+    }
+
+    /// Protects the changes and their previous pairs from compaction.
+    let hold: RevisionPin
+    private(set) var shares: [WatchHub.Number: EventSpan] = [:]
+    private var left: Range<Int64> = 0..<Int64.max
+
+    init(_ main: Int64, _ store: KeyValueStore) { hold = RevisionPin(main - 1, store.pinned) }
+
+    var main: Int64 { hold.revision + 1 }
+
+    /// Matches the next changes against the watchers in `index`. Returns true when all changes have been visited.
+    mutating func step(_ store: KeyValueStore, _ index: WatcherIndex, _ watchers: [WatchHub.Watcher], weightMax: Int) -> Bool {
+        var (matched, weight) = ([WatchHub.Number](), 0)
+        let main = main
+        left = store.scanChanges(left, of: main) { sub, isDelete, stored, parts in
+            matched.removeAll(keepingCapacity: true)
+            index.match(stored.extracting(parts.key), into: &matched)
+            let dropped: WatchHub.Options = isDelete ? .dropsDeletes : .dropsPuts
+            for number in matched where watchers[Int(number)].next <= main && !watchers[Int(number)].options.contains(dropped) {
+                shares[number, default: EventSpan(changes: sub..<sub, count: 0)].add(sub)
+            }
+            weight += WatchHub.weight(stored.byteCount) + 64 * matched.count
+            return weight < weightMax && !store.breather.hasWaitedForDisk()
+        }
+        return left.isEmpty
+    }
+}
+
+extension LargeRevisionScan.EventSpan {
+    fileprivate mutating func add(_ change: Int64) {
+        changes = changes.lowerBound..<change + 1
+        count += 1
+    }
+}

@@ -1,0 +1,26 @@
+// The encoding of member attributes and cluster versions in the log. There are two, and each crashes members of some releases, again at
+// every restart because the entry stays in the log:
+//
+//     requests (kinds 1300 to 1302)   a member of 3.4 stops
+//     legacy   (PUT /0/...)           a member of 3.7 stops, unless a snapshot covers the entry
+//
+// The older form is therefore written only while a member of 3.4 is or may be in the cluster.
+
+import Compatibility
+import Primitives
+import Protobuf
+
+package enum MembershipEncoding: Equatable, Sendable {
+    case requests, legacy
+
+    /// `members`: the version of each member; nil for one that does not respond. Returns nil if this cannot be decided yet; the caller then
+    /// retries.
+    package static func needed(cluster: ClusterVersion?, members: [ClusterVersion?]) -> MembershipEncoding? {
+        if let cluster, cluster.knowsMembershipRequests { return .requests }
+        if members.contains(where: { $0.map { !$0.knowsMembershipRequests } ?? false }) { return .legacy }
+        if !members.contains(nil) { return .requests }
+        // A new cluster has version 3.0 as long as a member does not respond. Any other old version is that of a real member.
+        if let cluster, cluster > ClusterVersion(3, 0) { return .legacy }
+        return nil
+    }
+}

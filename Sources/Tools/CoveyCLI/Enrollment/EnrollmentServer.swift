@@ -1,0 +1,171 @@
+// `covey enroll --token`: for a short time the operator's machine answers hosts on which somebody types a token. It prints the
+// lines to type, and ends when every host has joined or the time is over.
+//
+// The server shows a certificate from the agents' authority. A host first asks for the authority without trusting anything, and
+// compares it with the pin in the typed line. It sends the token only to a server with a certificate from that authority.
+
+import Certificates
+import Crypto
+import GRPC
+import Glibc
+import Inventory
+import JSON
+import Linux
+import Operations
+import Planner
+import Primitives
+import Protobuf
+import TLS
+import Transport
+
+final class EnrollmentServer {
+    private let loop: EventLoop
+    private let server: HTTPServer
+    private let tls: TLSContext
+    private let listener: Listener
+    private let caSet: ClusterCAs
+    private let tokens: EnrollmentTokens
+    private let events: ProgressLog
+    private var waiting: Set<String>
+    private let hosts: [Inventory.Host]
+
+    struct Refused: Error, CustomStringConvertible { var description: String }
+
+    /// `listen`: ADDRESS:PORT, with port 0 for any free one. `advertise`: the address that hosts use, if it is a different one.
+    static func run(
+        _ caSet: ClusterCAs, _ hosts: [Inventory.Host], listen: String, advertise: String, seconds: Int64,
+        _ events: ProgressLog
+    ) throws -> Int32 {
+        let loop = try EventLoop()
+        // Must come before any thread is created, because threads inherit the blocked signals.
+        let signals = try SignalWatch(loop) { _ in loop.stop() }
+        defer { withExtendedLifetime(signals) {} }
+        let server = try EnrollmentServer(loop, caSet, hosts, listen, events)
+        var commands: [JSONValue] = []
+        for host in hosts {
+            let token = try server.tokens.create(for: host.name, lifetimeSeconds: seconds, now: server.now)
+            let place = advertise.isEmpty ? try server.advertisedAddress(for: host) : advertise
+            let command =
+                "covey agent join --server \(place) --host \(host.name) --token \(token) --ca-pin "
+                + CAFingerprint.of(caSet.agents.certificate)
+            commands.append(.object([.init("host", .string(host.name)), .init("command", .string(command))]))
+            Output.data("# on \(host.name), as root, within \(CertificateExpiryWarning.span(seconds)):\n\(command)\n")
+        }
+        if Output.isJSONMode.isSet { Output.json(["seconds": .number(seconds), "hosts": .array(commands)]) }
+        loop.schedule(after: UInt64(seconds) * 1_000_000_000) { loop.stop() }
+        loop.run()
+        server.listener.stop()
+        for name in server.waiting.sorted() { events.log(name, "did not join") }
+        return server.waiting.isEmpty ? 0 : 1
+    }
+
+    private init(
+        _ loop: EventLoop, _ caSet: ClusterCAs, _ hosts: [Inventory.Host], _ listen: String, _ events: ProgressLog
+    ) throws {
+        self.loop = loop
+        self.caSet = caSet
+        self.hosts = hosts
+        self.events = events
+        tokens = EnrollmentTokens(caSet.directory)
+        waiting = Set(hosts.map(\.name))
+        tls = try Self.context(caSet)
+        let router = GRPCRouter()
+        let server = HTTPServer(loop: loop, router: router)
+        self.server = server
+        guard let address = try SocketAddress.listening(at: listen) else {
+            throw Refused(description: "--listen \(listen) is not an ADDRESS:PORT")
+        }
+        let tls = tls
+        listener = try Listener(address, loop: loop) { descriptor in
+            server.add(descriptor, tls: tls.makeServerSession(), grpcOnly: true)
+        }
+        tokens.removeExpired(now: now)
+        route(router)
+    }
+
+    private var now: Int64 { Int64(Clock.wall() / 1_000_000_000) }
+
+    /// Creates a new certificate for each run. Its key is on disk only until the files have been read.
+    private static func context(_ caSet: ClusterCAs) throws -> TLSContext {
+        let directory = caSet.directory.root + "/enrolment"
+        let key = try PrivateKey.generate()
+        let profile = CertificateProfile(
+            commonName: EnrollmentTokens.serverName, hosts: [EnrollmentTokens.serverName], usages: [.server], now: caSet.now,
+            validitySeconds: 86_400)
+        try FileSystem.makeDirectories(directory)
+        try FileSystem.write(key.pem, to: directory + "/server.key", mode: 0o600)
+        try FileSystem.write(try caSet.agents.issue(profile, for: key).pem, to: directory + "/server.crt", mode: 0o644)
+        var configuration = TLSConfiguration.server(certificate: directory + "/server.crt", key: directory + "/server.key")
+        configuration.minimumVersion = .tls13
+        configuration.applicationProtocols = ["h2"]
+        return try TLSContext(configuration)
+    }
+
+    /// The address from which this machine would reach the host. No packet is sent to find out.
+    private func advertisedAddress(for host: Inventory.Host) throws -> String {
+        let bound = listener.address
+        var address = bound.host
+        if AddressText.isWildcard(address), let there = try SocketAddress.resolve(host: host.address, port: "9").first {
+            let descriptor = socket(there.family, Int32(SOCK_DGRAM.rawValue), 0)
+            guard descriptor >= 0 else { throw SystemError("socket", host.address) }
+            defer { close(descriptor) }
+            let result = unsafe there.withSockaddr { bytes, count in
+                unsafe connect(descriptor, bytes.assumingMemoryBound(to: sockaddr.self), count)
+            }
+            guard result == 0, let own = Socket.local(descriptor) else {
+                throw SystemError("connect", host.address)
+            }
+            address = own.host
+        }
+        return "\(AddressText.inURL(address)):\(bound.port)"
+    }
+
+    // MARK: Answers
+
+    private func route(_ router: GRPCRouter) {
+        let ca = caSet.agents.certificate
+        router.unary(RPC.Enrolment.authority.path) { [unowned self] context, _ in
+            reply(context.call, AgentPB.EnrolmentAuthorityResponse(pem: ca.pem))
+        }
+        router.unary(RPC.Enrolment.join.path) { [unowned self] context, message in
+            let request: AgentPB.JoinRequest
+            do throws(WireError) { request = try AgentPB.JoinRequest(decoding: message) } catch {
+                return server.finish(context.call, GRPCStatus(.invalidArgument, "\(error)"))
+            }
+            do throws(GRPCStatus) { reply(context.call, try join(request)) } catch {
+                // Anybody can connect, and this text appears beside the line to copy, so it must be harmless.
+                let name = isPlainName(request.host) ? request.host : "somebody"
+                events.log(name, "refused: \(PrintableText.line(String(error.message.prefix(300))))")
+                server.finish(context.call, error)
+            }
+        }
+    }
+
+    private func reply(_ call: Call, _ message: some WireMessage) {
+        var bytes: [UInt8] = []
+        message.append(to: &bytes)
+        server.reply(call, bytes)
+    }
+
+    private func join(_ request: AgentPB.JoinRequest) throws(GRPCStatus) -> AgentPB.JoinResponse {
+        guard let host = hosts.first(where: { $0.name == request.host }) else {
+            throw GRPCStatus(.permissionDenied, "\(EnrollmentTokens.Refusal.notValid)")
+        }
+        // A request that cannot be granted does not use up the token.
+        let certificate: Certificate
+        do throws(PKIError) { certificate = try caSet.issueAgent(host, request.request) } catch {
+            throw GRPCStatus(.invalidArgument, "\(error)")
+        }
+        do throws(EnrollmentTokens.Refusal) { try tokens.redeem(request.token, for: host.name, now: now) } catch {
+            throw GRPCStatus(.permissionDenied, "\(error)")
+        }
+        let record = HostRecord(name: host.name, address: host.address, port: HostRecord.defaultPort)
+        events.log(host.name, "joined: agent on \(host.address) port \(record.port)")
+        AuditCheckpoints(caSet.directory).markReenrolled(host.name)
+        waiting.remove(host.name)
+        // The pause lets the answer be sent first.
+        if waiting.isEmpty { loop.schedule(after: 500_000_000) { [loop] in loop.stop() } }
+        return AgentPB.JoinResponse(
+            certificate: certificate.pem, authority: caSet.bundle(.agent), record: record.json.text())
+    }
+}

@@ -1,0 +1,42 @@
+import CLinux
+import Glibc
+import Linux
+
+/// Ensures that only one `covey up` at a time works on a folder. The kernel releases the lock however the process ends.
+struct StateDirectoryLock: ~Copyable {
+    private let descriptor: Int32
+
+    enum Failure: Error { case held(by: String), system(SystemError) }
+
+    init(_ path: String) throws(Failure) {
+        descriptor = unsafe covey_open(path, O_RDWR | O_CREAT, 0o600)
+        guard descriptor >= 0 else { throw .system(SystemError("open", path)) }
+        guard flock(descriptor, LOCK_EX | LOCK_NB) == 0 else {
+            let holder = Self.holder(descriptor)
+            let code = errno
+            close(descriptor)
+            if code == EWOULDBLOCK || !holder.isEmpty { throw .held(by: holder) }
+            throw .system(SystemError("lock", path, code: code))
+        }
+        let text = "\(getpid())\n"
+        ftruncate(descriptor, 0)
+        _ = unsafe text.utf8.withContiguousStorageIfAvailable { unsafe pwrite(descriptor, $0.baseAddress, $0.count, 0) }
+    }
+
+    deinit { close(descriptor) }
+
+    /// The id of the process that holds the lock, as text; empty when there is none.
+    static func holder(of path: String) -> String {
+        let descriptor = unsafe covey_open(path, O_RDWR, 0)
+        guard descriptor >= 0 else { return "" }
+        defer { close(descriptor) }
+        if flock(descriptor, LOCK_SH | LOCK_NB) == 0 { return "" }
+        return holder(descriptor)
+    }
+
+    private static func holder(_ descriptor: Int32) -> String {
+        var buffer = [UInt8](repeating: 0, count: 32)
+        let count = unsafe pread(descriptor, &buffer, buffer.count, 0)
+        return String(decoding: buffer.prefix(max(count, 0)).filter { $0 != 0x0a }, as: UTF8.self)
+    }
+}

@@ -1,0 +1,60 @@
+// The last audit record of each host that this machine has seen. A log that was shortened or written anew does not contain it.
+//
+// A host that was installed anew begins a new log, and cannot have the old record. Only this machine knows that it was enrolled again,
+// and says so once instead of calling the log broken for ever.
+
+import Certificates
+import Crypto
+import Inventory
+import JSON
+import Linux
+import Operations
+import Planner
+
+struct AuditCheckpoints {
+    private let path: String
+    private var seen: [String: AuditChain.Anchor] = [:]
+    private var enrolledAgain: Set<String> = []
+
+    init(_ directory: StateDirectory) {
+        path = directory.root + "/audit-seen.json"
+        // The first time there is no file. A file that cannot be read remembers nothing.
+        guard let bytes = try? FileSystem.read(path), let json = try? JSONValue(parsing: bytes) else { return }
+        for member in json.members ?? [] {
+            guard let record = member.value["record"]?.uint64, let hash = member.value["hash"]?.string else { continue }
+            seen[member.name] = AuditChain.Anchor(record: record, hash: hash)
+            if member.value["enrolledAgain"]?.bool == true { enrolledAgain.insert(member.name) }
+        }
+    }
+
+    func anchor(_ host: String) -> AuditChain.Anchor? { seen[host] }
+    func wasEnrolledAgain(_ host: String) -> Bool { enrolledAgain.contains(host) }
+
+    func update(_ chains: [(String, AuditChain)]) {
+        var new = self
+        for (host, chain) in chains where chain.count > 0 {
+            new.seen[host] = AuditChain.Anchor(record: chain.count - 1, hash: chain.head ?? "")
+            new.enrolledAgain.remove(host)
+        }
+        new.save()
+    }
+
+    /// Of a host whose log was never read there is nothing to compare.
+    func markReenrolled(_ host: String) {
+        guard seen[host] != nil, !wasEnrolledAgain(host) else { return }
+        var new = self
+        new.enrolledAgain.insert(host)
+        new.save()
+    }
+
+    private func save() {
+        let json = JSONValue.object(
+            seen.sorted { $0.key < $1.key }.map { host, anchor in
+                let again: [JSONValue.Member] = enrolledAgain.contains(host) ? [.init("enrolledAgain", .bool(true))] : []
+                return .init(host, .object([.init("record", .number(anchor.record)), .init("hash", .string(anchor.hash))] + again))
+            })
+        do throws(SystemError) { try FileSystem.write(Array(PrettyJSON.text(json).utf8), to: path, mode: 0o600) } catch {
+            Output.problem("cannot save the last verified audit records: \(error)", of: "audit")
+        }
+    }
+}

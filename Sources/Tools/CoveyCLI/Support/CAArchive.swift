@@ -1,0 +1,90 @@
+// Everything about a cluster that only the operator's machine has, in one file sealed for chosen people: the authorities with their
+// keys, also during a rotation, and the records of issued and revoked certificates. `covey ca export` writes it, and every backup
+// contains it.
+//
+//     authorities/agent-ca.crt, authorities/agent-ca.key, ..., authorities/issued
+//
+// Authorities that are no longer trusted are not included.
+
+import BackupModel
+import Certificates
+import Crypto
+import Glibc
+import Linux
+import Operations
+import Primitives
+
+struct CAArchive {
+    private let files: [BundledFile]
+
+    // MARK: Writing
+
+    static func files(of directory: StateDirectory) throws(PKIError) -> [BundledFile] {
+        var files: [BundledFile] = []
+        for name in FileSystem.namesIfReadable(in: directory.pki)
+        where name.hasSuffix(".crt") || name.hasSuffix(".key") || isIndexFile(name) {
+            files.append(BundledFile(BundledFile.caSet + name, try PKIFile.read("\(directory.pki)/\(name)")))
+        }
+        return files
+    }
+
+    private static func isIndexFile(_ name: String) -> Bool { name == "issued" || name == "revoked" || name.hasSuffix(".operators") }
+
+    static func encrypted(_ files: [BundledFile], to recipients: [AgeRecipient]) -> [UInt8] {
+        let archive = BundledFile.write(files, at: Moment(nanoseconds: Int64(Clock.wall())))
+        let sealer = AgeEncryptor(to: recipients)
+        var sealed: [UInt8] = []
+        sealer.encrypt(archive.rawSpan, into: &sealed)
+        sealer.finish(into: &sealed)
+        return sealed
+    }
+
+    // MARK: Reading
+
+    init(sealed: [UInt8], _ identities: [AgeIdentity], source: String) throws(PKIError) {
+        var archive: [UInt8] = []
+        do throws(AgeError) {
+            let unsealer = AgeDecryptor(identities)
+            try unsealer.decrypt(sealed.rawSpan, into: &archive)
+            try unsealer.finish(into: &archive)
+        } catch { throw .library(what: source, reason: error.description) }
+        guard let files = BundledFile.read(archive), let read = CAArchive(files) else {
+            throw .library(what: source, reason: "contains no CAs")
+        }
+        self = read
+    }
+
+    /// Finds the authorities among the files of a backup; nil when there are none.
+    init?(_ files: [BundledFile]) {
+        let directory = BundledFile.caSet
+        guard files.contains(where: { $0.name == directory + "agent-ca.key" }) else { return nil }
+        // Only files directly in the folder are taken, so that no name can lead elsewhere.
+        self.files = files.filter { $0.name.hasPrefix(directory) && !$0.name.dropFirst(directory.utf8.count).contains("/") }
+    }
+
+    /// Places either everything or nothing, because the folder gets its final name last.
+    func install(in directory: StateDirectory, of cluster: String) throws(PKIError) {
+        guard !FileSystem.exists(directory.pki) else {
+            throw .library(what: directory.pki, reason: "already exists, and CAs are never overwritten; move it aside if it is not needed")
+        }
+        let place = "\(directory.pki).\(Hexadecimal.encode(SecureRandom.bytes(4)))"
+        defer {
+            for name in FileSystem.namesIfReadable(in: place) { unsafe unlink("\(place)/\(name)") }
+            unsafe rmdir(place)
+        }
+        try directory.create()
+        try PKIFile.makeDirectories(place)
+        for file in files {
+            let isPublic = file.name.hasSuffix(".crt")
+            let name = file.name.dropFirst(BundledFile.caSet.utf8.count)
+            try PKIFile.write(file.bytes, to: "\(place)/\(name)", mode: isPublic ? 0o644 : 0o600)
+        }
+        let ca = try CertificateAuthority(
+            certificate: Certificate.load(place + "/agent-ca.crt")[0], key: PrivateKey.load(place + "/agent-ca.key", mustBePrivate: true))
+        guard ca.certificate.organizations == [cluster] else {
+            throw .library(what: ca.certificate.subject, reason: "does not belong to cluster \(cluster)")
+        }
+        guard unsafe rename(place, directory.pki) == 0 else { throw .file(SystemError("rename", place)) }
+        try PKIFile.syncParent(of: directory.pki)
+    }
+}

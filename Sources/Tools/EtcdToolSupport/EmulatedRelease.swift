@@ -1,0 +1,99 @@
+// The etcd release whose etcdctl and etcdutl are emulated. Commands, flags, tables and messages differ between releases, and scripts are
+// written for one of them.
+//
+//     --api-level 3.6         exactly that release's commands, output and errors
+//     auto, the default       accepts the commands and flags of all releases; the output matches the release of the member
+//
+// The variables ETCDCTL_API_LEVEL and ETCDUTL_API_LEVEL set a default for the flag.
+
+import CLI
+import Compatibility
+
+package struct EmulatedRelease: Sendable, Equatable {
+    /// The chosen release; nil for `auto`.
+    package let level: CompatibilityVersion?
+    /// Whether the binary was invoked as etcdctl or etcdutl. Help then lists only what that tool has.
+    package let usesEtcdName: Bool
+
+    package init(_ level: CompatibilityVersion?, isEtcds: Bool) {
+        self.level = level
+        self.usesEtcdName = isEtcds
+    }
+
+    /// The release whose help is shown and that `version` reports.
+    package var shownLevel: CompatibilityVersion { level ?? .standard }
+
+    // MARK: Commands and options by release
+
+    /// Options that were added in a release. Older releases refuse them. When no release is chosen they are accepted, but under
+    /// etcd's name the help, which is that of 3.5, does not list them.
+    package func since(_ first: CompatibilityVersion, _ options: Option...) -> [Option] {
+        options.compactMap { option in
+            guard has(first...CompatibilityVersion.newest) else { return nil }
+            var option = option
+            option.hidden = option.hidden || !lists(first)
+            return option
+        }
+    }
+
+    package func since(_ first: CompatibilityVersion, _ commands: Command...) -> [Command] {
+        commands.compactMap { command in
+            guard has(first...CompatibilityVersion.newest) else { return nil }
+            var command = command
+            command.hidden = command.hidden || !lists(first)
+            return command
+        }
+    }
+
+    /// Commands or options that this release was the last to have.
+    package func until(_ last: CompatibilityVersion, _ options: Option...) -> [Option] {
+        has(CompatibilityVersion.all[0]...last) ? options : []
+    }
+    package func until(_ last: CompatibilityVersion, _ commands: Command...) -> [Command] {
+        has(CompatibilityVersion.all[0]...last) ? commands : []
+    }
+
+    /// Commands that only Covey has.
+    package func coveyOnly(_ commands: Command...) -> [Command] {
+        commands.map { command in
+            var command = command
+            command.hidden = usesEtcdName
+            return command
+        }
+    }
+
+    private func has(_ levels: ClosedRange<CompatibilityVersion>) -> Bool { level.map(levels.contains) ?? true }
+    private func lists(_ first: CompatibilityVersion) -> Bool { level != nil || !usesEtcdName || first <= CompatibilityVersion.standard }
+
+    // MARK: Choosing
+
+    /// Hidden under etcd's names, because etcd's tools do not have it.
+    package static func option(hidden: Bool) -> Option {
+        Option(
+            optionName, default: "auto", "etcd release to emulate: 3.5, 3.6, 3.7, or auto to match the member's version",
+            choices: ["auto"] + CompatibilityVersion.all.map(\.name), hidden: hidden)
+    }
+
+    /// The release to emulate for members or files with these versions. The lowest one wins, as for the cluster version.
+    package static func level(of versions: [String]) -> CompatibilityVersion {
+        versions.compactMap { ClusterVersion($0) }.min().map(CompatibilityVersion.least(for:)) ?? .standard
+    }
+
+    private static let optionName = "api-level"
+
+    /// Finds the release before anything is parsed, because it decides what can be parsed.
+    package static func chosen(_ words: [String], _ variable: String?, isEtcds: Bool) throws(ToolError) -> EmulatedRelease {
+        var text = variable ?? "auto"
+        let flags = words.prefix { $0 != "--" }
+        for (i, word) in flags.enumerated() {
+            if word == "--" + optionName, i + 1 < flags.count { text = flags[i + 1] }
+            if word.hasPrefix("--\(optionName)=") { text = String(word.dropFirst(optionName.count + 3)) }
+        }
+        if text == "auto" { return EmulatedRelease(nil, isEtcds: isEtcds) }
+        guard let level = CompatibilityVersion(named: text) else {
+            let known = CompatibilityVersion.all.map(\.name).joined(separator: ", ")
+            throw .arguments("--\(optionName) \(GoText.quote(text)): allowed are \(known) and auto")
+        }
+        return EmulatedRelease(level, isEtcds: isEtcds)
+    }
+}

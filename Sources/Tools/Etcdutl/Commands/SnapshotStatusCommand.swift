@@ -1,0 +1,57 @@
+// snapshot status: checks every page of a snapshot file and shows what is in it. Since 3.6 it counts the existing keys instead of
+// the records of all tables, and shows which release the file is meant for.
+
+import Compatibility
+import EtcdToolSupport
+import Formats
+import MVCC
+import Primitives
+
+enum SnapshotStatusCommand {
+    static func run(_ invocation: UtilInvocation) throws(ToolError) {
+        let path = try invocation.singleArgument("snapshot status requires exactly one argument")
+        var style = try invocation.style()
+        let file = try BoltFile(path, call: "stat")
+        let status: SnapshotStatus
+        let digest: BoltFile.Digest
+        do throws(BoltDamage) {
+            let image = try file.image()
+            if invocation.release.level == nil { style.form = .of(try level(of: image)) }
+            status = try read(image, countsKeys: style.form.showsStorage)
+            digest = try file.digest()
+        } catch {
+            throw ToolError(.error, "invalid database", advice: "\(path): \(error)")
+        }
+        invocation.console.console.out(try CommandOutput.snapshotStatus(status).rendered(style))
+        guard case .bad(let expected, let found) = digest else { return }
+        let damage =
+            "\(path): the data does not match the SHA-256 at the end of the file: "
+            + "expected \(Hexadecimal.encode(expected)), got \(Hexadecimal.encode(found))"
+        // etcdutl does not check this; scripts that only want the numbers must still work.
+        guard !invocation.console.isEtcdutl else { return invocation.console.warn(damage) }
+        throw ToolError(.error, damage, advice: "The file was changed after it was saved. Use another copy or backup.")
+    }
+
+    private static func level(of image: BoltImage) throws(BoltDamage) -> CompatibilityVersion {
+        var facts = BoltImageMetadata()
+        if let bucket = try image.bucket(StoreTable.meta.bucketName) {
+            try image.forEach(bucket) { key, value in facts.note(.meta, key, value) }
+        }
+        return EmulatedRelease.level(of: [facts.storageVersion ?? ""])
+    }
+
+    /// `countsKeys`: counting keys needs memory for each of them.
+    private static func read(_ image: BoltImage, countsKeys: Bool) throws(BoltDamage) -> SnapshotStatus {
+        guard countsKeys else { return try SnapshotStatus(image) }
+        var keys: Set<Bytes> = []
+        var status = try SnapshotStatus(image) { (key, value) throws(BoltDamage) in
+            guard let isTombstone = RevisionKey.decode(key)?.isTombstone, let pair = StoredKeyValue(value) else {
+                throw BoltDamage("the key bucket holds a record that is not a pair")
+            }
+            let name = Bytes(value.extracting(pair.key))
+            if isTombstone { keys.remove(name) } else { keys.insert(name) }
+        }
+        status.totalKeys = keys.count
+        return status
+    }
+}

@@ -1,0 +1,173 @@
+// Converts a data directory in place, from etcd's format to ours or back. The log stays where it is, because both use the same
+// format. The new store is built beside the old one, and the old directory is kept complete in `DATA/member.etcd` (or
+// `member.covey`).
+//
+//     DATA/member/covey.json    the marker: if it exists, the directory is Covey's, otherwise etcd's
+//     DATA/member.etcd.part     the saved copy during the conversion; created first and renamed last
+//
+// The marker file covey.json is changed last, when everything else is durable. After a crash at any point, either etcd or Covey can start
+// from the directory, and `settle` completes or rolls back the interrupted conversion.
+
+import EtcdToolSupport
+import Formats
+import Glibc
+import Linux
+import Primitives
+import WAL
+
+final class InPlaceConversion {
+    enum Direction: CaseIterable {
+        case fromEtcd, toEtcd
+
+        /// The name under which the previous directory is kept.
+        var keptName: String { self == .fromEtcd ? "member.etcd" : "member.covey" }
+    }
+
+    private let data: DataDirectory
+    private let way: Direction
+    private let lock: DirectoryLock
+    /// Whether the new files may still be deleted, because nothing depends on them yet.
+    private var canRollBack = true
+
+    /// `lock` is the directory's lock. It excludes other Covey servers and tools for as long as this object exists.
+    init(_ data: DataDirectory, _ way: Direction, lock: DirectoryLock) throws(ToolError) {
+        self.data = data
+        self.way = way
+        self.lock = lock
+        try InPlaceConversion.recover(data)
+        try DataDirectoryBuilder.onDisk { () throws(SystemError) in
+            try FileSystem.makeDirectory(InPlaceConversion.part(data, way))
+            try FileSystem.syncDirectory(data.root)
+        }
+    }
+
+    /// Rolls the conversion back unless `finish` was called.
+    deinit {
+        guard canRollBack else { return }
+        // The original error was already reported. Anything that cannot be deleted now is deleted by the next attempt.
+        try? InPlaceConversion.rollBack(data, way)
+        if way == .fromEtcd { try? FileSystem.remove(data.lockFile) }
+    }
+
+    /// Saves a copy of the old directory. Immutable files are hard-linked, which takes no time and no space.
+    func saveOriginal() throws(ToolError) {
+        let kept = InPlaceConversion.part(data, way)
+        let wal = kept + "/wal"
+        try InPlaceConversion.hardLinkFiles(data.snap.path, kept + "/snap") { !$0.hasPrefix("tmp") && !$0.hasSuffix(".tmp") }
+        try DataDirectoryBuilder.onDisk { () throws(SystemError) in _ = try FileSystem.makeDirectory(wal) }
+        for name in try InPlaceConversion.names(data.wal) where SegmentName(name) != nil {
+            // A killed server may have left this segment unsynced. Sync it now, because the new store will depend on its entries.
+            try GoFileErrors.sync(data.wal + "/" + name)
+            try GoFileErrors.copy(data.wal + "/" + name, to: wal + "/" + name)
+        }
+        if way == .toEtcd {
+            try InPlaceConversion.hardLinkFiles(data.store, kept + "/store") { $0 == "data.mdb" }
+            for file in [data.formatFile, data.peerWatermarksFile] where FileSystem.entryExists(file) {
+                try GoFileErrors.copy(file, to: kept + file.dropFirst(data.member.count))
+            }
+        }
+        try DataDirectoryBuilder.onDisk { () throws(SystemError) in
+            try FileSystem.syncDirectory(wal)
+            try FileSystem.syncDirectory(kept)
+        }
+        try InPlaceConversion.hitFailpoint(.snapshotKept)
+    }
+
+    /// Switches to the new files, which must all be synced. Returns the path of the previous ones.
+    func finish() throws(ToolError) -> String {
+        // From here on, only the marker file on disk shows whether the switch has happened.
+        canRollBack = false
+        try DataDirectoryBuilder.onDisk { () throws(SystemError) in
+            switch way {
+            case .fromEtcd: try data.claim()
+            case .toEtcd:
+                try FileSystem.remove(data.formatFile)
+                try FileSystem.syncDirectory(data.member)
+            }
+        }
+        try InPlaceConversion.hitFailpoint(.snapshotMarked)
+        let kept = try InPlaceConversion.cleanUp(data, way)
+        if way == .toEtcd { try DataDirectoryBuilder.onDisk { () throws(SystemError) in try FileSystem.remove(data.lockFile) } }
+        return kept
+    }
+
+    // MARK: Crash recovery
+
+    static func hasLeftovers(_ data: DataDirectory) -> Bool { Direction.allCases.contains { FileSystem.entryExists(part(data, $0)) } }
+
+    /// Completes an interrupted conversion if the marker file was already switched, and rolls it back otherwise. The directory must be
+    /// locked.
+    static func recover(_ data: DataDirectory) throws(ToolError) {
+        for way in Direction.allCases where FileSystem.entryExists(part(data, way)) {
+            // A killed process may not have synced its change to the marker file.
+            try DataDirectoryBuilder.onDisk { () throws(SystemError) in try FileSystem.syncDirectory(data.member) }
+            if FileSystem.entryExists(data.formatFile) == (way == .fromEtcd) { _ = try cleanUp(data, way) } else { try rollBack(data, way) }
+        }
+    }
+
+    /// Removes the files that the new format does not use, and gives the saved copy its final name.
+    private static func cleanUp(_ data: DataDirectory, _ way: Direction) throws(ToolError) -> String {
+        var kept = data.root + "/" + way.keptName
+        var number = 1
+        while FileSystem.entryExists(kept) {
+            number += 1
+            kept = data.root + "/\(way.keptName)-\(number)"
+        }
+        try DataDirectoryBuilder.onDisk { () throws(SystemError) in
+            switch way {
+            case .fromEtcd: try FileSystem.remove(EtcdDirectory.databasePath(data.root))
+            case .toEtcd:
+                for name in try FileSystem.names(in: data.member) where !etcdsNames.contains(name) {
+                    try FileSystem.removeTree(data.member + "/" + name)
+                }
+                for name in try FileSystem.names(in: data.wal) where name.hasSuffix(".tmp") { try FileSystem.remove(data.wal + "/" + name) }
+            }
+            try FileSystem.rename(part(data, way), to: kept, .snapshotSwap)
+            try FileSystem.syncDirectory(data.root)
+        }
+        return kept
+    }
+
+    private static func rollBack(_ data: DataDirectory, _ way: Direction) throws(ToolError) {
+        try DataDirectoryBuilder.onDisk { () throws(SystemError) in
+            switch way {
+            case .fromEtcd:
+                for name in try FileSystem.names(in: data.member) where !etcdsNames.contains(name) {
+                    try FileSystem.removeTree(data.member + "/" + name)
+                }
+            case .toEtcd:
+                try FileSystem.remove(EtcdDirectory.databasePath(data.root))
+                try FileSystem.remove(EtcdDirectory.databasePath(data.root) + ".part")
+            }
+            try FileSystem.removeTree(part(data, way))
+            try FileSystem.syncDirectory(data.root)
+        }
+    }
+
+    /// The names of etcd's files in `member`, and the lock, which the caller holds. Everything else there is ours.
+    private static let etcdsNames: Set<String> = ["snap", "wal", "lock"]
+
+    private static func part(_ data: DataDirectory, _ way: Direction) -> String { data.root + "/" + way.keptName + ".part" }
+
+    // MARK: Files
+
+    private static func names(_ directory: String) throws(ToolError) -> [String] {
+        try DataDirectoryBuilder.onDisk { () throws(SystemError) in try FileSystem.names(in: directory) }
+    }
+
+    /// Hard-links the selected files of one directory into another.
+    private static func hardLinkFiles(_ directory: String, _ other: String, _ isWanted: (String) -> Bool) throws(ToolError) {
+        try DataDirectoryBuilder.onDisk { () throws(SystemError) in _ = try FileSystem.makeDirectory(other) }
+        for name in try names(directory) where isWanted(name) {
+            let (from, to) = (directory + "/" + name, other + "/" + name)
+            // Some file systems do not support hard links.
+            if unsafe link(from, to) != 0 { try GoFileErrors.copy(from, to: to) }
+        }
+        try DataDirectoryBuilder.onDisk { () throws(SystemError) in try FileSystem.syncDirectory(other) }
+    }
+
+    /// A failpoint at which tests crash the process or inject an error.
+    private static func hitFailpoint(_ place: Failpoint) throws(ToolError) {
+        if case .fail(let errno) = place.hit() { throw ToolError(.error, "\(SystemError("write", place.name, code: errno))") }
+    }
+}

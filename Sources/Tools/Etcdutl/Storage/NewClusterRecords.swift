@@ -1,0 +1,67 @@
+// The changes that turn an old cluster's store into that of a new cluster's founding member: new members, a new log position, and
+// optionally a revision above any that clients have seen. They apply to snapshots and to a surviving member's data alike.
+
+import EtcdToolSupport
+import MVCC
+import Primitives
+import StateMachine
+
+struct NewClusterRecords {
+    typealias Record = (table: StoreTable, key: Bytes, value: Bytes, isLast: Bool)
+
+    let founders: InitialMembers
+    /// The number to add to the revision. Everything before the new revision is compacted.
+    let bump: UInt64
+
+    /// The log consists of one entry for each member.
+    var index: LogIndex { LogIndex(founders.members.count) }
+
+    /// Leaves half of the revisions that the index can hold for later writes.
+    private static let revisionMax = RevisionKey.mainMax / 2
+
+    var tooFar: ToolError { ToolError(.error, "--bump-revision=\(bump) would exceed the greatest revision, \(Self.revisionMax)") }
+
+    /// `revision`: the revision of the data. Nil when adding to it would exceed the largest revision.
+    func records(after revision: Int64) -> [Record]? {
+        var records: [Record] = [
+            (.meta, Bytes("consistent_index".utf8), bigEndian(index), false), (.meta, Bytes("term".utf8), bigEndian(1), false),
+            (.meta, Bytes("confState".utf8), confState, false),
+        ]
+        records += founders.members.map { (.members, Bytes($0.id.description.utf8), $0.json, false) }
+        guard bump > 0 else { return records }
+        let (main, isOver) = UInt64(revision).addingReportingOverflow(bump)
+        guard !isOver, let main = Int64(exactly: main), main <= Self.revisionMax else { return nil }
+        let key = RevisionKey.encode(Revision(main: main, sub: 0))
+        return records + [(.key, key, [], true), (.meta, Bytes("scheduledCompactRev".utf8), key, false)]
+    }
+
+    private var confState: Bytes {
+        let voters = founders.members.map { "\($0.id.rawValue)" }.joined(separator: ",")
+        return Bytes("{\"voters\":[\(voters)],\"auto_leave\":false}".utf8)
+    }
+}
+
+/// Finds the highest revision of a store without reading all of them.
+enum StoredRevision {
+    static func newest(in view: any StoreView) -> Int64 {
+        // There is a record at or after `low`, and none from `high` on.
+        var (low, high): (Int64, Int64) = (0, .max)
+        while low + 1 < high {
+            let middle = low + (high - low) / 2
+            var found: Int64?
+            view.scan(.key, from: RevisionKey.encode(Revision(main: middle, sub: 0)), to: nil) { key, _ in
+                found = RevisionKey.decode(key)?.revision.main
+                return false
+            }
+            if let found { low = found } else { high = middle }
+        }
+        // If the newest record was a deletion, a compaction may have removed it.
+        var newest = max(1, low)
+        for name in ["scheduledCompactRev", "finishedCompactRev"] {
+            view.get(.meta, Bytes(name.utf8).rawSpan) { value in
+                if let value, let decoded = RevisionKey.decode(value) { newest = max(newest, decoded.revision.main) }
+            }
+        }
+        return newest
+    }
+}

@@ -1,0 +1,17 @@
+// The cluster management commands, for both the operator's machine and the hosts, as one tree.
+
+import Agent
+import CoveyCLI
+import Daemon
+import Operations
+
+enum ClusterCommands {
+    static let tree = SubcommandTree(OperatorCommands.all + AgentCommands.all(refusal: { ServerCommand.refusal(ofFile: $0) }))
+
+    /// Nil when the arguments name none of these commands.
+    static func run(_ words: [String]) -> Int32? {
+        // Internal commands, which only Covey itself invokes.
+        if words.first == MemberProcess.subcommandName { return MemberProcess.execServer(Array(words.dropFirst())) }
+        return AgentCommands.runInternalCommand(words) ?? tree.run(words)
+    }
+}

@@ -1,0 +1,117 @@
+// The entry point of the multi-call binary. The first argument selects the command, unless the binary is invoked through a link named etcd,
+// etcdctl or etcdutl.
+
+import CLI
+import Compatibility
+import Crypto
+import Daemon
+import Etcdctl
+import Etcdutl
+import Glibc
+import Linux
+import Primitives
+import Proxies
+
+@main enum CoveyMain {
+    static func main() {
+        OpenSSLExit.disableCleanup()
+        HardwareCRC32C.enable()
+        var words = CommandLine.arguments
+        let path = words.isEmpty ? "covey" : words.removeFirst()
+        let name = path.split(separator: "/").last.map(String.init) ?? path
+        exit(run(name, words))
+    }
+
+    private static func run(_ name: String, _ words: [String]) -> Int32 {
+        if name == "etcd" { return server(words, calledAs: "etcd") }
+        if name == "etcdctl" { return EtcdctlMain.run(arguments: words, calledAs: "etcdctl") }
+        if name == "etcdutl" { return EtcdutlMain.run(arguments: words, calledAs: "etcdutl") }
+        guard let first = words.first else {
+            print(help)
+            return 0
+        }
+        if let code = ClusterCommands.run(words) { return code }
+        let rest = Array(words.dropFirst())
+        switch first {
+        case "server":
+            // Suggest a proxy command for a likely typo. Any other stray argument gets etcd's error.
+            let proxies = ["gateway", "grpc-proxy"]
+            if let word = rest.first, !word.isEmpty, !proxies.contains(word), !Suggestions.intended(by: word, among: proxies).isEmpty {
+                return refuse(word, below: "covey server", among: proxies)
+            }
+            return server(rest, calledAs: "covey server")
+        case "ctl": return EtcdctlMain.run(arguments: rest, calledAs: "covey ctl")
+        // Aliases for `covey ctl du` and `covey ctl quota`, because users expect them among the cluster commands.
+        case "du", "quota": return EtcdctlMain.run(arguments: words, calledAs: "covey ctl")
+        case "util": return EtcdutlMain.run(arguments: rest, calledAs: "covey util")
+        case "man", "completion":
+            if rest.contains(where: { ["--help", "-h"].contains($0) }) { return ManualAndCompletion.help(first) }
+            return first == "man" ? ManualAndCompletion.manual(rest) : ManualAndCompletion.completion(rest)
+        case "version", "--version": return version(rest)
+        case "help", "--help", "-h":
+            // `covey help apply` is `covey apply --help`.
+            if let topic = rest.first, !topic.hasPrefix("-"), topic != "help" {
+                return ["etcd", "etcdctl", "etcdutl"].contains(topic)
+                    ? run(topic, rest.dropFirst() + ["--help"]) : run(name, rest + ["--help"])
+            }
+            print(help)
+            return 0
+        default:
+            let own = ["server", "ctl", "du", "quota", "util", "man", "completion", "version", "help"]
+            return refuse(first, below: "covey", among: ClusterCommands.tree.command.visibleCommands.map(\.name) + own)
+        }
+    }
+
+    private static func refuse(_ word: String, below command: String, among names: [String]) -> Int32 {
+        let failure = CommandLineFailure.unknownCommand(word, root: command, suggestions: Suggestions.intended(by: word, among: names))
+        ServerCommand.printError("covey: \(failure)\nRun '\(command) --help' for usage.")
+        return 2
+    }
+
+    private static func server(_ words: [String], calledAs name: String) -> Int32 {
+        ServerCommand.run(words, calledAs: name, runProxy: ProxyCommands.run) { directory, wal, isWanted, objection, report in
+            EtcdutlMain.prepareDataDirectory(directory, wal: wal, isWanted: isWanted, objection: objection, report: report)
+        }
+    }
+
+    private static func version(_ words: [String]) -> Int32 {
+        switch words {
+        case [], ["-o", "table"], ["--output", "table"], ["--output=table"]:
+            print("covey \(ReleaseVersion.covey) (etcd API \(ReleaseVersion.etcd), linux/\(ReleaseVersion.architecture))")
+        case ["-o", "json"], ["--output", "json"], ["--output=json"], ["-o=json"], ["-ojson"]:
+            let levels = CompatibilityVersion.all.map { "\"\($0)\"" }.joined(separator: ",")
+            print(
+                "{\"schemaVersion\":1,\"version\":\"\(ReleaseVersion.covey)\",\"etcdAPI\":\"\(ReleaseVersion.etcd)\","
+                    + "\"levels\":[\(levels)],\"platform\":\"linux/\(ReleaseVersion.architecture)\"}")
+        case ["--help"], ["-h"]: print("covey version [-o table|json]: print the version")
+        default:
+            ServerCommand.printError("covey version: only -o table and -o json are supported, not: \(words.joined(separator: " "))")
+            return 2
+        }
+        return 0
+    }
+
+    private static let help = """
+        covey: an etcd-compatible server, its tools, and the agent that runs clusters of it
+
+          covey server    run a member, with etcd's flags (covey server --help)
+          covey ctl       command line client: keys, watches, leases, members, users (covey ctl --help)
+          covey du        show space used per key prefix; also: quota (limit a prefix), who (last change of a key)
+          covey util      work on snapshot files and data directories, without a server (covey util --help)
+          covey up        run a local cluster from an inventory (covey up --help)
+          covey enroll    issue agent certificates to hosts; then: preflight, apply
+          covey status    show member health; also: doctor (diagnose problems), op and audit (operation history)
+          covey ui        live status page in a browser, with recent history; also: top (load per member)
+          covey member    add, remove, replace, rebuild; also: restart, upgrade, rollback, finalize, pause, decommission
+          covey certs     manage certificates; also: ca (CAs), operator (operator access), artifact (signed releases)
+          covey backup    create, list, verify and read backups; also: restore (from a backup), recover (from quorum loss)
+          covey kubeadm   configure a Kubernetes control plane to use the cluster; also: env
+          covey agent     run the host agent, which carries out these operations
+          covey validate  check an inventory; also: init, plan, render, schema
+          covey man       print manual pages; also: completion (for bash, zsh and fish)
+          covey version   print the version (-o json)
+          covey help X    the same as covey X --help
+
+        Invoked as etcd, etcdctl or etcdutl, the binary behaves like that tool.
+        """
+}

@@ -1,0 +1,63 @@
+// Bugs that can be injected on purpose (`--break`), to prove that the simulator detects them. Most are in the core, some in its driver.
+
+import Raft
+
+enum InjectedBug: String, CaseIterable {
+    case commitsOlderTerms = "commits-older-terms"
+    case votesTwice = "votes-twice"
+    case votesForStaleLogs = "votes-for-stale-logs"
+    case readsUnconfirmed = "reads-unconfirmed"
+    case readsBeforeFirstCommit = "reads-before-first-commit"
+    case acksBeforeSync = "acks-before-sync"
+    case countsUnsynced = "counts-unsynced"
+    case learnersCount = "learners-count"
+    case changesOverlap = "changes-overlap"
+    case appendsUnmatched = "appends-unmatched"
+    case heartbeatsOvercommit = "heartbeats-overcommit"
+    case ignoresDiskRollback = "ignores-disk-rollback"
+    /// Followers retry a read with the same token, and leaders use the token as heartbeat context (etcd issue 20418).
+    case repeatsReadTokens = "repeats-read-tokens"
+    /// A member forgets its vote in a restart.
+    case forgetsVote = "forgets-vote"
+    /// The disk loses a synced entry at a crash.
+    case losesSyncedEntry = "loses-synced-entry"
+    /// Reads are served before the state machine has applied their read index.
+    case readsTooEarly = "reads-too-early"
+    /// A received snapshot's state machine is not installed.
+    case skipsInstall = "skips-install"
+    /// A snapshot is sent before the store contains the index that its message claims.
+    case sendsStaleSnapshots = "sends-stale-snapshots"
+    /// A snapshot record is written to the WAL before the store has persisted that index.
+    case snapshotsBeforeStored = "snapshots-before-stored"
+    /// The store keeps changes without their index, so a restart applies their entries again.
+    case losesIndex = "loses-index"
+    /// A leader treats leases as expired too early.
+    case expiresEarly = "expires-early"
+    /// A new leader does not start the leases' expiry timers.
+    case forgetsLeases = "forgets-leases"
+    /// A leader responds to renewals without a linearizable read.
+    case renewsWithoutRead = "renews-without-read"
+    /// Watchers are not notified of the changes in a received snapshot.
+    case forgetsWatchers = "forgets-watchers"
+
+    var sabotage: InjectedBugs {
+        switch self {
+        case .commitsOlderTerms: .commitsOlderTerms
+        case .votesTwice: .votesTwice
+        case .votesForStaleLogs: .votesForStaleLogs
+        case .readsUnconfirmed: .readsUnconfirmed
+        case .readsBeforeFirstCommit: .readsBeforeFirstCommit
+        case .acksBeforeSync: .responsesBeforeSync
+        case .countsUnsynced: .countsUnsynced
+        case .learnersCount: .learnersCount
+        case .changesOverlap: .changesOverlap
+        case .appendsUnmatched: .appendsUnmatched
+        case .heartbeatsOvercommit: .heartbeatsOvercommit
+        case .ignoresDiskRollback: .trustsOldCopies
+        case .repeatsReadTokens: [.repeatsReadTokens, .confirmsReadsByToken]
+        case .forgetsVote, .losesSyncedEntry, .readsTooEarly, .skipsInstall, .sendsStaleSnapshots, .snapshotsBeforeStored, .losesIndex,
+            .expiresEarly, .forgetsLeases, .renewsWithoutRead, .forgetsWatchers:
+            []
+        }
+    }
+}

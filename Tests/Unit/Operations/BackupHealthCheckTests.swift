@@ -1,0 +1,65 @@
+// One missed backup degrades the cluster and two put it at risk, even when the backup process is gone. Hosts that do not take the
+// backups say nothing, because the files may lie in another host's local folder.
+
+import BackupModel
+import Crypto
+import Inventory
+import Linux
+import Primitives
+import Protobuf
+import TestSupport
+import Testing
+
+@testable import Agent
+@testable import Host
+@testable import Operations
+@testable import Planner
+
+@Suite struct BackupHealthCheckTests {
+    private static let text = """
+        metadata: {name: main}
+        spec:
+          backup: {targets: {near: /srv/backup}, schedule: hourly}
+          hosts: {kv1: 10.0.0.1, kv2: 10.0.0.2, kv3: 10.0.0.3}
+        """
+
+    private struct Case: Sendable {
+        var minutes: Int64
+        /// Of this host, and when it said so.
+        var isTaking = true
+        var silentMinutes: Int64 = 0
+        var trouble: HealthProblem?
+    }
+
+    /// Minutes after the last verified backup.
+    private static let cases = [
+        Case(minutes: 20, trouble: .backupsAreGood), Case(minutes: 95, trouble: .backup), Case(minutes: 155, trouble: .backups),
+        Case(minutes: 20, isTaking: false), Case(minutes: 165, isTaking: false),
+        Case(minutes: 165, isTaking: false, silentMinutes: 5, trouble: .backup),
+        Case(minutes: 20, silentMinutes: 5, trouble: .backup), Case(minutes: 155, silentMinutes: 150, trouble: .backups),
+    ]
+
+    @Test func `one missed backup degrades the cluster, two put it at risk`() throws {
+        let directory = temporaryDirectory("backup-look")
+        let start = try #require(Moment.parse("2026-12-18T12:00:00Z")).seconds
+        for one in Self.cases {
+            let now = start + one.minutes * 60
+            let keeper = HostState(
+                AgentPaths(root: directory), HostRecord(name: "kv1", address: "10.0.0.1", port: 2378), RecordingBackend(), time: { now })
+            var report = BackupReport(
+                cluster: "main", since: Moment(seconds: start - 86_400), written: Moment(seconds: now - one.silentMinutes * 60))
+            report.isTaking = one.isTaking
+            var target = BackupReport.Target(name: "near")
+            target.verified = BackupName(BackupTimeline(cluster: "main", id: 1), revision: 7, taken: Moment(seconds: start))
+            target.changesMoment = report.written
+            report.targets = [target]
+            let place = keeper.directories.backups("main")
+            try FileSystem.makeDirectories(place)
+            try FileSystem.write(Array(report.json.text().utf8), to: place + "/report.json", mode: 0o600)
+            let inventory = try InventoryFile.parse(Array(Self.text.utf8), "test").inventory
+            let site = HealthCheckContext(cluster: "main", inventory: inventory, unit: AgentPB.UnitState(), data: "", log: "")
+            #expect(BackupHealthCheck.evaluate(site, keeper)?.trouble == one.trouble, "\(one)")
+        }
+        #expect(HealthProblem.backup.verdict == .warn && HealthProblem.backups.verdict == .fail)
+    }
+}

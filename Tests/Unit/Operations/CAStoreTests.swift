@@ -1,0 +1,108 @@
+import Certificates
+import Crypto
+import Glibc
+import JSON
+import Linux
+import Operations
+import Planner
+import Primitives
+import TestSupport
+import Testing
+
+/// The authorities on the operator's machine while one replaces another, and the clients that still need the old one.
+@Suite struct CAStoreTests {
+    private let directory = temporaryDirectory("shelf")
+    private let now = Int64(time(nil))
+
+    private func begin(_ role: IntermediateCAKind) throws -> CAStore {
+        let first = try CertificateAuthority.create(name: "main \(role) CA", organizations: ["main"], now: now, validitySeconds: 86_400)
+        try FileSystem.write(first.key.pem, to: "\(directory)/\(role)-ca.key", mode: 0o600)
+        try FileSystem.write(first.certificate.pem, to: "\(directory)/\(role)-ca.crt", mode: 0o644)
+        return try CAStore(directory, role)
+    }
+
+    /// The one that certifies, with the key that is there.
+    private func ca(_ role: IntermediateCAKind) throws -> CertificateAuthority {
+        try CertificateAuthority(
+            certificate: Certificate.load("\(directory)/\(role)-ca.crt")[0],
+            key: PrivateKey.load("\(directory)/\(role)-ca.key", mustBePrivate: true))
+    }
+
+    @Test func `after a rotation, clients that trust only the previous CA accept new certificates`() throws {
+        var shelf = try begin(.client)
+        let old = shelf.current
+        try shelf.createNext(now: now, seconds: 86_400)
+        #expect(shelf.names == .init(current: "main client CA", next: "main client CA G2"))
+        #expect(try Certificate.chain(pem: shelf.bundle).map(\.commonName) == ["main client CA", "main client CA G2"])
+        try shelf.promoteNext(isBridged: true, operators: ["a1", "b2"], now: now)
+        #expect(shelf.names == .init(current: "main client CA G2", former: "main client CA"))
+        #expect(shelf.formerOperatorSerials == ["a1", "b2"])
+        let leaf = try ca(.client).issue(
+            CertificateProfile(commonName: "kv1", hosts: ["10.0.0.1"], now: now, validitySeconds: 600), for: .generate())
+        let bridge = try Certificate.chain(pem: shelf.crossCertificate)
+        func problem(_ chain: [Certificate], _ trusted: [Certificate]) -> String? {
+            CertificateChain.verificationError(chain, trusted: trusted, usages: [.server, .client], at: now)
+        }
+        #expect(problem([leaf] + bridge, [old]) == nil, "a client that was never told")
+        #expect(problem([leaf] + bridge, [shelf.current]) == nil && problem([leaf], [old]) != nil)
+        try shelf.retireFormer()
+        #expect(shelf.names == .init(current: "main client CA G2") && shelf.formerOperatorSerials.isEmpty)
+        #expect(FileSystem.namesIfReadable(in: directory + "/retired").count == 2)
+        // Once more, and nothing vouches for what may be in other hands.
+        try shelf.createNext(now: now, seconds: 86_400)
+        try shelf.promoteNext(isBridged: false, operators: [], now: now)
+        #expect(shelf.current.commonName == "main client CA G3" && shelf.crossCertificate.isEmpty)
+    }
+
+    @Test func `a crash between two renames leaves one CA with its matching key`() throws {
+        var shelf = try begin(.peer)
+        try shelf.createNext(now: now, seconds: 86_400)
+        // As `takeOver` leaves it before its first rename, and between the two.
+        for name in ["key", "crt"] {
+            try FileSystem.write(FileSystem.read("\(directory)/peer-ca.\(name)"), to: "\(directory)/peer-ca.former.\(name)", mode: 0o600)
+        }
+        for hasMovedKey in [false, true] {
+            let copy = temporaryDirectory("shelf-copy")
+            for name in FileSystem.namesIfReadable(in: directory) {
+                try FileSystem.write(FileSystem.read("\(directory)/\(name)"), to: "\(copy)/\(name)", mode: 0o600)
+            }
+            if hasMovedKey { #expect(rename(copy + "/peer-ca.next.key", copy + "/peer-ca.key") == 0) }
+            let repaired = try CAStore(copy, .peer)
+            #expect(repaired.names == .init(current: "main peer CA G2", former: "main peer CA"))
+            #expect(repaired.current.belongs(to: try PrivateKey.load(copy + "/peer-ca.key")))
+        }
+    }
+
+    @Test func `members report which clients still need the old CA`() throws {
+        func client(_ subject: String, _ ca: String, open: Int, last: Int64, _ address: String = "10.0.0.9") -> JSONValue {
+            .object([
+                .init("authority", .string("CN=\(ca),O=main")), .init("subject", .string(subject)),
+                .init("address", .string(address)),
+                .init("open", .number(open)), .init("last", .number(last)),
+            ])
+        }
+        let sight = try #require(
+            ClientCertificateUsage(
+                .object([
+                    .init("now", .number(5_000)), .init("completeSince", .number(1_000)), .init("asker", .string("10.0.0.5")),
+                    .init(
+                        "clients",
+                        .array([
+                            client("CN=app", "CA", open: 0, last: 4_900), client("CN=idle", "CA", open: 2, last: 1_000),
+                            client("CN=gone", "CA", open: 0, last: 2_000), client("CN=new", "CA G2", open: 1, last: 4_900),
+                            client("CN=covey-health,OU=covey host,O=main", "CA", open: 1, last: 4_900),
+                            client("CN=root,O=main", "CA", open: 0, last: 4_999, "10.0.0.5"),
+                            client("CN=root,O=main", "CA", open: 0, last: 4_999, "10.0.0.6"),
+                        ])),
+                ])))
+        func needing(_ quiet: Int64, _ waived: Set<String> = []) -> [String] {
+            sight.clientsDependingOn("CA", of: "kv1", quiet: quiet, waived: waived).map(\.name)
+        }
+        #expect(needing(600) == ["app", "idle", "root"])
+        #expect(needing(3_600) == ["app", "idle", "gone", "root"])
+        #expect(needing(600, ["app", "10.0.0.6"]) == ["idle"])
+        #expect(needing(0) == ["idle"], "who is there is there")
+        #expect(needing(86_400, ["app", "idle", "gone", "root"]) == ["(kv1 has recorded clients for only 4000 s)"])
+        #expect(ClientCertificateUsage(.object([])) == nil)
+    }
+}

@@ -1,0 +1,25 @@
+// When a handshake fails, the message says to which address the name resolves on that host.
+
+import Testing
+
+@testable import Agent
+@testable import CoveyCLI
+@testable import Host
+@testable import Operations
+@testable import Planner
+
+@Suite struct ConnectivityCheckTests {
+    @Test func `an IP address gets no resolution note`() {
+        #expect(ConnectivityCheck.resolutionNote("10.0.0.1") == "" && ConnectivityCheck.resolutionNote("fd00::1") == "")
+    }
+
+    @Test func `a host name is reported with its addresses`() {
+        let text = ConnectivityCheck.resolutionNote("localhost")
+        #expect(text.hasPrefix(" (localhost is ") && (text.contains("127.0.0.1") || text.contains("::1")), "\(text)")
+    }
+
+    @Test func `an unresolvable name is reported`() {
+        // Reserved: RFC 6761.
+        #expect(ConnectivityCheck.resolutionNote("nobody.invalid").contains("nobody.invalid cannot be resolved on that host"))
+    }
+}

@@ -1,0 +1,148 @@
+// Who may end the members of a cluster's old incarnation, and how new data replaces the old data.
+
+import AgentAPI
+import Crypto
+import Formats
+import GRPC
+import Inventory
+import JSON
+import Linux
+import Operations
+import Planner
+import Primitives
+import Protobuf
+import Recovery
+import TestSupport
+import Testing
+
+@testable import Agent
+@testable import Host
+
+@Suite struct IncarnationRecordTests {
+    private let directory = temporaryDirectory("succession")
+    private let now: Int64 = 1_797_616_000
+    private let ca: CertificateAuthority
+
+    init() throws {
+        ca = try CertificateAuthority.create(
+            name: "main agent CA", organizations: ["main"], now: now - 86_400, validitySeconds: 365 * 86_400)
+    }
+
+    /// `by`: the authority itself, when it is nobody below it.
+    private func notice(_ name: String, by issuer: CertificateAuthority? = nil) throws -> Ledger.Predecessor {
+        let key = try PrivateKey.generate()
+        let profile = CertificateProfile(
+            commonName: name, organizations: ["main"], usages: [.client], now: now, validitySeconds: 86_400)
+        let leaf = try (issuer ?? ca).issue(profile, for: key)
+        try FileSystem.write(key.pem, to: directory + "/own.key", mode: 0o600)
+        try FileSystem.write(leaf.pem, to: directory + "/own.crt", mode: 0o644)
+        return try IncarnationRecord.signReplacement(
+            "main-1", by: "main-2", cluster: "main", at: now + 60,
+            TLSCredentials(trustedCA: "", certificate: directory + "/own.crt", key: directory + "/own.key"))
+    }
+
+    private func signer(_ notice: Ledger.Predecessor, cluster: String = "main") -> String? {
+        IncarnationRecord.verifiedSigner(notice, cluster: cluster, ca: [ca.certificate])
+    }
+
+    @Test func `only operators can sign the replacement of an incarnation`() throws {
+        for name in ["operator", "operator:alice"] { #expect(signer(try notice(name)) != nil, "\(name)") }
+        #expect(signer(try notice("agent:kv2")) == nil)
+        let outsider = try CertificateAuthority.create(
+            name: "main agent CA", organizations: ["main"], now: now - 86_400, validitySeconds: 365 * 86_400)
+        #expect(signer(try notice("operator", by: outsider)) == nil)
+    }
+
+    @Test func `a replacement record applies only to its own incarnation`() throws {
+        var notice = try notice("operator")
+        #expect(signer(notice, cluster: "other") == nil)
+        notice.token = "main-2"
+        #expect(signer(notice) == nil)
+        notice = try self.notice("operator")
+        notice.notice = String(notice.notice.dropLast(8)) + "AAAAAAAA"
+        #expect(signer(notice) == nil)
+        notice.certificate = "nonsense"
+        #expect(signer(notice) == nil)
+    }
+
+    @Test func `a ledger keeps its predecessors and omits empty fields`() throws {
+        var ledger = Ledger(
+            cluster: "main", state: .active, token: "main-2", generation: 3, digest: InventoryDigest(hex: "00"),
+            members: [.init(name: "kv1", peerURL: "https://10.0.0.1:2380", wasStarted: true, id: "1")])
+        #expect(Ledger(ledger.json) == ledger && !ledger.json.text().contains("replaced") && !ledger.json.text().contains("closed"))
+        ledger.isClosed = true
+        ledger.replaced = [try notice("operator")]
+        #expect(Ledger(ledger.json) == ledger)
+    }
+}
+
+@Suite struct StagedDataTests {
+    private static let order = RebuildSpec(
+        host: "kv1", peerURL: "https://10.0.0.1:2380", token: "main-2", member: MemberID(7), cluster: ClusterID(9), ended: "main-1", bump: 1
+    )
+    private let header = AgentPB.StepHeader(cluster: "main", operation: "r", epoch: 1)
+
+    /// A host whose log is in a folder of its own, or not.
+    private func host(isLogElsewhere: Bool) throws -> (HostState, MemberDataPaths) {
+        let keeper = HostState(
+            AgentPaths(root: temporaryDirectory("place")), HostRecord(name: "kv1", address: "10.0.0.1", port: 2378), RecordingBackend())
+        let storage = isLogElsewhere ? "  storage: {walDir: /fast/main}\n" : ""
+        try FileSystem.makeDirectories(keeper.directories.configuration("main"))
+        try FileSystem.write(
+            Array("metadata: {name: main}\nspec:\n\(storage)  hosts: {kv1: 10.0.0.1}\n".utf8), to: keeper.directories.inventory("main"),
+            mode: 0o644)
+        let operation = AgentPB.Operation(id: "r", kind: "recover", epoch: 1)
+        #expect(try keeper.acquireLock(AgentPB.ClaimRequest(cluster: "main", operation: operation)).isGranted)
+        let places = try MemberDataPaths("main", keeper)
+        #expect((places.wal != nil) == isLogElsewhere)
+        return (keeper, places)
+    }
+
+    private func makeLog(_ directory: String, _ member: UInt64) throws {
+        try FileSystem.makeDirectories(directory)
+        let identity = LogIdentity(member: MemberID(member), cluster: ClusterID(9))
+        try FileSystem.write(WALEncoder.firstSegment(identity), to: directory + "/\(SegmentName(sequence: 0, firstIndex: 0))", mode: 0o600)
+    }
+
+    private func put(_ keeper: HostState) throws(GRPCStatus) -> CommandResponse {
+        try keeper.runStep(
+            ActivateStagedDataStep.self, CommandRequest(ActivateStagedDataCommand(Self.order), header: header), by: "operator")
+    }
+
+    @Test(arguments: [false, true])
+    func `staged data is activated once, after the old data is quarantined`(isLogElsewhere: Bool) throws {
+        let (keeper, places) = try host(isLogElsewhere: isLogElsewhere)
+        #expect(throws: GRPCStatus.self) { try put(keeper) }
+        try FileSystem.makeDirectories(places.stagedMember)
+        try makeLog(places.stagedLog ?? places.stagedMember + "/wal", 7)
+        try FileSystem.makeDirectories(places.member)
+        #expect(throws: GRPCStatus(.failedPrecondition, "the old data on kv1 has not been quarantined yet")) { try put(keeper) }
+        try keeper.move(places.member, to: places.data + "/aside")
+        #expect(try put(keeper).isChanged)
+        #expect(places.isActivated(Self.order) && !places.isStaged(Self.order))
+        #expect(try !put(keeper).isChanged)
+        #expect(throws: GRPCStatus.self) {
+            try keeper.runStep(
+                DiscardStagedDataStep.self, CommandRequest(DiscardStagedDataCommand(Self.order), header: header), by: "operator")
+        }
+    }
+
+    @Test func `activation resumes after a crash between moving the data and the WAL`() throws {
+        let (keeper, places) = try host(isLogElsewhere: true)
+        try FileSystem.makeDirectories(places.member)
+        try makeLog(try #require(places.stagedLog), 7)
+        #expect(places.isPartlyActivated(Self.order) && !places.isActivated(Self.order))
+        #expect(try put(keeper).isChanged)
+        #expect(places.isActivated(Self.order))
+    }
+
+    @Test func `staged data of another attempt is discarded`() throws {
+        let (keeper, places) = try host(isLogElsewhere: false)
+        try FileSystem.makeDirectories(places.stagedMember)
+        try makeLog(places.stagedMember + "/wal", 8)
+        #expect(!places.isStaged(Self.order))
+        let left = try keeper.runStep(
+            DiscardStagedDataStep.self, CommandRequest(DiscardStagedDataCommand(Self.order), header: header), by: "operator")
+        #expect(left.evidence == "the staged data was moved aside" && !FileSystem.exists(places.staging))
+    }
+}

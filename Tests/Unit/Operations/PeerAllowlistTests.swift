@@ -1,0 +1,96 @@
+// What one host can make another do. No host runs a program because another host's agent names it, and a program that is only asked
+// for its version never runs as root.
+
+import Crypto
+import GRPC
+import Glibc
+import Inventory
+import Linux
+import Protobuf
+import TestSupport
+import Testing
+
+@testable import Agent
+@testable import CoveyCLI
+@testable import Host
+@testable import Operations
+@testable import Planner
+
+@Suite struct PeerAllowlistTests {
+    private let directory = temporaryDirectory("acquaintance")
+    private let keeper: HostState
+
+    init() throws {
+        keeper = HostState(
+            AgentPaths(root: directory), HostRecord(name: "kv1", address: "10.0.0.1", port: 2378), RecordingBackend())
+        keeper.hostInventory = InventoryWatcher(path: directory + "/inventory.yaml")
+    }
+
+    private func place(_ hosts: String, _ server: String = "") throws {
+        let text = "metadata: {name: main, generation: 1}\nspec:\n\(server)  hosts: {\(hosts)}\n"
+        _ = try InventoryFile.parse(Array(text.utf8), "test")
+        try FileSystem.write(Array(text.utf8), to: directory + "/inventory.yaml", mode: 0o644)
+    }
+
+    /// A script that leaves a trace when it runs, and says that it is an etcd.
+    private func program(_ name: String, _ more: String = "") throws -> String {
+        let path = "\(directory)/\(name)"
+        let text = "#!/bin/sh\n\(more)\necho 'etcd Version: 3.5.1'\n"
+        try FileSystem.write(Array(text.utf8), to: path, mode: 0o755)
+        return path
+    }
+
+    private func refusal(_ body: () throws -> some Any) -> GRPCCode? {
+        do {
+            _ = try body()
+            return nil
+        } catch { return (error as? GRPCStatus)?.code }
+    }
+
+    private func describe(_ program: String, by caller: String, data: String = "") throws -> AgentPB.DescribeResponse {
+        try keeper.peerAllowlist.describe(AgentPB.DescribeRequest(dataDirectory: data, program: program), by: caller)
+    }
+
+    @Test func `an agent may only probe binaries that an inventory on this host names`() throws {
+        let mark = directory + "/ran"
+        let strange = try program("strange", "touch \(mark)")
+        let known = try program("known")
+        #expect(chmod(directory, 0o777) == 0, "whoever it runs as could leave its mark")
+        #expect(refusal { try describe(strange, by: "agent:kv2") } == .permissionDenied, "there is no inventory yet")
+        try place("kv1: 10.0.0.1, kv2: 10.0.0.2, kv3: 10.0.0.3", "  server: {engine: etcd, binary: \(known)}\n")
+        #expect(refusal { try describe(strange, by: "agent:kv2") } == .permissionDenied)
+        #expect(!FileSystem.exists(mark))
+        #expect(try describe(known, by: "agent:kv2").engineVersion == "3.5.1")
+        #expect(refusal { try describe("", by: "agent:kv2", data: "/etc") } == .permissionDenied, "nor is a folder tried")
+        #expect(try describe(strange, by: "operator").engineVersion == "3.5.1" && FileSystem.exists(mark))
+    }
+
+    @Test func `agents of hosts that are in no local inventory are rejected`() throws {
+        #expect(
+            refusal { try keeper.peerAllowlist.authorize("agent:kv9") } == nil,
+            "a host that was told nothing yet knows nobody, and keeps nothing")
+        try place("kv1: 10.0.0.1, kv2: 10.0.0.2, kv3: 10.0.0.3")
+        #expect(refusal { try keeper.peerAllowlist.authorize("agent:kv3") } == nil)
+        try place("kv1: 10.0.0.1, kv2: 10.0.0.2, kv4: 10.0.0.4")
+        #expect(refusal { try keeper.peerAllowlist.authorize("agent:kv3") } == .permissionDenied)
+        #expect(
+            refusal { try keeper.peerAllowlist.authorize("agent:kv4") } == nil
+                && refusal { try keeper.peerAllowlist.authorize("operator") } == nil)
+        let (near, far) = (AgentPB.Edge(address: "10.0.0.2", port: 2380), AgentPB.Edge(address: "192.0.2.1", port: 22))
+        #expect(refusal { try keeper.peerAllowlist.authorize([near], by: "agent:kv2") } == nil)
+        #expect(refusal { try keeper.peerAllowlist.authorize([near, far], by: "agent:kv2") } == .permissionDenied)
+    }
+
+    @Test(.enabled(if: geteuid() == 0))
+    func `a version probe runs unprivileged, with a clean environment and a timeout`() throws {
+        let curious = try program(
+            "curious", "echo \"$(id -u) $(id -G) $(env | grep -vc '^PWD=\\|^_=\\|^SHLVL=') $(ls /sys/class/net | wc -l)\"")
+        let response = try #require(BinarySandbox.child.firstLine(curious))
+        let words = response.split(separator: " ")
+        #expect(words.count >= 3 && words[0] != "0" && words[0] == words[1] && words[2] == "0", "\(response)")
+        // It closes nothing, and has started another that holds the pipe.
+        let slow = try program("slow", "sleep 1000 &\nsleep 1000")
+        let result = try SandboxedProcess.run(slow, ["--version"], user: nil, seconds: 1)
+        #expect(result.outcome == .killed(signal: SIGKILL) && result.output.isEmpty)
+    }
+}

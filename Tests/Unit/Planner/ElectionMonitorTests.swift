@@ -1,0 +1,65 @@
+// Which elections delay a change, and for how long, as agents see them.
+
+import Protobuf
+import TestSupport
+import Testing
+
+@testable import Planner
+
+@Suite struct ElectionMonitorTests {
+    private static let second: UInt64 = 1_000_000_000
+
+    /// Polls every 15 seconds with the given terms and operations, and returns the report ten seconds after the last poll.
+    private func report(_ looks: [(term: UInt64, operation: AgentPB.Operation?)]) -> AgentPB.Elections? {
+        var watch = ElectionMonitor()
+        for (number, look) in looks.enumerated() {
+            watch.record(
+                term: look.term, operation: look.operation, at: UInt64(100 + 15 * number) * Self.second, wall: Int64(1_000 + 15 * number))
+        }
+        return watch.report(at: UInt64(100 + 15 * (looks.count - 1) + 10) * Self.second)
+    }
+
+    @Test func `a higher term is an election, except at the first poll`() throws {
+        #expect(report([(0, nil)]) == nil, "no member responded")
+        #expect(report([(7, nil), (7, nil)]) == AgentPB.Elections(term: 7, looked: 10, hasElected: false))
+        #expect(report([(7, nil), (8, nil), (8, nil)]) == AgentPB.Elections(term: 8, looked: 10, hasElected: true, elected: 25))
+    }
+
+    @Test func `an election during an outage is detected afterwards`() throws {
+        #expect(report([(7, nil), (0, nil), (9, nil)]) == AgentPB.Elections(term: 9, looked: 10, hasElected: true, elected: 10))
+        #expect(report([(7, nil), (0, nil)]) == AgentPB.Elections(term: 7, looked: 25, hasElected: false))
+    }
+
+    @Test func `elections during an operation do not count`() throws {
+        let open = AgentPB.Operation(id: "a", state: "open", changed: 900)
+        // It ended between the polls at 1000 and 1015.
+        let ended = AgentPB.Operation(id: "a", state: "done", changed: 1_004)
+        let longAgo = AgentPB.Operation(id: "a", state: "done", changed: 999)
+        #expect(report([(7, nil), (8, open)])?.hasElected == false)
+        #expect(report([(7, open), (8, ended)])?.hasElected == false)
+        #expect(report([(7, longAgo), (8, longAgo)])?.hasElected == true)
+    }
+
+    private func agent(
+        _ term: UInt64, looked: Int64, elected: Int64? = nil, ended: Int64 = 0, state: String = "done"
+    ) -> AgentPB.ObserveResponse {
+        var seen = AgentPB.ObserveResponse()
+        seen.elections = AgentPB.Elections(term: term, looked: looked, hasElected: elected != nil, elected: elected ?? 0)
+        seen.operation = AgentPB.Operation(id: "a", state: state, changed: ended)
+        return seen
+    }
+
+    @Test func `the latest election that any agent saw counts`() throws {
+        let agents = [agent(8, looked: 3, elected: 40), agent(8, looked: 12, elected: 33), agent(8, looked: 1)]
+        #expect(ElectionMonitor.secondsSince(term: 8, agents, now: 5_000) == 33)
+        #expect(ElectionMonitor.secondsSince(term: 8, [agent(8, looked: 1), AgentPB.ObserveResponse()], now: 5_000) == nil)
+        #expect(ElectionMonitor.secondsSince(term: 8, [], now: 5_000) == nil, "no agent has polled")
+    }
+
+    @Test func `a term that no agent has seen is a new election, unless an operation held the lock`() throws {
+        #expect(ElectionMonitor.secondsSince(term: 9, [agent(8, looked: 9), agent(7, looked: 2)], now: 5_000) == 0)
+        #expect(ElectionMonitor.secondsSince(term: 9, [agent(8, looked: 9, ended: 4_990), agent(8, looked: 9)], now: 5_000) == nil)
+        #expect(ElectionMonitor.secondsSince(term: 9, [agent(8, looked: 9, ended: 4_989)], now: 5_000) == 0)
+        #expect(ElectionMonitor.secondsSince(term: 9, [agent(8, looked: 9, elected: 50, state: "open")], now: 5_000) == 50)
+    }
+}

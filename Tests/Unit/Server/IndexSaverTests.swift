@@ -1,0 +1,37 @@
+// The index that a member saves while it serves.
+
+import CoveyClient
+import Linux
+import Primitives
+import Protobuf
+import StateMachine
+import Testing
+
+@testable import Daemon
+@testable import MVCC
+@testable import Replica
+
+@Suite struct IndexSaverTests {
+    @Test func `a member saves its index when much was written, and the next start uses it`() throws {
+        let loop = try EventLoop()
+        let one = try LoopbackMember(loop)
+        one.then { member in
+            for number in 0..<3_000 {
+                let message = PutRequest(key: [1, UInt8(number >> 8), UInt8(number & 255)], value: [1]).encoded()
+                member.propose(try CheckedPut(message.rawSpan).checked, identity: .anonymous, .discard)
+            }
+        }
+        var told: [String] = []
+        let saving = IndexSaver(one.member, revisionsMin: 1_000, bytesMin: 0) { what, _ in
+            told.append(what)
+            loop.stop()
+        }
+        one.call(RPC.KV.range, RangeRequest(key: [1]))
+        one.run {}
+        withExtendedLifetime(saving) {}
+        #expect(told == ["saved the index for the next start"])
+        let kv = one.member.state.kv
+        #expect(kv.unsavedRevisions == 0 && kv.savedRevision == kv.currentRevision)
+        #expect(one.member.store.savedIndex().flatMap { SavedIndex($0.reader) }?.currentRevision == kv.currentRevision)
+    }
+}
