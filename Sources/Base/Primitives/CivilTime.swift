@@ -9,6 +9,9 @@ package struct CivilTime: Equatable, Sendable {
     package var minute: Int
     package var second: Int
 
+    /// The last year whose times fit in an `Int64` of nanoseconds since 1970.
+    package static let lastYearInNanoseconds = 2261
+
     package init(_ unixSeconds: Int64) {
         let (days, secondOfDay) = CivilTime.floor(unixSeconds, 86_400)
         // Years are counted from March, so that the leap day is the last day of the year.

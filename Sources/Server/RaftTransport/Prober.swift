@@ -99,7 +99,7 @@ package enum ProbeTimestamp {
         let date = parts[0].split(separator: "-").compactMap { Int($0) }
         let clockText = parts[1].prefix { $0 != "Z" && $0 != "+" && $0 != "-" && $0 != "." }
         let clock = clockText.split(separator: ":").compactMap { Int($0) }
-        guard date.count == 3, clock.count == 3,
+        guard date.count == 3, clock.count == 3, date[0] <= CivilTime.lastYearInNanoseconds,
             let time = CivilTime(year: date[0], month: date[1], day: date[2], hour: clock[0], minute: clock[1], second: clock[2])
         else { return nil }
         var rest = parts[1].dropFirst(clockText.count)
@@ -112,7 +112,7 @@ package enum ProbeTimestamp {
         var offset = 0
         if let sign = rest.first, sign != "Z" {
             let zone = rest.dropFirst().split(separator: ":").compactMap { Int($0) }
-            guard zone.count == 2 else { return nil }
+            guard zone.count == 2, zone.allSatisfy((0..<60).contains) else { return nil }
             offset = (zone[0] * 3600 + zone[1] * 60) * (sign == "-" ? -1 : 1)
         }
         return (time.unixSeconds - Int64(offset)) * 1_000_000_000 + nanoseconds

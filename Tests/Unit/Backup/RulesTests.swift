@@ -65,7 +65,9 @@ private func at(_ text: String) -> Moment { Moment.parse(text)! }
         #expect(Moment.parse(compact: moment.compact)?.seconds == moment.seconds)
     }
 
-    @Test(arguments: ["2026-12-18", "2026-12-18T14:03:20", "2026-02-29T00:00:00Z", "2026-12-18T24:00:00Z", "yesterday"])
+    @Test(arguments: [
+        "9999-01-01T00:00:00Z", "2026-12-18", "2026-12-18T14:03:20", "2026-02-29T00:00:00Z", "2026-12-18T24:00:00Z", "yesterday",
+    ])
     func `invalid times and times without a zone are rejected`(_ text: String) { #expect(Moment.parse(text) == nil) }
 }
 

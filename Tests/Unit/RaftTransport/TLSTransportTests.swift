@@ -169,7 +169,10 @@ private func pair(
     @Test func `times of other zones`() {
         #expect(ProbeTimestamp.parse("2026-11-21T03:22:29.679231598+01:00") == 1_795_227_749_679_231_598)
         #expect(ProbeTimestamp.parse("2026-11-20T18:52:29.679231598-07:30") == 1_795_227_749_679_231_598)
-        for text in ["", "now", "2026-11-21", "2026-11-21T02:22Z", "2026-13-21T02:22:29Z"] {
+        for text in [
+            "", "now", "2026-11-21", "2026-11-21T02:22Z", "2026-13-21T02:22:29Z", "9999-01-01T00:00:00Z",
+            "2026-11-21T02:22:29+9999999999999999:00",
+        ] {
             #expect(ProbeTimestamp.parse(text[...]) == nil)
             #expect(ProbeResponse.time("{\"Now\":\"\(text)\"}") == nil)
         }

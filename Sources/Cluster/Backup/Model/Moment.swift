@@ -42,6 +42,7 @@ package struct Moment: Hashable, Comparable, Sendable, CustomStringConvertible {
             fraction = digits
         }
         guard let offset = reader.zone(), reader.isAtEnd,
+            year <= CivilTime.lastYearInNanoseconds,
             let time = CivilTime(year: year, month: month, day: day, hour: hour, minute: minute, second: second)
         else { return nil }
         return Moment(nanoseconds: (time.unixSeconds - offset) * 1_000_000_000 + fraction)
@@ -52,6 +53,7 @@ package struct Moment: Hashable, Comparable, Sendable, CustomStringConvertible {
         var reader = DigitReader(String(text))
         guard let year = reader.number(4), let month = reader.number(2), let day = reader.number(2), reader.take("T"),
             let hour = reader.number(2), let minute = reader.number(2), let second = reader.number(2), reader.take("Z"), reader.isAtEnd,
+            year <= CivilTime.lastYearInNanoseconds,
             let time = CivilTime(year: year, month: month, day: day, hour: hour, minute: minute, second: second)
         else { return nil }
         return Moment(seconds: time.unixSeconds)
