@@ -280,7 +280,8 @@ private final class Committer: Sendable {
     }
 
     func noteSizes() {
-        guard let txn = unsafe try? environment.begin(write: false) else { return }  // the sizes are only reported, so a failure is harmless
+        // The sizes are only reported, so a failure is harmless.
+        guard let txn = unsafe try? environment.begin(write: false) else { return }
         unsafe used.store(environment.usedBytes(txn), ordering: .relaxed)
         unsafe mdb_txn_abort(txn)
         allocated.store(environment.allocatedBytes(), ordering: .relaxed)

@@ -1,7 +1,7 @@
 // Rebuilds the in-memory state at startup. One scan of the stored revisions, in sorted runs, restores the index, the compaction queues and
 // the keys of leases. If the previous process saved its index, only later revisions are read:
 //
-//     saved index  +  later revisions  +  deletions that were compacted since (`CompactedTombstone`)  -  what finished compactions have deleted
+//     saved index  +  later revisions  +  deletions compacted since (`CompactedTombstone`)  -  what finished compactions have deleted
 //
 // The records may come from another server's snapshot, so they are checked. A store that cannot be right is refused with the place of the
 // error, never repaired by guessing.

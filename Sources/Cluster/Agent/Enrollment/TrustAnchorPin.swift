@@ -86,8 +86,8 @@ struct TrustAnchorPin {
             let token = try tokens.create(for: Self.tokenSubject, lifetimeSeconds: Self.releaseSeconds, now: now)
             Output.error(
                 """
-                This host is enrolled with the CA "\(current.commonName)". For \(CertificateExpiryWarning.span(Self.releaseSeconds)), this token \
-                allows one enrollment with another CA:
+                This host is enrolled with the CA "\(current.commonName)". For \
+                \(CertificateExpiryWarning.span(Self.releaseSeconds)), this token allows one enrollment with another CA:
                 covey enroll HOST --release TOKEN, or covey agent join ... --release TOKEN.
                 After that, the machine with the current CA can no longer manage this host. Its members keep running.
 

@@ -110,7 +110,8 @@ package struct BootstrapVerifier {
             guard response.status == 200, let json = response.json else {
                 throw Failure(
                     description:
-                        "\(host.name) \(path): HTTP status \(response.status): \(String(decoding: response.body.prefix(200), as: UTF8.self))"
+                        "\(host.name) \(path): HTTP status \(response.status): "
+                        + String(decoding: response.body.prefix(200), as: UTF8.self)
                 )
             }
             return json

@@ -228,8 +228,8 @@ package struct ChangePlan: Sendable, Equatable {
                 next:
                     "Hosts with the ledger of \(name): \(all.filter { $0.1.token == ledger.token }.map(\.0).joined(separator: ", ")). "
                     + "On the host that is wrong, stop covey-agent and its member. If it is a member of this cluster, run "
-                    + "covey decommission HOST --attest-dead HOST. To use the host again, rename its directories /etc/covey/CLUSTER and "
-                    + "/var/lib/covey*/CLUSTER, start covey-agent, and run covey apply."
+                    + "covey decommission HOST --attest-dead HOST. To use the host again, move /etc/covey/CLUSTER and "
+                    + "/var/lib/covey*/CLUSTER out of their parent directories, start covey-agent, and run covey apply."
             )
         }
         return all.map(\.1).max { rank($0) < rank($1) }

@@ -370,7 +370,8 @@ package struct ClusterReport: Sendable, Equatable {
             if facts.storeBytes > inventory.quotaBytes / 5 * 4 {
                 worsen(
                     .atRisk,
-                    "\(host): the database uses \(SizeLiteral.format(facts.storeBytes)) of its \(SizeLiteral.format(inventory.quotaBytes)) quota"
+                    "\(host): the database uses \(SizeLiteral.format(facts.storeBytes)) of its "
+                        + "\(SizeLiteral.format(inventory.quotaBytes)) quota"
                 )
             }
         }

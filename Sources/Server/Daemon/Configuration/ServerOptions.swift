@@ -289,7 +289,9 @@ package enum ServerOptions {
             "access-log", .text,
             "Log which clients access which keys (never values) to this file or to 'systemd/journal'. Empty disables the log.",
             group: "Logging",
-            check: { $0.isEmpty || $0.hasPrefix("/") || $0 == AccessLogWriter.journal ? nil : "want an absolute path, or systemd/journal" }),
+            check: {
+                $0.isEmpty || $0.hasPrefix("/") || $0 == AccessLogWriter.journal ? nil : "want an absolute path, or systemd/journal"
+            }),
         one(
             of: ["writes", "reads", "all"], "access-log-calls", "writes", "Which calls the access log records: writes, reads or all.",
             group: "Logging"),

@@ -2,7 +2,7 @@
 // encoding. More than one slice of work is deferred as `PendingNotifications`, and the owner serves other requests in between:
 //
 //     very many watchers                       the first are notified at once, the others by `continueNotifying`
-//     very many changes, large or cold pairs   `continueNotifying` finds the matching watchers, and delivers references to their stored events
+//     very many changes, large or cold pairs   `continueNotifying` finds the watchers and delivers references to stored events
 
 import Primitives
 

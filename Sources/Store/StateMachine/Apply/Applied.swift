@@ -69,7 +69,8 @@ package enum HaltReason: Error, Equatable, Sendable, CustomStringConvertible {
         case .undecodableEntry(let index):
             "this release cannot read committed entry \(index), and nothing after it is applied. " + HaltReason.remedy
         case .unknownRequest(let index):
-            "committed entry \(index) holds a request that no release of etcd up to \(CompatibilityVersion.newest) has, and nothing after it is applied. "
+            "committed entry \(index) holds a request that no release of etcd up to \(CompatibilityVersion.newest) has, "
+                + "and nothing after it is applied. "
                 + HaltReason.remedy
         case .badMembershipChange(let index):
             "committed entry \(index) is a membership change without a valid member, and nothing after it is applied. "
