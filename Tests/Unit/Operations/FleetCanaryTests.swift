@@ -46,7 +46,7 @@ extension FleetTests {
         #expect(store.failure == nil)
     }
 
-    /// Half a minute, for rules that seldom change, so it runs only when asked for (docs/HACKING.md).
+    /// Half a minute, for rules that seldom change, so it runs only when asked for (CONTRIBUTING.md).
     @Test(
         .enabled(
             if: ExternalTools.environment("CANARIES") == "true" && ExternalTools.required(ExternalTools.etcd35), "opt-in: CANARIES=true"))

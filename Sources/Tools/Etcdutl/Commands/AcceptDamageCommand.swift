@@ -1,5 +1,5 @@
 // accept-damage: the last resort for a member whose damaged revisions exist nowhere else. It lists the affected keys, and with
-// --confirm declares their present bytes correct. See docs/adr/0019-checksums-of-the-store.md.
+// --confirm declares their present bytes correct. See docs/adr/0019-record-checksums.md.
 
 import CLI
 import EtcdToolSupport
