@@ -4,7 +4,8 @@
 //     compatibility version   the version that a server reports, and the form of its responses   fixed while the server runs
 //     cluster version         the lowest of all members: what the log and the store may contain  set by the leader
 //
-// A cluster moves up by itself once its last member has moved up. It moves down only by a downgrade (docs/reference/compatibility-versions.md).
+// A cluster moves up by itself once its last member has moved up. It moves down only by a downgrade
+// (docs/reference/compatibility-versions.md).
 
 package struct CompatibilityVersion: Hashable, Comparable, Sendable, CustomStringConvertible {
     /// The minor version, such as 3.6.0.

@@ -1,5 +1,6 @@
 // Decides whether a cluster can change between the engines Covey and etcd, and whether it can change back. An etcd server starts
-// only in a cluster of its own version or lower, and a cluster of Covey alone is at 3.5 or higher (docs/reference/compatibility-versions.md).
+// only in a cluster of its own version or lower, and a cluster of Covey alone is at 3.5 or higher
+// (docs/reference/compatibility-versions.md).
 
 import Compatibility
 
@@ -31,7 +32,8 @@ package struct EngineMigrationCheck: Sendable, Equatable {
         return EngineMigrationCheck(
             obstacle:
                 "\(what).\nDowngrade the cluster first, one minor version at a time: covey ctl downgrade enable 3.\(level.minor - 1)\n"
-                + "The downgrade is complete when /version shows it on every member; docs/reference/compatibility-versions.md has the steps.")
+                + "The downgrade is complete when /version shows it on every member; "
+                + "docs/reference/compatibility-versions.md has the steps.")
     }
 
     package static func toCovey(_ cluster: String) -> EngineMigrationCheck {
