@@ -20,7 +20,7 @@ RELEASE := swift build -c release --static-swift-stdlib -Xswiftc -enforce-exclus
 PYTEST := .deps/venv/bin/pytest
 export SWIFT_BACKTRACE ?= enable=no
 
-.PHONY: help deps build release up check test bench simulate attack fuzz soak sanitize drill transcripts units lint format proto package image kubernetes docs clean
+.PHONY: help deps build release up check test bench simulate attack fuzz soak sanitize drill transcripts units lint format proto package image kubernetes docs reference clean
 
 help:
 	@grep -E '^[a-z]+:.*## ' $(MAKEFILE_LIST) | sed -E 's/:.*## /\t/' | expand -t 12
@@ -88,6 +88,10 @@ image: release ## build the container image, in .build/image
 
 docs: release ## build a site of the documents and manual pages, with search, and check its links: .build/docs/index.html
 	/usr/bin/python3 docs/site/build.py .build/release/covey .build/docs
+	/usr/bin/python3 docs/reference/generate.py .build/release/covey --check
+
+reference: release ## regenerate the inventory, CLI, metrics and journal pages in docs/reference
+	/usr/bin/python3 docs/reference/generate.py .build/release/covey
 
 kubernetes: release ## run a real control plane on Covey, and kubeadm's checks (root): make kubernetes KUBERNETES=DIRECTORY
 	Tests/Kubernetes/run $(if $(ONLY),-k '$(ONLY)')
