@@ -104,7 +104,7 @@ package struct RaftNode: ~Copyable {
     /// One for each member of the configuration, itself included, ascending by id. Others keep it for the ids only.
     var peers: [Progress] = []
     var appendsDue = false
-    /// No further configuration change is accepted until this index is applied (docs/spec/consensus.md#changes-of-members).
+    /// No further configuration change is accepted until this index is applied (docs/spec/consensus.md#membership-changes).
     package internal(set) var pendingConfIndex: LogIndex = 0
     package internal(set) var leaderTransferee = MemberID.none
     /// Other members' proposals that arrived during a transfer.

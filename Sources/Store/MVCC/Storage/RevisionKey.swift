@@ -1,5 +1,5 @@
 // The key of a stored revision: main (8 bytes, big endian), '_', sub (8 bytes, big endian), and 't' at the end of a
-// tombstone. Byte order is revision order. (docs/spec/storage.md#keys-of-records)
+// tombstone. Byte order is revision order. (docs/spec/storage.md#record-keys)
 
 import Primitives
 

@@ -1,5 +1,5 @@
-// Applies alarms, published attributes, the cluster version and downgrades. It also applies two requests of etcd's v2 API, which members of
-// 3.4 and 3.5 use for the same purposes (docs/spec/apply.md#facts-about-the-cluster).
+// Applies alarms, published attributes, the cluster version and downgrades. It also applies two requests of etcd's second-version
+// API, which members of 3.4 and 3.5 use for the same facts (docs/spec/apply.md#cluster-metadata).
 
 import Compatibility
 import GRPC

@@ -1,5 +1,5 @@
 // The list of members and other facts about the whole cluster: members that were removed for good, the cluster version, and a
-// downgrade in progress (docs/spec/consensus.md#changes-of-members, docs/spec/apply.md#facts-about-the-cluster).
+// downgrade under way (docs/spec/consensus.md#membership-changes, docs/spec/apply.md#cluster-metadata).
 //
 // A change is proposed as a configuration change entry and checked again when it is applied. The result must be the same on every
 // member, because raft's own configuration follows accepted changes only. A refused change is still passed to raft, as one that
