@@ -103,8 +103,8 @@ units: ## regenerate the files in Units
 drill: package ## run drills on real systemd hosts (root): make drill ONLY='disk power', or ALL=1 with the long ones
 	Tests/Lab/drill $(if $(ALL),--all) $(ONLY)
 
-transcripts: package ## regenerate docs/operations/transcripts from a drill on real hosts
-	Tests/Lab/drill --transcripts docs/operations/transcripts
+transcripts: package ## regenerate docs/transcripts from a drill on real hosts
+	Tests/Lab/drill --transcripts docs/transcripts
 
 # Only files that have changed since the last successful run are checked.
 lint: ## check the formatting of the Swift source

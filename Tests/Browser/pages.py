@@ -1,6 +1,6 @@
 #!/usr/bin/env python3
 """Tests the status page in a real browser, with a real cluster of agents: a member is killed, a member is replaced, and a disk is
-full. Takes pictures for docs/operations/page.md, and fails when the page does not show the truth.
+full. Takes pictures for docs/how-to/status-page.md, and fails when the page does not show the truth.
 
     make release && Tests/Browser/pages.py [FOLDER]          needs root (a small disk) and Debian's chromium; three minutes
 """
@@ -9,7 +9,7 @@ from browser import Browser
 
 ROOT = pathlib.Path(__file__).resolve().parents[2]
 COVEY = os.environ.get("TEST_PROGRAM", str(ROOT / ".build/release/covey"))
-pictures = pathlib.Path(sys.argv[1] if len(sys.argv) > 1 else ROOT / "docs/operations/pictures")
+pictures = pathlib.Path(sys.argv[1] if len(sys.argv) > 1 else ROOT / "docs/images")
 place = pathlib.Path(tempfile.mkdtemp(prefix="pages-"))
 (place / "bin").mkdir()
 (place / "bin/covey").symlink_to(COVEY)

@@ -137,7 +137,7 @@ etcd: {local: {imageRepository: localhost/covey, imageTag: %s}}
 
 
 def static_pod(scenario):
-    """With etcd 3.6 at hand its data is taken over and given back, as docs/kubernetes.md says."""
+    """With etcd 3.6 at hand its data is taken over and given back, as docs/how-to/kubernetes.md says."""
     pod, real = Pod(scenario), scenario.env.commands.get("etcd36")
     try:
         if not real:

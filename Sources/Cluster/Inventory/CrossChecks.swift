@@ -166,7 +166,7 @@ extension Inventory {
             }
         }
         if let open = unencryptedTrafficWarning {
-            found.append(warning("spec.tls", open, "keep the ports on an isolated network: docs/operations/moving.md"))
+            found.append(warning("spec.tls", open, "keep the ports on an isolated network: docs/how-to/ports-and-firewall.md"))
         }
         for name in extraNames.keys.sorted() where !hosts.contains(where: { $0.name == name }) {
             found.append(

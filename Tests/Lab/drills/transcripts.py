@@ -24,7 +24,7 @@ REMOVED = "9f30512ff8ad4c04acb533b433d0acc0"
 class Page:
     def __init__(self, stage, title, text):
         self.fleet, self.folder = stage.cluster, stage.transcripts
-        self.parts = [f"# {title}\n\n{text}\n\nWritten by `Tests/Lab/drill --transcripts docs/operations/transcripts`.\n"]
+        self.parts = [f"# {title}\n\n{text}\n\nWritten by `Tests/Lab/drill --transcripts docs/transcripts`.\n"]
 
     def say(self, text):
         self.parts.append(f"\n{text}\n")

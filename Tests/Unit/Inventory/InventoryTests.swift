@@ -163,7 +163,7 @@ import Testing
         ),
         Case(
             threeHosts("tls: {peerCA: {mode: none, key: {issuers: [kv1]}}, clientCA: {mode: none}}"),
-            "c.yaml:7:8: warning: spec.tls: traffic is not encrypted, and anyone who can reach the ports can connect (spec.tls: mode none); keep the ports on an isolated network: docs/operations/moving.md",
+            "c.yaml:7:8: warning: spec.tls: traffic is not encrypted, and anyone who can reach the ports can connect (spec.tls: mode none); keep the ports on an isolated network: docs/how-to/ports-and-firewall.md",
             "c.yaml:7:45: error: spec.tls.peerCA.key.issuers: mode none has no CA; leave them out"
         ),
         Case(

@@ -222,7 +222,7 @@ private func imports(_ line: Substring) -> String? {
         let lines = controlPlane.flatMap(files).flatMap(\.lines)
         // Texts that are continued on the next line.
         let code = lines.joined(separator: "\n").replacing(#/"\n\s*\+ "/#, with: "").replacing(#/\\\n\s*/#, with: "")
-        let page = try String(contentsOf: root.appendingPathComponent("docs/operations/hosts.md"), encoding: .utf8)
+        let page = try String(contentsOf: root.appendingPathComponent("docs/how-to/troubleshooting.md"), encoding: .utf8)
         var checked = 0
         for table in page.components(separatedBy: "\n| What happened |").dropFirst() {
             for row in table.components(separatedBy: "\n\n")[0].split(separator: "\n").dropFirst(2) {

@@ -11,6 +11,6 @@ extension Inventory {
         throw OperationError(
             code: 3,
             text: "\(host.name) runs under \(host.unit ?? ""), which also runs other workloads. Covey monitors such a member but "
-                + "never stops it (see docs/kubernetes.md). Nothing was changed.")
+                + "never stops it (see docs/how-to/kubernetes.md). Nothing was changed.")
     }
 }

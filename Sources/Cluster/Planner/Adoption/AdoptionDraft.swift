@@ -107,7 +107,7 @@ package struct AdoptionDraft: Sendable, Equatable {
             if Inventory.Host.sharedUnits.contains(unit) {
                 remarks.append(
                     "\(name) is run by \(unit), which also runs other software. Covey monitors its health, certificates and backups, "
-                        + "but never stops it. To migrate it to Covey: docs/kubernetes.md, Moving in"
+                        + "but never stops it. To migrate it to Covey: docs/how-to/kubernetes.md"
                 )
             }
         } else if case .other(let what) = process.supervisor {

@@ -208,7 +208,7 @@ private struct AdoptCommand {
             }
             try await fleet.run(Adoption())
             let isPod = fleet.inventory.voters.contains(where: \.isMonitoredOnly)
-            let next = isPod ? "see docs/kubernetes.md" : "covey migrate --to covey"
+            let next = isPod ? "see docs/how-to/kubernetes.md" : "covey migrate --to covey"
             fleet.events.log("cluster adopted; check it: covey status. To migrate it to Covey: \(next)")
             return 0
         }
