@@ -1,7 +1,7 @@
 #!/usr/bin/env python3
-"""Makes a site of static pages out of the documents and the manual pages: build.py PROGRAM FOLDER (`make docs`).
+"""Builds a static site from the documents and the manual pages: build.py BINARY DIRECTORY (`make docs`).
 
-It works from a folder, without a server. Links are checked on the way: a page, a heading or a file that is not there ends it with 1.
+The site needs no web server. A link to a missing page, heading or file makes the build exit with 1.
 """
 
 import html
@@ -17,25 +17,28 @@ import markdown
 
 HERE = Path(__file__).resolve().parent
 ROOT = HERE.parent.parent
-# The order in which a reader meets them. What is not named comes after it, by name.
+# The parts of the navigation, in order. Within a part, the pages named here come first, and the others follow by path.
 PARTS = {
-    "": ["README.md", "docs/STATUS.md", "docs/kubernetes.md", "docs/SECURITY.md", "docs/PERFORMANCE.md"],
-    "Running clusters": ["docs/operations/local.md", "docs/operations/hosts.md"],
-    "The server": ["docs/server/levels.md"],
-    "Working on Covey": ["docs/HACKING.md", "docs/ARCHITECTURE.md", "docs/operations/adding.md"],
-    "Contracts": [],
+    "": ["README.md", "docs/README.md", "docs/STATUS.md", "docs/PERFORMANCE.md", "CHANGELOG.md", "SECURITY.md"],
+    "Tutorials": [],
+    "How-to guides": ["docs/how-to/installation.md", "docs/how-to/production-checklist.md"],
+    "Reference": [],
+    "Concepts": [],
+    "Working on Covey": ["CONTRIBUTING.md", "docs/ARCHITECTURE.md"],
+    "Specifications": [],
     "Decisions": [],
     "Transcripts": [],
     "Manual": [],
 }
-FOLDERS = {
-    "docs/operations": "Running clusters", "docs/server": "The server", "docs": "Working on Covey", "docs/spec": "Contracts",
-    "docs/adr": "Decisions", "docs/operations/transcripts": "Transcripts",
+# The part of a page that PARTS does not name. Any other directory belongs to "Working on Covey".
+DIRECTORIES = {
+    "docs/tutorials": "Tutorials", "docs/how-to": "How-to guides", "docs/reference": "Reference", "docs/concepts": "Concepts",
+    "docs/spec": "Specifications", "docs/adr": "Decisions", "docs/transcripts": "Transcripts",
 }
 
 
 def anchor(heading, separator="-"):
-    """As the places where the documents are usually read make it."""
+    """The heading's anchor, as GitHub generates it."""
     return re.sub(r"[^\w\- ]", "", heading.strip().lower()).replace(" ", separator)
 
 
@@ -63,13 +66,13 @@ def document(path):
     reader = markdown.Markdown(
         extensions=["tables", "fenced_code", "toc", "sane_lists"], extension_configs={"toc": {"slugify": anchor}})
     part = next((part for part, named in PARTS.items() if source in named), None)
-    part = FOLDERS[str(Path(source).parent)] if part is None else part
+    part = DIRECTORIES.get(str(Path(source).parent), "Working on Covey") if part is None else part
     return Page(source, part, title.group(1).replace("`", "") if title else path.stem, reader.convert(text))
 
 
-def manual(program, name):
-    """The few requests that `covey man` writes."""
-    lines = subprocess.run([program, "man", name], stdout=subprocess.PIPE, text=True, check=True).stdout.splitlines()
+def manual(binary, name):
+    """Converts a manual page to HTML. Supports only the roff requests that `covey man` writes."""
+    lines = subprocess.run([binary, "man", name], stdout=subprocess.PIPE, text=True, check=True).stdout.splitlines()
 
     def text(line):
         line = html.escape(line.replace("\\-", "-").replace("\\&", "").replace("\\e", "\\"), quote=False)
@@ -103,8 +106,8 @@ def manual(program, name):
 
 
 class Site:
-    def __init__(self, folder):
-        self.folder, self.pages, self.broken = folder, {}, []
+    def __init__(self, directory):
+        self.directory, self.pages, self.broken = directory, {}, []
 
     def add(self, page):
         self.pages[page.source] = page
@@ -120,7 +123,7 @@ class Site:
             if not (ROOT / source).exists():
                 self.broken.append(f"{page.source}: there is no {link}")
             elif (ROOT / source).is_file() and source.startswith("docs/"):
-                target = self.folder / source.removeprefix("docs/")
+                target = self.directory / source.removeprefix("docs/")
                 target.parent.mkdir(parents=True, exist_ok=True)
                 shutil.copy(ROOT / source, target)
                 return os.path.relpath(source.removeprefix("docs/"), os.path.dirname(page.target) or ".")
@@ -145,7 +148,7 @@ class Site:
             links = "".join(
                 f'<li><a href="{os.path.relpath(one.target, up)}"{" aria-current=page" * (one is page)}>{html.escape(one.title)}</a>'
                 for one in ones)
-            is_open = " open" * (part in ("", "Running clusters", page.part))
+            is_open = " open" * (part in ("", "Tutorials", "How-to guides", page.part))
             out.append(f"<ul>{links}</ul>" if not part else f"<details{is_open}><summary>{part}</summary><ul>{links}</ul></details>")
         return "\n".join(out)
 
@@ -158,27 +161,27 @@ class Site:
                 ("TITLE", html.escape(page.title)), ("UP", up), ("CONTENTS", self.contents(page)), ("BODY", self.body(page)),
             ):
                 text = text.replace("{{%s}}" % name, value)
-            target = self.folder / page.target
+            target = self.directory / page.target
             target.parent.mkdir(parents=True, exist_ok=True)
             target.write_text(text)
         index = [[page.target, page.title, *section] for page in self.pages.values() for section in page.sections()]
-        (self.folder / "index.js").write_text(f"const sections = {json.dumps(index, ensure_ascii=False)}\n")
+        (self.directory / "index.js").write_text(f"const sections = {json.dumps(index, ensure_ascii=False)}\n")
         for name in ("site.css", "search.js"):
-            shutil.copy(HERE / name, self.folder / name)
+            shutil.copy(HERE / name, self.directory / name)
 
 
-def main(program, folder):
-    shutil.rmtree(folder, ignore_errors=True)
-    folder.mkdir(parents=True)
-    site = Site(folder)
-    for path in [ROOT / "README.md", *sorted((ROOT / "docs").rglob("*.md"))]:
+def main(binary, directory):
+    shutil.rmtree(directory, ignore_errors=True)
+    directory.mkdir(parents=True)
+    site = Site(directory)
+    for path in [*sorted(ROOT.glob("*.md")), *sorted((ROOT / "docs").rglob("*.md"))]:
         site.add(document(path))
-    for name in subprocess.run([program, "man"], stdout=subprocess.PIPE, text=True, check=True).stdout.split():
-        site.add(manual(program, name))
+    for name in subprocess.run([binary, "man"], stdout=subprocess.PIPE, text=True, check=True).stdout.split():
+        site.add(manual(binary, name))
     site.write()
     if site.broken:
         raise SystemExit("\n".join(site.broken))
-    print(f"{len(site.pages)} pages: {folder}/index.html")
+    print(f"{len(site.pages)} pages: {directory}/index.html")
 
 
 if __name__ == "__main__":
