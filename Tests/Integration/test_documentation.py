@@ -62,7 +62,7 @@ def run_script(binary, with_free_ports, tmp_path):
     (tmp_path / ".build/release/covey").symlink_to(binary)
     (tmp_path / INVENTORY).parent.mkdir()
     # Other tests share the disk, and `covey status` fails when it is slow.
-    (tmp_path / INVENTORY).write_text(with_free_ports((ROOT / INVENTORY).read_text()) + "  storage: {maxFsyncP99: 10s}\n")
+    (tmp_path / INVENTORY).write_text(with_free_ports((ROOT / INVENTORY).read_text()) + "  storage: {maxFsyncP99: 1s}\n")
     environment = {name: value for name, value in os.environ.items() if not name.startswith(("ETCD", "COVEY"))}
     # They also share the CPUs, and a system's OpenSSL configuration can select a much slower key exchange.
     environment.update(ETCDCTL_DIAL_TIMEOUT="60s", ETCDCTL_COMMAND_TIMEOUT="60s", OPENSSL_CONF="/dev/null")
@@ -119,7 +119,7 @@ def command_lines(text):
     for snippet in snippets:
         snippet = re.sub(r"(^|\s)#.*", "", snippet)
         for match in re.finditer(r"(?:^\s*(?:- )?|\$\(|[;|&] |-- |[A-Z_]+=\S+ )covey ([^|;&>)]+)", snippet):
-            yield match[1].split()
+            yield match[1].split("$(")[0].split()
 
 
 @functools.cache
@@ -137,8 +137,8 @@ def problems(binary, arguments):
             break
         parent, usage = usage, help_text(binary, *path, word)
         path.append(word)
-        # Some commands print their own help for an unknown subcommand.
-        if usage in (None, parent):
+        # Some commands print their own help for an unknown subcommand, and `ctl` and `util` accept abbreviations.
+        if usage in (None, parent) or len(path) > 1 and not re.search(rf"^\s+{word}\s", parent, re.M):
             return ["no command: covey " + " ".join(path)]
     known = {flag for pair in re.findall(r"^\s*(?:(-\w), )?(--[-\w]+)", usage, re.M) for flag in pair} | {"--help"}
     flags = [word.split("=")[0] for word in arguments if re.match(r"--?[a-z]", word)]
