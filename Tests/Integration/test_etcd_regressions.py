@@ -673,14 +673,17 @@ def test_tools_handle_their_arguments(scenario):
 # The index
 
 def test_the_history_names_only_tests_that_exist():
-    """A reference in docs/spec/etcd-history.md is `FILE: NAME`, with the file's path below Tests."""
+    """A reference in etcd-history.md or security-model.md is `FILE: NAME`, with the file's path below Tests."""
     tests = os.path.join(ROOT, "Tests")
     with open(os.path.join(ROOT, "docs", "spec", "etcd-history.md")) as file:
         page = file.read()
-    references = set(re.findall(r"`(\w+/[\w/]+\.(?:swift|py|txt))(?:: ([^`]+))?`", page))
+    reference = re.compile(r"`(\w+/[\w/]+\.(?:swift|py|txt))(?:: ([^`]+))?`")
+    references = set(reference.findall(page))
+    advisories = set(reference.findall(pathlib.Path(ROOT, "docs/concepts/security-model.md").read_text()))
+    expect(advisories, "the security model names no test")
     definitions = {"swift": "func `%s`", "py": "\ndef %s(", "txt": "# %s\n"}
     missing = []
-    for path, name in sorted(references):
+    for path, name in sorted(references | advisories):
         if not os.path.exists(os.path.join(tests, path)):
             missing.append(path)
         elif name:
