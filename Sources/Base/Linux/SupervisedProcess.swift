@@ -60,7 +60,7 @@ package struct SupervisedProcess: Sendable, Equatable {
     }
 
     /// Must be the child's first call: the kernel sends `signal` when the parent's starting thread ends. Returns false when it has
-    /// already ended. The setting survives `become`.
+    /// already ended. The setting survives `exec`.
     package static func endWithParent(_ parent: pid_t, _ signal: Int32) -> Bool {
         covey_end_with_parent(signal)
         return getppid() == parent

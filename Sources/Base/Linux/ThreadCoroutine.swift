@@ -21,7 +21,7 @@ import struct Synchronization.Atomic
     /// True while the coroutine runs. Code shared with the owner uses this to detect which of the two is calling.
     package private(set) var isRunning = false
 
-    /// The body starts at the first call of `goOn`.
+    /// The body starts at the first call of `resume`.
     package init(name: String, _ body: @escaping () -> Void) {
         self.body = body
         let thread = BackgroundThread(name: name) { [self] in

@@ -6,7 +6,7 @@
 //         breather.step()
 //     }
 //
-// Each item costs one subtraction. `pause` runs in the middle of the work, so it must not access the data that the work is changing.
+// Each item costs one subtraction. `onYield` runs in the middle of the work, so it must not access the data that the work is changing.
 //
 // Resumable work counts its items in the same way. But a record that is read from disk costs a thousand times its counted weight, so such
 // work also calls `hasWaitedForDisk` for each item, and suspends as soon as that returns true.

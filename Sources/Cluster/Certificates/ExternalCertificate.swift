@@ -1,4 +1,4 @@
-// Certificates that somebody else issues, from an authority whose key nobody here has (spec.tls.*CA.mode is `leaves`). Others write
+// Certificates that somebody else issues, from an authority whose key nobody here has (spec.tls.*CA.mode is `external`). Others write
 // them into a folder on each host, and the agent only reads them:
 //
 //     client-ca.crt  server.crt server.key  client.crt client.key      of clientCA

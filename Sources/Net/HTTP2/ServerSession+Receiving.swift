@@ -433,11 +433,11 @@ extension ServerSession {
         unsafe stream.pointee.consumed = 0
     }
 
-    // A message larger than its stream's window is received in three steps: `hold` when its length is known, `welcome` when there is memory
-    // for all of it, and `settle` when it is complete. The owner thus controls how many large messages arrive at a time, and ordinary flow
-    // control holds back the others.
+    // A message larger than its stream's window is received in three steps: `holdWindow` when its length is known, `admitLargeMessage` when
+    // there is memory for all of it, and `releaseWindow` when it is complete. The owner thus controls how many large messages arrive at a
+    // time, and ordinary flow control holds back the others.
 
-    /// Withholds stream flow-control credit for processed bytes until `settle` is called.
+    /// Withholds stream flow-control credit for processed bytes until `releaseWindow` is called.
     package func holdWindow(_ slot: Int) { unsafe streams.pointer(slot).pointee.keepsWindow = true }
 
     /// Enlarges the stream's window so that the whole message can arrive. `rest`: the bytes not yet passed to the owner.

@@ -31,8 +31,8 @@ package protocol ServerSessionOwner: AnyObject {
 package final class ServerSession {
     package struct Limits: Sendable {
         package var maxConcurrentStreams: UInt32 = .max
-        /// The initial window of each stream. Longer messages must be admitted with `welcome`. It is small, because peers can open many
-        /// streams, but large enough for nearly all messages.
+        /// The initial window of each stream. Longer messages must be admitted with `admitLargeMessage`. It is small, because peers can
+        /// open many streams, but large enough for nearly all messages.
         package var streamWindow: Int32 = 1 << 18
         package var connectionWindow: Int32 = 1 << 24
         package var maxHeadBytes = 64 * 1024

@@ -76,7 +76,7 @@ package final class PeerTransport {
 
     private var unreachables: [MemberID] = []
     private var removalReported = false
-    /// When each note was last logged; see `note`.
+    /// When each note was last logged; see `logRateLimited`.
     private var notes: [String: UInt64] = [:]
     private static let noteInterval: UInt64 = 30_000_000_000
     private static let notesMax = 256

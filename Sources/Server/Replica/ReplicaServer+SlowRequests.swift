@@ -38,7 +38,7 @@ struct SlowRequestLogLimiter {
 }
 
 extension ReplicaServer {
-    /// Logs the request in `data` if it was slow. `answer` is the size of its response.
+    /// Logs the request in `data` if it was slow. `response` is the size of its response.
     func noteSlowRequest(_ waiter: Waiter, _ data: Bytes, response: Int) {
         // Every put comes through here, so the clock is read only when the request may have been slow.
         let limit = min(settings.slowRequest, settings.slowApply)

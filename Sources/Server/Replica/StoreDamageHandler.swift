@@ -40,7 +40,7 @@ package final class StoreDamageHandler: Sendable {
         logger.error(
             "the store is damaged; restarting to repair it from other members",
             ["path": .text(damage.path), "what": .text(damage.what)])
-        // If the disk is full, the environment variable that `beginAnew` sets triggers the examination instead.
+        // If the disk is full, the environment variable that `reexecute` sets triggers the examination instead.
         try? FileSystem.replace(noteFile, with: Bytes((damage.what + "\n").utf8))
     }
 

@@ -72,8 +72,8 @@ import Primitives
         guard root > 1, root < pageCount, depth > 0, depth < 32 else { return nil }
     }
 
-    /// Looks up at most `most` keys of equal length. `body` receives each key's position and its stored bytes, or nil if LMDB must look it
-    /// up. Returns true if most of the records are adjacent.
+    /// Looks up at most `batchMax` keys of equal length. `body` receives each key's position and its stored bytes, or nil if LMDB must look
+    /// it up. Returns true if most of the records are adjacent.
     func find(_ keys: RawSpan, each keyBytes: Int, _ body: (Int, RawSpan?) -> Void) -> Bool {
         let count = keys.byteCount / keyBytes
         invariant(count <= RecordFinder.batchMax && keyBytes >= 8, "a batched lookup has at most 16 keys of at least 8 bytes")

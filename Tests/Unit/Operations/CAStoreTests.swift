@@ -57,7 +57,7 @@ import Testing
     @Test func `a crash between two renames leaves one CA with its matching key`() throws {
         var shelf = try begin(.peer)
         try shelf.createNext(now: now, seconds: 86_400)
-        // As `takeOver` leaves it before its first rename, and between the two.
+        // As `promoteNext` leaves it before its first rename, and between the two.
         for name in ["key", "crt"] {
             try FileSystem.write(FileSystem.read("\(directory)/peer-ca.\(name)"), to: "\(directory)/peer-ca.former.\(name)", mode: 0o600)
         }

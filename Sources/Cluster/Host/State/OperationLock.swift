@@ -177,7 +177,7 @@ package struct OperationLock: ClusterComponent {
         }
     }
 
-    /// Like `fenced`, but also records a refusal.
+    /// Like `checkFencingToken`, but also records a refusal.
     package func admit(_ header: AgentPB.StepHeader, _ name: String) throws(GRPCStatus) {
         do throws(GRPCStatus) { try checkFencingToken(header) } catch {
             try hosted.audit.add(step: name, phase: "refused", "\(header.operation): \(error.message)")

@@ -11,7 +11,7 @@ import Primitives
 import TLS
 import Transport
 
-// All fields are used on the loop's thread only; `ask` gets there through the mailbox.
+// All fields are used on the loop's thread only; `send` gets there through the mailbox.
 package final class MemberHTTPClient: @unchecked Sendable {
     package struct Response: Sendable, Equatable {
         package var status: Int

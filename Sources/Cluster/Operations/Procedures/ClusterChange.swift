@@ -15,7 +15,7 @@ package struct ClusterChange: Sendable {
     /// The names of the voters, if they were given.
     package var arguments: [String]
     package var resuming: AgentPB.Operation?
-    /// Shows the plan but changes nothing. With `isDetailed`, the exit code is 10 when there is something to do.
+    /// Shows the plan but changes nothing. With `usesDetailedExitCode`, the exit code is 10 when there is something to do.
     package var isDryRun = false
     package var usesDetailedExitCode = false
     /// Returns the members without data that somebody agrees to rebuild, by name, with their ids.

@@ -42,7 +42,7 @@ package enum MemberProcess {
         return String(decoding: buffer[..<count].map { UInt8(bitPattern: $0) }, as: UTF8.self)
     }
 
-    /// Like `ownProgram`, but still the original path after a package has replaced the file.
+    /// Like `ownBinary`, but still the original path after a package has replaced the file.
     package static func installedBinary() -> String? {
         ownBinary().map { $0.hasSuffix(" (deleted)") ? String($0.dropLast(10)) : $0 }
     }

@@ -38,7 +38,7 @@ package struct ClientCertificateUsage: Sendable, Equatable {
     /// How many seconds ago the client was last connected.
     package func age(_ client: Client) -> Int64 { client.open > 0 ? 0 : max(0, now - client.last) }
 
-    /// External clients that used a certificate from `authority` within the last `quiet` seconds. A member whose records cover a shorter
+    /// External clients that used a certificate from `ca` within the last `quiet` seconds. A member whose records cover a shorter
     /// time is listed itself, because it cannot rule out such clients. `waived`: names and addresses that the operator has chosen to
     /// ignore.
     package func clientsDependingOn(_ ca: String, of member: String, quiet: Int64, waived: Set<String>) -> [CARotation.Client] {

@@ -50,7 +50,7 @@ struct IOCommandBatch: Sendable {
         case requestWritable(Int)
         /// Acknowledges that the main server has processed this many bytes of the connection's events.
         case acknowledged(Int)
-        /// An index into `errands`: closures for commands that are rare, or so large that an allocation does not matter.
+        /// An index into `tasks`: closures for commands that are rare, or so large that an allocation does not matter.
         case task(Int)
     }
 

@@ -50,7 +50,7 @@ struct InFlightAccesses {
         callers.beginCall(entries[place].caller)
     }
 
-    /// Whether the call's connection is not registered yet. Register it with `introduce`.
+    /// Whether the call's connection is not registered yet. Register it with `register`.
     func isUnregistered(_ call: Call) -> Bool { callers.find(call) == nil }
     mutating func register(_ call: Call, _ peer: PeerIdentity?) { callers.add(call, peer) }
 

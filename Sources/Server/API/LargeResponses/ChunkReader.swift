@@ -56,7 +56,7 @@ package final class ChunkReader {
         return bytes
     }
 
-    /// `take`, and then `readAhead`.
+    /// `takeChunk`, and then `readAhead`.
     package func next(weightMax: Int) throws(GRPCStatus) -> Bytes? {
         let chunk = takeChunk()
         try readAhead(weightMax: weightMax)

@@ -2,7 +2,7 @@
 // delay a put by more than that. Connections are served round-robin, as are the reads of each connection: a client with ten thousand reads
 // gets no more time than any other.
 //
-//     begin -> `goOn` ... (one chunk each, while the client keeps up) -> `canSendMore` -> resume -> `goOn` ... -> end
+//     begin -> `runStep` ... (one chunk each, while the client keeps up) -> `canSendMore` -> resume -> `runStep` ... -> end
 //
 // Compaction preserves the revisions that a read still needs, so a stalled read is aborted when a compaction waits for it.
 

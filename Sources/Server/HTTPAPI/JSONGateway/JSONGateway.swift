@@ -95,8 +95,8 @@ package final class JSONGateway {
         }
     }
 
-    /// Calls a unary method. `answer` receives the status, headers and body once, or never if the client has disconnected. A large response
-    /// goes to `large` instead.
+    /// Calls a unary method. `response` receives the status, headers and body once, or never if the client has disconnected. A large
+    /// response goes to `large` instead.
     func unary(
         _ body: Bytes, _ method: MethodDescriptor, _ caller: Caller, _ call: Call, _ deadline: UInt64,
         large: @escaping GatewayChunkedResponse.Send,

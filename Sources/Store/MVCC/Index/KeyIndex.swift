@@ -41,7 +41,7 @@ final class KeyIndex {
     private var pathChild = [Int](repeating: 0, count: 12)
     /// False if the tree's structure has changed since the last descent.
     private var hasPath = false
-    /// Never read. It keeps the compiler from optimizing away the loads in `warm`.
+    /// Never read. It keeps the compiler from optimizing away the loads in `prefetch`.
     var prefetchSink: UInt64 = 0
 
     private static let fanout = KeyNodes.fanout
@@ -118,7 +118,7 @@ final class KeyIndex {
         fileprivate var end: Position
         /// The leaf to which `deleteLast` has descended.
         fileprivate var descended: Ref = 0
-        /// The leaf whose entries `warm` has loaded.
+        /// The leaf whose entries `prefetch` has loaded.
         fileprivate var warmed: Ref = 0
     }
 

@@ -28,7 +28,7 @@ package struct StoreBatch: Sendable {
         case put(StoreTable, key: Range<Int>, value: Range<Int>, append: Bool)
         case delete(StoreTable, key: Range<Int>)
         case clear(StoreTable)
-        /// See `forget`.
+        /// See `recordCompactedTombstone`.
         case compactedTombstone(Range<Int>)
     }
 

@@ -6,7 +6,7 @@
 //     DATA/member.etcd.part     the saved copy during the conversion; created first and renamed last
 //
 // The marker file covey.json is changed last, when everything else is durable. After a crash at any point, either etcd or Covey can start
-// from the directory, and `settle` completes or rolls back the interrupted conversion.
+// from the directory, and `recover` completes or rolls back the interrupted conversion.
 
 import EtcdToolSupport
 import Formats
