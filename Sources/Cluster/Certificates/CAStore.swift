@@ -26,7 +26,7 @@ package struct CAStore: Sendable {
     /// Appended to each certificate that is shown to outsiders; empty when there is none.
     package private(set) var crossCertificate: [UInt8] = []
 
-    /// `folder`: the folder with the authority of this role.
+    /// `directory` contains the CA of this role.
     package init(_ directory: String, _ role: IntermediateCAKind) throws(PKIError) {
         self.directory = directory
         self.role = role

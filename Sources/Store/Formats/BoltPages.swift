@@ -112,7 +112,6 @@ struct BoltPage {
     let count: Int
     let overflow: Int
 
-    /// `start`: where the page begins in `bytes`. The page of an inline bucket is inside a value.
     init(_ bytes: Bytes, id expected: UInt64) throws(BoltDamage) {
         guard bytes.count >= Bolt.headerBytes else { throw BoltDamage(page: expected, "it is truncated") }
         self.bytes = bytes

@@ -28,7 +28,7 @@ package enum BinarySandbox: Sendable {
     }
 
     /// Why a server would not start with this configuration file; nil when it would. Older releases do not know this check and exit
-    /// with 2, which does not count as a refusal. `folder`: where a unit can read a copy of the file. A child process gets its copy
+    /// with 2, which does not count as a refusal. `directory`: where a unit can read a copy of the file. A child process gets its copy
     /// in /tmp, because it may not have access to the folder.
     package func configurationError(_ path: String, configuration bytes: [UInt8], copiedTo directory: String) throws(PKIError) -> String? {
         let place = if case .child = self { "/tmp" } else { directory }

@@ -13,7 +13,7 @@ package struct ReleaseKeys: Sendable {
     /// Files that could not be read as keys. They are reported, so that a broken key does not go unnoticed.
     package private(set) var problems: [String] = []
 
-    /// `folder`: the host's folder of keys; empty without one.
+    /// `directory`: the host's directory of keys; empty without one.
     package init(_ artifact: Inventory.Artifact?, directory: String) {
         for (name, text) in (artifact?.keys ?? [:]).sorted(by: { $0.key < $1.key }) {
             if let key = PublicKeyText.key(text) { keys.append((name, key)) }

@@ -18,7 +18,7 @@ final class MainThreadChannel: @unchecked Sendable {
         home = loop.mailbox
     }
 
-    /// Runs `question` on the main thread. It must call its completion exactly once.
+    /// Runs `query` on the main thread. It must call its completion exactly once.
     func request<Response: Sendable>(
         _ query: @escaping @Sendable (ReplicaServer, _ response: @escaping (Response) -> Void) -> Void,
         then done: @escaping (Response) -> Void
