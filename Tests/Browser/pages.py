@@ -130,7 +130,7 @@ with Browser() as browser:
     room = os.statvfs(small)
     with open(small / "somebody's", "wb") as file:
         os.posix_fallocate(file.fileno(), 0, room.f_bavail * room.f_frsize - (8 << 20))
-    browser.wait("document.querySelector('.troubles') && document.querySelector('.troubles').innerText.includes('are free in')")
+    browser.wait("document.querySelector('.troubles') && document.querySelector('.troubles').innerText.includes('MiB free in')")
     agree(browser, "AT-RISK")
     browser.picture(pictures / "disk.png")
 

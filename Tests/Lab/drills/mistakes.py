@@ -127,7 +127,7 @@ def twelve_mistakes(stage):
         course = mistake(stage, host)
         seen, unit, message, remedy = next(course)
         # Not that the mistake before this one is over.
-        journal = ["journalctl", "--no-pager", "-x", "-n", "1", "-o", "short", "--grep=^(?!.*: over: )", f"MESSAGE_ID={message}"]
+        journal = ["journalctl", "--no-pager", "-x", "-n", "1", "-o", "short", "--grep=^(?!.*: resolved: )", f"MESSAGE_ID={message}"]
         until(lambda: seen.run([*journal, f"--since=@{since:.3f}"], check=False).returncode == 0, 60, f"{seen.name} does not tell: {mistake.__name__}")
         # As its timer does every minute.
         seen.run(["systemctl", "start", HEALTH], check=False)
