@@ -16,7 +16,8 @@ class Browser:
         (theirs_in, self.out), (self.into, theirs_out) = os.pipe(), os.pipe()
 
         def hand_over():
-            # The browser looks for its pipes at 3 and 4; the numbers they have may be those.
+            # The browser expects its pipes at descriptors 3 and 4. Move them out of the way first, in case they already have those
+            # numbers.
             high_in, high_out = os.dup2(theirs_in, 60), os.dup2(theirs_out, 61)
             os.dup2(high_in, 3), os.dup2(high_out, 4)
 
@@ -82,14 +83,14 @@ class Browser:
             time.sleep(0.1)
 
     def complaints(self):
-        """What the page's script and its policy complained of."""
+        """Returns the page's script exceptions and logged errors, including content security policy violations."""
         self.value("1")
         return [event["params"] for event in self.events
                 if event["method"] == "Runtime.exceptionThrown" or event["method"] == "Log.entryAdded" and event["params"]["entry"]["level"] == "error"]
 
     def picture(self, path, width=1180, dark=False):
         self.ask("Emulation.setEmulatedMedia", features=[{"name": "prefers-color-scheme", "value": "dark" if dark else "light"},
-                                                          # Colours are not to be on their way to others.
+                                                          # Disable color transitions.
                                                           {"name": "prefers-reduced-motion", "value": "reduce"}])
         self.ask("Emulation.setDeviceMetricsOverride", width=width, height=800, deviceScaleFactor=1, mobile=width < 600)
         size = self.ask("Page.getLayoutMetrics")["cssContentSize"]

@@ -1,7 +1,7 @@
 #!/usr/bin/env python3
-"""Shows the status page with example data, without a cluster: for work on its design, and for the pictures in the documentation.
+"""Renders the status page with example data, without a cluster, for design work and documentation screenshots.
 
-    Tests/Browser/examples.py FOLDER            `pages.py` takes the same pictures of a real cluster
+    Tests/Browser/examples.py DIRECTORY            `pages.py` takes the same screenshots of a real cluster
 """
 import json, math, pathlib, random, sys, tempfile, time
 from browser import Browser

@@ -13,7 +13,7 @@ pictures = pathlib.Path(sys.argv[1] if len(sys.argv) > 1 else ROOT / "docs/image
 place = pathlib.Path(tempfile.mkdtemp(prefix="pages-"))
 (place / "bin").mkdir()
 (place / "bin/covey").symlink_to(COVEY)
-# Hosts are enrolled by what they would run over ssh.
+# Enrollment runs `covey` from the PATH, as it would over ssh.
 os.environ["PATH"] = f"{place}/bin:{os.environ['PATH']}"
 hosts = ["kv1", "kv2", "kv3", "kv4"]
 net = f"127.{random.randint(60, 250)}.{random.randint(1, 250)}"
@@ -28,7 +28,7 @@ def covey(*words, check=True):
 
 
 def start(host):
-    # A group of its own: a host that goes off takes its member with it.
+    # A separate process group, so that stopping a host also kills its member.
     agents[host] = subprocess.Popen(
         [COVEY, "agent", "--root", f"{place}/{host}", "--supervisor", "processes"], start_new_session=True,
         stdout=open(place / f"{host}.log", "a"), stderr=subprocess.STDOUT)
@@ -70,7 +70,7 @@ for line in covey("env").splitlines():
 
 
 def write():
-    """Somebody uses it."""
+    """Generates background traffic."""
     number = 0
     while not is_over.wait(0.2):
         number += 1
@@ -88,7 +88,7 @@ link = served.stdout.readline().strip()
 
 
 def agree(browser, level):
-    """The page and the command say the same. On a busy machine a disk may be slow for a moment, which both tell."""
+    """Waits until the page and `covey status` both show `level`. On a busy machine, both may briefly report a slow disk."""
     deadline = time.monotonic() + 120
     while True:
         browser.wait(f"document.querySelector('.level').textContent == '{level}'", seconds=120)
@@ -104,7 +104,7 @@ with Browser() as browser:
     browser.wait("document.querySelectorAll('.member').length == 4")
     assert "ticket" not in browser.value("location.href")
     browser.wait("document.querySelectorAll('.plot').length == 6", seconds=120)
-    # A few points make a line, and enough was written to know where.
+    # Wait for enough samples to draw the plots and to list the key prefix.
     browser.wait("hours.get('main').time.length > 5 && document.body.innerText.includes('/registry/pods/')", seconds=300)
     agree(browser, "HEALTHY")
     browser.picture(pictures / "healthy.png")
@@ -119,7 +119,7 @@ with Browser() as browser:
 
     replacing = subprocess.Popen([COVEY, "member", "replace", "kv2", "kv4", "-f", "cluster.yaml"], cwd=place, text=True,
                                  stdout=subprocess.PIPE, stderr=subprocess.STDOUT)
-    # With what was checked before, and the step it is at.
+    # Wait for the safety checks and the current step.
     browser.wait("document.querySelectorAll('ol.steps li').length > 5 && document.querySelectorAll('ul.steps li').length > 5"
                  " && document.querySelector('.operation .step')", seconds=120)
     browser.picture(pictures / "replacement.png")
@@ -134,7 +134,7 @@ with Browser() as browser:
     agree(browser, "AT-RISK")
     browser.picture(pictures / "disk.png")
 
-    # The agent's own page says the same of it.
+    # The agent's own status page shows the same cluster.
     page = json.load(urllib.request.urlopen(f"http://{net}.1:2374/status.json", timeout=5))
     assert [one["status"]["cluster"] for one in page["clusters"]] == ["main"], page
     assert not browser.complaints(), browser.complaints()

@@ -12,14 +12,14 @@ from harness.checks import Failure, expect
 from harness.cluster import until
 
 PROGRAMS = os.environ["KUBERNETES"]
-# The API server compacts what is older than this, at its second turn. Its watches hear often enough how far they are to go on at
-# another member afterwards.
+# The API server compacts revisions older than this interval, starting with its second run. Progress notifications are frequent enough
+# for its watches to resume on another member after a compaction.
 COMPACTION, PROGRESS = "20s", "1s"
 EVENTS_LIVE = "15s"
 
 
 class API:
-    """Asks the API server, on a connection for each thread."""
+    """A client for the API server, with one connection per thread."""
 
     def __init__(self, host, certificates):
         self.host, self.context, self.own = host, certificates.context("admin"), threading.local()
@@ -28,9 +28,9 @@ class API:
         return http.client.HTTPSConnection(self.host, 6443, timeout=70, context=self.context)
 
     def ask(self, method, path, body=None):
-        """Status and answer; an error of the connection is one of status 0."""
+        """Returns the status and the response. A connection error has status 0."""
         status, answer = self.once(method, path, body)
-        # The server ends connections that nobody has used for a while.
+        # The server closes idle connections.
         return self.once(method, path, body) if status == 0 and method != "POST" else (status, answer)
 
     def once(self, method, path, body):
@@ -52,7 +52,7 @@ class API:
         return answer
 
     def pages(self, path, size):
-        """What is listed there, page by page, of one revision."""
+        """Lists `path` with pagination, at one revision."""
         items, more = [], ""
         while True:
             page = self.get("%s?limit=%d&continue=%s" % (path, size, more))
@@ -64,7 +64,7 @@ class API:
 
 
 class Watcher:
-    """Names that came and went, since a list of this revision."""
+    """Counts the names added and deleted since `revision`."""
 
     def __init__(self, api, path, revision):
         self.came, self.went, self.problem = collections.Counter(), collections.Counter(), None
@@ -104,7 +104,7 @@ class ControlPlane:
                     "client-certificate": self.certificates.path("admin.pem"), "client-key": self.certificates.path("admin.key")}}]}, file)
 
     def run(self, name, *flags):
-        """Its log is one of the cluster's."""
+        """Starts a component. Its log is kept with the cluster's logs."""
         folder = os.path.join(self.c.directory, name)
         os.makedirs(folder)
         with open(os.path.join(folder, "log"), "ab") as log:
@@ -131,7 +131,7 @@ class ControlPlane:
         return self
 
     def lives(self):
-        """The controller manager and the scheduler end when they cannot renew their leases."""
+        """The controller manager and the scheduler exit when they cannot renew their leases."""
         for name, process in self.processes.items():
             expect(process.poll() is None, "%s has ended with %s" % (name, process.returncode))
         return True
@@ -148,7 +148,7 @@ class ControlPlane:
         return done.stdout
 
     def add_node(self, name):
-        """No kubelet stands behind it: what is bound to it stays there and waits."""
+        """Adds a node without a kubelet. Pods bound to it stay pending."""
         node = {"apiVersion": "v1", "kind": "Node", "metadata": {"name": name}}
         status, node = self.api.ask("POST", "/api/v1/nodes", node)
         expect(status == 201, "the node %s: %s" % (name, node))

@@ -14,7 +14,7 @@ PKI = "/etc/kubernetes/pki"
 
 
 def node_configuration(more=""):
-    # Nobody is asked for the newest release, and no container engine is looked for.
+    # Pins the release and the CRI socket, so that kubeadm neither queries the network nor searches for a container runtime.
     return """apiVersion: kubeadm.k8s.io/v1beta4
 kind: InitConfiguration
 localAPIEndpoint: {advertiseAddress: %s}
@@ -40,7 +40,7 @@ def release():
 
 
 def external(scenario):
-    """kubeadm takes what `covey kubeadm` prints, and the cluster."""
+    """kubeadm accepts the configuration that `covey kubeadm` prints, and the cluster passes its preflight checks."""
     folder = scenario.unstarted(0).directory
     inventory, state, files = ROOT + "/Inventory/local.yaml", folder + "/state", folder + "/kubeadm-etcd"
     covey = scenario.env.covey
@@ -60,10 +60,10 @@ def external(scenario):
         with open(path, "w") as file:
             file.write(printed.stdout)
         kubeadm("config", "validate", "--config", path)
-        # Instead of copying them to where the first line of it says.
+        # Point at the generated files instead of copying them to the documented location.
         with open(path, "w") as file:
             file.write(node_configuration(printed.stdout.replace(PKI + "/etcd", files).replace(PKI, files)))
-        # What this machine lacks to be a node is not the matter here.
+        # Ignore the checks that fail because this machine is not a node.
         said = kubeadm("init", "phase", "preflight", "--config", path, "--dry-run", "--ignore-preflight-errors=all", "--v=1", folder=folder)
         expect("validating the external etcd version" in said and "ExternalEtcd" not in said, "kubeadm objects: " + said)
     finally:
@@ -72,8 +72,7 @@ def external(scenario):
 
 
 class Pod:
-    """The one that kubeadm writes for a node, with the certificates it makes. What runs in it is our image, or the real program on the
-    same files."""
+    """The etcd static pod and certificates that kubeadm generates. It runs either Covey's image or upstream etcd, on the same files."""
 
     def __init__(self, scenario):
         folder = scenario.unstarted(0).directory
@@ -92,7 +91,7 @@ etcd: {local: {imageRepository: localhost/covey, imageTag: %s}}
         with open(path, "w") as file:
             file.write(node_configuration(local))
         kubeadm("init", "phase", "etcd", "local", "--config", path, "--dry-run", folder=folder)
-        # kubectl makes JSON of it without asking anybody.
+        # kubectl converts the manifest to JSON offline.
         manifest = run([PROGRAMS + "/kubectl", "label", "--local", "--filename", folder + "/etcd.yaml", "a=b", "--output=json"])
         self.etcd = json.loads(manifest)["spec"]["containers"][0]
         expect(self.etcd["image"] == "localhost/covey/etcd:" + tag, "the image is " + self.etcd["image"])
@@ -118,7 +117,7 @@ etcd: {local: {imageRepository: localhost/covey, imageTag: %s}}
             until("the %s at %s succeeds" % (kind, url), well)
 
     def ask(self, *words):
-        """As kubeadm's health check does."""
+        """Runs etcdctl with the certificate of kubeadm's health check."""
         names = ["--cacert=%s/etcd/ca.crt" % PKI, "--cert=%s/etcd/healthcheck-client.crt" % PKI,
                  "--key=%s/etcd/healthcheck-client.key" % PKI]
         return self.container.run("etcdctl", "--endpoints=https://127.0.0.1:2379", *names, *words)
@@ -137,7 +136,7 @@ etcd: {local: {imageRepository: localhost/covey, imageTag: %s}}
 
 
 def static_pod(scenario):
-    """With etcd 3.6 at hand its data is taken over and given back, as docs/how-to/kubernetes.md says."""
+    """Runs Covey in the static pod. If etcd 3.6 is available, also imports its data and exports it again."""
     pod, real = Pod(scenario), scenario.env.commands.get("etcd36")
     try:
         if not real:

@@ -1,13 +1,12 @@
 #!/usr/bin/env python3
-"""Lets kubeadm make control planes on systemd hosts, where kubelets run Covey's image, and changes them under people who make
-objects. It needs root, and what Tests/Lab needs.
+"""Uses kubeadm to create control planes on systemd hosts, where kubelets run Covey's image, and changes them while clients create
+objects. It needs root and the prerequisites of Tests/Lab.
 
-    .deps/venv/bin/python Tests/Kubernetes/kubelets.py --programs FOLDER [--next FOLDER] [--etcd FOLDER] [--keep] [NAME...]
+    .deps/venv/bin/python Tests/Kubernetes/kubelets.py --binaries DIRECTORY [--next DIRECTORY] [--etcd DIRECTORY] [--keep] [NAME...]
 
---programs has kube-apiserver, kube-controller-manager, kube-scheduler, kubeadm, kubelet and kubectl of one release; --next those of
-the release to upgrade to; --etcd has etcd, etcdctl and etcdutl of the release that kubeadm brings. COVEY_BUILD names another folder
-than .build, with the image (`make image`), the package and the program. The scenarios are `made`, and `moved` and `adopted` if there is an
-etcd.
+--binaries contains kube-apiserver, kube-controller-manager, kube-scheduler, kubeadm, kubelet and kubectl of one release; --next those of
+the release to upgrade to; --etcd contains etcd, etcdctl and etcdutl of the release that kubeadm uses. COVEY_BUILD replaces .build as the
+directory with the image (`make image`), the package and the binary. The scenarios are `made` and, with --etcd, `moved` and `adopted`.
 """
 
 import argparse
@@ -26,7 +25,7 @@ HERE = os.path.dirname(os.path.abspath(__file__))
 ROOT = os.path.join(HERE, "../..")
 sys.path.insert(0, os.path.join(HERE, "../Support"))
 sys.dont_write_bytecode = True
-# Of the modules beside this one, some run these programs themselves.
+# Some sibling modules read this variable on import.
 os.environ.setdefault("KUBERNETES", "/nonexistent")
 
 import nodes  # noqa: E402
@@ -39,11 +38,11 @@ from users import Users  # noqa: E402
 MANIFEST, ADMIN, TOKEN = "/etc/kubernetes/manifests/etcd.yaml", "/etc/kubernetes/admin.conf", "abcdef.0123456789abcdef"
 ETCD_PKI = "/etc/kubernetes/pki/etcd"
 
-# Machines that test have little time for each of three control planes.
+# Three control planes start slowly on a test machine.
 MINUTES = "{%s}" % ", ".join("%s: 15m" % what for what in (
     "controlPlaneComponentHealthCheck", "discovery", "etcdAPICall", "kubeletHealthCheck", "kubernetesAPICall", "tlsBootstrap"))
 
-# Hosts here have control groups of the old kind, and kubelets of 1.35 and later want to be told that this is known.
+# The hosts may use cgroup v1, which kubelet 1.35 and later accept only with failCgroupV1: false.
 INIT = """apiVersion: kubeadm.k8s.io/v1beta4
 kind: InitConfiguration
 certificateKey: {key}
@@ -82,7 +81,7 @@ GIVE_BACK = """  initContainers:
 
 
 class Balancer(API):
-    """Asks API servers in turn, of those that say that they are ready, as what stands in front of control planes does."""
+    """A round-robin load balancer over the API servers that are ready."""
 
     def __init__(self, apis):
         self.apis, self.ready, self.turn, self.is_over = apis, apis, 0, threading.Event()
@@ -99,7 +98,7 @@ class Balancer(API):
 
 
 class Administrator:
-    """The certificate that kubeadm made for one, in the form in which `API` wants it."""
+    """The admin certificate that kubeadm created, with the interface that `API` expects."""
 
     def __init__(self, host, folder):
         known = json.loads(host.text("kubectl", "--kubeconfig=" + ADMIN, "config", "view", "--raw", "--output=json"))
@@ -122,7 +121,7 @@ class ControlPlane:
         self.first, self.key = self.hosts[0], self.hosts[0].text("kubeadm", "certs", "certificate-key")
 
     def make(self, etcd):
-        """On the first host; the others join."""
+        """Runs `kubeadm init` on the first host, and joins the others."""
         self.kubeadm(self.first, ["init", "--upload-certs"], INIT, release=self.release, etcd=etcd)
         for host in self.hosts[1:]:
             self.join(host)
@@ -145,12 +144,12 @@ class ControlPlane:
         return self.first.run(["kubectl", "--kubeconfig=" + ADMIN, *words], check=check).stdout
 
     def pods(self):
-        """By name; none while the API server does not answer."""
+        """Returns the system pods by name, or none while the API server is unavailable."""
         found = self.kubectl("get", "pods", "--namespace=kube-system", "--output=json", check=False)
         return {pod["metadata"]["name"]: pod for pod in json.loads(found)["items"]} if found else {}
 
     def settle(self, seconds=600):
-        """Until every control plane is whole."""
+        """Waits until all control plane pods are ready."""
         wanted = {"%s-%s" % (part, host.name) for host in self.hosts for part in ("etcd", *packing.SERVERS)}
 
         def is_ready(pod):
@@ -159,13 +158,13 @@ class ControlPlane:
             name for name, pod in self.pods().items() if is_ready(pod)}, seconds, 1)
 
     def etcdctl(self, *words):
-        """In the pod, as one would type it."""
+        """Runs etcdctl in the first host's etcd pod."""
         names = ["--cacert=%s/ca.crt" % ETCD_PKI, "--cert=%s/server.crt" % ETCD_PKI, "--key=%s/server.key" % ETCD_PKI]
         return json.loads(self.kubectl(
             "exec", "--namespace=kube-system", "etcd-" + self.first.name, "--", "etcdctl", "--write-out=json", *names, *words))
 
     def members(self):
-        """Ids, and which release each says that it is."""
+        """Returns {member ID: reported version}."""
         return {one["Status"]["header"]["member_id"]: one["Status"]["version"] for one in self.etcdctl("endpoint", "status", "--cluster")}
 
     def is_same_everywhere(self):
@@ -174,7 +173,8 @@ class ControlPlane:
         expect(len(hashes) == 1, "members differ at revision %d: %s" % (revision, hashes))
 
     def probes(self):
-        """A kubelet ends what does not answer its probes for long. How many failed says more of the machine."""
+        """Checks that no member was killed for failing its probes. The count of failed probes depends on the machine and is only
+        reported."""
         events = json.loads(self.kubectl("get", "events", "--namespace=kube-system", "--output=json"))["items"]
         events = [event for event in events if event["involvedObject"]["name"].startswith("etcd-")]
         ended = [event["message"] for event in events if event["reason"] == "Killing" and "failed" in event["message"]]
@@ -182,19 +182,19 @@ class ControlPlane:
         return "%d probes of members failed" % sum(event.get("count") or 1 for event in events if event["reason"] == "Unhealthy")
 
     def change(self, host, *replacements):
-        """The manifest of a host's member; the kubelet ends the old pod and starts one of the new kind."""
+        """Edits a host's etcd manifest, and waits for the kubelet to replace the pod."""
         text = host.text("cat", MANIFEST) + "\n"
         for old, new in replacements:
             expect(text.count(old) == 1, "%s has %r %d times" % (MANIFEST, old, text.count(old)))
             text = text.replace(old, new)
-        # The kubelet reads every file in that folder, also an unfinished one.
+        # The kubelet reads every file in that directory, even a partly written one.
         nodes.write(host, "/etc/kubernetes/etcd.yaml", text)
         host.run(["mv", "/etc/kubernetes/etcd.yaml", MANIFEST])
         until("the kubelet runs what the manifest says", lambda: self.runs(host, text), 600, 1)
         self.settle()
 
     def runs(self, host, text):
-        """The API server shows pods of manifests as they are on disk: the flags and the image of the one that is ready tell."""
+        """Whether the mirror pod has the image and the flags of the manifest `text`."""
         pod = self.pods().get("etcd-" + host.name)
         if not pod:
             return False
@@ -228,7 +228,7 @@ def made(stage):
 
 
 def upgrade(plane, stage):
-    """As the manual of kubeadm has it, without the drain: nothing here would mind."""
+    """Follows kubeadm's upgrade guide, without draining: there are no workloads."""
     release = packing.release(stage.next)
     for host in plane.hosts:
         nodes.use(host, "next")
@@ -242,7 +242,7 @@ def upgrade(plane, stage):
 
 
 def moved(stage):
-    """A control plane with etcd becomes one with Covey, node by node, and one with etcd again."""
+    """Migrates a control plane from etcd to Covey node by node, and back."""
     plane = stage.control_plane("")
     before, users = plane.members(), plane.users()
     theirs = next(line.split(": ")[1] for line in plane.first.text("cat", MANIFEST).splitlines() if " image: " in line)
@@ -264,7 +264,7 @@ def moved(stage):
 
 
 class Operator:
-    """Whoever types covey's commands, at a desk in the network of the hosts."""
+    """Runs operator commands in the hosts' network."""
 
     def __init__(self, plane, lab, build):
         self.plane, self.folder, self.program = plane, plane.folder, os.path.join(build, "release/covey")
@@ -274,7 +274,7 @@ class Operator:
             host.run(["dpkg", "--install", "/var/tmp/covey.deb"])
         for name in ("ca.crt", "healthcheck-client.crt", "healthcheck-client.key"):
             plane.first.get(ETCD_PKI + "/" + name, os.path.join(self.folder, name))
-        # As over ssh.
+        # Stands in for ssh.
         self.door = lab.doors(self.folder, plane.hosts)
 
     def types(self, *words, status=0):
@@ -295,7 +295,7 @@ class Operator:
 
 
 def adopted(stage):
-    """Members that kubelets run come under care: they are watched and backed up, and only the kubelets stop and start them."""
+    """Adopts members that kubelets run. Covey monitors and backs them up, but only the kubelets stop and start them."""
     plane = stage.control_plane("")
     operator = Operator(plane, stage.lab, os.environ.get("COVEY_BUILD", os.path.join(ROOT, ".build")))
 
@@ -305,7 +305,7 @@ def adopted(stage):
     operator.adopt()
     with open(inventory) as file:
         text = file.read()
-    # The disk under the lab is nobody's server's.
+    # The lab's disk is slower than a server's.
     with open(inventory, "w") as file:
         file.write(text.replace("quota:", "maxFsyncP99: 1s, quota:"))
     operator.adopt("--yes")
@@ -313,7 +313,7 @@ def adopted(stage):
     operator.sees_all_healthy()
     for words in (["restart"], ["migrate", "--to", "covey"]):
         expect("runs under kubelet.service" in operator.types(*words, status=3), "it does not say who runs the members")
-    # A member that dies is the kubelet's to start.
+    # The kubelet, not Covey, restarts a member that dies.
     host = plane.hosts[-1]
     host.run(["kill", "-KILL", before[host.name]])
     until("the kubelet has started the member", lambda: host.run(["pidof", "etcd"], check=False).stdout.strip() not in (

@@ -1,4 +1,4 @@
-"""Hosts with systemd, containerd and a kubelet: what kubeadm makes control planes of."""
+"""Hosts with systemd, containerd and a kubelet, on which kubeadm creates control planes."""
 
 import os
 import sys
@@ -10,8 +10,8 @@ from systemdlab.lab import Lab  # noqa: E402
 PACKAGES = [
     "containerd", "runc", "containernetworking-plugins", "conntrack", "iptables", "ebtables", "ethtool", "socat", "kmod"]
 
-# The disk of a host is a real file system: on the root, which is an overlay itself, containerd could not stack its layers. A host
-# may make nobody safer from the kernel's choice of whom to end when memory is short, and has no keyrings.
+# containerd's root is on the host's data disk, because it cannot stack layers on the root file system, which is itself an overlay. A
+# host may not lower OOM scores, and has no keyrings.
 CONTAINERD = """version = 2
 root = "/var/lib/covey/containerd"
 [plugins."io.containerd.grpc.v1.cri"]
@@ -25,14 +25,14 @@ root = "/var/lib/covey/containerd"
   NoNewKeyring = true
 """
 
-# Pods of one host reach each other; more is not needed here.
+# Only pods on the same host need to reach each other.
 NETWORK = """{
   "cniVersion": "0.4.0", "name": "pods", "plugins": [
     {"type": "bridge", "bridge": "cni0", "isGateway": true, "ipam": {"type": "host-local", "subnet": "10.88.0.0/16"}}]
 }
 """
 
-# A kubelet sets these for the whole machine. It is shown files that say that they are set. Messages of the kernel are not for hosts.
+# A kubelet sets these sysctls for the whole machine, so bind mounts make them appear to be set already. Hosts get no kernel messages.
 KERNEL = """#!/bin/sh -e
 ln -sf /dev/null /dev/kmsg
 set_already() {
@@ -62,8 +62,8 @@ WantedBy=multi-user.target
 
 
 def lab(identity, folders):
-    """Its hosts see these folders of ours below /opt, by their names there."""
-    # They set what belongs to their own network, as container engines must.
+    """Returns a lab whose hosts see `directories` ({name: path}) read-only at /opt/NAME."""
+    # Container runtimes must be able to set the sysctls of their network namespace.
     os.environ["SYSTEMD_NSPAWN_API_VFS_WRITABLE"] = "network"
     seen = ["--bind-ro=%s:/opt/%s" % (os.path.realpath(path), name) for name, path in folders.items()]
     return Lab(identity, data_megabytes=8192, packages=PACKAGES, options=["--system-call-filter=add_key keyctl", *seen])
@@ -74,7 +74,7 @@ def write(host, path, text, mode="644"):
 
 
 def use(host, release):
-    """The programs in this folder below /opt, as after an upgrade of packages."""
+    """Switches to the binaries in /opt/`release`, like a package upgrade."""
     for program in ("kubelet", "kubeadm", "kubectl"):
         host.run(["ln", "-sf", "/opt/%s/%s" % (release, program), "/usr/bin/" + program])
 

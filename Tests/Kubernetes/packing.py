@@ -1,4 +1,4 @@
-"""Packs programs into the images that kubeadm asks for, because the machines that run this may reach no registry."""
+"""Packs binaries into the images that kubeadm needs, because test machines may not reach a registry."""
 
 import importlib.machinery
 import importlib.util
@@ -13,7 +13,7 @@ SERVERS = ("kube-apiserver", "kube-controller-manager", "kube-scheduler")
 
 
 def builder():
-    """What our own image is made with."""
+    """Loads the script that builds Covey's own image."""
     path = os.path.join(ROOT, "Units/image/build")
     loader = importlib.machinery.SourceFileLoader("image_build", path)
     module = importlib.util.module_from_spec(importlib.util.spec_from_loader("image_build", loader))
@@ -31,7 +31,7 @@ def stand_in(folder):
 
 
 def kubeadm(programs, *words):
-    # It warns that such a machine is no node.
+    # Discard kubeadm's warnings that this machine is not a node.
     return subprocess.run(
         [os.path.join(programs, "kubeadm"), *words], check=True, stdout=subprocess.PIPE, stderr=subprocess.DEVNULL, text=True).stdout
 
@@ -41,13 +41,13 @@ def release(programs):
 
 
 def wanted(programs):
-    """The names that this release of kubeadm gives its images."""
+    """Returns the image names that this kubeadm release uses."""
     return kubeadm(programs, "config", "images", "list", "--kubernetes-version=" + release(programs)).split()
 
 
 def pack(programs, archive, etcd=None):
-    """For `ctr images import`: all images of the release of Kubernetes whose programs are in this folder. The one of etcd is among
-    them if there is a folder with its programs."""
+    """Writes an archive for `ctr images import` with all images of the Kubernetes release in `binaries`. It includes the etcd image if
+    `etcd` names a directory with its binaries."""
     with tempfile.TemporaryDirectory(dir=os.path.dirname(archive)) as place:
         files, idle = {}, stand_in(place)
         for name in wanted(programs):
@@ -67,7 +67,7 @@ def write(archive, folder, images):
         layer = BUILD.Layer(0)
         for path, file in files.items():
             layer.file(path, BUILD.content(file), 0o755)
-        # Programs without libraries may ask for it all the same.
+        # Even binaries without shared libraries may need the dynamic loader.
         layer.file(LOADER, BUILD.content(LOADER), 0o755)
         blob = layout.blob(layer.tar(), "layer.v1.tar")
         config = layout.blob({

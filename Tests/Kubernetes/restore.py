@@ -26,7 +26,7 @@ class Kubelet:
         self.thread.start()
 
     def run(self):
-        # A kubelet looks again and again, too.
+        # Poll the manifests, as a kubelet does.
         while not self.is_over.wait(0.1):
             there = {name for name in os.listdir(MANIFESTS) if name.endswith(".yaml")}
             for name in sorted(there - self.running.keys()):
@@ -38,7 +38,7 @@ class Kubelet:
                         [self.programs.get(command[0], os.path.join(PROGRAMS, command[0])), *command[1:]], stdout=log, stderr=log)
             for name in sorted(self.running.keys() - there):
                 self.stop(name)
-            # A pod that ends is started again.
+            # A pod that exits is restarted.
             self.running = {name: process for name, process in self.running.items() if process.poll() is None}
 
     def stop(self, name):
@@ -69,7 +69,7 @@ def is_ready():
 
 
 def node(folder, etcd):
-    """What kubeadm writes on a node; in the mounts of this test alone."""
+    """Prepares kubeadm's directories in this test's mount namespace. Returns the path of the kubeadm configuration."""
     for path in (FOLDER, "/var/lib/etcd"):
         os.makedirs(path, exist_ok=True)
     os.makedirs(folder + "/kubernetes")
@@ -86,7 +86,7 @@ def notes(*names):
 
 
 def is_back(watched):
-    """What the backup has is there, what came after it is not, and nobody goes on with what he had seen."""
+    """Checks that the backup's objects are restored, that later ones are gone, and that old watches cannot resume."""
     until("the API server is ready", is_ready, 120)
     found = kubectl("get", "configmaps", "--output=name").split()
     expect("configmap/kept" in found and "configmap/lost" not in found, "after the restore there is %s" % found)
@@ -131,7 +131,7 @@ etcd: {local: {imageRepository: localhost/covey, imageTag: 3.7.0-covey0.1.0, dat
         watched = seen()
         steps = run([covey, "kubeadm", "restore", backup], cwd=folder)
         expect("Nothing was changed" in steps and is_ready(), "it changed something: " + steps)
-        # All but the look whether it is ready, which takes as long as the API server does.
+        # Run every step except the final readiness check, which would fail until the API server is up.
         typed = steps[:steps.index("# 4.")]
         run(["bash", "-euxc", typed], env={**os.environ, "PATH": folder + "/bin:" + os.environ["PATH"]})
         is_back(watched)
@@ -177,7 +177,7 @@ def restored_by_agents(scenario):
             kubeadm("init", "phase", "certs", part, "--config", path)
         kubeadm("init", "phase", "kubeconfig", "super-admin", "--config", path)
         kubeadm("init", "phase", "control-plane", "apiserver", "--config", path)
-        # Where the agent of the first host finds it.
+        # The first host's agent searches for the manifests here.
         os.makedirs(folder + "/n1/etc", exist_ok=True)
         os.symlink(FOLDER, folder + "/n1/etc/kubernetes")
         kubelet = Kubelet(folder, {})
@@ -190,7 +190,7 @@ def restored_by_agents(scenario):
         watched = seen()
         said = operate("kubeadm", "restore", backup, "--confirm", "main")
         expect("The API servers on n1 are stopped first" in said and "the API servers on n1 are ready" in said, "it says:\n" + said)
-        # No waiting: it said that it answers.
+        # Do not wait: the command has reported that the API server is ready.
         expect(is_ready(), "the API server is not ready")
         is_back(watched)
         return said.strip().splitlines()[-1]

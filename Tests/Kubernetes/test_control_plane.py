@@ -27,7 +27,7 @@ def print_release():
 
 
 def used(c):
-    """Processor seconds and the most memory of all members."""
+    """Returns the total CPU seconds and peak memory (MB) of all members."""
     seconds, memory = 0.0, 0
     for node in c.running:
         with open("/proc/%d/stat" % node.process.pid) as file:
@@ -38,7 +38,7 @@ def used(c):
 
 
 def controllers(plane):
-    """A deployment becomes pods, and the scheduler binds them and tells of it."""
+    """A deployment creates pods, and the scheduler binds them and emits events."""
     for number in range(3):
         plane.add_node("node%d" % number)
     plane.kubectl("create", "namespace", "work")
@@ -49,12 +49,12 @@ def controllers(plane):
 
 
 def scheduled(plane):
-    """Events are the keys that Kubernetes puts under leases."""
+    """Returns the Scheduled events. Kubernetes stores events under leases."""
     return [e for e in plane.api.get("/api/v1/namespaces/work/events")["items"] if e["reason"] == "Scheduled"]
 
 
 def objects(plane):
-    """Made by eight at a time, seen by a watcher, listed in pages, deleted at once."""
+    """Creates objects on eight threads, watches them, lists them with pagination, and deletes them in one request."""
     api = plane.api
     names = ["m%06d" % number for number in range(OBJECTS)]
     watcher = Watcher(api, SECRETS, api.get(SECRETS)["metadata"]["resourceVersion"])
@@ -87,7 +87,7 @@ def objects(plane):
 
 
 def lists_from_cache(plane):
-    """The API server answers from its cache what must be as new as the store, as long as the store tells watches how far they are."""
+    """The API server serves consistent reads from its watch cache, which works only if the store sends progress notifications."""
     counts = [line for line in plane.api.get("/metrics").splitlines() if line.startswith("apiserver_watch_cache_consistent_read_total{")]
     expect(counts and not any('success="false"' in line for line in counts), "lists that did not come from the cache: %s" % counts)
 
@@ -108,7 +108,7 @@ def faults(plane):
 
 
 def control_plane(scenario, size=3, kind=None, more=faults):
-    """The whole of it, on members of any kind; `more` is what happens to them at the end."""
+    """Runs all checks on members of `kind`. `more` injects faults at the end."""
     c = scenario.cluster(size, kind=kind, tls=True, flags={"all": ["--watch-progress-notify-interval=" + PROGRESS]})
     plane = ControlPlane(c)
     try:
@@ -137,7 +137,7 @@ def test_three_members(scenario):
 
 @pytest.mark.requires("etcd36")
 def test_conversion_from_and_to_etcd(scenario):
-    """Members of etcd 3.6 become ours on their own data, one by one, and etcd's again, under the API server."""
+    """Converts etcd 3.6 members to Covey in place, one by one, and back, while the API server runs."""
     def walk(plane):
         users = Users(plane.api)
         for kind in ("covey", "etcd36"):

@@ -1,4 +1,4 @@
-"""People who make objects all the time, while something happens to the store below their API servers."""
+"""Clients that continuously create objects while the store behind their API servers is disrupted."""
 
 import collections
 import threading
@@ -7,7 +7,7 @@ import time
 from harness.checks import expect
 from harness.cluster import until
 
-# Of a kind that no controller makes any of.
+# No controller creates objects of this kind.
 SECRETS = "/api/v1/namespaces/work/secrets"
 
 
@@ -16,7 +16,7 @@ def secret(name):
 
 
 class Users:
-    """When they are refused they ask again, as clients of Kubernetes do."""
+    """Retries failed requests, as Kubernetes clients do."""
 
     def __init__(self, api, pause=0.0):
         self.api, self.pause, self.made, self.refusals, self.longest, self.stopped = api, pause, [], collections.Counter(), 0.0, False
@@ -31,7 +31,7 @@ class Users:
             name, began, again = "u%d-%d" % (user, number), time.monotonic(), False
             while not self.stopped:
                 status, answer = self.api.ask("POST", SECRETS, secret(name))
-                # The refusal before may have been of one that was made.
+                # An earlier attempt may have succeeded despite its error.
                 if status == 201 or status == 409 and again:
                     self.made.append(name)
                     self.longest = max(self.longest, time.monotonic() - began)

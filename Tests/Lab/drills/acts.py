@@ -1,12 +1,11 @@
-"""Groups drills into acts, which share hosts and run in the order in which they are written. A module uses the `drill` of its
-act:
+"""Groups drills into suites. The drills of a suite share hosts and run in source order. A module uses its suite's decorator:
 
-    drill = acts.FLEET.drill
+    drill = suites.FLEET.drill
 
     @drill()
     def a_member_is_replaced(stage): ...
 
-A drill gets the stage (cluster, writer, watcher) and returns a result worth printing. It fails by raising an exception.
+A drill receives the stage (cluster, writer, watcher) and returns a summary to print. It fails by raising an exception.
 """
 
 from typing import Callable, NamedTuple
@@ -17,22 +16,22 @@ from systemdlab.processes import LabError
 class Drill(NamedTuple):
     name: str
     function: Callable
-    # Beside the writer and the watcher.
+    # Runs while the writer and the watcher are active.
     loaded: bool
-    # Of the set that runs without words; others run when asked for by name, or with --all.
+    # Part of the default set. Other drills run only when selected by name or with --all.
     always: bool
-    # Of the few that run with --brief.
+    # Part of the small set that --brief runs.
     brief: bool
 
 
 class Act:
     def __init__(self, name, hosts, always=True, brief=False, **lab):
-        """`lab`: what its hosts have besides, in the words of `Lab`."""
+        """`lab`: additional keyword arguments for `Lab`."""
         self.name, self.hosts, self.always, self.brief, self.lab = name, hosts, always, brief, lab
         self.drills = []
 
     def drill(self, loaded=True, always=True, brief=None):
-        """`brief`: as the act is, if it is not said; set-up is, if it is not denied."""
+        """`brief` defaults to the suite's setting for drills under load, and to true for the others."""
         def add(function):
             is_brief = (self.brief or not loaded) if brief is None else brief
             self.drills.append(Drill(function.__name__.replace("_", " "), function, loaded, always, is_brief))
@@ -41,7 +40,7 @@ class Act:
         return add
 
     def chosen(self, words, size):
-        """Those whose names contain a word, after what sets them up: the unloaded ones at the beginning."""
+        """Returns the drills whose names contain one of `args`, preceded by the set-up: the leading drills that run without load."""
         first = next((number for number, drill in enumerate(self.drills) if drill.loaded), 0)
         setup, rest = self.drills[:first], self.drills[first:]
         if words:
@@ -54,7 +53,7 @@ class Act:
 
 
 class NotHere(Exception):
-    """The machine lacks what a drill needs; says what, and where it comes from."""
+    """The machine lacks a prerequisite of a drill. The message names it and how to install it."""
 
 
 def expect(condition, otherwise):
@@ -62,16 +61,16 @@ def expect(condition, otherwise):
         raise LabError(otherwise)
 
 
-# Members that a person sets up with systemctl.
+# Members that are set up manually with systemctl.
 HOSTS = Act("hosts", 3, brief=True)
-# Members that agents look after.
+# Members that agents manage.
 FLEET = Act("fleet", 5)
-# The same with upstream's server.
+# Agent-managed members that run upstream etcd.
 UPSTREAM = {
     "3.4": Act("etcd-3.4", 4),
     "3.5": Act("etcd-3.5", 4, always=False),
 }
-# Upstream's, set up by somebody else before there are agents.
+# An existing etcd cluster that agents adopt.
 ADOPTED = Act("adopted", 4, always=False)
-# Everything is lost but a backup; each of its drills makes a cluster first. Hosts reach a target over ssh, too.
+# Everything but a backup is lost. Each drill creates its own cluster. The hosts need ssh for the SFTP target.
 BURNT = Act("burnt", 3, always=False, data_megabytes=1024, packages=("openssh-client",))

@@ -1,5 +1,5 @@
-"""A cluster of etcd that no agent knows, under Debian's unit and with certificates of its own, is taken into care without a restart,
-walked to Covey, and given back to its unit. Then it is backed up, and one of its members replaced."""
+"""Adopts an unmanaged etcd cluster (Debian's unit, its own certificates) without a restart, migrates it to Covey and back, then backs it
+up and replaces a member."""
 
 import re
 import subprocess
@@ -20,7 +20,7 @@ drill = ADOPTED.drill
 ETCD = "etcd.service"
 PLACE = "/etc/etcd"
 DATA = "/var/lib/etcd/default"
-# As the package has it.
+# The unit of Debian's package.
 SERVICE = """[Unit]
 Description=etcd - highly-available key value store
 After=network.target
@@ -42,11 +42,11 @@ WantedBy=multi-user.target
 
 
 class Adopted(Upstream):
-    """Its inventory is written by `covey adopt`."""
+    """A cluster whose inventory `covey adopt` writes."""
 
     engine = "/usr/bin/etcd"
     data = DATA
-    # What `covey adopt` has written, with what is particular to a lab.
+    # The inventory that `covey adopt` wrote, with the lab's adjustments.
     found = None
 
     def __init__(self, lab, hosts, package, program):
@@ -67,7 +67,7 @@ class Adopted(Upstream):
         self.inventory.write_text(text)
 
     def adopt(self, *words, status=0):
-        """Not at the operator's place, because its way into a host is the lab's, as that of `enroll`."""
+        """Runs outside the lab's namespaces, like `enroll`, because the remote shell enters the hosts from there."""
         done = subprocess.run(
             [
                 self.program, "adopt", self.endpoints[0], f"--cacert={self.client_authority}", f"--cert={self.operator_certificate}",
@@ -76,7 +76,7 @@ class Adopted(Upstream):
         return judged(("adopt", *words), done.returncode, status, done.stdout)
 
     def processes(self):
-        """Which process each member is, and since when."""
+        """Returns each member's pid and start time."""
         return {host.name: (host.property(ETCD, "MainPID"), host.property(ETCD, "ExecMainStartTimestampMonotonic")) for host in self.hosts}
 
     def variables(self, host):
@@ -93,10 +93,10 @@ class Adopted(Upstream):
 
 @drill(loaded=False)
 def a_cluster_of_etcd_serves(stage):
-    """Made by hand, as the package's documentation says."""
+    """Sets up etcd manually, following the package's documentation."""
     fleet = stage.cluster
     for host in fleet.everywhere:
-        # What the package brings.
+        # Imitates the installation of the package.
         host.run(["useradd", "--system", "--home-dir", "/var/lib/etcd", "--shell", "/usr/sbin/nologin", "etcd"])
         host.run(["install", "-d", "-m", "0700", "-o", "etcd", "-g", "etcd", "/var/lib/etcd"])
         host.put(PROGRAMS["3.5"], fleet.engine, mode=0o755)
@@ -127,7 +127,7 @@ def it_is_adopted_without_a_restart(stage):
     expect("Nothing was changed on any host" in said and f"unit: {ETCD}" in said, f"it does not say what it would do:\n{said}")
     for host in fleet.hosts:
         expect(host.run(["test", "-e", "/etc/covey/agent/agent.key"], check=False).returncode, f"{host.name} was changed without --yes")
-    # The disk under the lab is nobody's server's, and one drill alone wants the half minute after an election.
+    # The lab's disk is slower than a server's, and only one drill needs the default 30 s wait after an election.
     text = fleet.inventory.read_text().replace("quota:", "maxFsyncP99: 1s, quota:")
     fleet.found = text.replace("  hosts:\n", "  policy: {quietTime: 2s}\n  hosts:\n")
     fleet.write_inventory()
@@ -137,7 +137,7 @@ def it_is_adopted_without_a_restart(stage):
     expect("Nothing to do" in fleet.operate("apply"), "apply has something to do after the adoption")
     fleet.adopt("--yes")
     expect(fleet.processes() == before, "a second adoption started a member again")
-    # An agent that has much to do says nothing for a moment.
+    # A busy agent may be unresponsive for a moment.
     until(lambda: "external, in " in fleet.operate("certs", "ls"), 60, "the certificates are not known", pause=1)
     return ", ".join(f"{name} {time}" for name, time in re.findall(r"\] \d/3 (\w+)  .*  ([\d.]+ s)", done))
 
@@ -149,7 +149,7 @@ def its_members_become_coveys_and_are_given_back(stage):
     for host in fleet.hosts:
         states = host.property(UNIT, "ActiveState"), host.property(ETCD, "ActiveState")
         expect(states == ("active", "inactive"), f"{host.name}: {UNIT} and {ETCD} are {states}")
-        # Whoever starts it out of habit does no harm.
+        # Starting the old unit by mistake must be harmless.
         host.run(["systemctl", "start", ETCD], check=False)
         expect(host.property(ETCD, "ActiveState") == "inactive", f"{host.name}: {ETCD} was started on Covey's data")
     stage.writer.wait_for_more(500, seconds=120)
@@ -163,7 +163,7 @@ def its_members_become_coveys_and_are_given_back(stage):
 
 @drill()
 def it_is_backed_up_and_a_member_is_replaced(stage):
-    """The new one runs under Covey's unit, with etcd and with certificates that somebody has put there."""
+    """The new member runs etcd under Covey's unit, with externally issued certificates."""
     fleet = stage.cluster
     taker = switch_on(fleet)
     old, new = fleet.followers()[0], fleet.host("h4")

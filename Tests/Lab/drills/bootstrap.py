@@ -1,4 +1,4 @@
-"""From new hosts to a cluster: identities, refusals, a bootstrap that is given up or resumed, and one `apply`."""
+"""From new hosts to a cluster: enrollment, refused inventories, an aborted and a resumed bootstrap, and a plain `apply`."""
 
 import re
 import time
@@ -34,7 +34,7 @@ def install(fleet, host):
 
 
 def wipe(host):
-    """What is left is a machine as it is delivered."""
+    """Returns a host to its freshly installed state."""
     host.run(["dpkg", "--purge", "covey"])
     host.run(["sh", "-c", """
         rm -rf /etc/covey /var/lib/covey-*
@@ -45,7 +45,7 @@ def wipe(host):
 
 @every_act
 def agents_get_their_identity(stage):
-    """All but h5, which comes by a token."""
+    """Enrolls all hosts except h5, which joins with a token."""
     fleet = stage.cluster
     hosts = [host for host in fleet.everywhere if host.name != "h5"]
     fleet.enroll(*hosts)
@@ -69,7 +69,7 @@ def a_host_joins_by_a_token_typed_there(stage):
     enrolment.end()
     fleet.agent_is_up(host)
     expect(host.text("stat", "-c", "%a", "/etc/covey/agent/agent.key") == "600", "others may read the agent's key")
-    # The line is good once, also while somebody waits for hosts.
+    # A token works only once, even while another enrollment is waiting for hosts.
     again = Command(fleet, ["enroll", "--token", host.name])
     fresh = again.wait_for(r"(?m)^covey agent join .*$")[0].split()
     used = host.run(words, check=False)
@@ -82,7 +82,7 @@ def a_host_joins_by_a_token_typed_there(stage):
 
 @drill(loaded=False)
 def what_cannot_become_a_cluster_is_refused(stage):
-    """Drills 3 and 13: an inventory with one address twice, and a host with data nobody knows."""
+    """Drills 3 and 13: an inventory with a duplicate address, and a host with unknown member data."""
     fleet = stage.cluster
     right = fleet.inventory.read_text()
     fleet.inventory.write_text(right.replace(fleet.host("h2").address, fleet.host("h3").address))
@@ -105,11 +105,11 @@ def what_cannot_become_a_cluster_is_refused(stage):
 
 @drill(loaded=False, brief=False)
 def a_bootstrap_that_lost_a_host_is_given_up(stage):
-    """Drill 2: the power of h3 fails before its member is started. What was begun is taken back, also on h3 when it has
-    power again, and the next attempt is another cluster."""
+    """Drill 2: h3 loses power before its member starts. The bootstrap is rolled back, also on h3 once it returns, and the next attempt
+    creates a different cluster."""
     fleet, lost = stage.cluster, stage.cluster.host("h3")
     others = fleet.others(lost)
-    # Started again at once it would be asked again, and go on.
+    # If the agent restarted at once, the command would retry the step and continue.
     stay = f"/etc/systemd/system/{AGENT}.d/95-drill.conf"
     lost.run(["tee", stay], input="[Service]\nRestartSec=600\n")
     lost.run(["systemctl", "daemon-reload"])
@@ -117,7 +117,7 @@ def a_bootstrap_that_lost_a_host_is_given_up(stage):
     said = fleet.operate("apply", status=4)
     expect("covey op resume" in said and "covey op abort" in said, f"apply does not say how to go on:\n{said}")
     stage.tokens = {fleet.ledger(others[0])["token"]}
-    # Two of three run and have a leader: a client that is let in now would write what is about to be set aside.
+    # Two of three members run and have a leader. A client admitted now would write data that is about to be quarantined.
     leader = fleet.leader(others)
     expect("rejected" in client_of_a_cluster(stage, leader), f"{leader.name} takes clients of a cluster that is being made")
     lost.power_loss(lose_unsynced=True, silent=False)
@@ -136,7 +136,7 @@ def a_bootstrap_that_lost_a_host_is_given_up(stage):
 
 
 def client_of_a_cluster(stage, host):
-    """Somebody who has a good certificate and does not make the cluster: "served", or "rejected" by the word of the journal."""
+    """Connects as an ordinary client with a valid certificate. Returns "served", or "rejected" if the journal shows the rejection."""
     fleet = stage.cluster
     place, since = fleet.folder / "kubernetes", time.time()
     fleet.operate("kubeadm", "--output-dir", place, "--skip-check")
@@ -152,7 +152,7 @@ def client_of_a_cluster(stage, host):
 
 @drill(loaded=False, brief=False)
 def a_bootstrap_goes_on_after_an_agent_was_killed(stage):
-    """Drill 1: killed when the ledger is pending; one cluster comes of it, under the token that was begun with."""
+    """Drill 1: an agent is killed while the ledger is pending. Resuming yields one cluster, with the original token."""
     fleet, victim = stage.cluster, stage.cluster.host("h2")
     fleet.agent_dies_at(victim, "certificates/intent")
     said = fleet.operate("apply", status=4)
@@ -162,7 +162,7 @@ def a_bootstrap_goes_on_after_an_agent_was_killed(stage):
     expect(begun["state"] == "pending", f"killed too late: {begun['state']}")
     fleet.agent_is_up(victim)
     fleet.operate("apply", status=5)
-    # A machine that is busy may let an agent miss the few seconds it has; that is refused, and nothing is changed.
+    # On a busy machine the agent may miss its timeout of a few seconds. The resume is then refused and changes nothing.
     until(lambda: "unreachable" not in fleet.operate("op", "resume", status=(0, 3, 4)), 60, f"the agent on {victim.name} is unreachable")
     fleet.wait_healthy()
     ledgers = [fleet.ledger(host) for host in fleet.hosts]

@@ -1,6 +1,5 @@
-"""Drill 36: all hosts and the operator's machine are burnt. A target and a recipient's key are left, and one command makes the cluster
-again on bare hosts. MEGABYTES says how much it holds (100).
-"""
+"""Drill 36: all hosts and the operator's machine are lost. With only a backup target and the decryption key, one command restores the
+cluster on bare hosts. MEGABYTES sets the amount of data (default 100)."""
 
 import os
 import random
@@ -42,7 +41,7 @@ def everything_burns(stage, target):
     new_cluster(stage)
     count = fill(fleet)
     taker = backups.switch_on(fleet, target)
-    # From here on every backup has the authorities with it.
+    # From now on, every backup includes the CAs.
     fleet.operate("backup", "now")
     written = write(fleet, b"burnt")
     sent = lambda: backups.near(fleet).get("changesRevision", 0) >= max(written.values())
@@ -70,11 +69,11 @@ def everything_burns(stage, target):
 
 
 def restore(fleet, home, place):
-    """On a machine that knows nothing: its exit code, and what it said."""
+    """Runs `covey restore` on a machine without any state. Returns the exit code and the output."""
     key = fleet.folder / "recipient.key"
     key.write_text(backups.KEY)
     key.chmod(0o600)
-    # In the lab's network; the doors to the hosts are outside.
+    # Enters only the lab's network namespace, because the remote shell enters the hosts from outside.
     words = ["nsenter", "-t", fleet.lab.holder, "-n", "--", "unshare", "--mount", "--"]
     words += ["sh", "-c", 'mount --bind "$0" ~ && exec "$@"', home, "env", "-C", fleet.folder, fleet.program]
     words += ["restore", *place, "--identity", key, "--to", fleet.inventory]
@@ -87,7 +86,7 @@ def restore(fleet, home, place):
 
 
 def new_cluster(stage):
-    """Of its own authorities, whatever was there before."""
+    """Creates a cluster with new CAs, discarding any earlier one."""
     fleet = stage.cluster
     bare_hosts(stage)
     fleet.enroll(*fleet.everywhere)
@@ -96,7 +95,7 @@ def new_cluster(stage):
 
 
 def bare_hosts(stage):
-    """New ones with the package, and an operator who has nothing but an inventory."""
+    """Resets the hosts to a fresh package installation, and leaves the operator only the inventory."""
     fleet = stage.cluster
     with ThreadPoolExecutor() as pool:
         list(pool.map(burn, fleet.everywhere))
@@ -113,7 +112,7 @@ def burn(host):
 
 
 def fill(fleet):
-    """With values that no compression makes smaller. How many keys there are."""
+    """Writes incompressible values. Returns the number of keys."""
     door, chance = fleet.gateway(fleet.leader(), timeout=30), random.Random(36)
     count = MEGABYTES * 1_000_000 // VALUE_BYTES
     for first in range(0, count, 100):
@@ -123,7 +122,7 @@ def fill(fleet):
 
 
 def filling(fleet):
-    """How many of them the cluster has."""
+    """Counts the keys written by `fill` that the cluster has."""
     wanted = {"key": text(b"filling/"), "range_end": text(b"filling0"), "count_only": True}
     return int(fleet.gateway(fleet.leader(), timeout=30).post("/v3/kv/range", wanted).get("count", 0))
 

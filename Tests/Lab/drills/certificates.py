@@ -1,6 +1,5 @@
-"""Makes the certificates that an operator must provide: two authorities, those of every member, and the operator's own. It uses
-openssl, so that the members check certificates that they did not make.
-"""
+"""Creates the certificates that an operator must provide: two CAs, the members' certificates and the operator's own. It uses openssl, so
+that members verify certificates that Covey did not create."""
 
 from pathlib import Path
 
@@ -22,7 +21,7 @@ class Authority:
             ])
 
     def issue(self, name, subject, names=()):
-        """The paths of certificate and key."""
+        """Returns the paths of the certificate and the key."""
         key, request, certificate, wishes = (self.folder / f"{name}.{end}" for end in ("key", "csr", "crt", "ext"))
         lines = ["basicConstraints=critical,CA:FALSE", "keyUsage=critical,digitalSignature", "extendedKeyUsage=serverAuth,clientAuth"]
         if names:

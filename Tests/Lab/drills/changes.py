@@ -1,4 +1,4 @@
-"""Replaces authorities and programs while clients write. A program that does not work is withdrawn automatically."""
+"""Rotates CAs and upgrades binaries while clients write. A faulty release is rolled back automatically."""
 
 import http.client
 import json
@@ -17,7 +17,7 @@ from .operators import interrupt
 
 drill = FLEET.drill
 
-# Two minutes and more, all of them: asked for by name, or with --all.
+# Each of these takes two minutes or more, so they run only when selected by name or with --all.
 LONG = dict(always=False)
 
 
@@ -26,13 +26,13 @@ def pids(fleet):
 
 
 def issuer(fleet, host):
-    """Of the certificate that its port for clients shows."""
+    """Returns the issuer of the certificate on the host's client port."""
     words = ["sh", "-c", f"openssl s_client -connect {host.address}:2379 </dev/null 2>/dev/null | openssl x509 -noout -issuer"]
     return subprocess.run(fleet.lab.entering(words), stdout=subprocess.PIPE, text=True).stdout.strip()
 
 
 class OldClient:
-    """Who still has the certificate that was good when the drill began, and trusts whom it trusted then."""
+    """A client that keeps the certificate and the trusted CA from the start of the drill."""
 
     def __init__(self, fleet):
         self.folder = fleet.folder / "old-client"
@@ -55,7 +55,7 @@ class OldClient:
 
 @drill(**LONG)
 def authorities_are_exchanged_without_a_restart(stage):
-    """Drill 32: an agent is killed in the middle; clients that still need the old authority are named, and waited for."""
+    """Drill 32: an agent is killed during the rotation. The rotation lists the clients that still use the old CA and waits for them."""
     fleet, begun, before = stage.cluster, time.monotonic(), pids(stage.cluster)
     victim, old = fleet.followers()[0], OldClient(fleet)
     fleet.agent_dies_at(victim, "trust/switched")
@@ -63,7 +63,7 @@ def authorities_are_exchanged_without_a_restart(stage):
     fleet.died(victim)
     fleet.agent_is_up(victim)
     fleet.operate("certs", "rotate-ca", "agent")
-    # The writer and the watcher are clients like any others.
+    # The writer and the watcher count as such clients.
     exchange = ("certs", "rotate-ca", "client", "--quiet-period", "0s")
     said = fleet.operate(*exchange, status=4)
     expect(re.search(r"root +10\.73\.0\.1 +now", said), f"who still needs the old authority is not named:\n{said}")
@@ -72,7 +72,7 @@ def authorities_are_exchanged_without_a_restart(stage):
     stage.writer.begins_anew.set()
     stage.watcher.stop()
     stage.writer.wait_for_more(50)
-    # Members see a moment later that a connection has ended.
+    # Members notice a closed connection with a short delay.
     end = f"{NAME} client CA G2 has replaced {NAME} client CA"
     until(lambda: end in fleet.operate(*exchange, status=(0, 4)), 30, "the old authority for clients does not go")
     expect(not old.is_served(victim), "a client with a certificate of the authority that has gone is served")
@@ -85,8 +85,7 @@ def authorities_are_exchanged_without_a_restart(stage):
 
 
 class Programs:
-    """Other programs than the package's, signed, and named by the inventory. Each step of what is done with them is told to a program,
-    too, as `spec.hooks` wants it."""
+    """Creates signed releases and references them in the inventory. It also configures `spec.hooks` to record each upgrade step."""
 
     def __init__(self, fleet):
         self.fleet, self.folder = fleet, fleet.folder / f"programs-{time.monotonic_ns()}"
@@ -104,7 +103,7 @@ class Programs:
         self.fleet.write_inventory()
 
     def script(self, name, check, start):
-        """Says that it is a newer Covey."""
+        """Creates a shell script that reports itself as a newer Covey."""
         program = self.folder / name
         program.write_text(
             f'#!/bin/sh\ncase "$*" in\n--version) echo "covey 9.9.9" ;;\n*--check-config) {check} ;;\n*) {start} ;;\nesac\n')
@@ -112,7 +111,7 @@ class Programs:
         self.name(program)
 
     def next(self):
-        """What the hosts have, and a byte more."""
+        """Creates a copy of the installed binary with one byte appended."""
         program = self.folder / "covey-next"
         self.fleet.hosts[0].get("/usr/bin/covey", program)
         with program.open("ab") as file:
@@ -121,13 +120,13 @@ class Programs:
         self.name(program)
 
     def steps(self):
-        """What the hooks were told since they were last asked: when, and of which step."""
+        """Returns the (hook, step) pairs recorded since the last call."""
         lines = self.told.read_text().splitlines() if self.told.exists() else []
         self.told.unlink(missing_ok=True)
         return [(json.loads(line)["hook"], json.loads(line)["step"]) for line in lines]
 
     def none(self):
-        """The inventory names no program any more: what runs is right."""
+        """Removes the release and the hooks from the inventory."""
         self.fleet.settings = []
         self.fleet.write_inventory()
 
@@ -157,7 +156,7 @@ def a_program_that_fails_is_taken_back(stage):
 
 @drill(**LONG)
 def a_slow_program_is_taken_back(stage):
-    """Drill 21, for delays: what the new program writes to its log takes twenty milliseconds more. That must last for five minutes."""
+    """Drill 21, latency: the new release adds 20 ms to each WAL sync. The slowdown must last five minutes to cause a rollback."""
     fleet, begun = stage.cluster, time.monotonic()
     programs, first = Programs(fleet), pids(fleet)
     programs.script("slow", "exit 0", 'export COVEY_FAILPOINTS=log.sync=delay:20@1+; exec /usr/bin/covey "$@"')
@@ -171,8 +170,8 @@ def a_slow_program_is_taken_back(stage):
 
 @drill(**LONG)
 def members_get_another_program_and_the_old_one_back(stage):
-    """Drills 22 and 23: interrupted while the first proves itself, gone on with while an agent is killed, made final; then
-    another one, taken back by a word."""
+    """Drills 22 and 23: an upgrade is interrupted during the canary phase, resumed while an agent is killed, and finalized. A second
+    upgrade is then reverted with `covey rollback`."""
     fleet, begun = stage.cluster, time.monotonic()
     programs, first = Programs(fleet), pids(fleet)
     programs.next()
@@ -197,7 +196,7 @@ def members_get_another_program_and_the_old_one_back(stage):
     said = fleet.operate("finalize")
     expect("rollback target" in said, f"it does not say what is given up:\n{said}")
     fleet.operate("rollback", status=3)
-    # To that of the hosts' own package, and back.
+    # Upgrade to the binary of the installed package, then roll back.
     programs.none()
     leader = fleet.leader().name
     said = fleet.operate(*UPGRADE)

@@ -1,4 +1,4 @@
-"""Two people work on one inventory. This comes last in its act: hosts that have seen a generation go by generations from then on."""
+"""Two operators share one inventory. This runs last in its suite, because hosts that have seen a generation require one from then on."""
 
 from .acts import FLEET, expect
 from .cluster import NAME
@@ -8,7 +8,7 @@ drill = FLEET.drill
 
 @drill()
 def an_old_checkout_undoes_nothing(stage):
-    """A colleague has changed the cluster. Whoever has not fetched the file since is refused, whatever the change would be."""
+    """After a colleague has changed the cluster, any change based on an outdated inventory is refused."""
     fleet = stage.cluster
     old = fleet.inventory.read_text()
     new = numbered(old.replace("quietTime: 2s", "quietTime: 3s"), 2)

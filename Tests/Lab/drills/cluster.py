@@ -44,12 +44,12 @@ class Cluster:
                 "peer.crt": peer[0], "peer.key": peer[1],
             }
             for name, source in files.items():
-                # The key is the server's to read, nobody's to change.
+                # The server may read its key but not change it.
                 host.put(source, f"/etc/covey/{NAME}/tls/{name}", mode=0o640, owner="root:covey")
             host.run(["chmod", "0755", f"/etc/covey/{NAME}", f"/etc/covey/{NAME}/tls"])
 
     def render(self, token=""):
-        """`token` makes the configuration of a new cluster; without it that of members that are there."""
+        """With `token`, renders the configuration for a new cluster; without it, for existing members."""
         place = self.folder / ("new" if token else "existing")
         run([self.program, "render", "--output-dir", place, *(["--new", token] if token else []), self.inventory])
         for host in self.hosts:
@@ -62,10 +62,10 @@ class Cluster:
         for host in self.hosts:
             host.run(words)
 
-    # Asking
+    # Queries
 
     def control_words(self, *words):
-        """`covey ctl` with what it needs to know; to be run at the operator's place."""
+        """Returns a `covey ctl` command line with endpoints and credentials, to be run in the lab's network."""
         return [
             self.program, "ctl", f"--endpoints={','.join(self.endpoints)}", f"--cacert={self.client_authority}",
             f"--cert={self.operator_certificate}", f"--key={self.operator_key}", *words,
@@ -81,7 +81,7 @@ class Cluster:
         return self.statuses_of(self.hosts)
 
     def statuses_of(self, hosts):
-        """Of each host by name; None where nobody answers."""
+        """Returns each member's status by host name, or None for an unreachable member."""
         found = {}
         for host in hosts:
             try:
@@ -91,23 +91,23 @@ class Cluster:
         return found
 
     def hashes(self, revision):
-        """Of each member's history up to a revision; None while one has not got that far."""
+        """Returns each member's hash up to a revision, or None while a member has not reached it."""
         try:
             return {host.name: self.gateway(host, timeout=10).hash(revision) for host in self.hosts}
         except ValueError:
             return None
 
     def with_agents(self):
-        """Hosts that run and have an agent."""
+        """Returns the running hosts that have an agent."""
         return []
 
     def clear_quarantine(self):
-        """As an operator does who has looked: the disks are small, and each replacement leaves the data that was replaced."""
+        """Deletes quarantined data. The disks are small, and each replacement leaves the old member's data behind."""
         for host in self.with_agents():
             host.run(["sh", "-c", "rm -rf /var/lib/covey/quarantine/*"])
 
     def leader(self, among=None):
-        """The host whose member leads, once one of `among` says so of itself."""
+        """Waits until a member of `among` reports itself as the leader, and returns its host."""
 
         def found():
             for host in among or self.hosts:
@@ -126,7 +126,7 @@ class Cluster:
         return [host for host in self.hosts if host.name != leader.name]
 
     def wait_healthy(self, seconds=60):
-        """Until every member answers, all name one leader, and a write through each is acknowledged. The time it took."""
+        """Waits until all members respond, agree on the leader and acknowledge a write. Returns the seconds that this took."""
         begun = time.monotonic()
 
         def healthy():
@@ -147,7 +147,7 @@ class Cluster:
 
 
 class Gateway:
-    """The JSON API of one member over mutual TLS, one connection kept open. In a thread that joined the lab's network."""
+    """A client for one member's JSON API, on a persistent mutual TLS connection. Its thread must have joined the lab's network."""
 
     def __init__(self, cluster, host, timeout):
         context = ssl.create_default_context(cafile=str(cluster.client_authority))
@@ -171,7 +171,7 @@ class Gateway:
         return self.post("/v3/kv/put", {"key": base64.b64encode(key).decode(), "value": base64.b64encode(value).decode()})
 
     def all_keys(self, prefix, since=None):
-        """Key -> (value, revision of its change), from a key on."""
+        """Returns {key: (value, mod revision)} for a prefix, starting at the key `since`."""
         first, end = base64.b64encode(since or prefix).decode(), base64.b64encode(prefix[:-1] + bytes([prefix[-1] + 1])).decode()
         answer = self.post("/v3/kv/range", {"key": first, "range_end": end})
         return {base64.b64decode(kv["key"]): (base64.b64decode(kv["value"]), int(kv["mod_revision"])) for kv in answer.get("kvs", [])}

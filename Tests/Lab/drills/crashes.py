@@ -1,4 +1,4 @@
-"""Agents and members crash in the middle of an operation. It continues by itself or is resumed, and nothing is done twice."""
+"""Agents and members crash during an operation. The operation continues or is resumed, and no step is executed twice."""
 
 import time
 
@@ -11,23 +11,23 @@ from .members import quietest
 
 drill = FLEET.drill
 
-# What a replacement has agents do, in this order: on the host that comes, and then on one that stays.
+# The agent steps of a replacement, in order: on the spare, then on a host that keeps its member.
 SPARE_STEPS = ["keys", "certificates", "ledger", "render", "unmask+enable+start"]
 KEPT_STEPS = ["ledger", "render"]
 EVERY = [("spare", f"{step}/{when}") for step in SPARE_STEPS for when in ("intent", "acted")]
-# The unit's file is there, and systemd has not read it.
+# The unit file is written, but systemd has not reloaded it.
 EVERY += [("spare", "render/written")]
 EVERY += [("kept", f"{step}/{when}") for step in KEPT_STEPS for when in ("intent", "acted")]
-# One where the agent is asked again, one where the operation stops, one on a host that has a member.
+# One point where the step is retried, one where the operation stops, and one on a host with a member.
 SOME = [("spare", "certificates/acted"), ("spare", "unmask+enable+start/intent"), ("kept", "ledger/acted")]
 
 
 def replace_while_an_agent_dies(stage, who, point):
-    """A dead member is replaced, and the agent is killed at one step of it. How it went on."""
+    """Replaces a dead member and kills an agent at one step. Returns how the operation continued."""
     fleet = stage.cluster
     dead = fleet.followers()[0]
     kept, spare = fleet.others(dead), fleet.spare
-    # Its processes are gone at once and its address refuses: what waiting for silence costs another drill shows.
+    # Connections are refused at once, which is faster than timing out. Another drill covers the timeouts.
     dead.power_loss(lose_unsynced=True, silent=False)
     victim = spare if who == "spare" else kept[-1]
     fleet.agent_dies_at(victim, point)
@@ -57,7 +57,7 @@ def killed_at(stage, points):
 
 @drill()
 def an_agent_is_killed_at_some_steps_of_a_replacement(stage):
-    """Drill 6, three of its runs. Each has the host that came back as its spare, so that is proven as well."""
+    """Three cases of drill 6. Each uses the host that returned in the previous case as its spare, which tests that as well."""
     return killed_at(stage, SOME)
 
 
@@ -69,7 +69,7 @@ def an_agent_is_killed_at_every_step_of_a_replacement(stage):
 
 @drill()
 def the_quorum_is_lost_in_the_middle_of_a_replacement(stage):
-    """Drill 8: it stops, says who brings the quorum back, and goes on when that one has."""
+    """Drill 8: the operation stops, names the member that restores the quorum, and can be resumed once that member is back."""
     fleet, begun = stage.cluster, time.monotonic()
     dead, lost = fleet.followers()
     left, spare = fleet.others(dead, lost)[0], fleet.spare
@@ -100,7 +100,7 @@ def the_quorum_is_lost_in_the_middle_of_a_replacement(stage):
 
 @drill()
 def an_agent_is_killed_while_its_member_restarts(stage):
-    """Drill 22: the member is up again within seconds, whatever its agent does."""
+    """Drill 22: the member is back within seconds, regardless of its agent."""
     fleet, begun = stage.cluster, time.monotonic()
     host = fleet.followers()[0]
     before = {one.name: one.property(UNIT, "MainPID") for one in fleet.hosts}

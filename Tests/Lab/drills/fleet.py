@@ -1,6 +1,5 @@
-"""A cluster that agents create from one inventory. The operator's commands run at the lab's own place in the network; only
-`enroll` runs outside, because it reaches a host through the lab.
-"""
+"""A cluster that agents create from one inventory. Operator commands run inside the lab's namespaces. Only `enroll` runs outside,
+because its remote shell enters the hosts from there."""
 
 import http.client
 import json
@@ -15,16 +14,16 @@ from .acts import expect
 from .cluster import NAME, UNIT, Cluster
 
 AGENT = "covey-agent.service"
-# Its agent ends by SIGKILL at this place, once. systemd reads the file at each start, and removes it when the agent has ended.
+# Sets a point at which the agent kills itself once. systemd reads the file at each start and removes it when the agent exits.
 CRASH = "/run/covey-drill-crash"
 CRASHES = f"[Service]\nEnvironmentFile=-{CRASH}\nExecStopPost=+/bin/rm -f {CRASH}\nRestartSec=1\n"
 MEMBERS_CHANGED = "8806770e06a548a8951d44ce5bbe3a3d"
 
 
 class Fleet(Cluster):
-    """`hosts` are those with a member; `everywhere` has the others, too."""
+    """`hosts` are the hosts with a member; `all_hosts` also includes the spares."""
 
-    # Of the inventory's `spec`, a line each; of which server, when it is not the bundled one.
+    # Extra lines for the inventory's `spec`, and the path of an upstream etcd binary if Covey's server is not used.
     settings = ()
     engine = None
     data = f"/var/lib/covey/{NAME}"
@@ -39,10 +38,10 @@ class Fleet(Cluster):
 
     def write_inventory(self):
         members = {host.name for host in self.hosts}
-        # The disk under the lab is nobody's server's: what it can do is not what these drills are about.
+        # The lab's disk is slower than a server's, and these drills do not test disk latency.
         lines = [f"metadata: {{name: {NAME}}}", "spec:", "  storage: {maxFsyncP99: 1s, quota: 256MiB}"]
         lines += [f"  server: {{engine: etcd, binary: {self.engine}}}"] if self.engine else []
-        # Nor is the half minute that is waited for after an election; one drill wants it.
+        # Shorten the 30 s wait after an election, unless a drill sets its own policy.
         lines += [] if any(line.startswith("policy:") for line in self.settings) else ["  policy: {quietTime: 2s}"]
         lines += [f"  {line}" for line in self.settings] + ["  hosts:"]
         for host in self.everywhere:
@@ -56,7 +55,7 @@ class Fleet(Cluster):
         return self.lab.entering(["env", "-C", self.folder, self.program, *words])
 
     def operate(self, *words, status=0, timeout=300):
-        """One of the operator's commands, and everything it said. `status`: the exit code it must have, or several."""
+        """Runs an operator command and returns its output. `status` is the expected exit code, or several."""
         try:
             done = subprocess.run(self.words(*words), stdout=subprocess.PIPE, stderr=subprocess.STDOUT, text=True, timeout=timeout)
         except subprocess.TimeoutExpired as late:
@@ -71,7 +70,7 @@ class Fleet(Cluster):
         return self.lab.doors(self.folder, hosts)
 
     def is_called_healthy(self, seconds=60):
-        """By `covey status`. An agent that is busy may be called silent for a moment."""
+        """Waits until `covey status` reports HEALTHY. A busy agent may be reported as unreachable for a moment."""
         until(lambda: " HEALTHY " in self.operate("status", status=(0, 11, 12)).splitlines()[0], seconds, "status does not say HEALTHY")
 
     def enroll(self, *hosts):
@@ -81,7 +80,7 @@ class Fleet(Cluster):
             self.agent_is_up(host)
 
     def carried_out(self, *words):
-        """A change during which something dies: the command goes on by itself, or stops and is resumed. What it said, and which."""
+        """Runs an operation during which an agent crashes, and resumes or repeats it if needed. Returns the output and what happened."""
         said = self.operate(*words, status=(0, 1, 4))
         if "Nothing was changed, and no operation is left open" in said:
             for host in self.with_agents():
@@ -90,7 +89,7 @@ class Fleet(Cluster):
         if "STOPPED" not in said:
             return said, "went on by itself"
         expect("covey op resume" in said, f"{words} does not say how to go on:\n{said}")
-        # What died comes back by itself first.
+        # Wait for systemd to restart the crashed agent.
         for host in self.with_agents():
             self.agent_is_up(host)
         return said + self.operate("op", "resume"), "resumed"
@@ -108,38 +107,38 @@ class Fleet(Cluster):
         return [host for host in self.everywhere if host.leader() is not None]
 
     def others(self, *hosts):
-        """The members that are none of these."""
+        """Returns the member hosts other than `hosts`."""
         return [one for one in self.hosts if one not in hosts]
 
     def agent_is_up(self, host):
         until(lambda: host.property(AGENT, "ActiveState") == "active", 30, f"the agent of {host.name} does not run")
 
     def agent_dies_at(self, host, point):
-        """Its agent is killed when it next comes to this place (`render/intent`: written down, not done), and started again."""
+        """Makes the agent crash once at `point`, such as `render/intent` (journaled, not executed). systemd then restarts it."""
         host.run(["systemctl", "stop", AGENT])
         host.run(["tee", CRASH], input=f"COVEY_AGENT_CRASH={point}\n")
         host.run(["systemctl", "start", AGENT])
         self.agent_is_up(host)
 
     def died(self, host):
-        """It came there. systemd takes a moment to clean up after it."""
+        """Waits until the agent has crashed and systemd has removed the crash file."""
         until(lambda: host.run(["test", "-e", CRASH], check=False).returncode != 0, 60, f"the agent of {host.name} was not killed")
 
     def ledger(self, host):
         return json.loads(host.text("cat", f"/var/lib/covey-agent/{NAME}/ledger.json"))
 
     def member_changes(self, host, since):
-        """How often the list of members changed, by the journal of one member: an addition, a promotion, a removal count one each."""
+        """Returns the membership changes (additions, promotions, removals) in one member's journal."""
         return [entry.get("COVEY_CHANGE", "?") for entry in self.told(host, since, MEMBERS_CHANGED)]
 
     def told(self, host, since, *messages):
-        """What the journal of a member has of these messages, since a time of day."""
+        """Returns the member's journal entries with these message IDs, since a wall-clock time."""
         words = ["journalctl", "--no-pager", "-o", "json", f"--since=@{since:.3f}", f"--unit={UNIT}"]
         text = host.text(*words, *[f"MESSAGE_ID={message}" for message in messages])
         return [json.loads(line) for line in text.splitlines() if line.startswith("{")]
 
     def listed(self, host, among):
-        """As the first of `among` that answers has it: None when it is no member, else whether it is a learner."""
+        """Looks up `host` in the member list of the first reachable host in `among`. Returns None or {"learner": bool}."""
         for one in among:
             try:
                 answer = self.gateway(one).post("/v3/cluster/member/list", {})
@@ -152,7 +151,7 @@ class Fleet(Cluster):
         return None
 
     def now(self, *hosts):
-        """Who has a member after a change; the inventory says so, and `apply` agrees."""
+        """Records the member hosts after a change in the inventory, and applies it."""
         self.hosts = sorted(hosts, key=lambda host: host.name)
         self.write_inventory()
         self.operate("apply")
@@ -165,7 +164,7 @@ def judged(words, code, wanted, said):
 
 
 class Command:
-    """One of the operator's commands, while it runs."""
+    """An operator command that runs in the background."""
 
     def __init__(self, fleet, words):
         self.words, self.begun, self.lines, self.heard = words, time.monotonic(), [], []
@@ -184,7 +183,7 @@ class Command:
         return "".join(self.lines)
 
     def wait_for(self, pattern, seconds=60):
-        """Until it says something; it must not end before."""
+        """Waits until the output matches `pattern`. Fails if the command exits first."""
 
         def happened():
             found = re.search(pattern, self.said)

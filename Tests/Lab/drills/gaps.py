@@ -1,6 +1,5 @@
-"""Explains the times without an acknowledged write: shows each gap beside what was being done then, from the operation's own
-lines and from the journal of a member that stays.
-"""
+"""Attributes each period without an acknowledged write to a step of the operation, using the command's output and the journal of a
+remaining member."""
 
 import re
 import time
@@ -15,7 +14,7 @@ LOOKING = "looking and gates"
 class Gap(NamedTuple):
     seconds: float
     step: str
-    # What the writer was told meanwhile, if it was not just kept waiting.
+    # The errors that the writer received during the gap. Empty if it only waited.
     refusals: list
 
     def __str__(self):
@@ -23,7 +22,7 @@ class Gap(NamedTuple):
 
 
 def moments(fleet, command, witness, since):
-    """When each part of a replacement began. `since` is the time of day when it was asked for."""
+    """Returns the start time of each phase of a replacement. `since` is the wall-clock time at which the command started."""
     found = [(command.begun, LOOKING)]
     for heard, line in zip(command.heard, command.lines):
         done = re.search(r"\[ok \] \d+/\d+ (prepare|add|remove) ", line)
@@ -40,7 +39,7 @@ def moments(fleet, command, witness, since):
 
 
 def of(writer, since, until_time, marks):
-    """Each gap with the step in which it began, and what the writer was refused in it."""
+    """Returns each gap with the step in which it began and the writer's errors during it."""
     found = []
     for begun, ended in writer.gaps(since, until_time):
         step = next((name for moment, name in reversed(marks) if moment <= begun), LOOKING)
@@ -51,7 +50,7 @@ def of(writer, since, until_time, marks):
 
 
 class Account:
-    """Of several operations, step by step: how long each took, and how much of that was without an acknowledged write."""
+    """Totals per step over several operations: the duration, and the time without an acknowledged write."""
 
     def __init__(self, writer):
         self.writer, self.gaps, self.spans = writer, [], {}
@@ -76,7 +75,7 @@ class Account:
 
 
 def quiet(writer, writes=500):
-    """The same of a time in which nothing is done: what the machine alone costs."""
+    """Measures the gaps while no operation runs, as a baseline for this machine."""
     begun = time.monotonic()
     writer.wait_for_more(writes, seconds=120)
     now = time.monotonic()

@@ -1,5 +1,4 @@
-"""Somebody changes hosts by hand, in ways that only the host itself shows. This must be found, reported, and repaired by `covey
-apply`."""
+"""Manual changes that are visible only on the host. They must be detected, reported, and repaired by `covey apply`."""
 
 import json
 import subprocess
@@ -22,7 +21,7 @@ TROUBLE = "7d3c0b5a2f8e4c0f9a5d1e6b4c2f7a17"
 
 @drill()
 def what_was_changed_by_hand_is_shown_and_put_right(stage):
-    """An edited file, a masked unit, certificates that are gone: one restart of the one that was stopped, and none else."""
+    """An edited file, a masked unit and a missing certificate are repaired. Only the stopped member is restarted."""
     fleet, begun = stage.cluster, time.monotonic()
     leader = fleet.leader()
     edited, masked = fleet.followers()
@@ -42,7 +41,7 @@ def what_was_changed_by_hand_is_shown_and_put_right(stage):
     fleet.wait_healthy()
     for host, pid in pids.items():
         expect(fleet.host(host).property(UNIT, "MainPID") == pid, f"the member of {host} was restarted, and nothing asked for it")
-    # What is to stay on one host has a place there.
+    # Per-host overrides in server.d are preserved.
     expect("max-request-bytes: 2097152" in masked.text("cat", f"{FOLDER}/server.yaml"), "the host's own setting is not in effect")
     expect(f"{masked.name} has local overrides" in fleet.operate("status"), "status does not show the host's own setting")
     masked.run(["rm", f"{FOLDER}/server.d/site.yaml"])
@@ -53,10 +52,10 @@ def what_was_changed_by_hand_is_shown_and_put_right(stage):
 
 @drill()
 def a_fresh_checkout_takes_nothing_over(stage):
-    """A colleague has the inventory and nothing else. Hosts keep their authority, and members their certificates."""
+    """A colleague has only the inventory. The hosts must keep their CA, and the members their certificates."""
     fleet = stage.cluster
     shown = {host.name: host.text("sha256sum", "/etc/covey/agent/ca.crt", f"{FOLDER}/tls/peer.crt") for host in fleet.hosts}
-    # Its way into a host is the lab's, as that of any `enroll`.
+    # Like every `enroll`, this runs outside the lab's namespaces.
     words = ["env", "-C", fleet.folder, fleet.program, "enroll", "--state-dir", "colleague", "--remote-shell", fleet.doors(fleet.everywhere)]
     done = subprocess.run(words, stdout=subprocess.PIPE, stderr=subprocess.STDOUT, text=True, timeout=120)
     expect(done.returncode == 3 and "enrolled with" in done.stdout, f"a stranger enrolled hosts: exit {done.returncode}\n{done.stdout}")
@@ -70,7 +69,7 @@ def a_fresh_checkout_takes_nothing_over(stage):
 
 @drill()
 def an_operator_who_reaches_nobody_is_told_so(stage):
-    """Five hosts that do not answer cost one time-out, and none of them is said to be lost."""
+    """Five unreachable hosts cost a single timeout, and none is reported as lost."""
     fleet, operator = stage.cluster, SimpleNamespace(address="10.73.0.1")
     for host in fleet.everywhere:
         host.partition([operator])
@@ -89,7 +88,7 @@ def an_operator_who_reaches_nobody_is_told_so(stage):
 
 @drill()
 def members_without_their_agents_are_not_called_healthy(stage):
-    """They serve, and nobody has looked at their disks and files."""
+    """The members serve, but their disks and files are not monitored."""
     fleet = stage.cluster
     for host in fleet.hosts:
         host.run(["systemctl", "stop", AGENT])
@@ -104,7 +103,7 @@ def members_without_their_agents_are_not_called_healthy(stage):
 
 @drill()
 def all_commands_speak_one_language(stage):
-    """Help, answers for programs, refusals and exit codes, whichever command it is."""
+    """Help, JSON output, usage errors and exit codes are consistent across commands."""
     fleet = stage.cluster
     expect(fleet.operate("help", "apply") == fleet.operate("apply", "--help"), "there are two ways to help")
     for words, code in (
@@ -129,7 +128,7 @@ def all_commands_speak_one_language(stage):
 
 @drill()
 def data_that_is_gone_below_a_running_member_is_told(stage):
-    """The member says that all is well: it has its files open. Its host knows better, and so does every other within a look."""
+    """The member notices nothing, because its files are still open. Its agent detects the loss, and the other agents at their next poll."""
     fleet = stage.cluster
     host, since = fleet.followers()[0], time.time()
     other = fleet.others(host)[0]
@@ -151,7 +150,7 @@ def data_that_is_gone_below_a_running_member_is_told(stage):
 
 @drill()
 def a_full_disk_and_a_server_in_circles_are_told(stage):
-    """A member goes on for a while without room, and one that ends again and again says nothing between two starts."""
+    """Only the agent can report these: a member runs for a while on a full disk, and a crashing one reports nothing between starts."""
     fleet = stage.cluster
     host = fleet.followers()[0]
     other = fleet.others(host)[0]
@@ -168,7 +167,7 @@ def a_full_disk_and_a_server_in_circles_are_told(stage):
     told(fleet, f"{host.name}: the server was restarted ")
     promises.status_says(other, AGENT, "cluster AT-RISK")
     circles = time.monotonic() - third
-    # A start by a person counts anew.
+    # A manual restart resets the restart count.
     host.run(["systemctl", "restart", UNIT])
     fleet.wait_healthy()
     is_over(fleet, host, other)
@@ -176,7 +175,7 @@ def a_full_disk_and_a_server_in_circles_are_told(stage):
 
 
 def end_again_and_again(host):
-    """And it is started as often."""
+    """Kills the server three times, and waits for systemd to restart it each time."""
     for _ in range(3):
         until(lambda: host.property(UNIT, "MainPID") != "0", 30, f"the server of {host.name} is not started again", pause=0.1)
         host.run(["systemctl", "kill", "--signal=KILL", UNIT])
@@ -185,13 +184,13 @@ def end_again_and_again(host):
 
 
 def told(fleet, words):
-    """By `covey status`, at once: agents look when they are asked."""
+    """Checks `covey status` once, without waiting: agents inspect their host on each request."""
     said = fleet.operate("status", status=12)
     expect(words in said, f"status does not say {words!r}:\n{said}")
 
 
 def is_over(fleet, *hosts):
-    """For the operator, and on hosts, which tell what their agents saw when they last looked."""
+    """Waits until `covey status` is healthy for the operator and on `hosts`, which report the result of their agent's last poll."""
     fleet.is_called_healthy()
     status = ["covey", "status", f"{FOLDER}/cluster.yaml"]
     until(lambda: all(one.run(status, check=False).returncode == 0 for one in hosts), 30, "hosts go on saying it")

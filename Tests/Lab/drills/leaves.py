@@ -1,4 +1,4 @@
-"""Certificates that are about to expire. No clock is changed: certificates with old dates replace the new ones."""
+"""Expired and expiring certificates. The drills install backdated certificates instead of changing a clock."""
 
 import subprocess
 import time
@@ -43,8 +43,8 @@ def utc(seconds):
 
 
 def age(fleet, host, begin, end):
-    """Its three certificates begin and end so many days from now, and are the cluster's otherwise. The serial number of the one
-    for clients."""
+    """Replaces the host's three certificates with ones valid from `begin` to `end` days from now. Returns the server certificate's
+    serial number."""
     generation = f"tls-{int(time.time())}-drill"
     place = fleet.folder / generation
     place.mkdir(exist_ok=True)
@@ -81,19 +81,19 @@ def age(fleet, host, begin, end):
 
 
 def expire(fleet, *hosts):
-    """Connections outlive certificates: the members are started again, and meet each other anew."""
+    """Installs expired certificates and restarts the members, because existing connections outlive their certificates."""
     for host in hosts:
         age(fleet, host, -30, -1)
     before = {host.name: host.property(UNIT, "MainPID") for host in hosts}
     for host in hosts:
         host.run(["systemctl", "restart", "--no-block", UNIT])
-    # A member takes a moment to leave. One that still does would look healthy after the repair, and be gone a moment later.
+    # Wait for the new processes. A member that is still shutting down would appear healthy after the repair and then exit.
     for host in hosts:
         until(lambda host=host: host.property(UNIT, "MainPID") not in ("0", before[host.name]), 60, f"{host.name} does not start again")
 
 
 def shown(fleet, host):
-    """The serial number of the certificate that its port for clients shows."""
+    """Returns the serial number of the certificate on the host's client port."""
     words = ["sh", "-c", f"openssl s_client -connect {host.address}:2379 </dev/null 2>/dev/null | openssl x509 -noout -serial"]
     return subprocess.run(fleet.lab.entering(words), stdout=subprocess.PIPE, text=True).stdout.strip()
 
@@ -121,7 +121,7 @@ def expired_certificates_of_one_member_are_repaired(stage):
 
 @drill()
 def expired_certificates_of_all_members_are_repaired(stage):
-    """Drill 31, second part: no quorum, no certificate that is good, and the agents' channel is there."""
+    """Drill 31, second part: there is no quorum and no valid member certificate, but the agents are reachable."""
     fleet, begun = stage.cluster, time.monotonic()
     expire(fleet, *fleet.hosts)
     until(lambda: not any(fleet.statuses().values()), 30, "an expired certificate is accepted")
@@ -138,7 +138,8 @@ def expired_certificates_of_all_members_are_repaired(stage):
 
 
 def renewed_by_itself(stage, *hosts):
-    """Five days before their end they have been due for five; the agent sees that within seconds. How long each took."""
+    """Installs certificates that are five days overdue for renewal, which the agent detects within seconds. Returns the time until each
+    host renewed."""
     fleet = stage.cluster
     fleet.settings = ["tls: {peerCA: {key: {issuers: [%s]}}, clientCA: {key: {issuers: [%s]}}}" % ((hosts[0].name,) * 2)]
     fleet.write_inventory()
@@ -150,7 +151,7 @@ def renewed_by_itself(stage, *hosts):
     waiting = list(hosts)
     while waiting:
         done = until(
-            # A minute for each host before it, and as much again for a machine that is busy.
+            # Allow a minute per host, doubled for a busy machine.
             lambda: next((host for host in waiting if shown(fleet, host) not in ("", old[host.name])), None), 120 * len(hosts),
             f"the certificates of {[host.name for host in waiting]} are not renewed", pause=0.2)
         waiting.remove(done)
@@ -175,7 +176,7 @@ def certificates_renew_by_themselves(stage):
 
 @drill(always=False)
 def certificates_renew_by_themselves_one_host_after_the_other(stage):
-    """3.8: never two hosts in one minute."""
+    """3.8: two hosts never renew within the same minute."""
     took = renewed_by_itself(stage, *stage.cluster.hosts)
     expect(all(later - earlier > 50 for earlier, later in zip(took, took[1:])), f"hosts renewed {took} s after they could")
     return "after " + ", ".join(f"{one:.0f} s" for one in took)

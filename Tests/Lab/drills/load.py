@@ -18,7 +18,7 @@ PREFIX = b"w/"
 
 
 class Writer(threading.Thread):
-    """A key of its own for every write, one at a time, each through the next member when one does not answer."""
+    """Writes one new key at a time, and switches to the next member after an error."""
 
     def __init__(self, cluster, pause=0.005):
         super().__init__(daemon=True)
@@ -26,9 +26,9 @@ class Writer(threading.Thread):
         self.acknowledged = {}  # key -> revision
         self.tried = 0
         self.acknowledged_at = []
-        self.refused = []  # (when it was asked, when it failed, whom, why)
+        self.refused = []  # (start time, failure time, host, error)
         self.ending = threading.Event()
-        # With the certificates that are there by then.
+        # Set to reconnect with the current certificates.
         self.begins_anew = threading.Event()
         self.failure = None
 
@@ -36,11 +36,11 @@ class Writer(threading.Thread):
         try:
             self.cluster.lab.join_network()
             self._write()
-        except BaseException as error:  # noqa: BLE001 - shown by whoever waits for this thread
+        except BaseException as error:  # noqa: BLE001 - raised again by `finish`
             self.failure = error
 
     def _write(self):
-        # Members come and go: every host that may have one.
+        # The membership changes, so include every host that may get a member.
         hosts = getattr(self.cluster, "everywhere", self.cluster.hosts)
         doors = [self.cluster.gateway(host, timeout=1.0) for host in hosts]
         turn = 0
@@ -58,7 +58,7 @@ class Writer(threading.Thread):
             except (OSError, http.client.HTTPException, ValueError) as error:
                 self.refused.append((asked, time.monotonic(), doors[turn].name, f"{type(error).__name__} {error}"[:120]))
                 turn = (turn + 1) % len(doors)
-                continue  # it may have happened or not: only what was acknowledged counts
+                continue  # the outcome is unknown; only acknowledged writes count
             self.acknowledged[key] = int(answer["header"]["revision"])
             self.acknowledged_at.append(time.monotonic())
 
@@ -69,29 +69,29 @@ class Writer(threading.Thread):
             raise self.failure
 
     def gaps(self, since, until_time, longer_than=0.1):
-        """The times without an acknowledgement that somebody would notice: from when to when."""
+        """Returns the (start, end) of each period longer than `longer_than` without an acknowledged write."""
         moments = [since] + [moment for moment in list(self.acknowledged_at) if since <= moment <= until_time] + [until_time]
         return [(earlier, later) for earlier, later in zip(moments, moments[1:]) if later - earlier > longer_than]
 
     def usual(self, since):
-        """Half of the writes were acknowledged within so many seconds of the one before: what gaps are to be compared with."""
+        """Returns the median interval between acknowledged writes, as a baseline for gaps."""
         moments = [moment for moment in list(self.acknowledged_at) if moment >= since]
         between = sorted(later - earlier for earlier, later in zip(moments, moments[1:]))
         return between[len(between) // 2] if between else 0.0
 
     def longest_gap(self, since, until_time):
-        """Seconds without an acknowledgement, at most, in a period."""
+        """Returns the longest time without an acknowledged write in a period, in seconds."""
         moments = [since] + [moment for moment in self.acknowledged_at if since <= moment <= until_time] + [until_time]
         return max((later - earlier for earlier, later in zip(moments, moments[1:])), default=0.0)
 
     def wait_for_more(self, count=20, seconds=30):
-        """Writes are acknowledged again."""
+        """Waits until `count` more writes are acknowledged."""
         wanted = len(self.acknowledged) + count
         until(lambda: self.failure or len(self.acknowledged) >= wanted, seconds, f"no {count} writes were acknowledged")
 
 
 class Watcher(threading.Thread):
-    """`covey ctl watch`. As with etcdctl it ends when its member has no leader; then it goes on after the last event it saw."""
+    """Runs `covey ctl watch`. Like etcdctl, it exits when its member has no leader; it is then restarted after the last event seen."""
 
     def __init__(self, cluster):
         super().__init__(daemon=True)
@@ -117,7 +117,7 @@ class Watcher(threading.Thread):
             self.process.wait()
 
     def stop(self):
-        """This watch. Another one goes on after it, with the certificates that are there by then, unless the end was asked for."""
+        """Kills the current watch. Unless `ending` is set, a new one starts with the current certificates."""
         process = until(lambda: self.process, 10, "nobody watches")
         command = until(lambda: process.poll() is not None or program_below(process.pid), 10, "the watch does not begin")
         if command is not True:
@@ -136,7 +136,7 @@ class Watcher(threading.Thread):
         try:
             until(lambda: acknowledged.keys() <= self.seen.keys(), 20, "waiting for the watcher")
         except LabError:
-            pass  # said better below
+            pass  # reported in more detail below
         self.ending.set()
         self.stop()
         self.join(10)
@@ -151,7 +151,7 @@ class Watcher(threading.Thread):
 
 
 def compare(cluster, writer, since=PREFIX):
-    """What was acknowledged is on every member, and all members hold the same. The writer may go on meanwhile."""
+    """Checks that every member has all acknowledged writes and that the hashes match. The writer may still be running."""
     acknowledged = {key: revision for key, revision in dict(writer.acknowledged).items() if key >= since}
     for host in cluster.hosts:
         stored = cluster.gateway(host, timeout=10).all_keys(PREFIX, since)

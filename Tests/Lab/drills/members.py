@@ -1,5 +1,4 @@
-"""Changes the members of a cluster while clients write: replaced alive and dead, restarted, rebooted, singly and several at
-once."""
+"""Membership changes while clients write: replacing live and dead members, restarts, reboots and scaling."""
 
 import json
 import re
@@ -35,7 +34,7 @@ def is_set_aside(host):
 
 @drill()
 def labels_and_order_mean_nothing(stage):
-    """Drill 15: only members and their addresses make a difference."""
+    """Drill 15: reordering or renaming hosts is not a membership change; only addresses matter."""
     fleet = stage.cluster
     fleet.everywhere.reverse()
     fleet.write_inventory()
@@ -52,7 +51,7 @@ def labels_and_order_mean_nothing(stage):
 
 
 def led_by_another_first(witness, number, since):
-    """Before a leader was removed, as a member that stays has seen it."""
+    """Checks in a remaining member's journal that leadership moved before the old leader was removed."""
     words = ["journalctl", "--no-pager", "-o", "json", f"--since=@{since:.3f}", f"--unit={UNIT}"]
     leader = None
     for line in witness.text(*words, f"MESSAGE_ID={LED}", f"MESSAGE_ID={MEMBERS_CHANGED}").splitlines():
@@ -65,7 +64,7 @@ def led_by_another_first(witness, number, since):
 
 @drill(brief=True)
 def all_members_are_replaced_one_by_one(stage):
-    """Each by the host that is free; who leads hands over before it goes, to one that stays (drill 17)."""
+    """Replaces each member with the current spare. A leader first transfers leadership to a remaining member (drill 17)."""
     fleet = stage.cluster
     alone = gaps.quiet(stage.writer)
     account, begun, term = gaps.Account(stage.writer), time.monotonic(), raft_term(fleet)
@@ -116,14 +115,14 @@ def all_members_restart_one_by_one(stage):
 
 @drill()
 def a_broken_member_is_restarted_first(stage):
-    """Drill 18: never a second one while it is down."""
+    """Drill 18: no second member is stopped while one is down."""
     fleet = stage.cluster
     broken, begun = fleet.followers()[0], time.monotonic()
     broken.run(["systemctl", "stop", UNIT])
     said = fleet.operate("restart", "--soak", "1s")
     order = re.findall(r"\] \d/\d restart (h\d)", said)
     expect(order and order[0] == broken.name and len(order) == 3, f"{broken.name} was not first: {order}")
-    # One kernel, one clock: it served again before another one stopped.
+    # The hosts share one monotonic clock. The broken member must have served before any other one stopped.
     served = int(broken.property(UNIT, "ActiveEnterTimestampMonotonic"))
     for host in fleet.others(broken):
         stopped = int(host.property(UNIT, "InactiveEnterTimestampMonotonic"))
@@ -135,7 +134,7 @@ def a_broken_member_is_restarted_first(stage):
 @on_upstream
 @drill(brief=True)
 def a_dead_member_is_replaced(stage):
-    """Drill 5: a host without power, of which nobody hears anything; it comes back and is no member."""
+    """Drill 5: a host loses power and drops all packets. When it returns, it is no longer a member."""
     fleet, begun = stage.cluster, time.monotonic()
     dead, spare = fleet.leader(), fleet.spare
     dead.power_loss(lose_unsynced=True)
@@ -169,7 +168,7 @@ def all_hosts_of_the_fleet_reboot(stage):
 
 
 def scaled(stage, *counts):
-    """Drill 16: by many and by few. Never two changes in flight, and no elections that nobody needed."""
+    """Drill 16: scales to each of `counts`, with one membership change at a time and no unnecessary elections."""
     fleet, lines = stage.cluster, []
     for count in counts:
         begun, names = time.monotonic(), {host.name for host in fleet.hosts}
@@ -179,7 +178,7 @@ def scaled(stage, *counts):
             said = fleet.operate("member", "add", *[host.name for host in coming])
             hosts = [*fleet.hosts, *coming]
         else:
-            # The leader, too: it hands over.
+            # Include the leader, which must transfer leadership first.
             leader = fleet.leader()
             leaving = [leader, *fleet.others(leader)][:len(names) - count]
             said = fleet.operate("member", "remove", *[host.name for host in leaving])

@@ -1,5 +1,4 @@
-"""What `systemctl` and `journalctl -x` say on a host after each of twelve mistakes, as somebody called at night would read it.
-This is a page of the transcripts."""
+"""Generates the transcript of what `systemctl` and `journalctl -x` show on a host after each of twelve mistakes."""
 
 import time
 
@@ -17,7 +16,7 @@ NO_LEADER = "5adc568ed7704cb590d33c6ba1222620"
 UNREACHABLE = "6df7ee08f2604423a6f4dda942bbee5e"
 DATA = ownership.DATA
 
-# Each function makes its mistake, yields where to look (host, unit, message) and what repairs it, and then repairs it.
+# Each generator makes its mistake, yields (host, unit, message ID, remedy), and then repairs it. Its docstring is the section title.
 
 
 def its_settings_were_edited(stage, host):
@@ -28,14 +27,14 @@ def its_settings_were_edited(stage, host):
 
 
 def its_unit_was_masked(stage, host):
-    """Somebody stopped and masked the server of {host}."""
+    """The server on {host} was stopped and masked."""
     host.run(["systemctl", "mask", "--now", UNIT])
     yield host, AGENT, DIFFERS, "covey apply"
     stage.cluster.operate("apply")
 
 
 def a_certificate_was_deleted(stage, host):
-    """The certificate that {host} shows to clients was deleted, with its key."""
+    """The server certificate and key of {host} were deleted."""
     host.run(["sh", "-c", f"rm {hands.FOLDER}/tls/server.*"])
     yield host, AGENT, DIFFERS, "covey apply"
     stage.cluster.operate("apply")
@@ -49,14 +48,14 @@ def its_certificates_have_expired(stage, host):
 
 
 def its_disk_is_full(stage, host):
-    """Something filled the disk of {host}."""
+    """The disk of {host} is full."""
     host.fill_disk()
     yield host, AGENT, TROUBLE, "free space on that disk; nothing else is needed"
     host.empty_disk()
 
 
 def its_data_was_deleted_below_it(stage, host):
-    """The data folder of {host} was deleted. Its server still runs with the deleted files."""
+    """The data directory of {host} was deleted. Its server still has the deleted files open."""
     host.run(["rm", "-r", f"{DATA}/member"])
     yield host, AGENT, TROUBLE, f"covey member rebuild {host.name}"
     stage.cluster.operate("member", "rebuild", host.name)
@@ -72,14 +71,14 @@ def it_starts_without_data(stage, host):
 
 
 def its_server_ends_again_and_again(stage, host):
-    """The server of {host} crashes as soon as it runs."""
+    """The server on {host} crashes right after each start."""
     hands.end_again_and_again(host)
     yield host, AGENT, TROUBLE, "fix what its last messages complain about"
     host.run(["systemctl", "restart", UNIT])
 
 
 def it_is_off(stage, host):
-    """{host} has no power. This is {other}."""
+    """{host} has lost power. The output is from {other}."""
     host.power_loss(lose_unsynced=True, silent=False)
     yield stage.cluster.others(host)[0], UNIT, UNREACHABLE, f"restore power to {host.name}, or covey member replace {host.name} SPARE --attest-dead {host.name}"
     host.boot()
@@ -101,7 +100,7 @@ def it_has_the_data_of_another(stage, host):
 
 
 def its_data_is_an_old_copy(stage, host):
-    """The data of {host} was replaced by a copy that is some minutes old."""
+    """The data of {host} was replaced by a copy that is a few minutes old."""
     ownership.return_to_old_copy(stage, host)
     yield host, UNIT, ownership.LOST, "wait: while there is a leader, the member catches up and votes again"
 
@@ -126,10 +125,10 @@ def twelve_mistakes(stage):
         page.say(f"## {number}. {mistake.__doc__.format(host=host.name, other=fleet.others(host)[0].name)}")
         course = mistake(stage, host)
         seen, unit, message, remedy = next(course)
-        # Not that the mistake before this one is over.
+        # Skip the entry that reports the previous mistake as resolved.
         journal = ["journalctl", "--no-pager", "-x", "-n", "1", "-o", "short", "--grep=^(?!.*: resolved: )", f"MESSAGE_ID={message}"]
         until(lambda: seen.run([*journal, f"--since=@{since:.3f}"], check=False).returncode == 0, 60, f"{seen.name} does not tell: {mistake.__name__}")
-        # As its timer does every minute.
+        # Its timer does this every minute.
         seen.run(["systemctl", "start", HEALTH], check=False)
         page.on(seen, "systemctl", "--failed", "--no-pager", "--no-legend")
         page.on(seen, "systemctl", "status", "--no-pager", "-n", "2", unit)

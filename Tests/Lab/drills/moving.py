@@ -1,4 +1,4 @@
-"""Changes a cluster from etcd to Covey, uses it there, and changes it back, while clients write and watch."""
+"""Migrates a cluster from etcd to Covey and back while clients write and watch."""
 
 import re
 import time
@@ -16,13 +16,13 @@ def engine(fleet, host):
 
 
 def forget_what_was_kept(fleet):
-    """As an operator does who has seen that all is well: the disks are small."""
+    """Deletes the data that the migration kept, because the disks are small."""
     for host in fleet.hosts:
         host.run(["sh", "-c", f"rm -rf {fleet.data}/member.*"])
 
 
 def walked(stage, to, *how):
-    """The time it took, and how much of it nobody could write."""
+    """Migrates to the engine `to`. Returns a summary of the duration and the write downtime."""
     fleet, begun = stage.cluster, time.monotonic()
     ids = {name: status["header"]["member_id"] for name, status in fleet.statuses().items()}
     leader = fleet.leader().name
@@ -42,7 +42,7 @@ def walked(stage, to, *how):
 
 @drill(always=False)
 def a_cluster_is_walked_to_covey_and_back(stage):
-    """First in one go, there and back. Then with an agent killed while it changes the data, given up halfway, and gone on with."""
+    """Migrates both ways undisturbed, then with an agent killed during the conversion, then with an abort halfway, and finally back."""
     fleet, alone = stage.cluster, gaps.quiet(stage.writer)
     there = walked(stage, "covey")
     stage.writer.wait_for_more(500, seconds=120)

@@ -1,4 +1,4 @@
-"""Operators do what nobody planned: they press Ctrl-C, work at the same time, come at a bad moment, or remove the package."""
+"""Unplanned operator actions: Ctrl-C, concurrent operations, changes while a member is down, and removing the package."""
 
 import os
 import random
@@ -17,7 +17,7 @@ drill = FLEET.drill
 
 
 def interrupt(command):
-    """Ctrl-C. False when it had ended before."""
+    """Sends Ctrl-C to the command. Returns false if it had already exited."""
     pid = until(lambda: program_below(command.process.pid) or command.process.poll() is not None, 10, "the command does not begin")
     if pid is True:
         return False
@@ -25,7 +25,7 @@ def interrupt(command):
     return True
 
 
-# Where a replacement is interrupted: at a line of its own, or while a step goes on, by what the members say of the one that comes.
+# Points at which to interrupt a replacement: a pattern in its output, or a predicate on the new host's entry in the member list.
 MOMENTS = {
     "it has begun": r"  op members-",
     "the spare is prepared": r"\[ok \] 1/3 prepare",
@@ -38,12 +38,12 @@ MOMENTS = {
 
 
 def drill_seed():
-    """Chance of a drill that can be had again."""
+    """Returns a random seed, or DRILL_SEED to reproduce a run."""
     return int(os.environ.get("DRILL_SEED") or random.randrange(1 << 32))
 
 
 def wait_for_moment(fleet, command, moment, new, kept):
-    """Or the command's end, which a moment that is over at once may hide."""
+    """Waits for an interruption point. Also returns when the command exits, because a short-lived state can be missed."""
     if isinstance(moment, str):
         return command.wait_for(moment)
     return until(
@@ -51,7 +51,7 @@ def wait_for_moment(fleet, command, moment, new, kept):
 
 
 def interrupted(stage, moments, seed):
-    """It stops between two steps, says how to go on, and nothing is done twice."""
+    """Checks that an interrupted replacement stops between two steps, explains how to continue, and repeats no step."""
     fleet, begun, ways = stage.cluster, time.monotonic(), []
     for name in moments:
         old, new, since = fleet.followers()[0], fleet.spare, time.time()
@@ -81,14 +81,14 @@ def interrupted(stage, moments, seed):
 
 @drill()
 def an_operator_presses_ctrl_c(stage):
-    """At a moment chosen by chance, with a seed that is told."""
+    """Interrupts at a random point, and prints the seed."""
     seed = drill_seed()
     return interrupted(stage, [random.Random(seed).choice(list(MOMENTS))], seed)
 
 
 @drill()
 def a_change_goes_on_with_the_inventory_it_began_with(stage):
-    """Whoever resumes it may have edited the file meanwhile, or have an old one: here without the host that comes."""
+    """The inventory may be edited or outdated when an operation is resumed. Here it lacks the new host."""
     fleet, begun = stage.cluster, time.monotonic()
     old, new = fleet.followers()[0], fleet.spare
     kept, right = fleet.others(old), fleet.inventory.read_text()
@@ -111,14 +111,14 @@ def a_change_goes_on_with_the_inventory_it_began_with(stage):
 
 @drill(always=False)
 def a_change_is_interrupted_again_and_again(stage):
-    """At every moment, in an order chosen by chance."""
+    """Interrupts at every point, in random order."""
     seed = drill_seed()
     return interrupted(stage, random.Random(seed).sample(list(MOMENTS), len(MOMENTS)), seed)
 
 
 @drill()
 def two_operators_at_once(stage):
-    """Both want the spare. One gets it, the other is told who has the cluster; there is one change."""
+    """Two replacements compete for the spare. One succeeds, the other is told who holds the lock, and only one change happens."""
     fleet, begun, since = stage.cluster, time.monotonic(), time.time()
     first, second = fleet.followers()
     spare = fleet.spare
@@ -130,7 +130,7 @@ def two_operators_at_once(stage):
     for old, command in commands:
         expect(old in winners or "Nothing to do" not in said[old.name], f"the one who was refused was told nothing:\n{said[old.name]}")
     if not winners:
-        # Each had taken what the other needed; neither has anything now.
+        # Each got part of the lock, and both have released it.
         fleet.operate("member", "replace", first.name, spare.name)
         winners = [first]
     changes = fleet.member_changes(fleet.others(first, second)[0], since)
@@ -141,7 +141,7 @@ def two_operators_at_once(stage):
 
 @drill(always=False)
 def a_member_is_wanted_while_one_is_down(stage):
-    """Refused, with the name of the one that is down, and nothing is changed."""
+    """The refusal names the member that is down, and nothing is changed."""
     fleet, begun = stage.cluster, time.monotonic()
     down = fleet.followers()[0]
     members = {host.name for host in fleet.hosts}
@@ -160,10 +160,10 @@ def a_member_is_wanted_while_one_is_down(stage):
 
 @drill(always=False)
 def a_setting_is_changed(stage):
-    """`apply` restarts those for whom it matters, one by one, the leader last; what is set back is another change. An agent is killed
-    after it wrote the unit's file and before systemd read it: its member is started with what the file says all the same."""
+    """`apply` restarts the affected members one by one, the leader last. An agent is killed between writing the unit file and the
+    daemon-reload; its member must still start with the new settings."""
     fleet, begun = stage.cluster, time.monotonic()
-    # Within what the machine allows its containers.
+    # Within the limit that the machine allows its containers.
     files, victim = 12345, fleet.followers()[0]
     right = fleet.inventory.read_text()
     before = {host.name: host.property(UNIT, "MainPID") for host in fleet.hosts}
@@ -183,7 +183,7 @@ def a_setting_is_changed(stage):
         expect("Nothing to do" in fleet.operate("apply"), "a second apply has something to do")
     finally:
         fleet.inventory.write_text(right)
-    # The same on a host that does nothing after it: nobody asks, and the agent sees it when it looks around.
+    # The same crash while reverting, with no later step on that host: the agent's periodic check must trigger the daemon-reload.
     fleet.agent_dies_at(victim, "render/written")
     asked = fleet.begin("apply", "--soak", "1s")
     fleet.died(victim)
@@ -196,7 +196,7 @@ def a_setting_is_changed(stage):
 
 @drill()
 def the_package_is_taken_away_and_comes_back(stage):
-    """On one host: the cluster is told to be at risk, and nothing but the package is needed to be whole again."""
+    """Removing the package from one host puts the cluster at risk. Reinstalling it is enough to recover."""
     fleet, begun = stage.cluster, time.monotonic()
     host = fleet.followers()[0]
     host.run(["dpkg", "--remove", "covey"])

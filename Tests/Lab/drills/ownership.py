@@ -1,5 +1,4 @@
-"""Data belongs to one member on one host. It is exchanged between hosts, restored from an old copy, or deleted; its records are
-deleted, too."""
+"""Data belongs to one member on one host. These drills copy it between hosts, restore an old copy, or delete it or its records."""
 
 import time
 
@@ -21,7 +20,7 @@ def is_whole(stage):
 
 
 def give_data_of(fleet, owner, victim):
-    """Starts one member on a copy of what another has. One after the other, so that the cluster goes on."""
+    """Starts `victim` on a copy of the data of `owner`. Only one member is stopped at a time, so the cluster keeps its quorum."""
     archive, there = fleet.folder / "member.tar", "/var/tmp/member.tar"
     owner.run(["systemctl", "stop", UNIT])
     owner.run(["tar", "-C", DATA, "-Scf", there, "member"])
@@ -46,7 +45,7 @@ def give_back_data(victim):
 
 
 def return_to_old_copy(stage, old):
-    """As somebody does who restores a backup of files. When it was started on it."""
+    """Restarts a member on an older copy of its data, as after a file-level restore. Returns the time of the restart."""
     fleet = stage.cluster
     old.run(["systemctl", "stop", UNIT])
     old.run(["cp", "-a", f"{DATA}/member", f"{DATA}/copy"])
@@ -64,7 +63,7 @@ def return_to_old_copy(stage, old):
 
 @drill()
 def a_member_does_not_start_on_the_data_of_another(stage):
-    """Nor does systemd try for ever."""
+    """The member refuses to start, and systemd does not keep restarting it."""
     fleet, begun = stage.cluster, time.time()
     victim, owner = fleet.followers()
     give_data_of(fleet, owner, victim)
@@ -90,12 +89,12 @@ def an_old_copy_of_the_data_does_not_vote(stage):
 
 @drill()
 def records_of_an_agent_are_deleted(stage):
-    """They are made again; the member is not touched, and nobody is told to touch it."""
+    """The records are recreated. The member is not restarted, and doctor does not advise moving its data."""
     fleet = stage.cluster
     host = fleet.followers()[0]
     process = host.property(UNIT, "MainPID")
     host.run(["systemctl", "stop", "covey-agent.service"])
-    # The audit log stays: that it is gone is what `covey audit --verify` is there to tell.
+    # Keep the audit log, because `covey audit --verify` would rightly report its loss.
     host.run(["rm", f"/var/lib/covey-agent/{NAME}/ledger.json", f"{DATA}.identity.json"])
     host.run(["systemctl", "start", "covey-agent.service"])
     fleet.agent_is_up(host)
@@ -107,7 +106,8 @@ def records_of_an_agent_are_deleted(stage):
 
 @drill()
 def a_host_is_installed_anew(stage):
-    """Under its name and address, with a new disk. `apply` asks first, and says what to type; its audit log begins anew."""
+    """A host is reinstalled with the same name and address and an empty disk. `apply` refuses and names the command to run. The host's
+    audit log starts over."""
     fleet = stage.cluster
     host = fleet.followers()[0]
     fleet.operate("audit", "--verify")
@@ -128,7 +128,7 @@ def a_host_is_installed_anew(stage):
 
 @drill()
 def nobody_is_removed_while_one_that_stays_is_cut_off(stage):
-    """It answers the operator, and no other member. What is left is what the members say of each other."""
+    """A remaining member is reachable by the operator but not by its peers. Only the members' own peer connectivity reveals this."""
     fleet, new = stage.cluster, stage.cluster.spare
     cut, old = fleet.followers()
     command = fleet.begin("member", "replace", old.name, new.name, "--catch-up-timeout", "10s")

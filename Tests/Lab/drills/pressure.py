@@ -21,14 +21,14 @@ MOVED = "7d3c0b5a2f8e4c0f9a5d1e6b4c2f7a16"
 
 @drill()
 def the_learner_is_cut_off_while_it_is_promoted(stage):
-    """Drill 9: nobody knows for a while what became of it; the list of members tells, and there is one promotion."""
+    """Drill 9: the outcome of the promotion is unknown for a while. The member list settles it, and only one promotion happens."""
     fleet = stage.cluster
     return around_the_promotion(stage, lambda old, new: new.partition(fleet.hosts), lambda new: new.heal(), 4)
 
 
 @drill(always=False)
 def answers_to_the_operator_are_lost_while_a_learner_is_promoted(stage):
-    """Drill 9, the other way: what was asked arrives, what is answered does not."""
+    """Drill 9, one-way partition: requests arrive, but responses are lost."""
     fleet, lines = stage.cluster, []
     for _ in range(3):
         members = list(fleet.hosts)
@@ -51,7 +51,7 @@ def around_the_promotion(stage, fault, heal, seconds):
     kept = fleet.others(old)
     command = fleet.begin("member", "replace", old.name, new.name)
     seen = until(lambda: fleet.listed(new, kept), 60, f"{new.name} does not become a member", pause=0.005)
-    # When it has begun to answer it has caught up a moment later, and is promoted.
+    # Once the learner responds, it catches up and is promoted within moments.
     until(lambda: fleet.statuses_of([new])[new.name], 60, f"the member of {new.name} does not answer", pause=0.005)
     fault(old, new)
     struck = fleet.listed(new, [new]) or seen
@@ -69,7 +69,7 @@ def around_the_promotion(stage, fault, heal, seconds):
 
 @drill()
 def a_slow_learner_is_not_promoted(stage):
-    """Drill 10: 1 MiB/s and more to fetch than fits into the budget; the addition is taken back."""
+    """Drill 10: at 1 MiB/s the learner cannot catch up within the timeout, so the addition is rolled back."""
     fleet, begun = stage.cluster, time.monotonic()
     for number in range(64):
         until(lambda: put(fleet, b"large/%02d" % number, bytes([48 + number]) * (MEGABYTE // 4)), 60, "large values are not taken")
@@ -78,7 +78,7 @@ def a_slow_learner_is_not_promoted(stage):
     members = {host.name for host in fleet.hosts}
     command = fleet.begin("member", "replace", old.name, new.name, "--catch-up-timeout", "8s")
     until(lambda: fleet.listed(new, fleet.hosts), 60, f"{new.name} does not become a learner")
-    # It is slow; the learner must stay one for as long as the command runs.
+    # The slow member must remain a learner for as long as the command runs.
     roles = set()
     while command.process.poll() is None:
         seen = fleet.listed(new, fleet.hosts)
@@ -101,7 +101,7 @@ def a_slow_learner_is_not_promoted(stage):
 
 @drill()
 def a_spare_without_room_is_given_up_early(stage):
-    """The gate DISK refuses it. Who knows better is told soon, and can have it as it was."""
+    """The DISK safety check refuses the spare. With an override, the operation fails early and can be aborted."""
     fleet, begun = stage.cluster, time.monotonic()
     old, new = fleet.followers()[0], fleet.spare
     members = {host.name for host in fleet.hosts}
@@ -125,14 +125,14 @@ def a_spare_without_room_is_given_up_early(stage):
 
 @drill()
 def a_disk_that_syncs_slowly_is_named(stage):
-    """Drill 27: 80 ms each sync, by a tracer where there is no device mapper. Preflight fails, doctor names host and
-    disk, the member warns and names it, status shows it, on hosts as well; the leader is moved away by hand, since what is in effect
-    calls no disk slow. That it moves by itself another drill shows."""
+    """Drill 27: strace delays each sync by 80 ms. Preflight fails, doctor and the member's warning name the disk, and status shows it,
+    also on other hosts. Leadership is moved manually, because the applied inventory has a lax limit. Another drill covers the automatic
+    transfer."""
     fleet = stage.cluster
     slow = fleet.leader()
     begun, since = time.monotonic(), time.time()
     right = fleet.inventory.read_text()
-    # Two and a half times that is refused: a busy machine's own disk is not, 80 ms are.
+    # The check fails at 2.5 times this limit: 80 ms fails, while a busy machine's own disk passes.
     fleet.inventory.write_text(right.replace("maxFsyncP99: 1s", "maxFsyncP99: 32ms"))
     slow.slow_sync(UNIT, 80)
     slow.slow_sync(AGENT, 80)
@@ -152,20 +152,20 @@ def a_disk_that_syncs_slowly_is_named(stage):
         other = fleet.others(slow)[0]
         until(lambda: seen_on(other, slow) >= 80, 60, f"status on {other.name} does not show how slow the disk of {slow.name} is", pause=1)
         before = rate(stage)
-        # By name: a busy machine may have moved it already, and it is not to come back.
+        # Name the target: on a busy machine leadership may have moved already, and must not move back.
         fleet.operate("member", "move-leader", "--to", fleet.others(slow)[0].name)
         after = rate(stage)
     finally:
         fleet.inventory.write_text(right)
         slow.normal_sync(UNIT)
         slow.normal_sync(AGENT)
-    # How much faster it is then is the machine's business.
+    # The speed-up depends on the machine, so it is not checked.
     expect(fleet.leader().name != slow.name, f"{slow.name} still leads")
     return f"{lines[0]}; {before:.0f} writes a second before the leader moved, {after:.0f} after; {quietest(stage, begun)}"
 
 
 def seen_on(host, slow):
-    """Milliseconds, as `covey status` on a host shows them of another; -1 when it does not."""
+    """Returns the fsync latency of `slow` in milliseconds as `covey status` on `host` shows it, or -1."""
     lines = host.run(["covey", "status", f"/etc/covey/{NAME}/cluster.yaml"], check=False).stdout.splitlines()
     title = next((line for line in lines if line.startswith("HOST ")), "")
     row = next((line for line in lines if line.startswith(f"{slow.name} ")), "")
@@ -176,14 +176,14 @@ def seen_on(host, slow):
 
 @drill(always=False)
 def a_leader_hands_over_because_its_disk_is_slow(stage):
-    """Drill 27, as the policy has it: nobody asks for it, the journal says why, and it does not come back."""
+    """Drill 27, automatic: the agent transfers leadership by policy, and the journal records why."""
     fleet, begun, since = stage.cluster, time.monotonic(), time.time()
     slow, right = fleet.leader(), fleet.inventory.read_text()
-    # 250 ms is refused: the machine's own disk is to be taken for a good one.
+    # The check fails at 250 ms, so that the machine's own disk passes.
     fleet.inventory.write_text(right.replace("maxFsyncP99: 1s", "maxFsyncP99: 100ms"))
     try:
         fleet.operate("apply")
-        # So slow that the minute has fewer than a hundred.
+        # Slow enough that a minute has fewer than a hundred syncs.
         slow.slow_sync(UNIT, 700)
         at = time.monotonic()
         until(lambda: fleet.leader().name != slow.name, 150, f"{slow.name} goes on leading", pause=1)
@@ -201,7 +201,7 @@ def a_leader_hands_over_because_its_disk_is_slow(stage):
 
 
 def put(fleet, key, value):
-    """Whether it was acknowledged: a machine that is busy may change its leader meanwhile."""
+    """Returns None if the write failed, which a leader change on a busy machine can cause."""
     try:
         return fleet.gateway(fleet.hosts[0], timeout=10).put(key, value)
     except (OSError, ValueError, http.client.HTTPException):

@@ -39,10 +39,10 @@ def kept(stage):
 
 
 def systemd_is_content(cluster):
-    """As whoever comes in the morning looks: `systemctl --failed`, after the timer's next look at the cluster."""
+    """Runs the health unit as its timer would, then checks that `systemctl --failed` lists none of Covey's units."""
     def look(host):
         if host in cluster.hosts:
-            # A host tells what its agent saw when it last looked, and that looks every ten seconds.
+            # The health unit reports the agent's last poll, which can be ten seconds old.
             until(
                 lambda: host.run(["systemctl", "start", HEALTH], check=False).returncode == 0, 20,
                 f"{host.name}: {HEALTH} fails, although the cluster is healthy", pause=0.5)
@@ -54,18 +54,18 @@ def systemd_is_content(cluster):
 
 
 def systemctl_tells(cluster):
-    """At the end of an act: whoever asks systemctl on a host with a member is told of the member and of the cluster."""
+    """At the end of a suite, checks that systemctl shows the state of the member and the cluster on each member host."""
     for host in cluster.with_agents():
         if host not in cluster.hosts:
             continue
         status_says(host, AGENT, f"{NAME} active, healthy", f"cluster HEALTHY {len(cluster.hosts)}/{len(cluster.hosts)} can lose")
-        # Upstream's server tells systemd nothing.
+        # Upstream etcd sets no systemd status text.
         if not cluster.engine:
             status_says(host, UNIT, "voters")
 
 
 def status_says(host, unit, *words):
-    """An agent looks at the whole cluster every ten seconds."""
+    """Waits until a unit's status text contains all of `args`. An agent polls the cluster every ten seconds."""
     until(
         lambda: all(word in host.property(unit, "StatusText") for word in words), 40,
         f"the status of {unit} on {host.name} does not say {words}", pause=0.5)
@@ -74,7 +74,7 @@ def status_says(host, unit, *words):
 
 
 def the_cluster_is_not_healthy(host, level):
-    """What watches units sees it, on a host that has a member, and the agent there says which level it is."""
+    """Checks on a member host that the agent reports this health level and that the health unit fails."""
     status_says(host, AGENT, f"cluster {level}")
     host.run(["systemctl", "start", HEALTH], check=False)
     expect(host.run(["systemctl", "is-failed", HEALTH], check=False).stdout.strip() == "failed", f"{host.name}: {HEALTH} has not failed")
@@ -83,11 +83,11 @@ def the_cluster_is_not_healthy(host, level):
 
 
 def the_journal_explains(host, *words):
-    """Each entry of ours that somebody has to act upon, or that belongs to an operation, has an id, and each id is explained. How many
-    there were."""
+    """Checks that Covey's critical and operation-related journal entries have a message ID, and that the catalog explains each ID.
+    Returns the numbers of entries and IDs."""
     lines = host.text("journalctl", "--no-pager", "-o", "json", f"--unit={UNIT}", f"--unit={AGENT}", *words).splitlines()
     entries = [json.loads(line) for line in lines if line.startswith("{")]
-    # What systemd says of a unit is its own.
+    # Ignore systemd's own entries about the units.
     ours = [entry for entry in entries if entry.get("_SYSTEMD_UNIT") in (UNIT, AGENT)]
     for entry in ours:
         if "COVEY_OP" in entry or entry.get("_TRANSPORT") == "journal" and int(entry["PRIORITY"]) <= 2:
@@ -103,7 +103,7 @@ def the_journal_explains(host, *words):
 
 
 def journal_is_whole(host):
-    """Each line has its checksum and that of the line before; numbers and epochs go up. The agent's own reader is not asked."""
+    """Verifies the agent journal's checksum chain, sequence numbers and epochs, independently of the agent's own reader."""
     path = f"{RECORDS}/journal"
     text = host.run(["cat", path], check=False).stdout
     previous, epoch = "00000000", 0

@@ -1,6 +1,5 @@
-"""Disasters: a majority of the disks is lost, and then everything since the last backup. These drills come last in their act,
-because the cluster is a different one afterwards.
-"""
+"""Disaster recovery: first a majority of the disks is lost, then everything since the last backup. These drills run late in their suite,
+because they create a new cluster."""
 
 import subprocess
 import time
@@ -17,7 +16,7 @@ SUCCEEDED = "6f0c2f4f1d5b4f0e9a7c3b8d2e1f4a61"
 
 
 def write(fleet, name, count=200):
-    """Keys of their own, and what was acknowledged."""
+    """Writes `count` keys under the prefix `name`. Returns {key: acknowledged revision}."""
     door = fleet.gateway(fleet.leader())
     return {b"%s/%03d" % (name, i): int(door.put(b"%s/%03d" % (name, i), b"x")["header"]["revision"]) for i in range(count)}
 
@@ -36,7 +35,7 @@ def is_whole(fleet):
 
 
 def watch_from(fleet, revision):
-    """What a watch is told that goes on where it was."""
+    """Returns the output of a watch that resumes at `revision`."""
     words = fleet.lab.entering(fleet.control_words("watch", "--prefix", "before/", f"--rev={revision}"))
     done = subprocess.run(words, stdin=subprocess.DEVNULL, capture_output=True, text=True, timeout=20)
     return done.stdout + done.stderr
@@ -44,14 +43,14 @@ def watch_from(fleet, revision):
 
 @drill(loaded=False, brief=False)
 def two_of_three_disks_are_lost(stage):
-    """Drill 37. One host is installed anew, the other comes back when nobody counts on it any more."""
+    """Drill 37. One host loses its data. The other returns only after the recovery."""
     fleet = stage.cluster
     is_whole(fleet)
     backup = fleet.folder / "before.db"
     before = write(fleet, b"before")
     leader = fleet.leader()
     words = fleet.control_words("snapshot", "save", backup)
-    # A snapshot is of one member.
+    # A snapshot needs a single endpoint.
     words[2] = f"--endpoints=https://{leader.address}:2379"
     fleet.lab.operator(words)
     after = write(fleet, b"after")
@@ -73,7 +72,7 @@ def two_of_three_disks_are_lost(stage):
     lost = [key for key, revision in {**before, **after}.items() if kept.get(key, (b"", 0))[1] != revision]
     expect(not lost, f"{len(lost)} acknowledged writes are lost and were not named, {lost[:1]}")
     expect("compacted" in watch_from(fleet, max(after.values())), "a watch that goes on is not told that its revision is gone")
-    # With its old data, and the old cluster's certificates.
+    # The host returns with its old data and the old cluster's certificates.
     ghost.boot()
     until(lambda: ghost.property(UNIT, "LoadState") == "masked", 60, f"the server of {ghost.name} goes on with what was given up")
     promises.the_journal_explains(ghost, f"MESSAGE_ID={SUCCEEDED}")
@@ -81,7 +80,7 @@ def two_of_three_disks_are_lost(stage):
     fleet.operate("apply")
     is_whole(fleet)
     stage.backup, stage.written = backup, (before, after)
-    # From here on it is another cluster.
+    # The cluster has a new ID from here on.
     stage.cluster_ids = set()
     return f"{leader.name} had everything; serves again after {took:.1f} s"
 
@@ -90,7 +89,7 @@ def two_of_three_disks_are_lost(stage):
 def everything_since_a_backup_is_given_up(stage):
     """Drill 35."""
     fleet, (before, after) = stage.cluster, stage.written
-    # The disks are small, and the drills before have left much there that was set aside.
+    # The disks are small, and earlier drills have left quarantined data.
     fleet.clear_quarantine()
     revision = int(fleet.gateway(fleet.leader()).post("/v3/maintenance/status", {})["header"]["revision"])
     begun = time.monotonic()
@@ -102,6 +101,6 @@ def everything_since_a_backup_is_given_up(stage):
     now = int(fleet.gateway(fleet.leader()).post("/v3/maintenance/status", {})["header"]["revision"])
     expect(now > revision, f"the revision went from {revision} to {now}")
     is_whole(fleet)
-    # From here on it is another cluster.
+    # The cluster has a new ID from here on.
     stage.cluster_ids = set()
     return f"serves again after {took:.1f} s"

@@ -1,4 +1,4 @@
-"""Members without agents, and what systemd, the network, disks and power failures do to them."""
+"""Members without agents, under systemd and with network, disk and power failures."""
 
 import json
 import re
@@ -25,7 +25,7 @@ def journal(host, since, *words):
     return host.text("journalctl", "--no-pager", "-o", "cat", f"--since=@{since:.3f}", f"--unit={UNIT}", *words)
 
 
-# Without load: from nothing to a cluster
+# Without load: installation and bootstrap
 
 
 @drill(loaded=False)
@@ -45,7 +45,7 @@ def the_package_installs_on_bare_hosts(stage):
 
 
 def the_tools_are_there(host):
-    """By their usual names, until a package of another's brings them, and again when that has gone."""
+    """Checks that etcdctl and etcdutl are on the PATH, that another package's etcdctl takes precedence, and that ours returns after it."""
     expect("etcdctl version" in host.text("etcdctl", "version"), "etcdctl is not on the PATH")
     expect("etcdutl version" in host.text("etcdutl", "version"), "etcdutl is not on the PATH")
     place = "/var/tmp/other"
@@ -68,19 +68,19 @@ def three_members_come_up_with_mutual_tls(stage):
     cluster = stage.cluster
     cluster.issue_certificates()
     for host in cluster.hosts:
-        # A minute is right for a host and too long for a drill.
+        # The default watchdog timeout of a minute is too long for a drill.
         impatient = "[Service]\nWatchdogSec=4\nTimeoutAbortSec=2\n"
         host.run(["mkdir", "-p", f"/etc/systemd/system/{UNIT}.d"])
         host.run(["tee", f"/etc/systemd/system/{UNIT}.d/90-drill.conf"], input=impatient)
     cluster.render(token=secrets.token_hex(16))
     begun = time.monotonic()
     for host in cluster.hosts:
-        # Each says that it is ready when there is a quorum: none may be waited for before all are started.
+        # A member reports readiness only once there is a quorum, so start all of them before waiting for any.
         host.run(["systemctl", "enable", "--now", "--no-block", UNIT])
     until(lambda: acknowledged(cluster), 60, "no write is acknowledged", pause=0.02)
     first = time.monotonic() - begun
     cluster.wait_healthy()
-    # The configuration that could make a cluster is used once.
+    # The configuration that can bootstrap a cluster is used only once.
     cluster.render()
     for host in cluster.hosts:
         until(lambda: host.property(UNIT, "ActiveState") == "active", 30, f"{UNIT} on {host.name} does not say READY")
@@ -155,7 +155,7 @@ def the_units_are_locked_down(stage):
     return ", ".join(shown)
 
 
-# Beside the writer and the watcher
+# Under load from the writer and the watcher
 
 
 @drill()
@@ -206,7 +206,7 @@ def a_leader_cut_off_from_its_peers(stage):
     new = cluster.leader(among=others)
     stage.writer.wait_for_more()
     gap = stage.writer.longest_gap(since, time.monotonic())
-    # It knows that it is alone: it leads nobody and takes no write.
+    # The isolated leader must step down and refuse writes.
     until(lambda: leader.property(UNIT, "StatusText").startswith("NO LEADER"), 20, f"{leader.name} still says it leads")
     try:
         cluster.gateway(leader, timeout=3).put(b"alone", b"x")
@@ -221,7 +221,7 @@ def a_leader_cut_off_from_its_peers(stage):
 
 @drill()
 def a_member_that_hears_nobody(stage):
-    """One way: its messages arrive, answers do not. It must not depose a leader that the others are content with."""
+    """One-way partition: the member can send but not receive. It must not depose a leader that the others still follow."""
     cluster = stage.cluster
     leader, deaf = cluster.leader(), cluster.followers()[0]
     term = int(cluster.gateway(leader).post("/v3/maintenance/status", {})["raftTerm"])
@@ -292,7 +292,7 @@ def power_fails_everywhere(stage):
     return f"unsynced writes gone on all; healthy {time.monotonic() - begun:.1f} s after power is back"
 
 
-# The end
+# Removal
 
 
 @drill(loaded=False)
@@ -305,7 +305,7 @@ def the_package_goes_and_the_data_stays(stage):
         host.run(["test", "-d", f"/var/lib/covey/{NAME}/member/wal"])
         host.run(["test", "-f", f"/etc/covey/{NAME}/tls/peer.key"])
         expect("/usr/bin/covey" not in host.run(["sh", "-c", "ls /usr/bin/covey"], check=False).stdout, "the program is still there")
-    # What was left is enough to go on.
+    # The package can be reinstalled over what remains.
     host = stage.cluster.hosts[0]
     host.run(["dpkg", "--install", "/var/tmp/covey.deb"])
     return "removed and purged on three hosts"

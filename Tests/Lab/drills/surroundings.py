@@ -1,5 +1,5 @@
-"""Problems around a host and not on it: wrong clocks, wrong names, and an unwanted leader. Each is reported by name, with what
-was found, before anything is changed."""
+"""Problems in a host's environment: wrong clocks, wrong name resolution and an unplanned election. Each is reported with the host's name
+and the evidence before anything is changed."""
 
 import contextlib
 import re
@@ -17,7 +17,7 @@ from .members import quietest
 
 drill = FLEET.drill
 
-# One kernel has one clock: an agent is told another one, before the C library is asked.
+# All hosts share the kernel's clock, so a preloaded library shifts the time for one agent.
 CLOCK = """#define _GNU_SOURCE
 #include <sys/syscall.h>
 #include <time.h>
@@ -32,7 +32,7 @@ int clock_gettime(clockid_t clock, struct timespec *now) {
 
 @contextlib.contextmanager
 def clock_off(fleet, host, seconds):
-    """The agent's; it is the one that is asked."""
+    """Shifts the clock of the host's agent, which is the clock that the checks query."""
     compiler = shutil.which("cc") or shutil.which("clang")
     if not compiler:
         raise LabError("a C compiler (cc, clang) is needed to set an agent's clock")
@@ -63,7 +63,7 @@ def nothing_was_changed(fleet, members):
 
 @drill()
 def a_clock_that_is_minutes_off_is_named(stage):
-    """Fast and slow: preflight and doctor name the host and how far it is off, and the gate CLOCK refuses it."""
+    """For a fast and a slow clock, preflight and doctor report the host and the offset, and the CLOCK safety check refuses the host."""
     fleet, begun = stage.cluster, time.monotonic()
     wrong, old = fleet.spare, fleet.followers()[0]
     members = {host.name for host in fleet.hosts}
@@ -81,8 +81,8 @@ def a_clock_that_is_minutes_off_is_named(stage):
 
 @drill()
 def a_name_that_means_another_host_is_named(stage):
-    """One host has an old address for a name, and one has none: preflight says which hosts, and what the name is there; the gate
-    CERT refuses to make it a member."""
+    """A name resolves to an outdated address on one host and not at all on another. Preflight reports both, and the CERT safety check
+    refuses to add the named host."""
     fleet, begun = stage.cluster, time.monotonic()
     named, (wrong, blind, right) = fleet.spare, fleet.hosts
     old = fleet.followers()[0]
@@ -96,7 +96,7 @@ def a_name_that_means_another_host_is_named(stage):
         host.run(["tee", "/etc/hosts"], input=before[host] + lines.get(host, line))
     own = fleet.folder / "hosts"
     own.write_text(f"127.0.0.1 localhost\n{line}")
-    # The operator's machine knows the name as well; only this command sees that file.
+    # The operator's machine must resolve the name too. The bind mount is visible only to this command.
     seen = ["unshare", "--mount", "sh", "-c", 'mount --bind "$0" /etc/hosts && exec "$@"', own]
 
     def operate(*words, status=0):
@@ -117,7 +117,7 @@ def a_name_that_means_another_host_is_named(stage):
             expect(told, f"it does not say what {host.name} makes of it:\n{said}")
         expect(f"FAIL agents.handshake {right.name}" not in said, f"{right.name} knows the name:\n{said}")
         said = operate("member", "replace", old.name, named.name, status=3)
-        # Who leaves need not get through to anybody.
+        # The leaving member does not need to reach anyone.
         told = [host for host in (wrong, blind) if host != old]
         for host in told:
             expect(f"{host.name} cannot reach {named.name} port 2378" in said, f"the gate does not name {host.name}:\n{said}")
@@ -131,7 +131,7 @@ def a_name_that_means_another_host_is_named(stage):
 
 
 def looked_again(fleet, hosts):
-    """Their agents have looked at the whole cluster since, and from the beginning: twice."""
+    """Waits until each host's agent has completed two polls of the cluster, so that one has run entirely after this call."""
     def age(host):
         page = urllib.request.urlopen(f"http://{host.address}:2377/metrics", timeout=5).read().decode()
         return float(re.search(r"(?m)^covey_cluster_observed_age_seconds.* (\S+)$", page)[1])
@@ -144,8 +144,7 @@ def looked_again(fleet, hosts):
 
 @drill(always=False)
 def an_election_nobody_asked_for_is_waited_out(stage):
-    """The gate QUORUM, with its half minute: after a leader was killed a change waits, and says for how long; after one that handed over
-    in an operation it does not."""
+    """The QUORUM safety check with a 30 s quiet time: a change waits after the leader was killed, but not after a planned transfer."""
     fleet, begun = stage.cluster, time.monotonic()
     fleet.settings = ["policy: {quietTime: 30s}"]
     fleet.write_inventory()

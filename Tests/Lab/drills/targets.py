@@ -1,6 +1,5 @@
-"""Where the drills send backups: a folder on the hosts, a bucket of a real S3-compatible server, and a folder behind sshd. The servers
-run at the operator's place in the lab's network, and end with the lab.
-"""
+"""Backup targets for the drills: a directory on the hosts, a bucket on a real S3-compatible server, and a directory behind sshd. The
+servers run at the operator's address and exit with the lab."""
 
 import http.client
 import json
@@ -17,16 +16,16 @@ FOLDER = "/srv/backup"
 # The credentials of a target called `near`, on each host.
 CREDENTIALS = "/etc/covey/backup/near"
 BUCKET = "covey-backups"
-# The name of the variable with the path of SeaweedFS's program. Debian does not have it.
+# The environment variable with the path of the SeaweedFS binary, which Debian does not package.
 SERVER = "SEAWEEDFS"
 
 
-# Each has `setting`, for the inventory; `prepare`, what hosts need for it; `survive`, before they burn; `refusals`, what a new operator
-# may do wrong, with the words that help; and `words`, for the command line.
+# Each target has `setting` (its inventory value), `prepare` (sets up a host), `survive` (called before the hosts are wiped), `refusals`
+# (wrong restore arguments, each with the expected hint) and `args` (the correct restore arguments).
 
 
 class Folder:
-    """On each host. What is in it has to be carried to the operator before the hosts burn."""
+    """A directory on each host. Its contents must be copied to the operator before the hosts are wiped."""
 
     setting = FOLDER
 
@@ -52,7 +51,7 @@ class Folder:
 
 
 class Bucket:
-    """The store's certificate is of an authority of its own, and only one key may write."""
+    """An S3 server with its own CA and a single authorized access key."""
 
     def __init__(self, fleet):
         program = os.environ.get(SERVER, "")
@@ -97,7 +96,7 @@ class Bucket:
         give_credentials(host, self.credentials)
 
     def survive(self, taker):
-        """It is elsewhere."""
+        """Nothing to do: the data is not on the hosts."""
 
     def refusals(self, home):
         yield self.words(self.wrong), "the key needs GetObject"
@@ -108,7 +107,7 @@ class Bucket:
 
 
 class BehindSSH:
-    """This machine's sshd, with an account that may do nothing but sftp."""
+    """This machine's sshd, restricted to SFTP."""
 
     def __init__(self, fleet):
         program = shutil.which("sshd", path="/usr/sbin:/sbin:" + os.environ.get("PATH", ""))
@@ -143,7 +142,7 @@ class BehindSSH:
         give_credentials(host, self.place / "account")
 
     def survive(self, taker):
-        """It is elsewhere."""
+        """Nothing to do: the data is not on the hosts."""
 
     def refusals(self, home):
         yield self.words(), f"ssh-keyscan -p 2222 {self.address}"
@@ -161,7 +160,7 @@ def give_credentials(host, file):
 
 
 def begin(fleet, words, log):
-    """It ends with the lab."""
+    """Starts a server that exits with the lab."""
     with open(log, "wb") as output:
         subprocess.Popen(fleet.lab.entering(words), stdin=subprocess.DEVNULL, stdout=output, stderr=output)
 

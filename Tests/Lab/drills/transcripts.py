@@ -1,6 +1,5 @@
-"""Writes down what a person sees. `drill --transcripts FOLDER` runs a bootstrap, a replacement and a failure, and writes a page
-with all output for each. Times begin at noon of an arbitrary day, so that a page can be compared with an older one.
-"""
+"""Records what an operator sees. `drill --transcripts DIRECTORY` runs a bootstrap, a replacement and a failure, and writes one page for
+each. Timestamps are shifted to noon of a fixed day, so that pages of different runs can be compared."""
 
 import re
 import subprocess
@@ -30,13 +29,13 @@ class Page:
         self.parts.append(f"\n{text}\n")
 
     def covey(self, *words, status=0):
-        """On the operator's machine."""
+        """Runs and records a command on the operator's machine."""
         said = self.fleet.operate(*words, status=status)
         self._block("$", f"covey {' '.join(words)}", said, self._code(said, status))
         return said
 
     def on(self, host, *words, shown=None, head=None):
-        """In a host, whatever the outcome."""
+        """Runs and records a command on a host, whatever its exit code."""
         done = host.run(words, check=False)
         said = done.stdout + done.stderr
         if head and len(said.splitlines()) > head:
@@ -58,7 +57,7 @@ class Page:
 
 
 def tidy(text, fleet):
-    """Without what is specific to this run."""
+    """Removes paths and timestamps that are specific to this run."""
     text = text.replace(f"{fleet.folder}/", "").replace(str(fleet.folder), ".")
     first = None
 
@@ -78,7 +77,7 @@ def tidy(text, fleet):
 
 
 def journal(page, host, *words, fields=None, head=None):
-    """`journalctl -o json` shows far more than a page holds: the fields that are Covey's."""
+    """Records `journalctl -o json`, reduced to Covey's fields to fit on a page."""
     done = host.text("journalctl", "--no-pager", "-o", "json", *words)
     import json
 

@@ -1,4 +1,4 @@
-"""Uses the same agents with upstream's server: Debian's etcd 3.4 and an etcd 3.5, copied into the hosts."""
+"""Runs the same agents with upstream etcd: Debian's 3.4 and a 3.5 binary, copied to the hosts."""
 
 import json
 import os
@@ -18,7 +18,7 @@ def program_of(act):
 
 
 def upstream(act):
-    """What makes the cluster of such an act."""
+    """Returns the cluster factory for an upstream suite."""
 
     def make(lab, hosts, package, program):
         fleet = Upstream(lab, hosts, package, program)
@@ -33,7 +33,7 @@ class Upstream(Fleet):
     engine = "/usr/local/bin/etcd"
 
     def hashes(self, revision):
-        """By gRPC: upstream's JSON gateway of these versions does not know it."""
+        """Uses gRPC, because the JSON gateway of these etcd versions lacks HashKV."""
         try:
             answers = json.loads(self.control("endpoint", "hashkv", f"--rev={revision}", "--write-out=json"))
         except LabError:

@@ -1,1 +1,1 @@
-"""Runs real systemd hosts on one machine for tests. See README.md in the folder above."""
+"""Runs real systemd hosts on one machine for tests. See README.md in the parent directory."""

@@ -22,15 +22,15 @@ def is_unified_only():
 
 
 def groups(lab_id):
-    """The lab's own folder in each hierarchy, below this process's group."""
-    # Read once, before anything moves.
+    """Returns the lab's directory in each hierarchy, below this process's cgroup."""
+    # Read once, before any process is moved.
     own = [line.split(":", 2) for line in Path("/proc/self/cgroup").read_text().splitlines()]
     found = []
     for point, kind, options in _mounts():
         for number, names, path in own:
             same = number == "0" if kind == "cgroup2" else number != "0" and set(names.split(",")) <= set(options)
             if same:
-                # With v2 alone a group that has processes cannot hand controllers down; the root can.
+                # On pure cgroup v2, only the root may both have processes and delegate controllers.
                 below = "/" if is_unified_only() else path
                 found.append(point / below.lstrip("/") / f"covey-lab-{lab_id}")
     return found
@@ -42,7 +42,7 @@ def make(lab_groups, host):
             folder.mkdir(exist_ok=True)
             for name in ("cpuset.cpus", "cpuset.mems"):
                 source = folder.parent / name
-                # A v1 cpuset is born empty and takes no process then.
+                # A new v1 cpuset is empty and accepts no process.
                 if source.exists() and not (folder / "cgroup.controllers").exists():
                     (folder / name).write_text(source.read_text())
         if is_unified_only():
@@ -51,17 +51,17 @@ def make(lab_groups, host):
                     try:
                         (folder / "cgroup.subtree_control").write_text(f"+{controller}")
                     except OSError:
-                        pass  # not every machine has every controller; a test of limits looks for itself
+                        pass  # not every machine has every controller; tests of limits check for themselves
 
 
 def enter(lab_groups, host):
-    """This process, which then becomes something else."""
+    """Moves this process into the host's cgroups, before it calls exec."""
     for group in lab_groups:
         (group / host / "cgroup.procs").write_text(str(os.getpid()))
 
 
 def remove(lab_groups, host=None):
-    """Whether all are gone. The kernel needs a moment after the last process."""
+    """Returns whether all cgroups were removed. The kernel needs a moment after the last process exits."""
     for _ in range(60):
         left = [top for group in lab_groups if (top := group / host if host else group).exists()]
         if not left:
@@ -77,7 +77,7 @@ def remove(lab_groups, host=None):
 
 
 def process_group(lab_groups, host, unit):
-    """Where the processes of a unit of a host are listed, in this machine's numbers."""
+    """Returns the cgroup.procs file of a unit on a host. It lists pids of this machine's namespace."""
     for group in lab_groups:
         if (group / host / "payload").exists() or (group / host / "system.slice").exists():
             base = group / host / "payload" if (group / host / "payload").exists() else group / host

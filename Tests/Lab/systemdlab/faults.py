@@ -19,13 +19,13 @@ class Faults:
     # Power
 
     def power_loss(self, lose_unsynced=True, silent=True):
-        """The cable first: peers of a dead machine hear nothing, not a closed connection. `silent` false leaves it plugged in: the
-        network of the host outlives it, and refuses."""
+        """Kills the host. With `silent`, its link goes down first, so peers time out as with a dead machine. Otherwise its network
+        namespace stays connected and refuses connections."""
         leader, supervisor = self._leader(), self.supervisor()
         if silent:
             run(self.lab.entering(["ip", "link", "set", self.cable, "down"]))
         if lose_unsynced:
-            # Without this nothing is ever lost: the page cache outlives the host.
+            # Without this, no write is ever lost, because the page cache outlives the host.
             self._data_ioctl(SHUTDOWN, struct.pack("I", 2))
         self.thaw()
         os.kill(leader, signal.SIGKILL)
@@ -41,28 +41,28 @@ class Faults:
         run(self.lab.entering(["ip", "link", "set", self.cable, "master", "br0"]))
         run(self.lab.entering(["ip", "link", "set", self.cable, "up"]))
         self._nft("delete table inet lab", check=False)
-        # There is none to take away, usually.
+        # Usually there is no qdisc to remove.
         subprocess.run(self.lab.entering(["tc", "qdisc", "del", "dev", self.cable, "root"]), capture_output=True)
 
     def throttle(self, bytes_a_second):
-        """What others send to it arrives at this rate."""
+        """Limits the host's incoming bandwidth."""
         rate = ["rate", f"{bytes_a_second * 8}bit", "burst", "64kb", "latency", "200ms"]
         run(self.lab.entering(["tc", "qdisc", "replace", "dev", self.cable, "root", "tbf", *rate]))
 
     def mute(self, address, port):
-        """What this host answers an address from a port is lost; what comes from there arrives."""
+        """Drops the host's packets from `port` to `address`. Incoming packets still arrive."""
         self._nft(
             "add table inet lab; add chain inet lab out { type filter hook output priority -300; }; "
             f"add rule inet lab out ip daddr {address} tcp sport {port} drop")
 
     def block(self, other):
-        """What `other` sends does not arrive here; the other way still works."""
+        """Drops packets from `other`. The opposite direction still works."""
         self._nft(
             "add table inet lab; add chain inet lab in { type filter hook input priority -300; }; "
             f"add rule inet lab in ip saddr {other.address} drop")
 
     def partition(self, others):
-        """From some hosts, both ways; everybody else still reaches it."""
+        """Drops packets to and from `others`. All other hosts can still reach this one."""
         for other in others:
             self.block(other)
             self._nft(
@@ -78,7 +78,7 @@ class Faults:
     # Disk
 
     def fill_disk(self):
-        """Nothing fits any more, not even a block."""
+        """Fills the data disk to the last block."""
         script = f"""
         free=$(stat -f -c '%a %S' {DATA} | awk '{{print $1 * $2}}')
         fallocate -l "$free" {DATA}/.fill 2>/dev/null
@@ -91,7 +91,7 @@ class Faults:
         self.run(["rm", "-f", f"{DATA}/.fill", f"{DATA}/.fill2"])
 
     def freeze(self):
-        """The disk answers nobody. Thaw before anything is killed: a writer in the kernel cannot be."""
+        """Blocks all writes to the data disk. Thaw it before killing anything: a process blocked in a write cannot be killed."""
         self._data_ioctl(FREEZE, struct.pack("i", 0))
 
     def thaw(self):
@@ -108,7 +108,7 @@ class Faults:
             os.close(descriptor)
 
     def slow_sync(self, unit, milliseconds):
-        """Each fsync of a unit takes so much longer."""
+        """Delays each fsync and fdatasync of a unit."""
         pids = self.pids(unit)
         if not pids:
             raise LabError(f"{self.name}: {unit} has no process")
@@ -127,7 +127,7 @@ class Faults:
         until(attached, 10, "strace does not attach")
 
     def normal_sync(self, unit="*"):
-        """Of one unit, or of all."""
+        """Removes the sync delay of one unit, or of all."""
         for path in self.folder.glob(f"strace-{unit}"):
             Remembered(path).end(signal.SIGTERM)
 

@@ -25,7 +25,7 @@ class Host(Faults):
     def cable(self):
         return f"v{self.name[1:]}"
 
-    # Life
+    # Lifecycle
 
     def supervisor(self):
         """The outer pid of the process that mounts and starts this host."""
@@ -35,7 +35,7 @@ class Host(Faults):
         return None
 
     def leader(self):
-        """The outer pid of the host's process 1: supervisor, nspawn, systemd."""
+        """Returns the outer pid of the host's init process. The process tree is supervisor, nspawn, systemd."""
         supervisor = self.supervisor()
         for nspawn in children(supervisor) if supervisor else []:
             for pid in children(nspawn):
@@ -63,7 +63,7 @@ class Host(Faults):
         return str(ENTRY)
 
     def wait_ready(self, seconds=90):
-        """Until systemd says that it has started everything, well or badly."""
+        """Waits until systemd has finished booting, even if some units failed."""
 
         def answered():
             if self.leader() is None:
@@ -85,7 +85,7 @@ class Host(Faults):
         cgroups.remove(self.lab.groups, self.name)
 
     def reboot(self):
-        """Asked for, not waited for: see wait_rebooted."""
+        """Requests a reboot without waiting. Pass the result to `wait_rebooted`."""
         leader = self._leader()
         self.run(["systemctl", "reboot"], check=False)
         return leader
@@ -94,7 +94,7 @@ class Host(Faults):
         until(lambda: start_time(leader) is None, 120, f"{self.name} does not shut down")
         self.wait_ready()
 
-    # The way in
+    # Commands and files
 
     def entering(self, words):
         return ["nsenter", "-t", str(self._leader()), "-a", "--", *PLAIN, *map(str, words)]
@@ -111,7 +111,7 @@ class Host(Faults):
         return self.run(words).stdout.strip()
 
     def put(self, source, target, mode=None, owner=None):
-        """A file, whole or not at all."""
+        """Copies a file to the host atomically."""
         wanted = mode if mode is not None else os.stat(source).st_mode & 0o777
         place = 'mkdir -p "$(dirname "$1")" && cat > "$1.part" && chmod "$2" "$1.part" && chown "$3" "$1.part" && mv "$1.part" "$1"'
         with open(source, "rb") as file:
@@ -128,6 +128,6 @@ class Host(Faults):
         return self.text("systemctl", "show", "--value", f"--property={name}", unit)
 
     def pids(self, unit):
-        """Of a unit, in this machine's numbers."""
+        """Returns a unit's pids, in this machine's pid namespace."""
         listed = cgroups.process_group(self.lab.groups, self.name, unit)
         return [int(word) for word in listed.read_text().split()] if listed else []

@@ -16,7 +16,7 @@ SUITE = os.environ.get("LAB_SUITE", "bookworm")
 BASE = ["systemd", "systemd-sysv", "dbus", "iproute2", "procps"]
 LIBRARIES = ["libc6", "libcrypt1", "libgcc-s1", "liblmdb0", "libnghttp2-14", "libssl3", "libstdc++6", "libyaml-0-2", "libzstd1", "zlib1g"]
 
-# Units that would only cost time or touch the machine. Not logind: its D-Bus name is asked for by `systemctl reboot`.
+# Units that would only cost time or affect the machine. logind stays, because `systemctl reboot` needs its D-Bus name.
 MASKED = """
     apt-daily.timer apt-daily-upgrade.timer dpkg-db-backup.timer e2scrub_all.timer e2scrub_reap.service fstrim.timer
     systemd-timesyncd.service console-getty.service getty@.service getty-static.service dev-hugepages.mount
@@ -48,13 +48,13 @@ def folder():
 
 
 def path(more=()):
-    """Named by what went into it."""
+    """Returns the image's path, which includes a digest of its inputs."""
     digest = hashlib.sha256("\n".join([SUITE, *BASE, *LIBRARIES, *more, HOOK]).encode()).hexdigest()[:16]
     return folder() / f"base-{SUITE}-{digest}.sqfs"
 
 
 def mirror():
-    """The machine's own."""
+    """Returns LAB_MIRROR, or the Debian mirror that this machine uses."""
     if "LAB_MIRROR" in os.environ:
         return os.environ["LAB_MIRROR"]
     words = ["apt-get", "indextargets", "--format", "$(REPO_URI)", f"Codename: {SUITE}", "Identifier: Packages"]
@@ -63,7 +63,7 @@ def mirror():
 
 
 def build(more=()):
-    """With more packages of Debian, if wanted."""
+    """Builds the image unless it is cached. `more` lists additional Debian packages."""
     image = path(more)
     if image.exists():
         return image

@@ -11,7 +11,7 @@ from pathlib import Path
 
 from . import cgroups
 
-REBOOT = 133  # what nspawn ends with when the host asked for a reboot; --keep-unit leaves the start to us
+REBOOT = 133  # nspawn's exit code when the host reboots; with --keep-unit the caller must restart it
 
 
 def _do(*words):
@@ -27,7 +27,7 @@ def address(network, host):
 
 
 def hold(state):
-    """Makes network and mounts, says so, then reaps for ever."""
+    """Sets up the network and the mounts, signals readiness, and then reaps children forever."""
     lab = settings(state)
     network = lab["network"]
     for place in ("/run/netns", "/run/lab"):
@@ -55,7 +55,7 @@ def hold(state):
 
 
 def _wire(lab, host):
-    """A network namespace that outlives the host: a boot needs no set-up, and a cable can be unplugged from outside."""
+    """Creates a network namespace that outlives the host, so that a boot needs no set-up and the link can be cut from outside."""
     if os.path.exists(f"/run/netns/{host}"):
         return
     number = host[1:]
@@ -68,14 +68,14 @@ def _wire(lab, host):
 
 
 def _furnish(lab, host, folder):
-    """The writable parts, once: what makes a host itself, and a data disk of its own so that it can be full or slow."""
+    """Creates the host's writable state once: its identity, and a separate data disk that can be filled or slowed down."""
     if (folder / "made").exists():
         return
     upper = folder / "upper"
     (upper / "etc").mkdir(parents=True)
     (folder / "work").mkdir()
     (upper / "etc/hostname").write_text(host + "\n")
-    # Constant, or the journals of earlier boots would be another machine's.
+    # A stable machine ID keeps the journals of earlier boots attributed to this host.
     identity = subprocess.run(["md5sum"], input=f"{lab['id']}-{host}".encode(), capture_output=True, check=True).stdout
     (upper / "etc/machine-id").write_text(identity.decode().split()[0] + "\n")
     (upper / "etc/hosts").write_text(Path("/run/lab/hosts").read_text())
@@ -88,7 +88,7 @@ def _furnish(lab, host, folder):
 
 
 def supervise(state, host):
-    """In a mount namespace of its own."""
+    """Mounts and boots a host, and restarts it when it reboots. Runs in its own mount namespace."""
     lab = settings(state)
     folder = Path(state) / "hosts" / host
     folder.mkdir(parents=True, exist_ok=True)
@@ -110,7 +110,7 @@ def supervise(state, host):
         "--kill-signal=SIGRTMIN+3", "--link-journal=no", "--resolv-conf=off", "--timezone=off",
         *lab["options"],
     ]
-    # On machines that have v1 controllers they must be made writable before systemd looks.
+    # cgroup v1 controllers must be made writable before systemd starts.
     words.append("-b" if cgroups.is_unified_only() else "/usr/local/sbin/lab-init")
     while True:
         cgroups.remove(groups, host)
@@ -125,9 +125,9 @@ def main(words):
     if verb == "hold":
         hold(state)
     elif verb == "supervise" and len(rest) == 1:
-        # In the holder's mount namespace, where the names of network namespaces must stay when the host is gone.
+        # This runs in the holder's mount namespace, so that named network namespaces outlive the host.
         _wire(settings(state), rest[0])
-        # Twice forked: the holder becomes the parent, and the command that booted the host need not stay.
+        # Fork twice, so that the holder becomes the parent and the booting command can exit.
         if os.fork() == 0:
             os.setsid()
             if os.fork() == 0:

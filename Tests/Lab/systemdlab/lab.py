@@ -23,15 +23,15 @@ def _memory_is_enough():
 
 
 class Lab:
-    """Several may be up at once, each with an id of its own. State stays in a folder until `purge`."""
+    """Several labs with different IDs can run at once. A lab's state stays on disk until `purge`."""
 
     network = "10.73.0"
     operator_address = f"{network}.1"
 
     def __init__(self, lab_id=None, data_megabytes=384, packages=(), options=()):
-        """`packages` are of Debian and on every host, `options` are nspawn's."""
+        """`packages` are Debian packages for every host. `options` are passed to systemd-nspawn."""
         self.id = lab_id or os.environ.get("LAB_ID", "main")
-        # In memory where there is enough: boots do not wait for a busy disk. Speed measured there says nothing of fsync.
+        # Prefer tmpfs, so that boots do not wait for a busy disk. fsync timings measured there are meaningless.
         self.state = Path("/dev/shm" if _memory_is_enough() else "/var/tmp") / f"covey-lab-{self.id}"
         self.data_megabytes, self.packages, self.options = data_megabytes, packages, options
         self.holder_file = Remembered(self.state / "holder")
@@ -66,7 +66,7 @@ class Lab:
         self.state.mkdir(mode=0o700, exist_ok=True)
         (self.state / "ready").unlink(missing_ok=True)
         groups = cgroups.groups(self.id)
-        cgroups.remove(groups)  # of a lab that was killed
+        cgroups.remove(groups)  # left over from a lab that was killed
         settings = dict(
             id=self.id, network=self.network, image=str(base), dataMegabytes=self.data_megabytes, groups=list(map(str, groups)),
             options=list(self.options))
@@ -94,7 +94,7 @@ class Lab:
         return hosts
 
     def down(self):
-        """Leaves nothing but the hosts' disks; safe at any time, also twice."""
+        """Stops the lab and keeps only the hosts' disks. Idempotent, and safe at any time."""
         for host in self.hosts():
             host.undo_faults()
         self.holder_file.end()
@@ -107,19 +107,19 @@ class Lab:
         self.down()
         shutil.rmtree(self.state, ignore_errors=True)
 
-    # The way in
+    # Commands
 
     def entering(self, words):
-        """A command for the lab's own place on the network, where the operator sits."""
-        # Never from outside: the machine would send the hosts' addresses out by its default route.
+        """Wraps a command to run in the lab's namespaces, at the operator's address."""
+        # Outside, packets for the hosts' addresses would leave through the machine's default route.
         return ["nsenter", "-t", str(self.holder), "-m", "-n", "-p", "-u", "-i", "--", *map(str, words)]
 
     def operator(self, words, **options):
         return run(self.entering(words), **options)
 
     def doors(self, folder, hosts):
-        """A shell on each host, as over ssh, for --remote-shell; HOST stands for its name. Made anew: a host that was started again is
-        another process."""
+        """Returns a --remote-shell value that stands in for ssh; HOST is replaced by the host's name. The wrappers are rewritten on each
+        call, because a restarted host has a new pid."""
         for host in hosts:
             door = Path(folder) / f"enter-{host.name}"
             door.write_text(f"#!/bin/sh\nexec {' '.join(host.entering([]))} \"$@\"\n")
@@ -127,7 +127,7 @@ class Lab:
         return f"{folder}/enter-HOST"
 
     def join_network(self):
-        """Moves the calling thread into the operator's network, and only that."""
+        """Moves only the calling thread into the lab's network namespace."""
         import ctypes
 
         descriptor = os.open(f"/proc/{self.holder}/ns/net", os.O_RDONLY)

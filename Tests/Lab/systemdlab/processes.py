@@ -8,11 +8,11 @@ from pathlib import Path
 
 
 class LabError(Exception):
-    """Something the person at the keyboard can read and act on."""
+    """An error whose message is meant for the user."""
 
 
 def start_time(pid):
-    """Field 22 of /proc/PID/stat; None for a process that is gone or only waits to be reaped."""
+    """Returns field 22 of /proc/PID/stat, or None for a process that has exited or is a zombie."""
     try:
         after_name = Path(f"/proc/{pid}/stat").read_text().rsplit(") ", 1)[1].split()
     except (OSError, IndexError):
@@ -35,7 +35,7 @@ def name_of(pid):
 
 
 def program_below(pid, name="covey"):
-    """The command itself, below what enters the lab: ended in its place, that would leave it running."""
+    """Finds the command below its nsenter wrapper. Killing only the wrapper would leave the command running."""
     for child in children(pid):
         found = child if name_of(child) == name else program_below(child, name)
         if found:
@@ -44,7 +44,7 @@ def program_below(pid, name="covey"):
 
 
 class Remembered:
-    """A process written down in a file, to be found by later commands."""
+    """Records a process in a file, so that later commands can find it."""
 
     def __init__(self, path):
         self.path = Path(path)
@@ -67,12 +67,12 @@ class Remembered:
         self.path.unlink(missing_ok=True)
 
 
-# How much longer than on a quiet machine anything may take. It costs time only where something fails.
+# Multiplies all timeouts, to allow for a busy machine. It costs time only when something fails.
 PATIENCE = 4
 
 
 def until(happened, seconds, otherwise, pause=0.02):
-    """Waits for an event and gives its value; the limit is an error, not an answer."""
+    """Polls `condition` and returns its first true value. Raises `message` on timeout."""
     seconds *= PATIENCE
     end = time.monotonic() + seconds
     while True:
@@ -85,7 +85,7 @@ def until(happened, seconds, otherwise, pause=0.02):
 
 
 def run(words, **options):
-    """A command that must succeed; its output as text."""
+    """Runs a command that must succeed, and returns its standard output."""
     done = subprocess.run([str(word) for word in words], stdout=subprocess.PIPE, stderr=subprocess.PIPE, text=True, **options)
     if done.returncode != 0:
         raise LabError(f"{' '.join(map(str, words))}: exit {done.returncode}: {(done.stderr or done.stdout).strip()[-2000:]}")

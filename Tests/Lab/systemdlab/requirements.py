@@ -1,5 +1,4 @@
-"""What the lab needs from the machine. When something is missing the lab says so and does nothing; in CI it is installed
-first."""
+"""The lab's prerequisites. If one is missing, the lab reports it and does nothing. In CI, missing packages are installed first."""
 
 import os
 import shutil
@@ -7,7 +6,7 @@ import subprocess
 
 from .processes import LabError
 
-# Program -> Debian package.
+# Binary -> Debian package.
 PROGRAMS = {
     "systemd-nspawn": "systemd-container",
     "mmdebstrap": "mmdebstrap",
