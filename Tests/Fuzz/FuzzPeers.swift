@@ -151,7 +151,7 @@ private func fuzzLog(_ bytes: [UInt8]) {
     precondition(
         throughWindow.entries == replay.entries && throughWindow.validEnd == replay.validEnd,
         "the log differs when read through a small window")
-    let opening = WALEncoder.opening(LogIdentity(member: MemberID(1), cluster: ClusterID(2)))
+    let opening = WALEncoder.firstSegment(LogIdentity(member: MemberID(1), cluster: ClusterID(2)))
     var second = WALReplay(from: LogSnapshot())
     guard (try? second.read(opening + bytes, file: "second", isLast: true)) != nil else { return }
     precondition(second.validEnd >= opening.count, "the valid segment header was discarded")
@@ -159,7 +159,7 @@ private func fuzzLog(_ bytes: [UInt8]) {
 
 /// Builds records with valid checksums and arbitrary content and order.
 private func fuzzRecords(_ bytes: [UInt8]) {
-    var segment = WALEncoder.opening(LogIdentity(member: MemberID(1), cluster: ClusterID(2)))
+    var segment = WALEncoder.firstSegment(LogIdentity(member: MemberID(1), cluster: ClusterID(2)))
     var reader = WALSegmentReader(segment, file: "opening", isLast: true, continuing: nil)
     while let record = try? reader.next() { precondition(record.end <= segment.count) }
     var chain = CRC32C(reader.checksum ?? 0)
