@@ -51,10 +51,10 @@ class Browser:
         while True:
             while b"\0" not in self.rest:
                 if not select.select([self.into], [], [], max(0, deadline - time.monotonic()))[0]:
-                    raise TimeoutError(f"the browser does not answer {method}")
+                    raise TimeoutError(f"the browser does not respond to {method}")
                 piece = os.read(self.into, 1 << 20)
                 if not piece:
-                    raise RuntimeError("the browser has ended")
+                    raise RuntimeError("the browser has exited")
                 self.rest += piece
             text, self.rest = self.rest.split(b"\0", 1)
             answer = json.loads(text)

@@ -60,7 +60,7 @@ for host in hosts:
     start(host)
 deadline = time.monotonic() + 60
 while not all("listening on" in (place / f"{host}.log").read_text() for host in hosts):
-    assert time.monotonic() < deadline, "the agents do not begin"
+    assert time.monotonic() < deadline, "the agents do not start"
     time.sleep(0.1)
 covey("apply")
 environment = dict(os.environ)
@@ -95,7 +95,7 @@ def agree(browser, level):
         told = json.loads(covey("status", "-o", "json", check=False))
         if told["level"] == level:
             return
-        assert time.monotonic() < deadline, f"the page says {level}, covey status {told['level']}: {told['reasons']}"
+        assert time.monotonic() < deadline, f"the page shows {level}, covey status {told['level']}: {told['reasons']}"
 
 
 pictures.mkdir(parents=True, exist_ok=True)
@@ -138,4 +138,4 @@ with Browser() as browser:
     page = json.load(urllib.request.urlopen(f"http://{net}.1:2374/status.json", timeout=5))
     assert [one["status"]["cluster"] for one in page["clusters"]] == ["main"], page
     assert not browser.complaints(), browser.complaints()
-print("the page says what is so")
+print("the page agrees with covey status")

@@ -24,7 +24,7 @@ def expect_same_state(cluster):
         states = [node.call("Auth/AuthStatus", seconds=30) for node in cluster]
         revisions = {(s.header.revision, s.authRevision, s.enabled) for s in states}
         return len(revisions) == 1 and states[0]
-    state = until("all members have applied the same", common_state, seconds=60, every=0.2)
+    state = until("all members have applied the same entries", common_state, seconds=60, every=0.2)
     revision = state.header.revision
     hashes = {node.name: peer_endpoint(node, "/members/hashkv", {"revision": revision}) for node in cluster}
     compared = {(h["hash"], h.get("compact_revision", 0)) for h in hashes.values()}
@@ -79,7 +79,7 @@ def test_random_requests(env, options, with_tokens):
     generator = subprocess.Popen(command, stdout=subprocess.PIPE, stderr=subprocess.STDOUT, text=True)
     output = wait_for_generator(cluster, tokens, generator)
     for node in cluster:
-        expect(node.running, "%s still runs; the generator said: %s" % (node.name, output))
+        expect(node.running, "%s still runs; generator output: %s" % (node.name, output))
     expect(generator.returncode == 0, "every member could be reached: %s" % output)
     summary = expect_same_state(cluster)
     print("%s; %s" % (output.strip().split("\n")[-1], summary))

@@ -59,7 +59,7 @@ def offsets_of(node, value):
         if at < 0:
             break
         found.append(at)
-    expect(found, "it is there")
+    expect(found, "the bytes to damage are found")
     return [at + len(part) // 2 for at in found]
 
 
@@ -81,10 +81,10 @@ def test_flipped_at_rest(scenario):
         methods += [line.split('"by":"')[1].split('"')[0] for line in node.log()[before:].split("\n") if REPAIRED in line]
     expect("the store of" in methods[-1], "another member has sent its store")
     # Finally damage a value that is certainly live, after a clean shutdown that gives the member no reason to suspect its store.
-    expect(node.stop() in (0, -15), "it stops")
+    expect(node.stop() in (0, -15), "the member exits")
     flip(node, offsets_of(node, values["key 150"]), 3)
     node.start()
-    until("it has noticed", lambda: REPAIRED in node.log().rsplit("----", 1)[1])
+    until("the member has detected the damage", lambda: REPAIRED in node.log().rsplit("----", 1)[1])
     c.ready()
     expect_intact(c, node, values)
     print("; ".join(methods))
@@ -106,8 +106,8 @@ def test_flipped_while_serving(scenario):
             return False
         expect(value == values[key], "no wrong byte")
         return REPAIRED in node.log()
-    until("it has repaired itself", probe)
-    expect(node.process.pid == pid and node.running, "in the same process")
+    until("the member has repaired itself", probe)
+    expect(node.process.pid == pid and node.running, "the repair needs no restart")
     c.ready()
     expect_intact(c, node, values)
 
@@ -119,9 +119,9 @@ def test_found_by_the_scrub(scenario):
     c[1].put("key 170", b"newer")
     old, values["key 170"] = values["key 170"], b"newer"
     node = c.followers()[0]
-    until("it reads its store", lambda: "verified the checksums of the whole store" in node.log())
+    until("the member reads its store", lambda: "verified the checksums of the whole store" in node.log())
     flip(node, offsets_of(node, old), 1)
-    until("it has repaired itself", lambda: REPAIRED in node.log())
+    until("the member has repaired itself", lambda: REPAIRED in node.log())
     c.ready()
     expect_intact(c, node, values)
 
@@ -190,17 +190,17 @@ def test_checksums_are_added_after_a_format_upgrade(scenario):
     c.start()
     values = fill(c)
     node = c[2]
-    expect(node.stop() in (0, -15), "it stops")
+    expect(node.stop() in (0, -15), "the member exits")
     set_format(node, 2)
     node.start()
     c.ready()
-    expect("added checksums to the store's records" in node.log(), "it says so")
+    expect("added checksums to the store's records" in node.log(), "the member logs the reason")
     flip(node, offsets_of(node, values["key 190"]), 6)
 
     def probe():
         expect(node.get("key 190") == values["key 190"], "no wrong byte")
         return REPAIRED in node.log()
-    until("it has repaired itself", probe)
+    until("the member has repaired itself", probe)
     c.ready()
     expect_intact(c, node, values)
 
@@ -233,13 +233,13 @@ def test_damaged_member_starts_first(scenario):
     stop_and_damage(c, values, {node: "key 180"})
     node.start()
     wait_until_blocked(node)
-    expect(node.http("/members/hashkv", port=PEER_PORT, body="{}")[0] != 200, "it reports no hash")
+    expect(node.http("/members/hashkv", port=PEER_PORT, body="{}")[0] != 200, "the member reports no hash")
     with socket.socket() as client:
-        expect(client.connect_ex((node.host, CLIENT_PORT)) != 0, "it refuses clients instead of letting them hang")
+        expect(client.connect_ex((node.host, CLIENT_PORT)) != 0, "the member refuses clients instead of letting them hang")
     c[2].start()
     c[3].start()
     c.ready()
-    expect(all(n.running for n in c) and REPAIRED in node.log(), "all run, and it is repaired")
+    expect(all(n.running for n in c) and REPAIRED in node.log(), "all members run, and the store is repaired")
     c.lead(node)
     expect_intact(c, node, values)
 
@@ -263,7 +263,7 @@ def test_same_record_damaged_everywhere(scenario):
         node.start()
     for node in c:
         wait_until_blocked(node)
-    expect(accept_damage(c[1], "--confirm").returncode != 0, "not while the member runs")
+    expect(accept_damage(c[1], "--confirm").returncode != 0, "damage cannot be accepted while the member runs")
     c[1].stop()
     expect(accept_damage(c[1], "--confirm").returncode == 0, "accepted")
     c[1].start()
@@ -283,15 +283,15 @@ def test_damage_on_a_single_member(scenario):
     except grpc.RpcError:
         value = None
     expect(value is None, "the damaged value is not served")
-    expect(node.ended() == 78 and "covey util accept-damage" in node.log(), "it exits and names the command")
+    expect(node.ended() == 78 and "covey util accept-damage" in node.log(), "the member exits and names the command")
     with open(os.path.join(node.data, "member", "damaged")) as file:
         expect("revision" in file.read(), "the agent can see why")
     listed = accept_damage(node)
     expect(listed.returncode == 1 and "key 180" in listed.stdout, "without --confirm the keys are listed: %s" % (listed,))
-    expect(node.start().ended() == 78, "and nothing is changed")
+    expect(node.start().ended() == 78, "the member still refuses to start")
     expect(accept_damage(node, "--confirm").returncode == 0, "accepted")
     c.start()
-    expect(node.get("key 180") not in (None, values["key 180"]), "now it is served")
+    expect(node.get("key 180") not in (None, values["key 180"]), "the accepted value is served")
     expect(node.get("key 179") == values["key 179"], "the rest is right")
     expect(not os.path.exists(os.path.join(node.data, "member", "damaged")), "the agent no longer sees damage")
 
@@ -344,9 +344,9 @@ def test_hidden_at_rest(scenario):
     write_small_keys(c[1])
     for count, (kind, containing) in enumerate([(LEAF, b"value-100-"), (BRANCH, b"_"), (LEAF, b"lease-id")], 1):
         c.same()
-        expect(node.stop() in (0, -15), "it stops")
+        expect(node.stop() in (0, -15), "the member exits")
         hide_records(node, kind, containing)
-        expect("is damaged" in util(scenario, "verify", node.data, status=1), "verify finds it")
+        expect("is damaged" in util(scenario, "verify", node.data, status=1), "verify finds the damage")
         node.start()
         wait_for_repair(c, node, count)
         expect(len(all_keys(node)) == 200 and len(node.call("Lease/LeaseLeases").leases) == 1, "nothing is missing")
@@ -366,7 +366,7 @@ def test_hidden_while_serving(scenario):
         node.stop()
         node.start()
         c.ready()
-        until("it serves", lambda: all_keys(node))
+        until("the member serves", lambda: all_keys(node))
         hide_records(node, LEAF, b"value-100-")
         try:
             read()
@@ -393,7 +393,7 @@ def test_hidden_behind_a_saved_index(scenario):
         node.call("KV/Range", key=b"k", range_end=b"l")
     except grpc.RpcError:
         pass
-    expect(node.ended() == 78 and "that the store lacks" in node.log(), "the read starts a repair, for which there is nobody")
+    expect(node.ended() == 78 and "that the store lacks" in node.log(), "the read starts a repair, but no other member can provide a store")
 
 
 def test_hidden_from_the_scrub(scenario):
@@ -402,7 +402,7 @@ def test_hidden_from_the_scrub(scenario):
     node.stop()
     run(node)
     hide_records(node, LEAF, b"value-100-")
-    expect(node.ended() == 78, "the scrub finds it, and nobody can repair it")
+    expect(node.ended() == 78, "the scrub finds the damage, and no other member can repair it")
 
 
 def test_damaged_meta_pages(scenario):
@@ -412,7 +412,7 @@ def test_damaged_meta_pages(scenario):
     write_small_keys(c[1])
     for count, (offsets, bit) in enumerate([([17], 3), ([PAGE + 20], 2), ([44, PAGE + 44], 2), ([140, PAGE + 140], 6)], 1):
         c.same()
-        expect(node.stop() in (0, -15), "it stops")
+        expect(node.stop() in (0, -15), "the member exits")
         flip(node, offsets, bit)
         node.start()
         wait_for_repair(c, node, count)
@@ -428,7 +428,7 @@ def test_damaged_free_list(scenario):
         metas = file.read(2 * PAGE)
     roots = {struct.unpack_from("<Q", metas, start + 80)[0] for start in (0, PAGE)} - {2**64 - 1}
     flip(node, [root * PAGE + 12 for root in roots], 2)
-    expect(node.start().ended() == 78 and "does not list the records" in node.log(), "the first start finds it")
+    expect(node.start().ended() == 78 and "does not list the records" in node.log(), "the first start finds the damage")
 
 
 def test_offline_commands_refuse_damage(scenario):
@@ -461,8 +461,8 @@ def test_undecodable_record(scenario):
     # The length of the key, which then exceeds the record.
     record = b"\x0a\x07the-key"
     flip(node, [at - len(record) // 2 + 1 for at in offsets_of(node, record)], 6)
-    expect(node.start().ended() == 78, "it exits")
+    expect(node.start().ended() == 78, "the member exits")
     refusal = util(scenario, "accept-damage", node.data, "--confirm", status=1)
-    expect("cannot be accepted" in refusal, "it cannot be accepted")
+    expect("cannot be accepted" in refusal, "the damage cannot be accepted")
     for advice in (node.log(), util(scenario, "verify", node.data, status=1), refusal):
         expect("covey restore" in advice and "util accept-damage" not in advice, "the advice is a backup: %s" % advice[-400:])

@@ -62,7 +62,7 @@ class Load:
 
     def end(self, revisions=5):
         count = len(self.writer.acknowledged)
-        until("writes go on", lambda: len(self.writer.acknowledged) > count + 10)
+        until("writes continue", lambda: len(self.writer.acknowledged) > count + 10)
         self.writer.stop()
         compared = self.c.same(revisions)
         for number, revision in list(self.writer.acknowledged.items())[-50:]:
@@ -84,20 +84,20 @@ def test_covey_joins_etcd(scenario, kind):
     ours = c.add(4, kind="covey", learner=True)
     c.promote(ours)
     wait_for_version(c, release)
-    expect(mixed.snapshots_received(ours) == 1, "it was sent a store by a real member")
+    expect(mixed.snapshots_received(ours) == 1, "Covey received a snapshot from etcd")
     c.lead(ours)
     away = c[2]
     before = mixed.snapshots_received(away)
     away.stop()
     mixed.put_many(ours, 2500)
     away.start()
-    until("the real member is back", lambda: away.http("/health")[0] == 200)
-    expect(mixed.snapshots_received(away) > before, "it was sent a store by Covey")
+    until("the etcd member is back", lambda: away.http("/health")[0] == 200)
+    expect(mixed.snapshots_received(away) > before, "etcd received a snapshot from Covey")
     c.lead(c[1])
     ours.kill()
     mixed.put_many(c[1], 500)
     ours.start()
-    until("ours is back", lambda: ours.http("/health")[0] == 200)
+    until("the Covey member is back", lambda: ours.http("/health")[0] == 200)
     summary = load.end()
     expect(versions(c[1])[1] == release + ".0", "the cluster stays at %s" % release)
     print(summary)
@@ -123,9 +123,9 @@ def test_etcd_joins_covey(scenario, kind):
     ours.kill()
     mixed.put_many(real, 2500 if kind in ("etcd36", "etcd37") else 6000)
     ours.start()
-    until("ours is back", lambda: ours.http("/health")[0] == 200)
+    until("the Covey member is back", lambda: ours.http("/health")[0] == 200)
     if kind in ("etcd36", "etcd37"):
-        expect(mixed.snapshots_received(ours) > before, "it was sent a store by a real member")
+        expect(mixed.snapshots_received(ours) > before, "Covey received a snapshot from etcd")
     real.call("Cluster/MemberUpdate", ID=real.id, peerURLs=[real.peer_url])
     print(load.end())
 
@@ -135,11 +135,11 @@ def downgrade(c, release, replace):
     node = c.running[0]
     node.refused("INVALID_ARGUMENT etcdserver: invalid downgrade target version", "Maintenance/Downgrade", action=1, version="3.1")
     expect(node.call("Maintenance/Downgrade", action=0, version=release).version in (
-        versions(node)[1], versions(node)[1][:-2]), "it may be lowered")
+        versions(node)[1], versions(node)[1][:-2]), "the downgrade is allowed")
     node.call("Maintenance/Downgrade", action=1, version=release)
     wait_for_version(c, release)
     for node in c.running:
-        until("%s says that it is ready" % node.name, lambda: "The server is ready to downgrade" in node.log() or node.kind == "etcd35")
+        until("%s logs that it is ready to downgrade" % node.name, lambda: "The server is ready to downgrade" in node.log() or node.kind == "etcd35")
         expect(node.kind == "etcd35" or node.status().downgradeInfo.enabled, "%s reports the downgrade" % node.name)
     for node in list(c):
         node.stop()
@@ -170,9 +170,9 @@ def test_downgrade_and_upgrade(scenario):
         node.stop()
         node.start("existing")
         until("%s is healthy" % node.name, lambda: node.http("/health")[0] == 200)
-    expect(versions(c[1])[1] == "3.5.0", "the real member holds the cluster at 3.5")
+    expect(versions(c[1])[1] == "3.5.0", "the etcd member holds the cluster at 3.5")
     c.lead(c[1])
-    until("it can be removed", lambda: mixed.try_remove(c[1], real.member))
+    until("the member can be removed", lambda: mixed.try_remove(c[1], real.member))
     real.ended(30)
     del c.nodes[4]
     wait_for_version(c, "3.7")

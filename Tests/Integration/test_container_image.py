@@ -66,7 +66,7 @@ class Pod:
 
     def ready(self, probes=PROBES):
         for path in probes:
-            until("%s says that all is well" % path, lambda path=path: self.process.poll() is None and self.probe(path) == 200)
+            until("%s returns 200" % path, lambda path=path: self.process.poll() is None and self.probe(path) == 200)
 
     def etcdctl(self, *args):
         """Runs the image's etcdctl with the pod's certificates, and returns its output."""
@@ -101,12 +101,12 @@ def test_static_pod(scenario):
     pod.stop()
 
     pod.start("3.6")
-    expect(pod.process.wait(30) == 78 and "--import-etcd-data" in container.log(), "it takes over unasked: " + container.log()[-2000:])
+    expect(pod.process.wait(30) == 78 and "--import-etcd-data" in container.log(), "the server imports etcd's data without being asked: " + container.log()[-2000:])
     pod.start("3.6", "--import-etcd-data")
     pod.ready()
-    expect(pod.etcdctl("endpoint", "hashkv") == hash_before, "other data")
+    expect(pod.etcdctl("endpoint", "hashkv") == hash_before, "the data differs")
     pod.etcdctl("put", "/registry/b", "by covey")
-    expect(pod.stop() == 0, "it exits cleanly on SIGTERM, not with %s" % pod.process.returncode)
+    expect(pod.stop() == 0, "the server exits cleanly on SIGTERM, not with %s" % pod.process.returncode)
     pod.start("3.5", "--import-etcd-data")
     pod.ready()
     hash_before = pod.etcdctl("endpoint", "hashkv")
@@ -117,16 +117,16 @@ def test_static_pod(scenario):
         container.run("etcdutl", "export", DATA, "--in-place")
     pod.start_etcd(etcd)
     until("etcd serves again", lambda: pod.probe("/health") == 200)
-    expect(pod.etcdctl("endpoint", "hashkv") == hash_before, "other data when it is etcd's again")
+    expect(pod.etcdctl("endpoint", "hashkv") == hash_before, "the data differs after the export")
     expect("by covey" in pod.etcdctl("get", "/registry/b"), "what was written since")
     pod.stop()
 
     # The ordinary image runs as an unprivileged user on its own volume.
     plain = Container(image, ordinary, os.path.join(c.directory, "plain"))
-    expect(plain.user == ["65532", "65532"], "it runs as %s" % plain.user)
+    expect(plain.user == ["65532", "65532"], "the server runs as %s" % plain.user)
     url = "http://%s:2379" % network.host(3)
     process = plain.start(plain.config["Cmd"] + [
         "--listen-client-urls=" + url, "--advertise-client-urls=" + url, "--listen-peer-urls=http://%s:2380" % network.host(3)])
-    until("it serves", lambda: "is healthy" in plain.run("etcdctl", "--endpoints=" + url, "endpoint", "health"))
+    until("the member serves", lambda: "is healthy" in plain.run("etcdctl", "--endpoints=" + url, "endpoint", "health"))
     plain.stop(process)
     print("%s, %d MiB packed" % (kubeadm_tag, os.path.getsize(archive) >> 20))

@@ -27,7 +27,7 @@ def cluster_without_checksums(scenario, *values, **options):
 
 def damage(node, old, new):
     """Replaces bytes in the store files of a stopped member."""
-    expect(len(old) == len(new), "the same length")
+    expect(len(old) == len(new), "the replacement has the same length")
     directory, found = os.path.join(node.data, "member", "store"), 0
     for name in os.listdir(directory):
         path = os.path.join(directory, name)
@@ -55,7 +55,7 @@ def fill(c):
     for number in range(20):
         c[1].put("k%d" % number, "the value %02d" % number)
     c[1].put("k3", "written again")
-    until("all have it", lambda: all(n.get("k3") == b"written again" for n in c))
+    until("all members have the new value", lambda: all(n.get("k3") == b"written again" for n in c))
 
 
 def compact(c):
@@ -88,7 +88,7 @@ def expect_corrupt_alarm(c):
                 ("KV/Put", {"key": b"k", "value": b"v"}), ("KV/DeleteRange", {"key": b"k1"}), ("Lease/LeaseGrant", {"TTL": 100}),
                 ("KV/Compact", {"revision": 3})):
             node.refused("DATA_LOSS etcdserver: corrupt cluster", method, **fields)
-        expect(node.get("k1") == b"the value 01", "reads go on")
+        expect(node.get("k1") == b"the value 01", "reads continue")
         status, body = node.http("/health")
         expect(status == 503 and "ALARM CORRUPT" in body, "health: %d %s" % (status, body))
 
@@ -107,7 +107,7 @@ def test_healthy_members_agree(scenario):
     expect(len(hashes) == 1, "hashes of the compaction: %s" % hashes)
     later = compact(c)
     until("compacted everywhere", lambda: all(n.hash()[1] == later for n in c))
-    expect({n.hash(revision) for n in c} == hashes, "they are remembered")
+    expect({n.hash(revision) for n in c} == hashes, "the hashes are stored")
     expect(all(alarms(n) == [] for n in c), "no alarm")
     expect(not any("Detected compaction hash mismatch" in n.log() for n in c), "no mismatch")
     # A member that is down is skipped, and is compared once it has caught up.
@@ -131,10 +131,10 @@ def test_corrupt_follower(scenario):
     compact(c)
     until("the alarm names %s" % victim.name, lambda: alarms(c[1]) == [(member, CORRUPT)])
     expect_corrupt_alarm(c)
-    expect("Detected compaction hash mismatch" in c.leader().log(), "the leader's log says why")
+    expect("Detected compaction hash mismatch" in c.leader().log(), "the leader's log gives the reason")
     # Recovery: remove the corrupt member, disarm the alarm, and add a replacement.
     via = next(n for n in c if n is not victim)
-    until("it may be removed", lambda: try_remove(via, member), 30, 0.2)
+    until("the member may be removed", lambda: try_remove(via, member), 30, 0.2)
     victim.ended(30)
     c.forget(victim)
     via.call("Maintenance/Alarm", action=2, memberID=member, alarm=CORRUPT)
@@ -142,7 +142,7 @@ def test_corrupt_follower(scenario):
     c[4].put("k7", "the value 07")
     compact(c)
     expect(c[4].get("k3") == b"written again", "served again")
-    expect(alarms(via) == [], "and nobody complains")
+    expect(alarms(via) == [], "no member reports corruption")
 
 
 def test_corrupt_leader(scenario):
@@ -190,9 +190,9 @@ def test_the_majority_decides_at_start(scenario):
         expect(node.stop() in (0, -15), "%s stops" % node.name)
     damage(c[1], b"the value 07", b"the vxlue 07")
     c[1].start()
-    until("alone, it cannot compare", lambda: "cannot compare with a majority yet" in c[1].log().rsplit("----", 1)[1])
+    until("a single member cannot compare hashes", lambda: "cannot compare with a majority yet" in c[1].log().rsplit("----", 1)[1])
     c[2].start()
-    until("one against one decides nothing", lambda: all("no majority agrees yet" in n.log() for n in (c[1], c[2])))
+    until("a tie between two members decides nothing", lambda: all("no majority agrees yet" in n.log() for n in (c[1], c[2])))
     c[3].start()
     expect(c[1].ended() == 1 and "found data inconsistency with peers" in c[1].log(), "the minority exits")
     c.ready()

@@ -30,7 +30,7 @@ def test_swapped_directories(scenario):
     exchange(c[1], c[2])
     for node, owner in ((c[1], c[2]), (c[2], c[1])):
         node.start()
-        expect(node.ended() == EX_CONFIG, "%s ended with %s" % (node.name, node.process.returncode))
+        expect(node.ended() == EX_CONFIG, "%s exited with %s" % (node.name, node.process.returncode))
         output = node.log().rsplit("----", 1)[1]
         for word in (owner.name, "%x" % ids[owner], owner.peer_url, node.peer_url):
             expect(word in output, "%s does not name %s: %s" % (node.name, word, output[-1500:]))
@@ -38,7 +38,7 @@ def test_swapped_directories(scenario):
     for node in (c[1], c[2]):
         node.start()
     c.ready()
-    expect({n: n.id for n in c} == ids and c[2].get("a") == b"1", "each has its own again")
+    expect({n: n.id for n in c} == ids and c[2].get("a") == b"1", "each member has its own data again")
 
 
 def test_renamed_members(scenario):
@@ -49,7 +49,7 @@ def test_renamed_members(scenario):
     node.name = "other"
     node.start()
     c.ready()
-    expect(node.id == id, "it is who it was")
+    expect(node.id == id, "the member keeps its ID")
     until("the others know the new name",
           lambda: "other" in [m.name for m in c[2].call("Cluster/MemberList").members])
 
@@ -92,15 +92,15 @@ def test_rolled_back_member_does_not_vote(scenario):
     roll_back(old, copy)
     old.start()
     behind.start()
-    until("it logs that it is fenced, or there is a leader", lambda: FENCED in old.log() or old.status().leader)
+    until("the member logs that it is fenced, or there is a leader", lambda: FENCED in old.log() or old.status().leader)
     leader.start()
     c.ready()
     for number in range(count):
         expect(old.get("k%d" % number) == b"%d" % number, "k%d was acknowledged and is gone" % number)
-    until("it takes part again", lambda: UNFENCED in old.log())
+    until("the member participates again", lambda: UNFENCED in old.log())
     # Its vote counts again: the two other members continue without the leader.
     leader.kill()
-    until("the others go on", lambda: behind.put("after", "1"))
+    until("the other members continue", lambda: behind.put("after", "1"))
     leader.start()
     c.ready()
     c.same(3)
@@ -124,16 +124,16 @@ def roll_back_a_follower(scenario, kind=None):
     copy = copy_data(old)
     c.ready()
     leader = c.leader()
-    expect(leader is not old, "it follows")
+    expect(leader is not old, "the member follows the leader")
     for number in range(50):
         leader.put("k%d" % number, number)
-    until("it has all", lambda: old.get("k49", serializable=True) == b"49")
+    until("the member has all keys", lambda: old.get("k49", serializable=True) == b"49")
     old.kill()
     roll_back(old, copy)
     old.start()
     c.ready()
-    until("it has all again", lambda: old.get("k49", serializable=True) == b"49")
-    expect(old.running, "it runs")
+    until("the member has all keys again", lambda: old.get("k49", serializable=True) == b"49")
+    expect(old.running, "the member runs")
     c.same(3)
 
 
@@ -146,13 +146,13 @@ def test_rolled_back_single_voter(scenario):
     node.put("a", "1")
     # The ack watermark is saved at each heartbeat.
     watermark_file = os.path.join(node.directory, "promises")
-    until("what it acknowledged is noted", lambda before=read(watermark_file): read(watermark_file) != before or node.put("a", "2") and False)
+    until("the ack watermark is stored", lambda before=read(watermark_file): read(watermark_file) != before or node.put("a", "2") and False)
     node.kill()
     roll_back(node, copy)
     node.start()
-    expect(node.ended() == EX_CONFIG and FENCED in node.log(), "it ended with %s" % node.process.returncode)
+    expect(node.ended() == EX_CONFIG and FENCED in node.log(), "the member exited with %s" % node.process.returncode)
     remedy = re.search(r"rm -f ([^\"]+)", node.log())
-    expect(remedy, "it does not say how to go on")
+    expect(remedy, "the error does not explain how to continue")
     for path in remedy[1].split():
         path = os.path.join(node.directory, path)
         if os.path.exists(path):
@@ -194,7 +194,7 @@ def roll_back_a_majority(scenario, flags=(), padding=b""):
         before = c[3].log().count(DIVERGED)
         c[3].start()
         until("the third member notices", lambda: c[3].log().count(DIVERGED) > before)
-        expect(c[3].get("a10", True) == b"acknowledged" + padding and c[3].get("b49", True) is None, "it keeps its own history")
+        expect(c[3].get("a10", True) == b"acknowledged" + padding and c[3].get("b49", True) is None, "the member keeps its own history")
         c[3].stop()
 
 

@@ -81,7 +81,7 @@ def test_members_find_each_other(env, directory, registry_kind):
         if size:
             registry.put("/_etcd/registry/%s/_config/size" % token, size)
         lost = Server(server, directory, "lost-" + token, "--discovery-token", token, *where)
-        expect(lost.wait_end() == 1, "without a size the server ends", lost.text)
+        expect(lost.wait_end() == 1, "without a size the server exits", lost.text)
         expect(error in lost.text, error, lost.text)
         lost.stop()
 
@@ -109,7 +109,7 @@ def test_members_find_each_other(env, directory, registry_kind):
     expect(urls == sorted("http://127.0.0.1:%d" % m.peer for m in [first] + others), "with their URLs", members)
 
     fourth = Server(server, directory, "d", *flags)
-    expect(fourth.wait_end() == 1, "a fourth ends", fourth.text)
+    expect(fourth.wait_end() == 1, "a fourth member exits", fourth.text)
     expect("discovery: cluster is full" in fourth.text, "because the cluster is full", fourth.text)
     fourth.stop()
 

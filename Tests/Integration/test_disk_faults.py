@@ -34,7 +34,7 @@ def test_snapshots_under_continuous_writes(scenario):
     node.start(failpoints=None)
     c.ready()
     last = max(writer.acknowledged)
-    expect(int(node.get("w/%d" % (last % 50))) == last, "the last write is there")
+    expect(int(node.get("w/%d" % (last % 50))) == last, "the last write exists")
     print("%d writes, snapshots at %s" % (len(writer.acknowledged), made))
 
 
@@ -126,14 +126,14 @@ def test_writes_lost_by_the_disk(scenario):
         node.start()
         c.ready()
         found = node.status().header.revision
-        expect(found <= durable_revision + 1, "it starts with what the disk has, revision %d, not with %d" % (durable_revision, found))
+        expect(found <= durable_revision + 1, "the member starts with what the disk has, revision %d, not with %d" % (durable_revision, found))
         last = put(100)
         node.kill()
         disk.unmount()
         disk.mount()
         node.start()
         c.ready()
-        expect(node.status().header.revision == last, "all that was acknowledged since is there")
+        expect(node.status().header.revision == last, "all writes acknowledged since then exist")
         node.call("KV/Range", key=b"\0", range_end=b"\0")
         print("%d blocks were lost" % lost)
     finally:

@@ -215,7 +215,7 @@ def test_listeners(workspace):
     second = Terminal([workspace.path + "/etcd", "--listen-client-urls=" + m.url, "--advertise-client-urls=" + m.url,
                        "--listen-peer-urls=http://127.0.0.1:%d" % free_ports(1)[0]], workspace.subdirectory())
     second.expect("listen tcp 127.0.0.1:%d: bind: address already in use" % m.client)
-    expect(second.wait() == 1, "a taken port ends the start")
+    expect(second.wait() == 1, "a port in use makes the start fail")
     m.stop()
     directory = workspace.subdirectory()
     for scheme, flags, tls in (("unix", [], []), ("unixs", workspace.server_tls(), workspace.client_tls())):
@@ -353,7 +353,7 @@ def test_metrics_and_quota(workspace):
     m.run_ctl("alarm", "disarm", wanted="alarm:NOSPACE")
     expect(m.run_ctl("alarm", "list") == "", "no alarm without a write")
     m.run_ctl("lease", "list")
-    expect(m.run_ctl("alarm", "list") == "", "and none by a read")
+    expect(m.run_ctl("alarm", "list") == "", "a read raises no alarm")
     tool = m.ctl("put", "big", "b" * 4096)
     tool.wait()
     expect("database space exceeded" in tool.text, "the store is still full", tool.text)

@@ -40,10 +40,10 @@ def convert_and_revert(scenario, kind, together):
     for to in ("covey", kind):
         for node in changing:
             convert_to(node, to)
-            expect(node.id == identity[node][0], "%s is another member" % node.name)
+            expect(node.id == identity[node][0], "%s has a different member ID" % node.name)
             expect(node.status().raftTerm >= identity[node][1], "%s forgot its term" % node.name)
             count = len(writer.acknowledged)
-            until("writes go on", lambda: len(writer.acknowledged) > count + 50)
+            until("writes continue", lambda: len(writer.acknowledged) > count + 50)
         c.same(5)
     writer.stop()
     newest = {}
@@ -101,7 +101,7 @@ def test_separate_wal_directory(scenario):
     expected_hash = node.hash()
     expect(os.listdir(os.path.join(node.data, "member.etcd", "wal")), "its log is kept with the rest")
     convert_to(node, "etcd35", wal)
-    expect((node.hash(), node.id) == (expected_hash, id) and node.get("ours") == b"1", "and with what was written since")
+    expect((node.hash(), node.id) == (expected_hash, id) and node.get("ours") == b"1", "etcd has the same data, including the later writes")
 
 
 def test_import_needs_the_flag(scenario):
@@ -112,9 +112,9 @@ def test_import_needs_the_flag(scenario):
     def refused(flags, status, *messages):
         node.kind = "covey"
         node.start(flags=flags)
-        expect(node.ended() == status, "%s ended with %s, not %s" % (node.name, node.process.returncode, status))
+        expect(node.ended() == status, "%s exited with %s, not %s" % (node.name, node.process.returncode, status))
         for text in messages:
-            expect(text in node.log().rsplit("----", 1)[1], "it does not say %r: %s" % (text, node.log()[-1500:]))
+            expect(text in node.log().rsplit("----", 1)[1], "the output does not contain %r: %s" % (text, node.log()[-1500:]))
     running, node.process = node.process, None
     refused([IMPORT_FLAG], 1, "a running etcd is using")
     running.terminate()
@@ -144,13 +144,13 @@ def test_crash_during_conversion(scenario):
     def serves(what, kind="covey", flags=()):
         node.kind = kind
         node.start(flags=flags)
-        until("it serves " + what, lambda: node.http("/health")[0] == 200)
-        expect((node.hash(), node.id) == (expected_hash, id), "other data " + what)
+        until("the member serves " + what, lambda: node.http("/health")[0] == 200)
+        expect((node.hash(), node.id) == (expected_hash, id), "the data differs " + what)
         node.stop()
     for place, has_changed in (("snapshot.kept", False), ("snapshot.marked", True), ("snapshot.swap", True)):
         restore_copy()
         node.start(flags=[IMPORT_FLAG], failpoints=place + "=exit")
-        expect(node.ended() == AT_FAILPOINT, "it ends at " + place)
+        expect(node.ended() == AT_FAILPOINT, "the member exits at " + place)
         # The implementation that now owns the data starts without a flag.
         serves("after " + place, "covey" if has_changed else "etcd35")
         serves("taken over after " + place, flags=[IMPORT_FLAG])

@@ -428,7 +428,7 @@ def test_entries_without_effect_count_as_applied(scenario):
     for _ in range(20):
         node.call("Maintenance/Alarm", action=GET, metadata=root)
     restart(node)
-    expect(node.get("secret", metadata=login(node, "root")) == b"1", "the data is there")
+    expect(node.get("secret", metadata=login(node, "root")) == b"1", "the data exists")
 
 
 # Watches and compaction
@@ -546,7 +546,7 @@ def test_force_new_cluster_removes_voters_and_learners(scenario):
             restart(node, flags)
             members = node.call("Cluster/MemberList", linearizable=True).members
             expect([member.name for member in members] == [node.name], "the members are %s" % members)
-    expect(node.get("k") == b"19", "the data is there")
+    expect(node.get("k") == b"19", "the data exists")
 
 
 class RecordingProxy:
@@ -634,7 +634,7 @@ def test_a_joining_member_follows_no_redirect(scenario):
     server = http.server.ThreadingHTTPServer((c[1].host, PEER_PORT), Redirect)
     threading.Thread(target=server.serve_forever, daemon=True).start()
     c[2].start("existing", list(c))
-    until("it gives up or asks again", lambda: not c[2].running or len(paths) > 1)
+    until("the member exits or retries", lambda: not c[2].running or len(paths) > 1)
     expect(set(paths) == {"/members"}, "it requested %s" % paths)
 
 

@@ -40,7 +40,7 @@ def write_gap(c, break_leader):
                 for other in in_flight:
                     other.cancel()
                 return time.monotonic() - broken
-    raise Failure("nobody leads 30 s after %s, the leader, was gone" % leader.name)
+    raise Failure("no leader 30 s after %s, the leader, was gone" % leader.name)
 
 
 def recover(c, load):
@@ -253,7 +253,7 @@ def test_replacements_under_load(scenario):
     while (time.monotonic() < end or not replaced) and number < 250:
         old = scenario.random.choice(list(c))
         dead = scenario.random.random() < 0.4
-        member = until("who goes", lambda: old.id)
+        member = until("the leaving member reports its ID", lambda: old.id)
         if dead:
             old.kill()
             via = c.leader()
@@ -269,14 +269,14 @@ def test_replacements_under_load(scenario):
                 killed += 1
                 # With only two voters, the remaining one cannot become leader.
                 if not dead or config.members > 3:
-                    until("another leads", lambda: c.leader() is not leader)
+                    until("another member is the leader", lambda: c.leader() is not leader)
                 leader.start()
-                until("it is back", lambda: leader.http("/health")[0] == 200)
+                until("the member is back", lambda: leader.http("/health")[0] == 200)
         c.promote(new)
         if not dead:
             via = next(n for n in c.running if n is not old)
             until("%s is removed" % old.name, lambda: try_change(via, "Cluster/MemberRemove", ID=member), 30, 0.2)
-            expect(old.ended(30) == 0, "%s ended with %s" % (old.name, old.process.returncode))
+            expect(old.ended(30) == 0, "%s exited with %s" % (old.name, old.process.returncode))
             c.forget(old)
         replaced += 1
         count = load.operations()

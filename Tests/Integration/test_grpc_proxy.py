@@ -127,7 +127,7 @@ def test_commands_match_etcds_proxy(covey, etcd35, member, etcd_member, director
     expect(proxies[0].get("/nothing")[0] == 404, "an unknown page")
     for proxy in proxies:
         proxy.stop()
-    expect("started gRPC proxy" in proxies[0].text and proxies[0].process.returncode == -signal.SIGTERM, "ends by its signal")
+    expect("started gRPC proxy" in proxies[0].text and proxies[0].process.returncode == -signal.SIGTERM, "exits on its signal")
 
 
 def test_proxies_work_across_implementations(covey, etcd35, member, etcd_member, directory):
@@ -318,6 +318,6 @@ def test_proxies_discover_each_other(covey, etcd35, member, directory):
     expect(becomes_true(lambda: listed() == addresses, proxies[0].process), "proxies of both kinds find each other", listed())
     proxies[2].process.kill()
     proxies[2].process.wait()
-    expect(becomes_true(lambda: listed() == addresses - {proxies[2].address}, proxies[0].process), "one that ended is forgotten", listed())
+    expect(becomes_true(lambda: listed() == addresses - {proxies[2].address}, proxies[0].process), "a proxy that exited is deregistered", listed())
     for proxy in proxies[:2]:
         proxy.stop()

@@ -75,7 +75,7 @@ def test_only_serializable_reads_without_a_quorum(scenario):
         ["DEADLINE_EXCEEDED Deadline Exceeded", "DEADLINE_EXCEEDED context deadline exceeded", "UNAVAILABLE etcdserver: leader changed"],
         "KV/Range", key=b"a", seconds=1)
     expect(leader.get("a", serializable=True) == b"1", "a serializable read is served")
-    until("it has stepped down", lambda: leader.metric("etcd_server_has_leader") == 0)
+    until("the leader has stepped down", lambda: leader.metric("etcd_server_has_leader") == 0)
     leader.refused("UNAVAILABLE etcdserver: no leader", "KV/Range", key=b"a", serializable=True, metadata=(("hasleader", "true"),))
 
 

@@ -241,7 +241,7 @@ def test_reads_with_a_cold_page_cache(scenario):
         response = read()
         own, every = (after - earlier for after, earlier in zip(major_faults(node), before))
         expect(response == (wanted, True, keys), "%s: wrong response" % what)
-        expect(every > 0, "nothing came from the disk: /var/tmp must be on one")
+        expect(every > 0, "nothing came from the disk: /var/tmp must be on a disk")
         page_faults.append((own, "%s %d times of %d" % (what, own, every)))
     summary = "the member's thread waited for the disk: " + ", ".join(text for _, text in page_faults)
     # Allow for two pairs and the branch pages above them.

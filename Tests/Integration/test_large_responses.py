@@ -215,4 +215,4 @@ def test_large_responses_match_etcd(env, options, etcd35):
     expect(frames > len(whole) // 900, "through small windows")
     now = client.call("Range", key=b"x").header.revision
     client.call("Compact", revision=now, physical=True)
-    expect(client.body(**everything) != whole, "life went on")
+    expect(client.body(**everything) != whole, "the store changed meanwhile")

@@ -33,8 +33,8 @@ def remove(via, node, member):
             raise Failure("MemberRemove: " + error_text(error)) from None
         return True
     until("%s may be removed" % node.name, attempt, 30, 0.2)
-    expect(node.ended(20) == 0, "%s ended with status %s" % (node.name, node.process.returncode))
-    expect(REMOVED in node.log(), "%s did not say that it was removed" % node.name)
+    expect(node.ended(20) == 0, "%s exited with status %s" % (node.name, node.process.returncode))
+    expect(REMOVED in node.log(), "%s did not log that it was removed" % node.name)
 
 
 def test_add_and_remove_members(scenario):
@@ -57,19 +57,19 @@ def test_add_and_remove_members(scenario):
     via = next(n for n in c.running if n is not leader)
     remove(via, leader, leader.id)
     until("a new leader", lambda: c.leader() is not leader)
-    until("writes go on", lambda: via.put("after", "leader removed", seconds=2))
+    until("writes continue", lambda: via.put("after", "leader removed", seconds=2))
     # The new leader removes itself.
     self_removed = c.leader()
     remaining = next(n for n in c.running if n is not self_removed)
     remove(self_removed, self_removed, self_removed.id)
-    until("the last one writes alone", lambda: remaining.put("after", "all removed", seconds=2))
+    until("the last member accepts writes alone", lambda: remaining.put("after", "all removed", seconds=2))
     expect(len(remaining.call("Cluster/MemberList").members) == 1, "one member is left")
     remaining.refused(NOT_STARTED, "Cluster/MemberRemove", ID=remaining.id)
     # A removed member cannot return with its old data, even if no peer is left to reject it.
     gone.start()
     expect(gone.ended(30) is not None, "a removed member came back")
-    expect(REMOVED in gone.log().rsplit("----", 1)[1], "it says why")
-    expect(remaining.get("after") == b"all removed", "nothing came of it")
+    expect(REMOVED in gone.log().rsplit("----", 1)[1], "the removed member logs the reason")
+    expect(remaining.get("after") == b"all removed", "the data is unchanged")
 
 
 def wait_connected(c):
@@ -102,7 +102,7 @@ def test_learner_lifecycle(scenario):
 
     learner.start("existing", list(c))
     until("the learner has the data", lambda: learner.get("k49", serializable=True) == b"49")
-    expect(learner.status().isLearner, "status says learner")
+    expect(learner.status().isLearner, "status reports a learner")
     learner.refused(NOT_LEARNER, "KV/Range", key=b"k1")
     learner.refused(NOT_LEARNER, "KV/Put", key=b"k1", value=b"no")
     learner.refused(NOT_LEARNER, "Cluster/MemberList")
@@ -111,7 +111,7 @@ def test_learner_lifecycle(scenario):
     down = c.followers()
     down = [n for n in down if n is not learner][:2]
     down[0].kill()
-    until("writes go on", lambda: c.leader().put("one away", "1", seconds=3))
+    until("writes continue", lambda: c.leader().put("one away", "1", seconds=3))
     down[0].start()
     c.ready()
     c.promote(learner, via=next(n for n in c.followers() if n is not learner))
@@ -141,7 +141,7 @@ def test_peer_url_changes_while_member_is_down(scenario):
     expect([list(m.peerURLs) for m in response.members if m.ID == member] == [[moved.peer_url]], "the list shows the new URL")
     moved.start()
     until("the moved member is back", lambda: moved.get("while") == b"away", 30)
-    expect(moved.id == member, "it is who it was")
+    expect(moved.id == member, "the member keeps its ID")
     c.lead(moved)
     moved.put("led", "from the new address")
     c.same(3)
@@ -159,7 +159,7 @@ def test_join_with_a_lagging_peer(scenario):
     c[1].start(failpoints="log.sync=delay:1000")
     c.ready()
     new = c.add(4, via=c[3])
-    expect("member count is unequal" not in new.log(), "it asked on")
+    expect("member count is unequal" not in new.log(), "the new member tried another peer")
     c.same()
 
 
@@ -178,15 +178,15 @@ def test_strict_reconfiguration(scenario):
     dead = c.followers()[0]
     member = dead.id
     dead.kill()
-    until("it is missed", lambda: c.leader().put("x", "1", seconds=3))
+    until("the cluster writes without the dead member", lambda: c.leader().put("x", "1", seconds=3))
     alive = c.running
     alive[0].refused(UNHEALTHY, "Cluster/MemberRemove", ID=alive[1].id)
     alive[0].refused(UNHEALTHY, "Cluster/MemberAdd", peerURLs=["http://127.0.0.1:1"])
-    until("the dead one is removed", lambda: alive[0].call("Cluster/MemberRemove", ID=member))
+    until("the dead member is removed", lambda: alive[0].call("Cluster/MemberRemove", ID=member))
     expect(len(alive[1].call("Cluster/MemberList", linearizable=True).members) == 2, "two are left")
     dead.start()
     dead.ended(30)
-    expect(REMOVED in dead.log(), "the removed one says why it stops")
+    expect(REMOVED in dead.log(), "the removed member logs why it stops")
 
 
 def test_wiped_member(scenario):
@@ -199,11 +199,11 @@ def test_wiped_member(scenario):
     for state in ("new", "existing") if scenario.env.subject == "covey" else ("new",):
         wiped.wipe()
         wiped.start(state)
-        expect(wiped.ended(30) not in (0, -4), "a wiped member ended with status %s" % wiped.process.returncode)
-        expect("has already been bootstrapped" in wiped.log().rsplit("----", 1)[1], "it says why, as " + state)
+        expect(wiped.ended(30) not in (0, -4), "a wiped member exited with status %s" % wiped.process.returncode)
+        expect("has already been bootstrapped" in wiped.log().rsplit("----", 1)[1], "the member logs the reason, as " + state)
     # The other members are unaffected. The wiped member can only return with a new member ID.
     remaining = c.running
-    until("writes go on", lambda: remaining[0].put("without", "it", seconds=3))
+    until("writes continue", lambda: remaining[0].put("without", "it", seconds=3))
     member = next(m.ID for m in remaining[0].call("Cluster/MemberList").members if m.name == wiped.name)
     remaining[0].call("Cluster/MemberRemove", ID=member)
     wiped.wipe()
@@ -230,7 +230,7 @@ def test_restart_all(scenario):
                 node.kill()
         for node in c:
             status = node.ended()
-            expect(how == "kill" or status in (0, -15), "%s ended with %s" % (node.name, status))
+            expect(how == "kill" or status in (0, -15), "%s exited with %s" % (node.name, status))
         for node in c:
             node.start()
         c.ready()
@@ -253,13 +253,13 @@ def test_force_new_cluster(scenario):
     for node in c:
         node.kill()
     survivor.start(flags=["--force-new-cluster"])
-    until("it serves alone", lambda: survivor.put("alone", "1", seconds=2))
-    expect(survivor.get("k99") == b"99", "the data is there")
+    until("the member serves alone", lambda: survivor.put("alone", "1", seconds=2))
+    expect(survivor.get("k99") == b"99", "the data exists")
     members = survivor.call("Cluster/MemberList").members
-    expect(len(members) == 1 and members[0].name == survivor.name, "it is the only member: %s" % members)
-    expect(survivor.stop() in (0, -15), "it stops")
+    expect(len(members) == 1 and members[0].name == survivor.name, "the member is the only one: %s" % members)
+    expect(survivor.stop() in (0, -15), "the member exits")
     survivor.start()
-    until("it serves after a plain restart", lambda: survivor.get("alone") == b"1")
+    until("the member serves after a plain restart", lambda: survivor.get("alone") == b"1")
     for node in lost:
         c.forget(node)
     for number in (12, 13):
@@ -283,7 +283,7 @@ def test_leases(scenario):
     for number in range(5):
         b.put("leased/%d" % number, number, lease=lease)
     b.put("short", "1", lease=short)
-    expect(a.call("Lease/LeaseTimeToLive", ID=12345).TTL == -1, "a lease nobody granted")
+    expect(a.call("Lease/LeaseTimeToLive", ID=12345).TTL == -1, "a lease that was never granted")
     left = b.call("Lease/LeaseTimeToLive", ID=lease, keys=True)
     expect(left.grantedTTL == 6 and len(left.keys) == 5 and 3 <= left.TTL <= 6, "time to live on a follower: %s" % left)
     # The member that receives the request lists the keys of a large lease itself, so it must not lag behind the writes.
@@ -296,8 +296,8 @@ def test_leases(scenario):
     left = b.call("Lease/LeaseTimeToLive", ID=large, keys=True)
     expect(left.TTL == -1 and not left.keys, "a large lease that was revoked")
     # The leader expires leases for the whole cluster.
-    until("the short lease ended", lambda: all(n.get("short", serializable=True) is None for n in c), 30)
-    until("and is gone everywhere", lambda: all(n.call("Lease/LeaseTimeToLive", ID=short).TTL == -1 for n in c), 30)
+    until("the short lease expired", lambda: all(n.get("short", serializable=True) is None for n in c), 30)
+    until("the short lease is gone on all members", lambda: all(n.call("Lease/LeaseTimeToLive", ID=short).TTL == -1 for n in c), 30)
     # Keep the lease alive through a follower, across a leader change, for longer than its TTL.
     stopped, responses, problems = threading.Event(), [], []
 
@@ -322,7 +322,7 @@ def test_leases(scenario):
     leader.start()
     c.ready()
     # Without keep-alives the lease expires on all members, and its keys are deleted in one revision.
-    until("the lease ended", lambda: all(n.get("leased/3", serializable=True) is None for n in c), 25)
+    until("the lease expired", lambda: all(n.get("leased/3", serializable=True) is None for n in c), 25)
     watch = Watch(lambda: [c[1]], b"leased/", b"leased0", 1)
     until("its keys were deleted", lambda: sum(e[1] == 1 for e in watch.events) == 5, 30)
     watch.stop()
@@ -368,10 +368,10 @@ def test_no_quorum(scenario):
     expect(status == 503 and json.loads(body) == {"health": "false", "reason": "RAFT NO LEADER"}, "health: %d %s" % (status, body))
     expect(json.loads(one.http("/health?serializable=true")[1])["health"] in ("true", "false"), "serializable health responds")
     one.refused("UNAVAILABLE etcdserver: no leader", "KV/Range", key=b"k", metadata=(("hasleader", "true"),))
-    until("streams that want a leader ended", lambda: len(ended) == 1, 20)
+    until("streams that require a leader are closed", lambda: len(ended) == 1, 20)
     expect(set(ended) == {("watch", "UNAVAILABLE etcdserver: no leader")}, "streams: %s" % ended)
-    expect(one.get("k", serializable=True) == b"v", "serializable reads go on")
-    expect("etcdserver: no leader" in list(one.status().errors), "status says it")
+    expect(one.get("k", serializable=True) == b"v", "serializable reads continue")
+    expect("etcdserver: no leader" in list(one.status().errors), "status reports the missing leader")
     began = time.monotonic()
     write_error = one.refused([
         "UNAVAILABLE etcdserver: request timed out", "UNAVAILABLE etcdserver: request timed out, possibly due to connection lost",
@@ -384,7 +384,7 @@ def test_no_quorum(scenario):
     for node in others:
         node.start()
     c.ready()
-    until("writes go on", lambda: one.put("k", "x", seconds=3))
+    until("writes continue", lambda: one.put("k", "x", seconds=3))
     # The put that timed out may have been applied, but not after this later write.
     expect(one.get("k") == b"x", "the last write stands")
     c.same()
@@ -401,13 +401,13 @@ def test_leadership_transfer_on_stop(scenario):
         until("writes flow", lambda: len(writer.acknowledged) > 50)
         writer.reset()
         leader.signal(15)
-        expect(leader.ended() in (0, -15), "%s ended with %s" % (leader.name, leader.process.returncode))
-        until("writes go on", lambda count=len(writer.acknowledged): len(writer.acknowledged) > count + 100)
+        expect(leader.ended() in (0, -15), "%s exited with %s" % (leader.name, leader.process.returncode))
+        until("writes continue", lambda count=len(writer.acknowledged): len(writer.acknowledged) > count + 100)
         writer.stop()
         gaps.append(writer.longest)
         expect(not writer.failed, "puts on the others failed: %s" % writer.failed[:5])
         now = c.leader().status().raftTerm
-        expect(now == term + 1, "leadership was handed over, not fought for: term %d to %d" % (term, now))
+        expect(now == term + 1, "leadership was transferred in a single election: term %d to %d" % (term, now))
         leader.start()
         c.ready()
     c.same(3)

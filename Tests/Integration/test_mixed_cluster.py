@@ -27,14 +27,14 @@ def join_etcd_cluster(scenario, kind):
     c[1].put("leased", "1", lease=lease)
     ours = c.add(4, kind="covey", learner=True)
     until("the learner has the data", lambda: ours.get("leased", serializable=True) == b"1")
-    expect(snapshots_received(ours) == 1, "it got them as a snapshot")
+    expect(snapshots_received(ours) == 1, "the member received them as a snapshot")
     c.promote(ours)
-    expect([m.name for m in c[1].call("Cluster/MemberList").members if m.ID == ours.member] == ["n4"], "it is published")
+    expect([m.name for m in c[1].call("Cluster/MemberList").members if m.ID == ours.member] == ["n4"], "the member has published its name")
     c.lead(ours)
     for node in c:
         node.put("led/" + node.name, "by covey")
-    expect(ours.get("led/n1") == b"by covey" and c[3].get("led/n2") == b"by covey", "writes on all go through it")
-    expect(c[2].call("Lease/LeaseTimeToLive", ID=lease, keys=True).keys[0] == b"leased", "it serves lease calls")
+    expect(ours.get("led/n1") == b"by covey" and c[3].get("led/n2") == b"by covey", "writes on all members go through the Covey leader")
+    expect(c[2].call("Lease/LeaseTimeToLive", ID=lease, keys=True).keys[0] == b"leased", "the member serves lease calls")
     c.same(5)
     # An etcd member that was down receives a snapshot from Covey.
     away = c[2]
@@ -45,7 +45,7 @@ def join_etcd_cluster(scenario, kind):
     away.start()
     until("the member that was away is healthy", lambda: away.http("/health")[0] == 200)
     c.same(5)
-    expect(snapshots_received(away) > before, "it was sent a snapshot")
+    expect(snapshots_received(away) > before, "the member received a snapshot")
     expect(c.leader() is ours, "by the Covey leader")
     # The Covey member that was down receives a snapshot from an etcd leader.
     here = ours.call("Maintenance/Status").raftIndex
@@ -58,11 +58,11 @@ def join_etcd_cluster(scenario, kind):
         put_many(leader, 300, keys=500)
         return any(int(index) > here for index in re.findall(r'"compacted Raft logs","compact-index":(\d+)', leader.log()))
 
-    until("the real leader forgot what we miss", is_truncated, 120)
+    until("the etcd leader has compacted the entries that Covey lacks", is_truncated, 120)
     ours.start()
     until("we are healthy again", lambda: ours.http("/health")[0] == 200)
     c.same(5)
-    expect(snapshots_received(ours) == 2, "from a snapshot of the real leader: %d" % snapshots_received(ours))
+    expect(snapshots_received(ours) == 2, "from a snapshot of the etcd leader: %d" % snapshots_received(ours))
     # The member restored from the snapshot can lead and revoke the snapshot's leases.
     c.lead(ours)
     c[1].call("Lease/LeaseRevoke", ID=lease)
@@ -192,7 +192,7 @@ def test_fuzzed_requests(scenario):
         hashes[:] = [(a["header"]["revision"], a["hash"], a.get("compact_revision")) for a in responses]
         return len(set(hashes)) == 1
     try:
-        until("all members hold the same", hashes_match)
+        until("all members hold the same data", hashes_match)
     except Failure as failure:
         raise Failure("%s: revision, hash, compacted: %s" % (failure, hashes)) from failure
     print("%s, then revision %d everywhere" % (output.stdout.strip().split("\n")[-1], hashes[0][0]))
@@ -252,7 +252,7 @@ def test_all_kinds_under_load(scenario):
         for node in c:
             until("the token holds on " + node.name, lambda: node.put("auth/on", node.name, metadata=(("token", token),)), 10)
             node.refused(["INVALID_ARGUMENT etcdserver: user name is empty"], "KV/Put", key=b"auth/no", value=b"x")
-        expect(c[3].call("Auth/Authenticate", name="root", password="r").token, "a user made through ours logs in at 3.4")
+        expect(c[3].call("Auth/Authenticate", name="root", password="r").token, "a user made through Covey logs in at 3.4")
         c[3].call("Auth/AuthDisable", metadata=(("token", token),))
         until("auth is off everywhere", lambda: all(n.put("auth/off", "1") for n in c))
         compared += c.same(20)
@@ -288,7 +288,7 @@ def test_rolling_replacement(scenario):
             old.ended(30)
             del c.nodes[old.number]
             count = len(writer.acknowledged)
-            until("writes go on", lambda: len(writer.acknowledged) > count + 20)
+            until("writes continue", lambda: len(writer.acknowledged) > count + 20)
             gaps.append("%s->%s %.0f ms" % (old.kind, new.kind, writer.longest * 1000))
         expect({n.kind for n in c} == {kind} and len(c.nodes) == 3, "all are " + kind)
         c.same(10)
@@ -370,9 +370,9 @@ def removal_under_flood(c):
         c.lead(leader)
         return try_remove(via, member)
     until("the leader may be removed", remove, 40, 0.2)
-    expect(leader.ended(20) == 0, "the removed leader ended with status %s" % leader.process.returncode)
+    expect(leader.ended(20) == 0, "the removed leader exited with status %s" % leader.process.returncode)
     counts = [flood.done for flood in floods[1:]]
-    until("puts go on", lambda: all(flood.done > count + 100 for flood, count in zip(floods[1:], counts)))
+    until("puts continue", lambda: all(flood.done > count + 100 for flood, count in zip(floods[1:], counts)))
     for flood in floods:
         flood.stop()
     problem = None
@@ -456,9 +456,9 @@ def test_crash_during_snapshot_install(scenario):
         for number, failpoint in enumerate(("snapshot.kept", "snapshot.marked", "snapshot.swap")):
             node = c.add(10 + number, kind="covey", learner=True, start=False)
             node.start("existing", list(c), failpoints=failpoint + "=exit")
-            expect(node.ended() == 86, "it ends at " + failpoint)
+            expect(node.ended() == 86, "the member exits at " + failpoint)
             node.start("existing")
-            until("it has the data after " + failpoint, lambda: node.get("large/3", serializable=True) == b"3" * 1_000_000)
+            until("the member has the data after " + failpoint, lambda: node.get("large/3", serializable=True) == b"3" * 1_000_000)
             c.promote(node)
             c.same(3)
             store = os.path.join(node.data, "member")
@@ -467,7 +467,7 @@ def test_crash_during_snapshot_install(scenario):
             expect(not left, "nothing is left over after %s: %s" % (failpoint, left))
             # A snapshot that is not yet recorded in the WAL is sent again; a recorded one is installed from disk.
             output = {"covey": "replacing the store with the one received", "etcd35": "restoring the store from the received"}[kind]
-            expect((output in node.log()) == (failpoint != "snapshot.kept"), "it goes on from what it has after " + failpoint)
+            expect((output in node.log()) == (failpoint != "snapshot.kept"), "the member continues from the files on disk after " + failpoint)
             leader.call("Cluster/MemberRemove", ID=node.member)
             c.forget(node)
         for node in c:

@@ -141,7 +141,7 @@ def test_partitions_under_load(scenario):
                                 network.cut(second.number, node.number)
                 elif kind in ("one link", "one way", "follower alone"):
                     # A majority is still connected, so some member must serve writes.
-                    until("somebody is served while " + kind, lambda: any(
+                    until("a client is served while " + kind, lambda: any(
                         served(n) for n in c), 30)
                 time.sleep(scenario.random.choice((0, 0.3, 1, 2.5, 6)))
                 network.heal()

@@ -195,7 +195,7 @@ class Workload:
         self.compaction()
         with contextlib.suppress(grpc.RpcError):
             defragment(self.covey)
-        expect(self.covey.ended() == FAILPOINT_EXIT, "the member ends at the failpoint")
+        expect(self.covey.ended() == FAILPOINT_EXIT, "the member exits at the failpoint")
         util(self.scenario, "verify", self.covey.data)
         self.kill()
         files = os.listdir(os.path.join(self.covey.data, "member", "store"))
@@ -341,7 +341,7 @@ def mounted(node, *options):
     """Puts the member's data on a file system of its own."""
     os.makedirs(node.data, mode=0o700)
     done = subprocess.run(["mount", *options, "none", node.data], capture_output=True, text=True)
-    expect(done.returncode == 0, "mounting takes root: " + done.stderr)
+    expect(done.returncode == 0, "mounting needs root: " + done.stderr)
     try:
         yield
     finally:

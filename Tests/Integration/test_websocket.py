@@ -55,7 +55,7 @@ def test_handshakes(port):
             expect("Sec-WebSocket-Version: 13" in socket.head, "with the version", socket.head)
         socket.close()
     nowhere = WebSocket(port, "/v3/nothing")
-    expect(nowhere.receive() == (TEXT, b"Not Found"), "a path that leads nowhere says so through the socket")
+    expect(nowhere.receive() == (TEXT, b"Not Found"), "an unknown path returns its error through the socket")
     nowhere.expect_close(1000)
 
 
@@ -94,8 +94,8 @@ def test_streams(port):
     expect(watch.receive() == (PONG, b"are you there"), "a ping gets a pong")
     watch.send(PONG, b"")
     watch.send(TEXT, json.dumps({"create_request": {"key": b64("v"), "watch_id": "7"}}) + json.dumps({"progress_request": {}}))
-    expect(watch.expect_json()["result"]["watch_id"] == "7", "a second one")
-    expect("header" in watch.expect_json()["result"], "and progress, asked in one message")
+    expect(watch.expect_json()["result"]["watch_id"] == "7", "a second watch is created")
+    expect("header" in watch.expect_json()["result"], "the progress request in the same message gets a response")
     for i in range(3):
         put = WebSocket(port, "/v3/kv/put")
         put.send(TEXT, json.dumps({"key": b64("w"), "value": b64(str(i))}))
@@ -114,7 +114,7 @@ def test_streams(port):
     wrong.send(TEXT, json.dumps({"create_request": {"key": b64("w")}}))
     wrong.expect_json()
     wrong.send(TEXT, "nonsense")
-    expect(wrong.expect_json()["error"]["grpc_code"] == 3, "a later one")
+    expect(wrong.expect_json()["error"]["grpc_code"] == 3, "a later invalid message returns an error")
     wrong.expect_close(1000)
 
     alive = WebSocket(port, "/v3/lease/keepalive")
@@ -212,7 +212,7 @@ def test_random_frames(server, port, options):
     before = resident(server.process.pid)
     send_random_frames(port, options.seed, options.rounds or 300)
     expect_serving(port)
-    expect(resident(server.process.pid) < before + (64 << 20), "and has not grown", (before, resident(server.process.pid)))
+    expect(resident(server.process.pid) < before + (64 << 20), "the server's memory has not grown", (before, resident(server.process.pid)))
     expect_graceful_shutdown(server)
 
 

@@ -133,7 +133,7 @@ class ControlPlane:
     def lives(self):
         """The controller manager and the scheduler exit when they cannot renew their leases."""
         for name, process in self.processes.items():
-            expect(process.poll() is None, "%s has ended with %s" % (name, process.returncode))
+            expect(process.poll() is None, "%s has exited with %s" % (name, process.returncode))
         return True
 
     def log(self, name):

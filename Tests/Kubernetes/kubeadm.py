@@ -27,7 +27,7 @@ kubernetesVersion: %s
 
 def run(words, **more):
     done = subprocess.run(words, capture_output=True, text=True, check=False, **more)
-    expect(done.returncode == 0, "%s ended with %d: %s%s" % (" ".join(words), done.returncode, done.stdout, done.stderr))
+    expect(done.returncode == 0, "%s exited with %d: %s%s" % (" ".join(words), done.returncode, done.stdout, done.stderr))
     return done.stdout + done.stderr
 
 
@@ -50,9 +50,9 @@ def external(scenario):
         def ready():
             with open(folder + "/up") as file:
                 text = file.read()
-            expect(up.poll() is None, "covey up has ended: " + text)
+            expect(up.poll() is None, "covey up has exited: " + text)
             return "ready after" in text
-        until("the cluster is made", ready, 60)
+        until("the cluster is ready", ready, 60)
         printed = subprocess.run(
             [covey, "kubeadm", "-f", inventory, "--state-dir", state, "--output-dir", files], capture_output=True, text=True, check=False)
         expect(printed.returncode == 0, "covey kubeadm: " + printed.stderr)
@@ -65,7 +65,7 @@ def external(scenario):
             file.write(node_configuration(printed.stdout.replace(PKI + "/etcd", files).replace(PKI, files)))
         # Ignore the checks that fail because this machine is not a node.
         said = kubeadm("init", "phase", "preflight", "--config", path, "--dry-run", "--ignore-preflight-errors=all", "--v=1", folder=folder)
-        expect("validating the external etcd version" in said and "ExternalEtcd" not in said, "kubeadm objects: " + said)
+        expect("validating the external etcd version" in said and "ExternalEtcd" not in said, "kubeadm rejects the external etcd: " + said)
     finally:
         up.terminate()
         up.wait()
@@ -112,7 +112,7 @@ etcd: {local: {imageRepository: localhost/covey, imageTag: %s}}
             url = "http://%s:%s%s" % (get["host"], ports.get(get["port"], get["port"]), get["path"])
 
             def well():
-                expect(self.process.poll() is None, "it has ended: " + self.container.log()[-2000:])
+                expect(self.process.poll() is None, "the server has exited: " + self.container.log()[-2000:])
                 return subprocess.run(["curl", "--silent", "--fail", url], stdout=subprocess.DEVNULL, check=False).returncode == 0
             until("the %s at %s succeeds" % (kind, url), well)
 
@@ -141,20 +141,20 @@ def static_pod(scenario):
     try:
         if not real:
             pod.start()
-            expect("is healthy" in pod.ask("endpoint", "health"), "it is not healthy")
+            expect("is healthy" in pod.ask("endpoint", "health"), "the server is not healthy")
             return "with %d flags" % (len(pod.etcd["command"]) - 1)
         pod.start(real=real)
         pod.ask("put", "/registry/a", "by etcd")
         held = pod.held()
         pod.end()
         pod.start("--import-etcd-data")
-        expect(pod.held() == held, "other data")
+        expect(pod.held() == held, "the hash differs after the import")
         pod.ask("put", "/registry/b", "by covey")
         held = pod.held()
         pod.end()
         pod.container.run("etcdutl", "export", "/var/lib/etcd", "--in-place")
         pod.start(real=real)
-        expect(pod.held() == held, "other data when it is etcd's again")
+        expect(pod.held() == held, "the hash differs after the export")
         return "taken over and given back, with %d flags" % (len(pod.etcd["command"]) - 1)
     finally:
         pod.end()

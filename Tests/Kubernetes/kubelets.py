@@ -178,7 +178,7 @@ class ControlPlane:
         events = json.loads(self.kubectl("get", "events", "--namespace=kube-system", "--output=json"))["items"]
         events = [event for event in events if event["involvedObject"]["name"].startswith("etcd-")]
         ended = [event["message"] for event in events if event["reason"] == "Killing" and "failed" in event["message"]]
-        expect(not ended, "the kubelet ended members: %s" % ended)
+        expect(not ended, "the kubelet killed members: %s" % ended)
         return "%d probes of members failed" % sum(event.get("count") or 1 for event in events if event["reason"] == "Unhealthy")
 
     def change(self, host, *replacements):
@@ -190,7 +190,7 @@ class ControlPlane:
         # The kubelet reads every file in that directory, even a partly written one.
         nodes.write(host, "/etc/kubernetes/etcd.yaml", text)
         host.run(["mv", "/etc/kubernetes/etcd.yaml", MANIFEST])
-        until("the kubelet runs what the manifest says", lambda: self.runs(host, text), 600, 1)
+        until("the kubelet runs the new manifest", lambda: self.runs(host, text), 600, 1)
         self.settle()
 
     def runs(self, host, text):
@@ -238,7 +238,7 @@ def upgrade(plane, stage):
         version = ["get", "node", host.name, "--output=jsonpath={.status.nodeInfo.kubeletVersion}"]
         until("the new kubelet of %s is known" % host.name, lambda: plane.kubectl(*version, check=False) == release, 600, 1)
         plane.settle()
-        expect("image: " + stage.image in host.text("cat", MANIFEST), "the upgrade took the image of %s away" % host.name)
+        expect("image: " + stage.image in host.text("cat", MANIFEST), "the upgrade replaced the etcd image of %s" % host.name)
 
 
 def moved(stage):
@@ -289,7 +289,7 @@ class Operator:
             "--key=healthcheck-client.key", "--remote-shell", self.door, *words)
 
     def sees_all_healthy(self):
-        said = until("status says HEALTHY", lambda: subprocess.run(
+        said = until("status reports HEALTHY", lambda: subprocess.run(
             [self.program, "status"], cwd=self.folder, stdout=subprocess.PIPE, text=True).stdout.startswith("main  HEALTHY"), 300, 2)
         return said and self.types("status")
 
@@ -309,10 +309,10 @@ def adopted(stage):
     with open(inventory, "w") as file:
         file.write(text.replace("quota:", "maxFsyncP99: 1s, quota:"))
     operator.adopt("--yes")
-    expect(processes() == before, "a member was started again: %s, %s" % (before, processes()))
+    expect(processes() == before, "a member was restarted: %s, %s" % (before, processes()))
     operator.sees_all_healthy()
     for words in (["restart"], ["migrate", "--to", "covey"]):
-        expect("runs under kubelet.service" in operator.types(*words, status=3), "it does not say who runs the members")
+        expect("runs under kubelet.service" in operator.types(*words, status=3), "the refusal does not name kubelet.service")
     # The kubelet, not Covey, restarts a member that dies.
     host = plane.hosts[-1]
     host.run(["kill", "-KILL", before[host.name]])
@@ -335,7 +335,7 @@ class Stage:
         self.folder = tempfile.mkdtemp(dir="/dev/shm", prefix="covey-kubelets-")
         self.image_folder = os.path.join(os.environ.get("COVEY_BUILD", os.path.join(ROOT, ".build")), "image")
         archives = [name for name in os.listdir(self.image_folder) if name.endswith(".oci.tar")]
-        expect(len(archives) == 1, "one image is wanted in %s: make image" % self.image_folder)
+        expect(len(archives) == 1, "expected exactly one image in %s: make image" % self.image_folder)
         with open(os.path.join(self.image_folder, "oci/index.json")) as file:
             names = [one["annotations"]["io.containerd.image.name"] for one in json.load(file)["manifests"]]
         self.image = next(name for name in names if "-covey" in name)

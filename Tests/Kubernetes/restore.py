@@ -93,7 +93,7 @@ def is_back(watched):
     revision = int(json.loads(kubectl("get", "--raw", "/api/v1/namespaces/default/configmaps"))["metadata"]["resourceVersion"])
     expect(revision > watched + 1_000_000_000, "the revision went from %d to %d" % (watched, revision))
     old = kubectl("get", "--raw", "/api/v1/namespaces/default/configmaps?watch=true&timeoutSeconds=5&resourceVersion=%d" % watched)
-    expect('"code":410' in old, "a watch goes on from before: %s" % old[:300])
+    expect('"code":410' in old, "a watch resumed at a revision from before the restore: %s" % old[:300])
     notes("after")
 
 
@@ -130,7 +130,7 @@ etcd: {local: {imageRepository: localhost/covey, imageTag: 3.7.0-covey0.1.0, dat
         notes("lost")
         watched = seen()
         steps = run([covey, "kubeadm", "restore", backup], cwd=folder)
-        expect("Nothing was changed" in steps and is_ready(), "it changed something: " + steps)
+        expect("Nothing was changed" in steps and is_ready(), "printing the steps changed something: " + steps)
         # Run every step except the final readiness check, which would fail until the API server is up.
         typed = steps[:steps.index("# 4.")]
         run(["bash", "-euxc", typed], env={**os.environ, "PATH": folder + "/bin:" + os.environ["PATH"]})
@@ -189,7 +189,7 @@ def restored_by_agents(scenario):
         notes("lost")
         watched = seen()
         said = operate("kubeadm", "restore", backup, "--confirm", "main")
-        expect("The API servers on n1 are stopped first" in said and "the API servers on n1 are ready" in said, "it says:\n" + said)
+        expect("The API servers on n1 are stopped first" in said and "the API servers on n1 are ready" in said, "unexpected output:\n" + said)
         # Do not wait: the command has reported that the API server is ready.
         expect(is_ready(), "the API server is not ready")
         is_back(watched)

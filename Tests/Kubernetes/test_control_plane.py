@@ -45,7 +45,7 @@ def controllers(plane):
     plane.kubectl("create", "deployment", "many", "--namespace=work", "--image=none", "--replicas=50")
     until("50 pods are bound to nodes", lambda: plane.lives() and sum(
         "nodeName" in pod["spec"] for pod in plane.api.get("/api/v1/namespaces/work/pods")["items"]) == 50, 60, 0.2)
-    until("there are events of it", lambda: scheduled(plane))
+    until("Scheduled events exist", lambda: scheduled(plane))
 
 
 def scheduled(plane):
@@ -63,7 +63,7 @@ def objects(plane):
     def make(name):
         began = time.monotonic()
         status, answer = api.ask("POST", SECRETS, secret(name))
-        expect(status == 201, "%s is not made: %s %s" % (name, status, answer))
+        expect(status == 201, "%s was not created: %s %s" % (name, status, answer))
         return time.monotonic() - began
     began = time.monotonic()
     with concurrent.futures.ThreadPoolExecutor(8) as pool:
@@ -75,7 +75,7 @@ def objects(plane):
         expect(not watcher.problem, "the watch ended: %s" % watcher.problem)
         expect(sorted(counter.elements()) == names, "each was %s once" % what)
     seen(watcher.came, "made")
-    expect([item["metadata"]["name"] for item in api.pages(SECRETS, 300)] == names, "pages have each once")
+    expect([item["metadata"]["name"] for item in api.pages(SECRETS, 300)] == names, "the pages contain each object once")
     seen_by_kubectl = plane.kubectl("get", "secrets", "--namespace=work", "--chunk-size=0", "--output=name").split()
     expect(len(seen_by_kubectl) == OBJECTS, "kubectl sees %d" % len(seen_by_kubectl))
     status, answer = api.ask("DELETE", SECRETS)
@@ -118,9 +118,9 @@ def control_plane(scenario, size=3, kind=None, more=faults):
         lists_from_cache(plane)
         said.append(more(plane))
         until("the API server compacts", lambda: c.leader().hash()[1] > 0, 60, 0.2)
-        until("events end with their leases", lambda: not scheduled(plane), 60, 0.2)
+        until("events expire with their leases", lambda: not scheduled(plane), 60, 0.2)
         plane.lives()
-        expect("revision has been compacted" not in plane.log("kube-apiserver"), "a watch could not go on where it was")
+        expect("revision has been compacted" not in plane.log("kube-apiserver"), "a watch could not resume at its revision")
     finally:
         plane.end()
     c.same()

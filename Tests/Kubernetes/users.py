@@ -43,13 +43,13 @@ class Users:
 
     def go_on(self):
         count = len(self.made)
-        until("objects are made again", lambda: len(self.made) > count + 50)
+        until("objects are created again", lambda: len(self.made) > count + 50)
 
     def end(self):
         self.stopped = True
         for thread in self.threads:
             thread.join()
         there = {item["metadata"]["name"] for item in self.api.pages(SECRETS, 500)}
-        expect(not set(self.made) - there, "made, and not there: %s" % (set(self.made) - there))
+        expect(not set(self.made) - there, "created but missing: %s" % (set(self.made) - there))
         return "%d made while members changed, the longest took %.1f s, refused once: %s" % (
             len(self.made), self.longest, dict(self.refusals) or "none")

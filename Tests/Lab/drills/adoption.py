@@ -124,7 +124,7 @@ def it_is_adopted_without_a_restart(stage):
         list(pool.map(lambda host: host.run(["dpkg", "--install", "/var/tmp/covey.deb"]), fleet.everywhere))
     before = fleet.processes()
     said = fleet.adopt()
-    expect("Nothing was changed on any host" in said and f"unit: {ETCD}" in said, f"it does not say what it would do:\n{said}")
+    expect("Nothing was changed on any host" in said and f"unit: {ETCD}" in said, f"adopt does not describe its plan:\n{said}")
     for host in fleet.hosts:
         expect(host.run(["test", "-e", "/etc/covey/agent/agent.key"], check=False).returncode, f"{host.name} was changed without --yes")
     # The lab's disk is slower than a server's, and only one drill needs the default 30 s wait after an election.
@@ -132,13 +132,13 @@ def it_is_adopted_without_a_restart(stage):
     fleet.found = text.replace("  hosts:\n", "  policy: {quietTime: 2s}\n  hosts:\n")
     fleet.write_inventory()
     done = fleet.adopt("--yes")
-    expect(fleet.processes() == before, f"a member was started again: {before}, {fleet.processes()}")
+    expect(fleet.processes() == before, f"a member was restarted: {before}, {fleet.processes()}")
     fleet.is_called_healthy()
-    expect("Nothing to do" in fleet.operate("apply"), "apply has something to do after the adoption")
+    expect("Nothing to do" in fleet.operate("apply"), "apply is not a no-op after the adoption")
     fleet.adopt("--yes")
-    expect(fleet.processes() == before, "a second adoption started a member again")
+    expect(fleet.processes() == before, "a second adoption restarted a member")
     # A busy agent may be unresponsive for a moment.
-    until(lambda: "external, in " in fleet.operate("certs", "ls"), 60, "the certificates are not known", pause=1)
+    until(lambda: "external, in " in fleet.operate("certs", "ls"), 60, "certs ls does not list the external certificates", pause=1)
     return ", ".join(f"{name} {time}" for name, time in re.findall(r"\] \d/3 (\w+)  .*  ([\d.]+ s)", done))
 
 
@@ -157,7 +157,7 @@ def its_members_become_coveys_and_are_given_back(stage):
     for host in fleet.hosts:
         states = host.property(UNIT, "ActiveState"), host.property(ETCD, "ActiveState")
         expect(states == ("inactive", "active"), f"{host.name}: {UNIT} and {ETCD} are {states}")
-        expect(host.text("stat", "-c", "%U", f"{DATA}/member") == "etcd", f"{host.name}: the data was not given back")
+        expect(host.text("stat", "-c", "%U", f"{DATA}/member") == "etcd", f"{host.name}: the data is not owned by the etcd user again")
     return f"{there}; {back}; {NAME} runs under {ETCD} again"
 
 
@@ -176,6 +176,6 @@ def it_is_backed_up_and_a_member_is_replaced(stage):
     fleet.operate("member", "replace", old.name, new.name)
     fleet.now(*fleet.others(old), new)
     old.run(["systemctl", "start", ETCD], check=False)
-    expect(old.property(ETCD, "ActiveState") == "inactive", f"{old.name}: the member that was replaced was started again")
+    expect(old.property(ETCD, "ActiveState") == "inactive", f"{old.name}: the replaced member could be started again")
     expect(new.property(UNIT, "ActiveState") == "active", f"{new.name}: {UNIT} does not run")
-    return f"{taker.name} takes verified backups; {new.name} in the place of {old.name}"
+    return f"{taker.name} takes verified backups; {new.name} replaced {old.name}"

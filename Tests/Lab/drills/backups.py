@@ -60,7 +60,7 @@ def a_mistake_is_undone_from_a_backup(stage):
         host = switch_on(fleet)
         expect(host.name != fleet.leader().name, "the leader's host takes the backups")
         took = time.monotonic() - begun
-        expect("the last verified backup was taken at" in fleet.operate("status"), "status does not tell how backups are")
+        expect("the last verified backup was taken at" in fleet.operate("status"), "status does not report the last verified backup")
 
         gateway = fleet.gateway(fleet.hosts[0])
         gateway.put(b"precious", b"what nobody has twice")
@@ -70,25 +70,25 @@ def a_mistake_is_undone_from_a_backup(stage):
         time.sleep(1.2)
         gateway.put(b"precious", b"oops")
         moment = lambda: desk(host, "get", "--key", "precious", "--at", before, "-i", "/run/backup.key", check=False).stdout
-        until(lambda: "what nobody has twice" in moment(), 20, "the moment before the mistake does not come back")
+        until(lambda: "what nobody has twice" in moment(), 20, "the value from before the mistake cannot be restored")
         last = str(revision(gateway))
         newest = lambda: desk(host, "get", "--key", "precious", "--revision", last, "-i", "/run/backup.key", check=False).stdout
-        until(lambda: "oops" in newest(), 20, "the last change is not there")
+        until(lambda: "oops" in newest(), 20, "the last change is not in the backup")
 
         # A missing share is reported at once, and the first backup after its return succeeds.
         host.run(["mv", FOLDER, FOLDER + ".away"])
         said = fleet.operate("backup", "now", status=1)
-        expect("does not exist; mount the share" in said, f"it does not say why:\n{said}")
+        expect("does not exist; mount the share" in said, f"the output does not give the reason:\n{said}")
         host.run(["mv", FOLDER + ".away", FOLDER])
         said = fleet.operate("backup", "now")
-        expect("verified" in said, f"it does not say that it is proven:\n{said}")
+        expect("verified" in said, f"the backup is not reported as verified:\n{said}")
         listed = json.loads(desk(host, "ls", "-o", "json").stdout)["backups"]
         expect([one["manifest"]["state"] for one in listed] == ["verified"] * len(listed), f"not all are verified: {listed}")
     finally:
         fleet.settings = []
         fleet.write_inventory()
         fleet.operate("apply")
-    return f"verified {took:.1f} s after backups were wanted, {len(listed)} backups"
+    return f"verified {took:.1f} s after backups were enabled, {len(listed)} backups"
 
 
 def revision(gateway):

@@ -50,7 +50,7 @@ def agents_get_their_identity(stage):
     hosts = [host for host in fleet.everywhere if host.name != "h5"]
     fleet.enroll(*hosts)
     for host in hosts:
-        expect(host.text("stat", "-c", "%a", "/etc/covey/agent/agent.key") == "600", f"{host.name}: others may read the agent's key")
+        expect(host.text("stat", "-c", "%a", "/etc/covey/agent/agent.key") == "600", f"{host.name}: the agent's key does not have mode 600")
     return f"{len(hosts)} agents run"
 
 
@@ -64,11 +64,11 @@ def a_host_joins_by_a_token_typed_there(stage):
     pin = words.index("--ca-pin") + 1
     wrong = [*words[:pin], "sha256:" + "0" * 64, *words[pin + 1:]]
     refused = host.run(wrong, check=False)
-    expect(refused.returncode == 3 and "the token was not sent" in refused.stderr, f"another authority was accepted: {refused.stderr}")
+    expect(refused.returncode == 3 and "the token was not sent" in refused.stderr, f"a wrong CA pin was accepted: {refused.stderr}")
     host.run(words)
     enrolment.end()
     fleet.agent_is_up(host)
-    expect(host.text("stat", "-c", "%a", "/etc/covey/agent/agent.key") == "600", "others may read the agent's key")
+    expect(host.text("stat", "-c", "%a", "/etc/covey/agent/agent.key") == "600", "the agent's key does not have mode 600")
     # A token works only once, even while another enrollment is waiting for hosts.
     again = Command(fleet, ["enroll", "--token", host.name])
     fresh = again.wait_for(r"(?m)^covey agent join .*$")[0].split()
@@ -87,7 +87,7 @@ def what_cannot_become_a_cluster_is_refused(stage):
     right = fleet.inventory.read_text()
     fleet.inventory.write_text(right.replace(fleet.host("h2").address, fleet.host("h3").address))
     said = fleet.operate("validate", status=2)
-    expect(fleet.host("h3").address in said and "cluster.yaml:" in said, f"validate does not name the address and its place:\n{said}")
+    expect(fleet.host("h3").address in said and "cluster.yaml:" in said, f"validate does not name the address and its position in the file:\n{said}")
     fleet.operate("apply", status=2)
     fleet.inventory.write_text(right)
     stranger = fleet.host("h1")
@@ -115,23 +115,23 @@ def a_bootstrap_that_lost_a_host_is_given_up(stage):
     lost.run(["systemctl", "daemon-reload"])
     fleet.agent_dies_at(lost, "unmask+enable+start/intent")
     said = fleet.operate("apply", status=4)
-    expect("covey op resume" in said and "covey op abort" in said, f"apply does not say how to go on:\n{said}")
+    expect("covey op resume" in said and "covey op abort" in said, f"apply does not explain how to continue:\n{said}")
     stage.tokens = {fleet.ledger(others[0])["token"]}
     # Two of three members run and have a leader. A client admitted now would write data that is about to be quarantined.
     leader = fleet.leader(others)
-    expect("rejected" in client_of_a_cluster(stage, leader), f"{leader.name} takes clients of a cluster that is being made")
+    expect("rejected" in client_of_a_cluster(stage, leader), f"{leader.name} accepts clients during the bootstrap")
     lost.power_loss(lose_unsynced=True, silent=False)
     fleet.operate("op", "abort")
     ledger = f"/var/lib/covey-agent/{NAME}/ledger.json"
     for host in others:
-        expect(host.run(["test", "-e", ledger], check=False).returncode, f"{host.name}: the ledger of what was given up is still there")
-        expect(host.property(UNIT, "ActiveState") == "inactive", f"{host.name}: a member of what was given up runs")
-        expect("aborted" in host.text("ls", "/var/lib/covey/quarantine"), f"{host.name}: its data is not set aside")
+        expect(host.run(["test", "-e", ledger], check=False).returncode, f"{host.name}: the ledger of the aborted bootstrap still exists")
+        expect(host.property(UNIT, "ActiveState") == "inactive", f"{host.name}: a member of the aborted bootstrap is running")
+        expect("aborted" in host.text("ls", "/var/lib/covey/quarantine"), f"{host.name}: its data is not quarantined")
     lost.boot()
     lost.run(["rm", stay])
     lost.run(["systemctl", "daemon-reload"])
     fleet.agent_is_up(lost)
-    expect(fleet.ledger(lost)["token"] in stage.tokens, f"{lost.name} does not know of what was given up: nothing is proven")
+    expect(fleet.ledger(lost)["token"] in stage.tokens, f"{lost.name} has no ledger of the aborted bootstrap, so the drill tests nothing")
     fleet.clear_quarantine()
 
 
@@ -156,7 +156,7 @@ def a_bootstrap_goes_on_after_an_agent_was_killed(stage):
     fleet, victim = stage.cluster, stage.cluster.host("h2")
     fleet.agent_dies_at(victim, "certificates/intent")
     said = fleet.operate("apply", status=4)
-    expect("covey op resume" in said, f"apply does not say how to go on:\n{said}")
+    expect("covey op resume" in said, f"apply does not explain how to continue:\n{said}")
     begun = fleet.ledger(victim)
     fleet.died(victim)
     expect(begun["state"] == "pending", f"killed too late: {begun['state']}")
@@ -166,16 +166,16 @@ def a_bootstrap_goes_on_after_an_agent_was_killed(stage):
     until(lambda: "unreachable" not in fleet.operate("op", "resume", status=(0, 3, 4)), 60, f"the agent on {victim.name} is unreachable")
     fleet.wait_healthy()
     ledgers = [fleet.ledger(host) for host in fleet.hosts]
-    expect({one["token"] for one in ledgers} == {begun["token"]}, "the bootstrap went on with another token")
-    expect(begun["token"] not in stage.tokens, "the token of the bootstrap that was given up is used again")
+    expect({one["token"] for one in ledgers} == {begun["token"]}, "the bootstrap was resumed with a different token")
+    expect(begun["token"] not in stage.tokens, "the token of the aborted bootstrap is used again")
     ids = {status["header"]["cluster_id"] for status in fleet.statuses().values()}
     expect(len(ids) == 1 and {one["state"] for one in ledgers} == {"active"}, f"clusters {ids}")
-    expect("Nothing to do" in fleet.operate("apply"), "a second apply has something to do")
+    expect("Nothing to do" in fleet.operate("apply"), "a second apply is not a no-op")
     stage.tokens.add(begun["token"])
     fleet.operate("decommission", "--cluster", "--confirm", NAME)
     for host in fleet.hosts:
-        expect(host.property(UNIT, "ActiveState") == "inactive", f"{host.name}: the member of a cluster that was ended runs")
-        expect("retired" in host.text("ls", "/var/lib/covey/quarantine"), f"{host.name}: the data is not set aside")
+        expect(host.property(UNIT, "ActiveState") == "inactive", f"{host.name}: a member of the decommissioned cluster is running")
+        expect("retired" in host.text("ls", "/var/lib/covey/quarantine"), f"{host.name}: the data is not quarantined")
     fleet.clear_quarantine()
     return "and the cluster was ended again: its data is set aside"
 
@@ -186,15 +186,15 @@ def one_apply_makes_a_cluster(stage):
     fleet.operate("preflight")
     said = fleet.operate("apply")
     first = re.search(r"first write acknowledged by a quorum ([0-9.]+) s", said)
-    expect(first, f"apply does not say when the first write was acknowledged:\n{said}")
+    expect(first, f"apply does not report when the first write was acknowledged:\n{said}")
     fleet.wait_healthy()
     for host in fleet.hosts:
         text = host.text("cat", f"/etc/covey/{NAME}/server.yaml")
-        expect(re.search(r'initial-cluster-state: "?existing', text), f"{host.name} would make a new cluster at its next start:\n{text}")
+        expect(re.search(r'initial-cluster-state: "?existing', text), f"{host.name} would bootstrap a new cluster at its next start:\n{text}")
         expect(host.text("systemctl", "is-enabled", UNIT) == "enabled", f"{UNIT} on {host.name} is not enabled")
-    expect("Nothing to do" in fleet.operate("apply"), "a second apply has something to do")
+    expect("Nothing to do" in fleet.operate("apply"), "a second apply is not a no-op")
     said = client_of_a_cluster(stage, fleet.leader())
-    expect(said == "served", f"a client is not let in: {said}")
+    expect(said == "served", f"a client is not served: {said}")
     expect(fleet.ledger(fleet.host("h1"))["token"] not in getattr(stage, "tokens", ()), "the token of an earlier cluster is used again")
     fleet.is_called_healthy()
     return f"first write acknowledged by a quorum after {first[1]} s"

@@ -45,7 +45,7 @@ def everything_burns(stage, target):
     fleet.operate("backup", "now")
     written = write(fleet, b"burnt")
     sent = lambda: backups.near(fleet).get("changesRevision", 0) >= max(written.values())
-    until(sent, 30, "the last changes do not get into the target")
+    until(sent, 30, "the last changes do not reach the target")
     target.survive(taker)
     authority = (fleet.state / "pki/client-ca.crt").read_bytes()
     bare_hosts(stage)
@@ -54,7 +54,7 @@ def everything_burns(stage, target):
     home.mkdir()
     for words, help in target.refusals(home):
         code, said = restore(fleet, home, words)
-        expect(code and help in said, f"exit {code}, and no word of what to do ({help}):\n{said}")
+        expect(code and help in said, f"exit {code}, expected a failure with this hint ({help}):\n{said}")
     begun = time.monotonic()
     code, said = restore(fleet, home, target.words())
     took = time.monotonic() - begun
@@ -62,10 +62,10 @@ def everything_burns(stage, target):
     kept = stored(fleet, b"burnt")
     lost = [key for key, revision in written.items() if kept.get(key, (b"", 0))[1] != revision]
     expect(not lost, f"{len(lost)} writes that were in the target are lost, {lost[:1]}:\n{said}")
-    expect(filling(fleet) == count, f"{filling(fleet)} of {count} keys are there")
-    expect((fleet.state / "pki/client-ca.crt").read_bytes() == authority, "clients need other certificates than before")
+    expect(filling(fleet) == count, f"{filling(fleet)} of {count} keys were restored")
+    expect((fleet.state / "pki/client-ca.crt").read_bytes() == authority, "the client CA was not restored")
     is_whole(fleet)
-    return f"{MEGABYTES} MB serve again {took:.1f} s after the command was typed:\n{said}"
+    return f"{MEGABYTES} MB restored and serving {took:.1f} s after the command started:\n{said}"
 
 
 def restore(fleet, home, place):
@@ -81,7 +81,7 @@ def restore(fleet, home, place):
     try:
         done = subprocess.run(list(map(str, words)), stdout=subprocess.PIPE, stderr=subprocess.STDOUT, text=True, timeout=600)
     except subprocess.TimeoutExpired as late:
-        raise LabError(f"covey restore does not end:\n{(late.stdout or b'').decode(errors='replace')}") from None
+        raise LabError(f"covey restore does not exit:\n{(late.stdout or b'').decode(errors='replace')}") from None
     return done.returncode, done.stdout
 
 

@@ -66,22 +66,22 @@ def authorities_are_exchanged_without_a_restart(stage):
     # The writer and the watcher count as such clients.
     exchange = ("certs", "rotate-ca", "client", "--quiet-period", "0s")
     said = fleet.operate(*exchange, status=4)
-    expect(re.search(r"root +10\.73\.0\.1 +now", said), f"who still needs the old authority is not named:\n{said}")
-    expect("G2" in issuer(fleet, victim), f"{victim.name} shows a certificate of {issuer(fleet, victim)}")
-    expect(old.is_served(victim), "a client with an old certificate is refused before the old authority has gone")
+    expect(re.search(r"root +10\.73\.0\.1 +now", said), f"the clients that still use the old CA are not listed:\n{said}")
+    expect("G2" in issuer(fleet, victim), f"{victim.name} presents a certificate from {issuer(fleet, victim)}")
+    expect(old.is_served(victim), "a client with an old certificate is refused before the old CA is removed")
     stage.writer.begins_anew.set()
     stage.watcher.stop()
     stage.writer.wait_for_more(50)
     # Members notice a closed connection with a short delay.
     end = f"{NAME} client CA G2 has replaced {NAME} client CA"
-    until(lambda: end in fleet.operate(*exchange, status=(0, 4)), 30, "the old authority for clients does not go")
-    expect(not old.is_served(victim), "a client with a certificate of the authority that has gone is served")
+    until(lambda: end in fleet.operate(*exchange, status=(0, 4)), 30, "the old client CA is not removed")
+    expect(not old.is_served(victim), "a client with a certificate from the removed CA is served")
     said = fleet.operate("ca", "ls")
     for role in ("agent", "client", "peer"):
-        expect(f"{NAME} {role} CA G2" in said and not re.search(rf"{NAME} {role} CA  ", said), f"another authority than G2 is left:\n{said}")
+        expect(f"{NAME} {role} CA G2" in said and not re.search(rf"{NAME} {role} CA  ", said), f"a CA other than G2 remains:\n{said}")
     fleet.operate("certs", "verify")
-    expect(pids(fleet) == before, "a member was restarted for it")
-    return f"three in {time.monotonic() - begun:.1f} s, the first {how}; {quietest(stage, begun)}"
+    expect(pids(fleet) == before, "the rotation restarted a member")
+    return f"three CAs rotated in {time.monotonic() - begun:.1f} s, the first {how}; {quietest(stage, begun)}"
 
 
 class Programs:
@@ -141,15 +141,15 @@ def a_program_that_fails_is_taken_back(stage):
     programs, first = Programs(fleet), pids(fleet)
     programs.script("strict", "echo there is no setting quota; exit 1", "exit 1")
     said = fleet.operate(*UPGRADE, status=3)
-    expect("there is no setting quota" in said and pids(fleet) == first, f"a program that refuses the configuration was started:\n{said}")
-    expect(programs.steps() == [], "hooks were told of steps that nobody began")
+    expect("there is no setting quota" in said and pids(fleet) == first, f"a release that rejects the configuration was started:\n{said}")
+    expect(programs.steps() == [], "hooks ran for steps that never started")
     programs.script("broken", "exit 0", "echo no such luck >&2; exit 1")
     said = fleet.operate(*UPGRADE, status=1)
     touched = [name for name, pid in pids(fleet).items() if pid != first[name]]
     expect(len(touched) == 1 and f"{touched[0]} runs its previous release again" in said, f"{touched} were restarted:\n{said}")
-    expect(touched[0] != fleet.leader().name, "the leader was the first")
+    expect(touched[0] != fleet.leader().name, "the leader was the canary")
     told = [(hook, f"restart {touched[0]}") for hook in ("beforeStep", "onFailure")]
-    expect(programs.steps() == told, f"hooks were not told of {told}")
+    expect(programs.steps() == told, f"hooks did not run for {told}")
     programs.none()
     return f"{time.monotonic() - begun:.1f} s; {quietest(stage, begun)}"
 
@@ -163,7 +163,7 @@ def a_slow_program_is_taken_back(stage):
     said = fleet.operate("upgrade", "--canary", "20m", status=1, timeout=600)
     touched = [name for name, pid in pids(fleet).items() if pid != first[name]]
     expect(len(touched) == 1 and f"{touched[0]} runs its previous release again" in said, f"{touched} were restarted:\n{said}")
-    expect("1.5 times the latency of the other members" in said, f"it does not say why:\n{said}")
+    expect("1.5 times the latency of the other members" in said, f"the output does not give the reason:\n{said}")
     programs.none()
     return f"{time.monotonic() - begun:.1f} s; {quietest(stage, begun)}"
 
@@ -179,7 +179,7 @@ def members_get_another_program_and_the_old_one_back(stage):
     canary = command.wait_for(r"(h\d) +healthy; observing it as a canary for \d+ s")[1]
     interrupt(command)
     said = command.end(4)
-    expect("STOPPED: interrupted" in said and "covey op resume" in said, f"it does not say how to go on:\n{said}")
+    expect("STOPPED: interrupted" in said and "covey op resume" in said, f"the output does not explain how to continue:\n{said}")
     victim = next(host for host in fleet.followers() if host.name != canary)
     fleet.agent_dies_at(victim, "activate/linked")
     said = fleet.operate("op", "resume", "--soak", "1s", status=(0, 4))
@@ -189,12 +189,12 @@ def members_get_another_program_and_the_old_one_back(stage):
         fleet.agent_is_up(victim)
         said += fleet.operate("op", "resume", "--soak", "1s")
     proven = set(re.findall(r"(h\d) +canary passed", said))
-    expect(proven == set(first), f"only {proven} have proven themselves:\n{said}")
+    expect(proven == set(first), f"only {proven} passed the canary check:\n{said}")
     expect(all(pid != first[name] for name, pid in pids(fleet).items()), "not all members were restarted")
-    expect("Nothing to do" in fleet.operate("apply"), "apply has something to do after the upgrade")
+    expect("Nothing to do" in fleet.operate("apply"), "apply is not a no-op after the upgrade")
     there, since = quietest(stage, begun), time.monotonic()
     said = fleet.operate("finalize")
-    expect("rollback target" in said, f"it does not say what is given up:\n{said}")
+    expect("rollback target" in said, f"finalize does not list the rollback target that it removes:\n{said}")
     fleet.operate("rollback", status=3)
     # Upgrade to the binary of the installed package, then roll back.
     programs.none()

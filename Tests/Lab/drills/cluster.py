@@ -119,7 +119,7 @@ class Cluster:
                     return host
             return None
 
-        return until(found, 30, "nobody leads", pause=0.05)
+        return until(found, 30, "no leader is elected", pause=0.05)
 
     def followers(self):
         leader = self.leader()

@@ -35,7 +35,7 @@ def replace_while_an_agent_dies(stage, who, point):
     _, how = fleet.carried_out("member", "replace", dead.name, spare.name, "--attest-dead", dead.name)
     fleet.died(victim)
     changes = fleet.member_changes(kept[0], since)
-    expect(len(changes) == 3, f"killed at {point}: one removal, one addition and one promotion were wanted: {changes}")
+    expect(len(changes) == 3, f"killed at {point}: expected one removal, one addition and one promotion: {changes}")
     dead.boot()
     fleet.now(*kept, spare)
     fleet.wait_healthy()
@@ -52,7 +52,7 @@ def killed_at(stage, points):
         except Exception as error:
             raise LabError(f"agent of the {who} killed at {point}: {error}") from error
     resumed = ways.count("resumed")
-    return f"{len(points)} kills, {resumed} resumed, the others went on by themselves; {quietest(stage, begun)}"
+    return f"{len(points)} kills, {resumed} resumed, the others continued automatically; {quietest(stage, begun)}"
 
 
 @drill()
@@ -79,8 +79,8 @@ def the_quorum_is_lost_in_the_middle_of_a_replacement(stage):
     command.wait_for(rf"\[ok \] \d/\d remove {dead.name}")
     lost.power_loss(lose_unsynced=True, silent=False)
     said = command.end(4)
-    expect("NO-QUORUM" in said and f"start {lost.name}" in said, f"it does not say that {lost.name} brings the quorum back:\n{said}")
-    expect("covey op resume" in said, f"it does not say how to go on:\n{said}")
+    expect("NO-QUORUM" in said and f"start {lost.name}" in said, f"the output does not say that starting {lost.name} restores the quorum:\n{said}")
+    expect("covey op resume" in said, f"the output does not explain how to continue:\n{said}")
     status = fleet.operate("status", status=13)
     expect("NO-QUORUM" in status and lost.name in status, f"status does not name {lost.name}:\n{status}")
     promises.the_cluster_is_not_healthy(left, "NO-QUORUM")
@@ -92,7 +92,7 @@ def the_quorum_is_lost_in_the_middle_of_a_replacement(stage):
     fleet.leader([lost, left])
     fleet.operate("op", "resume")
     changes = fleet.member_changes(left, since)
-    expect(len(changes) == 3, f"one removal, one addition and one promotion were wanted: {changes}")
+    expect(len(changes) == 3, f"expected one removal, one addition and one promotion: {changes}")
     dead.boot()
     fleet.now(left, lost, spare)
     return quietest(stage, begun)
@@ -116,4 +116,4 @@ def an_agent_is_killed_while_its_member_restarts(stage):
         fleet.operate("op", "resume", "--soak", "1s")
     for one in fleet.hosts:
         expect(one.property(UNIT, "MainPID") != before[one.name], f"the member of {one.name} was not restarted")
-    return f"serves again after {back:.1f} s; {'resumed' if 'STOPPED' in said else 'went on by itself'}; {quietest(stage, begun)}"
+    return f"serves again after {back:.1f} s; {'resumed' if 'STOPPED' in said else 'continued automatically'}; {quietest(stage, begun)}"

@@ -60,7 +60,7 @@ class Fleet(Cluster):
             done = subprocess.run(self.words(*words), stdout=subprocess.PIPE, stderr=subprocess.STDOUT, text=True, timeout=timeout)
         except subprocess.TimeoutExpired as late:
             said = (late.stdout or b"").decode(errors="replace")
-            raise LabError(f"covey {' '.join(map(str, words))} has not ended after {timeout} s:\n{said[-3000:]}") from None
+            raise LabError(f"covey {' '.join(map(str, words))} has not exited after {timeout} s:\n{said[-3000:]}") from None
         return judged(words, done.returncode, status, done.stdout)
 
     def begin(self, *words):
@@ -71,7 +71,7 @@ class Fleet(Cluster):
 
     def is_called_healthy(self, seconds=60):
         """Waits until `covey status` reports HEALTHY. A busy agent may be reported as unreachable for a moment."""
-        until(lambda: " HEALTHY " in self.operate("status", status=(0, 11, 12)).splitlines()[0], seconds, "status does not say HEALTHY")
+        until(lambda: " HEALTHY " in self.operate("status", status=(0, 11, 12)).splitlines()[0], seconds, "status does not report HEALTHY")
 
     def enroll(self, *hosts):
         names = [host.name for host in hosts]
@@ -88,7 +88,7 @@ class Fleet(Cluster):
             return said + self.operate(*words), "begun again"
         if "STOPPED" not in said:
             return said, "went on by itself"
-        expect("covey op resume" in said, f"{words} does not say how to go on:\n{said}")
+        expect("covey op resume" in said, f"{words} does not explain how to continue:\n{said}")
         # Wait for systemd to restart the crashed agent.
         for host in self.with_agents():
             self.agent_is_up(host)
@@ -190,16 +190,16 @@ class Command:
             if not found and self.process.poll() is not None:
                 self.reader.join(5)
                 if not re.search(pattern, self.said):
-                    raise LabError(f"covey {' '.join(self.words)} ended with {self.process.returncode} before {pattern}:\n{self.said}")
+                    raise LabError(f"covey {' '.join(self.words)} exited with {self.process.returncode} before {pattern}:\n{self.said}")
             return found
 
-        return until(happened, seconds, f"covey {' '.join(self.words)} does not say {pattern}")
+        return until(happened, seconds, f"covey {' '.join(self.words)} does not print {pattern}")
 
     def end(self, status=0, timeout=300):
         try:
             code = self.process.wait(timeout)
         except subprocess.TimeoutExpired:
             self.process.kill()
-            raise LabError(f"covey {' '.join(self.words)} does not end:\n{self.said}") from None
+            raise LabError(f"covey {' '.join(self.words)} does not exit:\n{self.said}") from None
         self.reader.join(5)
         return judged(self.words, code, status, self.said)

@@ -79,4 +79,4 @@ def quiet(writer, writes=500):
     begun = time.monotonic()
     writer.wait_for_more(writes, seconds=120)
     now = time.monotonic()
-    return f"beside nothing {sum(ended - began for began, ended in writer.gaps(begun, now)):.2f} of {now - begun:.1f} s"
+    return f"baseline {sum(ended - began for began, ended in writer.gaps(begun, now)):.2f} of {now - begun:.1f} s"

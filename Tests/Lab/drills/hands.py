@@ -33,20 +33,20 @@ def what_was_changed_by_hand_is_shown_and_put_right(stage):
     masked.run(["systemctl", "mask", "--now", UNIT])
     said = fleet.operate("status", status=12)
     for words in (f"{edited.name}: {FOLDER}/server.yaml differs in: snapshot-count", f"{masked.name}: the server unit is masked"):
-        expect(words in said, f"status does not say {words!r}:\n{said}")
+        expect(words in said, f"status does not contain {words!r}:\n{said}")
     said = fleet.operate("apply", "--dry-run", "--detailed-exitcode", status=10)
     for words in ("- snapshot-count: 7", f"{leader.name}  certificate client: is missing", f"repair {masked.name}: enable and start"):
         expect(words in said, f"the plan does not show {words!r}:\n{said}")
     fleet.operate("apply")
     fleet.wait_healthy()
     for host, pid in pids.items():
-        expect(fleet.host(host).property(UNIT, "MainPID") == pid, f"the member of {host} was restarted, and nothing asked for it")
+        expect(fleet.host(host).property(UNIT, "MainPID") == pid, f"the member of {host} was restarted unnecessarily")
     # Per-host overrides in server.d are preserved.
-    expect("max-request-bytes: 2097152" in masked.text("cat", f"{FOLDER}/server.yaml"), "the host's own setting is not in effect")
-    expect(f"{masked.name} has local overrides" in fleet.operate("status"), "status does not show the host's own setting")
+    expect("max-request-bytes: 2097152" in masked.text("cat", f"{FOLDER}/server.yaml"), "the host's local override is not in effect")
+    expect(f"{masked.name} has local overrides" in fleet.operate("status"), "status does not show the host's local override")
     masked.run(["rm", f"{FOLDER}/server.d/site.yaml"])
     fleet.operate("apply", "--soak", "0s")
-    expect("snapshot-count: 7" not in edited.text("cat", f"{FOLDER}/server.yaml"), "the file is as it was edited")
+    expect("snapshot-count: 7" not in edited.text("cat", f"{FOLDER}/server.yaml"), "the manual edit was not reverted")
     return quietest(stage, begun)
 
 
@@ -58,13 +58,13 @@ def a_fresh_checkout_takes_nothing_over(stage):
     # Like every `enroll`, this runs outside the lab's namespaces.
     words = ["env", "-C", fleet.folder, fleet.program, "enroll", "--state-dir", "colleague", "--remote-shell", fleet.doors(fleet.everywhere)]
     done = subprocess.run(words, stdout=subprocess.PIPE, stderr=subprocess.STDOUT, text=True, timeout=120)
-    expect(done.returncode == 3 and "enrolled with" in done.stdout, f"a stranger enrolled hosts: exit {done.returncode}\n{done.stdout}")
+    expect(done.returncode == 3 and "enrolled with" in done.stdout, f"an operator without the CA enrolled hosts: exit {done.returncode}\n{done.stdout}")
     said = fleet.operate("certs", "renew", fleet.hosts[0].name, "--state-dir", "colleague", status=(1, 3))
-    expect("covey operator request" in said, f"nobody tells the colleague how to be let in:\n{said}")
+    expect("covey operator request" in said, f"the output does not explain how to get access:\n{said}")
     for host in fleet.hosts:
         now = host.text("sha256sum", "/etc/covey/agent/ca.crt", f"{FOLDER}/tls/peer.crt")
-        expect(now == shown[host.name], f"{host.name} has another authority or certificate")
-    expect("Nothing to do" in fleet.operate("apply"), "apply has something to do")
+        expect(now == shown[host.name], f"{host.name} has a different CA or certificate")
+    expect("Nothing to do" in fleet.operate("apply"), "apply is not a no-op")
 
 
 @drill()
@@ -80,10 +80,10 @@ def an_operator_who_reaches_nobody_is_told_so(stage):
         took = time.monotonic() - begun
         for host in fleet.everywhere:
             host.heal()
-    expect("UNKNOWN" in said and "NO-QUORUM" not in said, f"nobody was seen, and status says:\n{said}")
+    expect("UNKNOWN" in said and "NO-QUORUM" not in said, f"status must be UNKNOWN when no host is reachable:\n{said}")
     fleet.wait_healthy()
     is_over(fleet)
-    return f"told after {took:.1f} s"
+    return f"reported after {took:.1f} s"
 
 
 @drill()
@@ -97,7 +97,7 @@ def members_without_their_agents_are_not_called_healthy(stage):
     finally:
         for host in fleet.hosts:
             host.run(["systemctl", "start", AGENT])
-    expect("are unreachable, so disks, files and certificates there are not monitored" in said, f"status does not say what it has not seen:\n{said}")
+    expect("are unreachable, so disks, files and certificates there are not monitored" in said, f"status does not report the unmonitored hosts:\n{said}")
     is_over(fleet)
 
 
@@ -105,7 +105,7 @@ def members_without_their_agents_are_not_called_healthy(stage):
 def all_commands_speak_one_language(stage):
     """Help, JSON output, usage errors and exit codes are consistent across commands."""
     fleet = stage.cluster
-    expect(fleet.operate("help", "apply") == fleet.operate("apply", "--help"), "there are two ways to help")
+    expect(fleet.operate("help", "apply") == fleet.operate("apply", "--help"), "help apply and apply --help differ")
     for words, code in (
         (["version"], 0), (["status"], 0), (["apply"], 0), (["operator", "request", "alice"], 2), (["restart", "nobody"], 2),
         (["apply", "--reason", "x"], 2), (["ca", "import", "nothing", "--identity", "nobody"], 2),
@@ -115,13 +115,13 @@ def all_commands_speak_one_language(stage):
         said = json.loads(done.stdout)
         expect(said["schemaVersion"] == 1 and (code == 0 or said["exitCode"] == code and said["problem"]), f"{words}: {said}")
     for words, refusal in ((["apply", "--reason", "x"], "has no effect without"), (["restart", "h1", "h2"], "this command takes only")):
-        expect(refusal in fleet.operate(*words, status=2), f"covey {' '.join(words)} is not refused for what would do nothing")
+        expect(refusal in fleet.operate(*words, status=2), f"covey {' '.join(words)} is not refused, although an argument has no effect")
     right = fleet.inventory.read_text()
     fleet.inventory.write_text(right.replace("quota: 256MiB", "quota: 300MiB"))
     try:
         for options, code in (([], 0), (["--detailed-exitcode"], 10)):
             said = fleet.operate("status", *options, status=code)
-            expect("the inventory has changed since it took effect" in said, f"status does not say what is different:\n{said}")
+            expect("the inventory has changed since it took effect" in said, f"status does not report the changed inventory:\n{said}")
     finally:
         fleet.inventory.write_text(right)
 
@@ -136,16 +136,16 @@ def data_that_is_gone_below_a_running_member_is_told(stage):
     try:
         begun = time.monotonic()
         said = fleet.operate("status", status=12)
-        expect(f"{host.name}: /var/lib/covey/{NAME}/member is missing, but the server is still running" in said, f"status does not say it:\n{said}")
+        expect(f"{host.name}: /var/lib/covey/{NAME}/member is missing, but the server is still running" in said, f"status does not report the missing data:\n{said}")
         promises.status_says(host, AGENT, "ITS DATA IS GONE")
         took = time.monotonic() - begun
         promises.the_cluster_is_not_healthy(other, "AT-RISK")
         words = ["journalctl", "--no-pager", "-x", f"--since=@{since:.3f}", f"MESSAGE_ID={TROUBLE}"]
-        until(lambda: all(one in host.text(*words) for one in ("covey member rebuild", "is at risk")), 20, "the journal does not tell it")
+        until(lambda: all(one in host.text(*words) for one in ("covey member rebuild", "is at risk")), 20, "the journal does not report the missing data")
     finally:
         host.run(["mv", f"/var/lib/covey/{NAME}/member.away", f"/var/lib/covey/{NAME}/member"])
     is_over(fleet, host, other)
-    return f"told by systemctl after {took:.1f} s"
+    return f"shown by systemctl after {took:.1f} s"
 
 
 @drill()
@@ -171,26 +171,26 @@ def a_full_disk_and_a_server_in_circles_are_told(stage):
     host.run(["systemctl", "restart", UNIT])
     fleet.wait_healthy()
     is_over(fleet, host, other)
-    return f"a full disk after {full:.1f} s, circles {circles:.1f} s after the third"
+    return f"full disk reported after {full:.1f} s, crash loop {circles:.1f} s after the third crash"
 
 
 def end_again_and_again(host):
     """Kills the server three times, and waits for systemd to restart it each time."""
     for _ in range(3):
-        until(lambda: host.property(UNIT, "MainPID") != "0", 30, f"the server of {host.name} is not started again", pause=0.1)
+        until(lambda: host.property(UNIT, "MainPID") != "0", 30, f"the server of {host.name} is not restarted", pause=0.1)
         host.run(["systemctl", "kill", "--signal=KILL", UNIT])
-        until(lambda: host.property(UNIT, "MainPID") == "0", 30, f"the server of {host.name} does not end", pause=0.1)
+        until(lambda: host.property(UNIT, "MainPID") == "0", 30, f"the server of {host.name} does not exit", pause=0.1)
     until(lambda: host.property(UNIT, "ActiveState") == "active", 30, f"the server of {host.name} does not come back")
 
 
 def told(fleet, words):
     """Checks `covey status` once, without waiting: agents inspect their host on each request."""
     said = fleet.operate("status", status=12)
-    expect(words in said, f"status does not say {words!r}:\n{said}")
+    expect(words in said, f"status does not contain {words!r}:\n{said}")
 
 
 def is_over(fleet, *hosts):
     """Waits until `covey status` is healthy for the operator and on `hosts`, which report the result of their agent's last poll."""
     fleet.is_called_healthy()
     status = ["covey", "status", f"{FOLDER}/cluster.yaml"]
-    until(lambda: all(one.run(status, check=False).returncode == 0 for one in hosts), 30, "hosts go on saying it")
+    until(lambda: all(one.run(status, check=False).returncode == 0 for one in hosts), 30, "status on the hosts still reports the problem")

@@ -106,14 +106,14 @@ def expired_certificates_of_one_member_are_repaired(stage):
     expire(fleet, host)
     until(lambda: fleet.statuses()[host.name] is None, 30, "an expired certificate is accepted")
     said = fleet.operate("status", status=12)
-    expect("AT-RISK" in said and f"{host.name}: its certificate has expired" in said, f"status does not say what is wrong:\n{said}")
+    expect("AT-RISK" in said and f"{host.name}: its certificate has expired" in said, f"status does not report the expired certificate:\n{said}")
     said = fleet.operate("doctor", status=1)
     expect(f"covey certs repair {host.name}" in said, f"doctor does not say how to repair it:\n{said}")
     at = time.monotonic()
     said = fleet.operate("certs", "repair")
     took = time.monotonic() - at
-    expect(f"repair {host.name}" in said and said.count("[ok ]") == 1, f"not this one alone was repaired:\n{said}")
-    expect(took < 120, f"it took {took:.0f} s")
+    expect(f"repair {host.name}" in said and said.count("[ok ]") == 1, f"expected a repair of this host only:\n{said}")
+    expect(took < 120, f"the repair took {took:.0f} s")
     fleet.wait_healthy()
     fleet.operate("certs", "verify")
     return f"repaired in {took:.1f} s; {quietest(stage, begun)}"
@@ -131,7 +131,7 @@ def expired_certificates_of_all_members_are_repaired(stage):
     said = fleet.operate("certs", "repair")
     took = time.monotonic() - at
     expect(said.count("[ok ]") == 3, f"not all were repaired:\n{said}")
-    expect(took < 360, f"it took {took:.0f} s")
+    expect(took < 360, f"the repair took {took:.0f} s")
     healthy = fleet.wait_healthy()
     fleet.operate("certs", "verify")
     return f"three repaired in {took:.1f} s, healthy {healthy:.1f} s later; {quietest(stage, begun)}"
@@ -178,5 +178,5 @@ def certificates_renew_by_themselves(stage):
 def certificates_renew_by_themselves_one_host_after_the_other(stage):
     """3.8: two hosts never renew within the same minute."""
     took = renewed_by_itself(stage, *stage.cluster.hosts)
-    expect(all(later - earlier > 50 for earlier, later in zip(took, took[1:])), f"hosts renewed {took} s after they could")
+    expect(all(later - earlier > 50 for earlier, later in zip(took, took[1:])), f"hosts renewed {took} s after renewal was due")
     return "after " + ", ".join(f"{one:.0f} s" for one in took)

@@ -118,8 +118,8 @@ class Watcher(threading.Thread):
 
     def stop(self):
         """Kills the current watch. Unless `ending` is set, a new one starts with the current certificates."""
-        process = until(lambda: self.process, 10, "nobody watches")
-        command = until(lambda: process.poll() is not None or program_below(process.pid), 10, "the watch does not begin")
+        process = until(lambda: self.process, 10, "no watch is running")
+        command = until(lambda: process.poll() is not None or program_below(process.pid), 10, "the watch does not start")
         if command is not True:
             with contextlib.suppress(ProcessLookupError):
                 os.kill(command, signal.SIGKILL)
@@ -159,7 +159,7 @@ def compare(cluster, writer, since=PREFIX):
         if lost:
             raise LabError(f"{host.name} lost {len(lost)} acknowledged writes, first {sorted(lost)[0].decode()}")
     revision = int(cluster.gateway(cluster.hosts[0]).post("/v3/maintenance/status", {})["header"]["revision"])
-    everywhere = until(lambda: cluster.hashes(revision), 20, f"not all members tell their hash at revision {revision}")
+    everywhere = until(lambda: cluster.hashes(revision), 20, f"not all members report their hash at revision {revision}")
     if len(set(everywhere.values())) != 1:
         raise LabError(f"members differ at revision {revision}: {everywhere}")
     return revision

@@ -28,8 +28,8 @@ def quietest(stage, since):
 
 
 def is_set_aside(host):
-    expect(host.property(UNIT, "ActiveState") == "inactive", f"{host.name}: the member that was replaced still runs")
-    expect(NAME in host.text("ls", "/var/lib/covey/quarantine"), f"{host.name}: the data that was replaced is not set aside")
+    expect(host.property(UNIT, "ActiveState") == "inactive", f"{host.name}: the replaced member still runs")
+    expect(NAME in host.text("ls", "/var/lib/covey/quarantine"), f"{host.name}: the replaced member's data is not quarantined")
 
 
 @drill()
@@ -40,13 +40,13 @@ def labels_and_order_mean_nothing(stage):
     fleet.write_inventory()
     said = fleet.operate("apply")
     fleet.everywhere.reverse()
-    expect("Nothing to do" in said, f"another order of the hosts is a change:\n{said}")
+    expect("Nothing to do" in said, f"reordering the hosts causes a change:\n{said}")
     fleet.write_inventory()
     right = fleet.inventory.read_text()
     fleet.inventory.write_text(re.sub(r"(?m)^    h(\d):", r"    kv\1:", right))
     said = fleet.operate("apply", "--dry-run", status=range(4))
     fleet.inventory.write_text(right)
-    expect(not re.search(r"(?m)^ *\d+ +(?:add|remove) ", said), f"other names of the hosts change members:\n{said}")
+    expect(not re.search(r"(?m)^ *\d+ +(?:add|remove) ", said), f"renaming the hosts changes the membership:\n{said}")
     return said.strip().splitlines()[-1]
 
 
@@ -58,7 +58,7 @@ def led_by_another_first(witness, number, since):
         entry = json.loads(line)
         leader = entry.get("COVEY_LEADER", leader)
         if entry.get("COVEY_CHANGE") == f"removed member {number:x}":
-            return expect(leader not in (None, f"{number:x}"), f"{witness.name}: {number:x} was removed while it led")
+            return expect(leader not in (None, f"{number:x}"), f"{witness.name}: {number:x} was removed while it was the leader")
     raise LabError(f"{witness.name} has not seen that {number:x} was removed")
 
 
@@ -80,10 +80,10 @@ def all_members_are_replaced_one_by_one(stage):
         account.add(at, gaps.moments(fleet, command, kept, asked))
         is_set_aside(old)
         fleet.now(*fleet.others(old), new)
-        expect("Nothing to do" in fleet.operate("apply"), "a second apply has something to do")
+        expect("Nothing to do" in fleet.operate("apply"), "a second apply is not a no-op")
     took, terms = time.monotonic() - begun, raft_term(fleet) - term
     usual = f"usually one each {stage.writer.usual(begun) * 1000:.0f} ms"
-    return f"{took:.1f} s, {account}; {alone}; {usual}; led by {terms + 1} one after the other"
+    return f"{took:.1f} s, {account}; {alone}; {usual}; {terms + 1} terms"
 
 
 @on_upstream
@@ -139,14 +139,14 @@ def a_dead_member_is_replaced(stage):
     dead, spare = fleet.leader(), fleet.spare
     dead.power_loss(lose_unsynced=True)
     said = fleet.operate("member", "replace", dead.name, spare.name, status=3)
-    expect("FENCE" in said and f"--attest-dead {dead.name}" in said, f"the refusal does not say what is wanted:\n{said}")
+    expect("FENCE" in said and f"--attest-dead {dead.name}" in said, f"the refusal does not suggest --attest-dead:\n{said}")
     promises.the_cluster_is_not_healthy(fleet.others(dead)[0], "AT-RISK")
     fleet.operate("member", "replace", dead.name, spare.name, "--attest-dead", dead.name)
     took, gap = time.monotonic() - begun, quietest(stage, begun)
     dead.boot()
     fleet.now(*fleet.others(dead), spare)
     until(lambda: dead.property(UNIT, "ActiveState") in ("inactive", "failed"), 30, "the member that was declared dead serves again")
-    return f"{took:.1f} s, {gap}; the host that came back is no member"
+    return f"{took:.1f} s, {gap}; the host that came back is not a member"
 
 
 @on_upstream
@@ -163,8 +163,8 @@ def all_hosts_of_the_fleet_reboot(stage):
     for host in fleet.hosts:
         fleet.agent_is_up(host)
         text = host.text("cat", f"/etc/covey/{NAME}/server.yaml")
-        expect(re.search(r'initial-cluster-state: "?existing', text), f"{host.name} would make a new cluster at its next start:\n{text}")
-    return f"healthy unaided after {healthy:.1f} s"
+        expect(re.search(r'initial-cluster-state: "?existing', text), f"{host.name} would bootstrap a new cluster at its next start:\n{text}")
+    return f"healthy without intervention after {healthy:.1f} s"
 
 
 def scaled(stage, *counts):

@@ -117,8 +117,8 @@ def twelve_mistakes(stage):
     fleet = stage.cluster
     page = transcripts.Page(
         stage, "Twelve mistakes",
-        "For each mistake this page shows what somebody who is woken by it finds on the host: the units that have failed, the status of the "
-        "unit in question, and the newest message about it with its explanation. `covey status` says the same on the operator's machine, "
+        "For each mistake, this page shows what an on-call engineer finds on the host: the failed units, the status of the "
+        "affected unit, and the latest journal entry with its explanation. `covey status` reports the same on the operator's machine, "
         "for all hosts.")
     for number, mistake in enumerate(MISTAKES, 1):
         host, since = fleet.followers()[0], time.time()
@@ -127,7 +127,7 @@ def twelve_mistakes(stage):
         seen, unit, message, remedy = next(course)
         # Skip the entry that reports the previous mistake as resolved.
         journal = ["journalctl", "--no-pager", "-x", "-n", "1", "-o", "short", "--grep=^(?!.*: resolved: )", f"MESSAGE_ID={message}"]
-        until(lambda: seen.run([*journal, f"--since=@{since:.3f}"], check=False).returncode == 0, 60, f"{seen.name} does not tell: {mistake.__name__}")
+        until(lambda: seen.run([*journal, f"--since=@{since:.3f}"], check=False).returncode == 0, 60, f"{seen.name} does not log the expected entry: {mistake.__name__}")
         # Its timer does this every minute.
         seen.run(["systemctl", "start", HEALTH], check=False)
         page.on(seen, "systemctl", "--failed", "--no-pager", "--no-legend")
@@ -136,5 +136,5 @@ def twelve_mistakes(stage):
         page.say(f"Remedy: {remedy}.")
         next(course, None)
         fleet.wait_healthy()
-        until(lambda: "Nothing to do" in fleet.operate("apply", status=(0, 3, 10)), 60, f"apply has something to do after {mistake.__name__}")
+        until(lambda: "Nothing to do" in fleet.operate("apply", status=(0, 3, 10)), 60, f"apply is not a no-op after {mistake.__name__}")
     page.write("mistakes")

@@ -30,14 +30,14 @@ def walked(stage, to, *how):
     took = time.monotonic() - begun
     stage.writer.wait_for_more()
     now = {name: status["header"]["member_id"] for name, status in fleet.statuses().items()}
-    expect(now == ids, f"other members than before: {ids}, {now}")
+    expect(now == ids, f"the membership changed: {ids}, {now}")
     expect({engine(fleet, host) for host in fleet.hosts} == {to}, f"not every member runs {to}:\n{said}")
     order = re.findall(r"\] \d/\d (h\d) from", said)
     expect(how or order[-1] == leader, f"the leader {leader} was not last: {order}")
-    expect("Nothing to do" in fleet.operate("apply"), f"apply has something to do after the way to {to}")
+    expect("Nothing to do" in fleet.operate("apply"), f"apply is not a no-op after the migration to {to}")
     forget_what_was_kept(fleet)
     lost = [ended - began for began, ended in stage.writer.gaps(begun, begun + took)]
-    return f"to {to} {went} in {took:.1f} s, without an acknowledged write {sum(lost):.2f} s, at most {max(lost, default=0):.2f} s at once"
+    return f"to {to} {went} in {took:.1f} s, without an acknowledged write {sum(lost):.2f} s, at most {max(lost, default=0):.2f} s at a time"
 
 
 @drill(always=False)
@@ -55,11 +55,11 @@ def a_cluster_is_walked_to_covey_and_back(stage):
     first = command.wait_for(r"\[ok \] 1/3 (h\d) from covey to etcd", seconds=120)[1]
     interrupt(command)
     said = command.end(4)
-    expect("covey op abort" in said, f"it does not say how to give it up:\n{said}")
+    expect("covey op abort" in said, f"the output does not explain how to abort:\n{said}")
     expect(engine(fleet, fleet.host(first)) == "etcd", f"{first} was not changed")
     fleet.operate("op", "abort")
-    expect({engine(fleet, host) for host in fleet.hosts} == {"covey"}, "not all members are back")
-    expect("engine: covey" in fleet.inventory.read_text(), "the inventory names the engine that was given up")
+    expect({engine(fleet, host) for host in fleet.hosts} == {"covey"}, "not all members were reverted")
+    expect("engine: covey" in fleet.inventory.read_text(), "the inventory names the engine of the aborted migration")
     last = walked(stage, "etcd")
     expect(all(host.property(UNIT, "ActiveState") == "active" for host in fleet.hosts), "a member does not run")
-    return f"{there}; {back}; {again}; given up after the first; {last}; {alone}"
+    return f"{there}; {back}; {again}; aborted after the first member; {last}; {alone}"

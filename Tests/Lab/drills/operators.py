@@ -18,7 +18,7 @@ drill = FLEET.drill
 
 def interrupt(command):
     """Sends Ctrl-C to the command. Returns false if it had already exited."""
-    pid = until(lambda: program_below(command.process.pid) or command.process.poll() is not None, 10, "the command does not begin")
+    pid = until(lambda: program_below(command.process.pid) or command.process.poll() is not None, 10, "the command does not start")
     if pid is True:
         return False
     os.kill(pid, signal.SIGINT)
@@ -47,7 +47,7 @@ def wait_for_moment(fleet, command, moment, new, kept):
     if isinstance(moment, str):
         return command.wait_for(moment)
     return until(
-        lambda: moment(fleet.listed(new, kept)) or command.process.poll() is not None, 60, f"{new.name} does not come", pause=0.01)
+        lambda: moment(fleet.listed(new, kept)) or command.process.poll() is not None, 60, f"{new.name} does not join", pause=0.01)
 
 
 def interrupted(stage, moments, seed):
@@ -63,17 +63,17 @@ def interrupted(stage, moments, seed):
         said = command.end((0, 1, 4))
         context = f"seed {seed}, interrupted when {name}"
         if "STOPPED" in said:
-            expect("covey op resume" in said and "covey op abort" in said, f"{context}: it does not say how to go on:\n{said}")
-            expect("STOPPED: interrupted" in said, f"{context}: it stopped for another reason:\n{said}")
+            expect("covey op resume" in said and "covey op abort" in said, f"{context}: the output does not explain how to continue:\n{said}")
+            expect("STOPPED: interrupted" in said, f"{context}: the operation stopped for another reason:\n{said}")
             expect(" open " in fleet.operate("op", "ls"), f"{context}: the operation is not open any more")
             fleet.operate("op", "resume")
         elif command.process.returncode == 1:
-            expect("nothing was changed" in said.lower(), f"{context}: it does not say what is left:\n{said}")
+            expect("nothing was changed" in said.lower(), f"{context}: the output does not say that nothing was changed:\n{said}")
             fleet.operate(*words)
         outcome = {0: "was done already", 1: "begun again", 4: "resumed"}[command.process.returncode]
         ways.append(f"{name}: {outcome}")
         changes = fleet.member_changes(kept[0], since)
-        expect(len(changes) == 3, f"{context}: one addition, one promotion and one removal were wanted: {changes}")
+        expect(len(changes) == 3, f"{context}: expected one addition, one promotion and one removal: {changes}")
         fleet.now(*kept, new)
         fleet.clear_quarantine()
     return f"seed {seed}: {', '.join(ways)}; {quietest(stage, begun)}"
@@ -102,8 +102,8 @@ def a_change_goes_on_with_the_inventory_it_began_with(stage):
         said = fleet.operate("op", "resume")
     finally:
         fleet.inventory.write_text(right)
-    expect("was started with an inventory that differs" in said, f"it does not say by which inventory it goes on:\n{said}")
-    expect(fleet.listed(new, kept) == {"learner": False}, f"{new.name} is no voter")
+    expect("was started with an inventory that differs" in said, f"resume does not report which inventory it uses:\n{said}")
+    expect(fleet.listed(new, kept) == {"learner": False}, f"{new.name} is not a voter")
     expect(str(256 << 20) in new.text("cat", f"/etc/covey/{NAME}/server.yaml"), f"{new.name} has settings that were written later")
     fleet.now(*kept, new)
     return quietest(stage, begun)
@@ -128,13 +128,13 @@ def two_operators_at_once(stage):
     winners = [old for old, command in commands if command.process.returncode == 0]
     expect(len(winners) <= 1, f"two operations were carried out: {codes}")
     for old, command in commands:
-        expect(old in winners or "Nothing to do" not in said[old.name], f"the one who was refused was told nothing:\n{said[old.name]}")
+        expect(old in winners or "Nothing to do" not in said[old.name], f"the refused operator got no explanation:\n{said[old.name]}")
     if not winners:
         # Each got part of the lock, and both have released it.
         fleet.operate("member", "replace", first.name, spare.name)
         winners = [first]
     changes = fleet.member_changes(fleet.others(first, second)[0], since)
-    expect(len(changes) == 3, f"one addition, one promotion and one removal were wanted: {changes}")
+    expect(len(changes) == 3, f"expected one addition, one promotion and one removal: {changes}")
     fleet.now(*fleet.others(winners[0]), spare)
     return f"exit codes {sorted(codes.values())}; {quietest(stage, begun)}"
 
@@ -146,7 +146,7 @@ def a_member_is_wanted_while_one_is_down(stage):
     down = fleet.followers()[0]
     members = {host.name for host in fleet.hosts}
     down.power_loss(lose_unsynced=True, silent=False)
-    until(lambda: fleet.statuses()[down.name] is None, 30, f"{down.name} still answers")
+    until(lambda: fleet.statuses()[down.name] is None, 30, f"{down.name} still responds")
     said = fleet.operate("member", "add", fleet.spare.name, "--accept-even", status=3)
     expect(down.name in said and "nothing was changed" in said, f"the refusal does not name {down.name}:\n{said}")
     said = fleet.operate("restart", fleet.others(down)[0].name, status=3)
@@ -154,7 +154,7 @@ def a_member_is_wanted_while_one_is_down(stage):
     down.boot()
     fleet.wait_healthy()
     listing = fleet.operate("member", "ls")
-    expect(members == {line.split()[0] for line in listing.splitlines()[1:]}, f"other members than before:\n{listing}")
+    expect(members == {line.split()[0] for line in listing.splitlines()[1:]}, f"the membership changed:\n{listing}")
     return quietest(stage, begun)
 
 
@@ -175,12 +175,12 @@ def a_setting_is_changed(stage):
         fleet.died(victim)
         for host in fleet.hosts:
             text = host.text("cat", f"/etc/covey/{NAME}/server.yaml")
-            expect(str(300 << 20) in text, f"{host.name} has another quota:\n{text}")
+            expect(str(300 << 20) in text, f"{host.name} has the wrong quota:\n{text}")
             expect(host.property(UNIT, "MainPID") != before[host.name], f"the member of {host.name} was not restarted")
             expect(host.property(UNIT, "NeedDaemonReload") == "no", f"systemd on {host.name} has not read the unit's file")
             limits = host.text("cat", f"/proc/{host.property(UNIT, 'MainPID')}/limits")
-            expect(re.search(rf"Max open files +{files} ", limits), f"{host.name} runs as the old unit says:\n{limits}")
-        expect("Nothing to do" in fleet.operate("apply"), "a second apply has something to do")
+            expect(re.search(rf"Max open files +{files} ", limits), f"{host.name} runs with the old unit's limits:\n{limits}")
+        expect("Nothing to do" in fleet.operate("apply"), "a second apply is not a no-op")
     finally:
         fleet.inventory.write_text(right)
     # The same crash while reverting, with no later step on that host: the agent's periodic check must trigger the daemon-reload.
@@ -200,11 +200,11 @@ def the_package_is_taken_away_and_comes_back(stage):
     fleet, begun = stage.cluster, time.monotonic()
     host = fleet.followers()[0]
     host.run(["dpkg", "--remove", "covey"])
-    until(lambda: fleet.statuses()[host.name] is None, 30, f"the member of {host.name} goes on without its package")
+    until(lambda: fleet.statuses()[host.name] is None, 30, f"the member of {host.name} keeps running without its package")
     said = fleet.operate("status", status=12)
     expect(host.name in said, f"status does not name {host.name}:\n{said}")
     host.run(["dpkg", "--install", "/var/tmp/covey.deb"])
     fleet.agent_is_up(host)
     expect(host.text("systemctl", "is-enabled", AGENT) == "enabled", f"{AGENT} would not start with {host.name}")
     took = fleet.wait_healthy()
-    return f"healthy {took:.1f} s after it was back; {quietest(stage, begun)}"
+    return f"healthy {took:.1f} s after the reinstallation; {quietest(stage, begun)}"

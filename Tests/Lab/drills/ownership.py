@@ -16,7 +16,7 @@ LOST = "e4c1d1b9f0a8475f8f2d6b3a7c5e9d10"
 
 def is_whole(stage):
     stage.cluster.wait_healthy()
-    expect("Nothing to do" in stage.cluster.operate("apply"), "apply has something to do")
+    expect("Nothing to do" in stage.cluster.operate("apply"), "apply is not a no-op")
 
 
 def give_data_of(fleet, owner, victim):
@@ -69,7 +69,7 @@ def a_member_does_not_start_on_the_data_of_another(stage):
     give_data_of(fleet, owner, victim)
     expect(victim.property(UNIT, "ExecMainStatus") == "78", f"exit {victim.property(UNIT, 'ExecMainStatus')}")
     said = fleet.told(victim, begun, FOREIGN)
-    expect(said and all(name in said[0]["COVEY_ERROR"] for name in (victim.name, owner.name)), f"both owners are not named: {said}")
+    expect(said and all(name in said[0]["COVEY_ERROR"] for name in (victim.name, owner.name)), f"the error does not name both hosts: {said}")
     promises.the_journal_explains(victim, f"MESSAGE_ID={FOREIGN}")
     give_back_data(victim)
     is_whole(stage)
@@ -115,13 +115,13 @@ def a_host_is_installed_anew(stage):
     bootstrap.install(fleet, host)
     fleet.enroll(host)
     said = fleet.operate("apply", status=3)
-    expect(f"covey member rebuild {host.name}" in said, f"apply does not say how the host gets its data:\n{said}")
+    expect(f"covey member rebuild {host.name}" in said, f"apply does not suggest member rebuild:\n{said}")
     since = time.monotonic()
     said = fleet.operate("member", "rebuild", host.name)
-    expect("can lose 0" in said, f"the time with two voters is not told:\n{said}")
+    expect("can lose 0" in said, f"the output does not report the reduced fault tolerance:\n{said}")
     took = time.monotonic() - since
     said = fleet.operate("audit", "--verify")
-    expect("the host was enrolled again" in said, f"nobody says that records are gone:\n{said}")
+    expect("the host was enrolled again" in said, f"audit --verify does not report the missing records:\n{said}")
     is_whole(stage)
     return f"{took:.1f} s"
 

@@ -52,7 +52,7 @@ def around_the_promotion(stage, fault, heal, seconds):
     command = fleet.begin("member", "replace", old.name, new.name)
     seen = until(lambda: fleet.listed(new, kept), 60, f"{new.name} does not become a member", pause=0.005)
     # Once the learner responds, it catches up and is promoted within moments.
-    until(lambda: fleet.statuses_of([new])[new.name], 60, f"the member of {new.name} does not answer", pause=0.005)
+    until(lambda: fleet.statuses_of([new])[new.name], 60, f"the member of {new.name} does not respond", pause=0.005)
     fault(old, new)
     struck = fleet.listed(new, [new]) or seen
     time.sleep(seconds)
@@ -61,10 +61,10 @@ def around_the_promotion(stage, fault, heal, seconds):
     if "STOPPED" in said:
         fleet.operate("op", "resume")
     changes = fleet.member_changes(kept[0], since)
-    expect(len(changes) == 3, f"one addition, one promotion and one removal were wanted: {changes}")
+    expect(len(changes) == 3, f"expected one addition, one promotion and one removal: {changes}")
     fleet.now(*kept, new)
     when = "before" if struck["learner"] else "after"
-    return f"struck {when} it was a voter, {'resumed' if 'STOPPED' in said else 'went on by itself'}; {quietest(stage, begun)}"
+    return f"fault injected {when} the promotion, {'resumed' if 'STOPPED' in said else 'continued automatically'}; {quietest(stage, begun)}"
 
 
 @drill()
@@ -72,7 +72,7 @@ def a_slow_learner_is_not_promoted(stage):
     """Drill 10: at 1 MiB/s the learner cannot catch up within the timeout, so the addition is rolled back."""
     fleet, begun = stage.cluster, time.monotonic()
     for number in range(64):
-        until(lambda: put(fleet, b"large/%02d" % number, bytes([48 + number]) * (MEGABYTE // 4)), 60, "large values are not taken")
+        until(lambda: put(fleet, b"large/%02d" % number, bytes([48 + number]) * (MEGABYTE // 4)), 60, "large values are not accepted")
     old, new = fleet.followers()[0], fleet.spare
     new.throttle(MEGABYTE)
     members = {host.name for host in fleet.hosts}
@@ -86,12 +86,12 @@ def a_slow_learner_is_not_promoted(stage):
         time.sleep(0.2)
     said = command.end(1)
     expect(roles == {True}, f"a learner that had not caught up was promoted:\n{said}")
-    expect("did not catch up within" in said and "removed" in said, f"it does not say what happened:\n{said}")
+    expect("did not catch up within" in said and "removed" in said, f"the output does not report the timeout and the removal:\n{said}")
     expect(fleet.listed(new, fleet.hosts) is None, "the learner is still a member")
     expect(new.property(UNIT, "ActiveState") == "inactive", f"the member of {new.name} still runs")
-    expect("aborted" in new.text("ls", "/var/lib/covey/quarantine"), "what it had fetched is not set aside")
+    expect("aborted" in new.text("ls", "/var/lib/covey/quarantine"), "the learner's data is not quarantined")
     listing = fleet.operate("member", "ls")
-    expect(members == {line.split()[0] for line in listing.splitlines()[1:]}, f"other members than before:\n{listing}")
+    expect(members == {line.split()[0] for line in listing.splitlines()[1:]}, f"the membership changed:\n{listing}")
     new.heal()
     fleet.operate("member", "replace", old.name, new.name)
     fleet.now(*fleet.others(old), new)
@@ -109,18 +109,18 @@ def a_spare_without_room_is_given_up_early(stage):
     new.fill_disk()
     try:
         said = fleet.operate(*words, status=3)
-        expect("DISK" in said and new.name in said, f"the gate does not name {new.name}:\n{said}")
+        expect("DISK" in said and new.name in said, f"the safety check does not name {new.name}:\n{said}")
         asked = time.monotonic()
         said = fleet.operate(*words, "--override", "DISK", "--reason", "drill", status=4)
         took = time.monotonic() - asked
     finally:
         new.empty_disk()
     fleet.operate("op", "abort")
-    expect("No space left on device" in said, f"it does not say why:\n{said}")
+    expect("No space left on device" in said, f"the output does not give the reason:\n{said}")
     expect(fleet.listed(new, fleet.hosts) is None, f"{new.name} is still a member")
     listing = fleet.operate("member", "ls")
-    expect(members == {line.split()[0] for line in listing.splitlines()[1:]}, f"other members than before:\n{listing}")
-    return f"given up after {took:.1f} s; {quietest(stage, begun)}"
+    expect(members == {line.split()[0] for line in listing.splitlines()[1:]}, f"the membership changed:\n{listing}")
+    return f"failed after {took:.1f} s; {quietest(stage, begun)}"
 
 
 @drill()
@@ -145,7 +145,7 @@ def a_disk_that_syncs_slowly_is_named(stage):
         words = ["journalctl", "--no-pager", "-o", "json", f"--since=@{since:.3f}", f"--unit={UNIT}", f"MESSAGE_ID={SLOW}"]
         told = until(lambda: slow.text(*words), 60, f"the member of {slow.name} does not say that its disk is slow")
         entry = json.loads(told.splitlines()[-1])
-        expect(entry["PRIORITY"] == "4" and entry.get("COVEY_PATH", "").startswith("/var/lib/covey"), f"it does not name the disk: {entry}")
+        expect(entry["PRIORITY"] == "4" and entry.get("COVEY_PATH", "").startswith("/var/lib/covey"), f"the warning does not name the disk: {entry}")
         until(
             lambda: f"{slow.name}: its disk is slow" in fleet.operate("status", status=(0, 11, 12)), 60,
             f"status does not say that the disk of {slow.name} is slow", pause=1)
@@ -186,13 +186,13 @@ def a_leader_hands_over_because_its_disk_is_slow(stage):
         # Slow enough that a minute has fewer than a hundred syncs.
         slow.slow_sync(UNIT, 700)
         at = time.monotonic()
-        until(lambda: fleet.leader().name != slow.name, 150, f"{slow.name} goes on leading", pause=1)
+        until(lambda: fleet.leader().name != slow.name, 150, f"{slow.name} is still the leader", pause=1)
         took = time.monotonic() - at
         words = ["journalctl", "--no-pager", "-o", "json", f"--since=@{since:.3f}", f"MESSAGE_ID={MOVED}"]
-        told = until(lambda: slow.text(*words), 20, f"the journal of {slow.name} does not say why")
+        told = until(lambda: slow.text(*words), 20, f"the journal of {slow.name} does not give the reason")
         entry = json.loads(told.splitlines()[-1])
-        expect(entry["COVEY_MEMBER"] == slow.name and "transferred leadership to" in entry["MESSAGE"], f"it says something else: {entry}")
-        expect("move-leader" in fleet.operate("audit"), "the audit log does not have it")
+        expect(entry["COVEY_MEMBER"] == slow.name and "transferred leadership to" in entry["MESSAGE"], f"unexpected journal entry: {entry}")
+        expect("move-leader" in fleet.operate("audit"), "the audit log does not record the transfer")
     finally:
         slow.normal_sync(UNIT)
         fleet.inventory.write_text(right)

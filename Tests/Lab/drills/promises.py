@@ -18,7 +18,7 @@ RECORDS = f"/var/lib/covey-agent/{NAME}"
 
 
 def kept(stage):
-    """Of a drill that has just run. Cheap: what the writer had acknowledged before is not compared again until the end."""
+    """Checks the invariants after a drill. To save time, writes from earlier drills are not compared again until the end."""
     cluster = stage.cluster
     cluster.wait_healthy()
     if stage.writer is not None:
@@ -26,13 +26,13 @@ def kept(stage):
         stage.proven = max(stage.writer.acknowledged, default=stage.proven)
     ids = {status["header"]["cluster_id"] for status in cluster.statuses().values()}
     stage.cluster_ids |= ids
-    expect(len(stage.cluster_ids) == 1, f"it was cluster {sorted(stage.cluster_ids)}: more than one")
+    expect(len(stage.cluster_ids) == 1, f"more than one cluster ID was seen: {sorted(stage.cluster_ids)}")
     for host in cluster.with_agents():
         journal_is_whole(host)
     if cluster.with_agents():
         open_ones = [line for line in cluster.operate("op", "ls").splitlines() if " open " in line]
         expect(not open_ones, f"an operation is still open: {open_ones}")
-        expect("Nothing to do" in cluster.operate("apply"), "a second apply has something to do")
+        expect("Nothing to do" in cluster.operate("apply"), "a second apply is not a no-op")
         cluster.operate("audit", "--verify")
         systemd_is_content(cluster)
     cluster.clear_quarantine()
@@ -68,9 +68,9 @@ def status_says(host, unit, *words):
     """Waits until a unit's status text contains all of `args`. An agent polls the cluster every ten seconds."""
     until(
         lambda: all(word in host.property(unit, "StatusText") for word in words), 40,
-        f"the status of {unit} on {host.name} does not say {words}", pause=0.5)
+        f"the status of {unit} on {host.name} does not contain {words}", pause=0.5)
     shown = host.text("systemctl", "status", "--no-pager", "--full", unit)
-    expect(all(word in shown for word in words), f"systemctl status on {host.name} does not show it:\n{shown}")
+    expect(all(word in shown for word in words), f"systemctl status on {host.name} does not show the status text:\n{shown}")
 
 
 def the_cluster_is_not_healthy(host, level):

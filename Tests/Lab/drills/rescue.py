@@ -27,7 +27,7 @@ def stored(fleet, name):
 
 def is_whole(fleet):
     fleet.wait_healthy()
-    expect("Nothing to do" in fleet.operate("apply"), "apply has something to do")
+    expect("Nothing to do" in fleet.operate("apply"), "apply is not a no-op")
     open_ones = [line for line in fleet.operate("op", "ls").splitlines() if " open " in line]
     expect(not open_ones, f"an operation is still open: {open_ones}")
     fleet.operate("audit", "--verify")
@@ -61,20 +61,20 @@ def two_of_three_disks_are_lost(stage):
     bare.run(["rm", "-rf", f"{DATA}/member"])
     ghost.power_loss(lose_unsynced=True, silent=False)
     said = fleet.operate("recover", "plan")
-    expect(f"NOTHING IS LOST if {ghost.name} comes back" in said, f"the way without a loss is not told first:\n{said}")
-    expect(f"{leader.name} was the leader, so it has every write that was acknowledged" in said, f"what is lost is not told:\n{said}")
+    expect(f"NOTHING IS LOST if {ghost.name} comes back" in said, f"the plan does not mention the lossless option:\n{said}")
+    expect(f"{leader.name} was the leader, so it has every write that was acknowledged" in said, f"the expected data loss is not reported:\n{said}")
     plan = f"recovery-{NAME}.json"
-    expect("--confirm" in fleet.operate("recover", "apply", plan, status=2), "nobody was asked, and it does not say how to say it")
+    expect("--confirm" in fleet.operate("recover", "apply", plan, status=2), "the refusal does not mention --confirm")
     fleet.operate("recover", "apply", plan, "--confirm", NAME)
     took = time.monotonic() - begun
     fleet.hosts = fleet.others(ghost)
     kept = {**stored(fleet, b"before"), **stored(fleet, b"after")}
     lost = [key for key, revision in {**before, **after}.items() if kept.get(key, (b"", 0))[1] != revision]
-    expect(not lost, f"{len(lost)} acknowledged writes are lost and were not named, {lost[:1]}")
-    expect("compacted" in watch_from(fleet, max(after.values())), "a watch that goes on is not told that its revision is gone")
+    expect(not lost, f"{len(lost)} acknowledged writes are lost without being reported, {lost[:1]}")
+    expect("compacted" in watch_from(fleet, max(after.values())), "a resumed watch does not get a compaction error")
     # The host returns with its old data and the old cluster's certificates.
     ghost.boot()
-    until(lambda: ghost.property(UNIT, "LoadState") == "masked", 60, f"the server of {ghost.name} goes on with what was given up")
+    until(lambda: ghost.property(UNIT, "LoadState") == "masked", 60, f"the server of {ghost.name} is not masked, although its cluster was replaced")
     promises.the_journal_explains(ghost, f"MESSAGE_ID={SUCCEEDED}")
     fleet.hosts = sorted([*fleet.hosts, ghost], key=lambda host: host.name)
     fleet.operate("apply")
@@ -82,7 +82,7 @@ def two_of_three_disks_are_lost(stage):
     stage.backup, stage.written = backup, (before, after)
     # The cluster has a new ID from here on.
     stage.cluster_ids = set()
-    return f"{leader.name} had everything; serves again after {took:.1f} s"
+    return f"{leader.name} had all writes; serving again after {took:.1f} s"
 
 
 @drill(loaded=False, brief=False)
@@ -95,9 +95,9 @@ def everything_since_a_backup_is_given_up(stage):
     begun = time.monotonic()
     said = fleet.operate("restore", stage.backup, "--confirm", NAME)
     took = time.monotonic() - begun
-    expect("LOST: everything since then" in said, f"what is lost is not told:\n{said}")
-    expect(stored(fleet, b"before").keys() == before.keys(), "what the backup had is not there")
-    expect(not stored(fleet, b"after"), "what came after the backup is there")
+    expect("LOST: everything since then" in said, f"the expected data loss is not reported:\n{said}")
+    expect(stored(fleet, b"before").keys() == before.keys(), "keys from the backup are missing")
+    expect(not stored(fleet, b"after"), "keys written after the backup exist")
     now = int(fleet.gateway(fleet.leader()).post("/v3/maintenance/status", {})["header"]["revision"])
     expect(now > revision, f"the revision went from {revision} to {now}")
     is_whole(fleet)

@@ -38,7 +38,7 @@ def the_package_installs_on_bare_hosts(stage):
         expect(host.text("stat", "-c", "%U:%G %a", "/etc/covey") == "root:covey 750", f"{host.name}: owner of /etc/covey")
         running = host.text("systemctl", "list-units", "--no-legend", "--state=active", "covey-*")
         expect(running == "", f"{host.name}: installing started {running}")
-        expect(host.text("covey", "version").startswith("covey "), f"{host.name}: the program does not run")
+        expect(host.text("covey", "version").startswith("covey "), f"{host.name}: the binary does not run")
     the_tools_are_there(stage.cluster.hosts[0])
     size = stage.cluster.package.stat().st_size / 1e6
     return f"{size:.1f} MB, starts nothing"
@@ -57,7 +57,7 @@ def the_tools_are_there(host):
         chmod 755 {place}/usr/bin/etcdctl
         dpkg-deb --build {place} {place}.deb
         dpkg --install {place}.deb"""])
-    expect(host.text("etcdctl") == "other", "the etcdctl of another package does not win")
+    expect(host.text("etcdctl") == "other", "the etcdctl of another package does not take precedence")
     host.run(["dpkg", "--purge", "other-etcdctl"])
     expect("etcdctl version" in host.text("etcdctl", "version"), "etcdctl is gone with the other package")
     host.run(["rm", "-r", place, f"{place}.deb"])
@@ -83,7 +83,7 @@ def three_members_come_up_with_mutual_tls(stage):
     # The configuration that can bootstrap a cluster is used only once.
     cluster.render()
     for host in cluster.hosts:
-        until(lambda: host.property(UNIT, "ActiveState") == "active", 30, f"{UNIT} on {host.name} does not say READY")
+        until(lambda: host.property(UNIT, "ActiveState") == "active", 30, f"{UNIT} on {host.name} does not become active")
         expect("initial-cluster-state: \"existing\"" in host.text("cat", f"/etc/covey/{NAME}/server.yaml"), "not rendered again")
     return f"first acknowledged write after {first:.2f} s"
 
@@ -118,7 +118,7 @@ def systemctl_says_how_a_member_is(stage):
         role = "leader" if host.name == leader.name else "follower"
         until(
             lambda: host.property(UNIT, "StatusText").startswith(role), 10,
-            f"{host.name} is {role} and says {host.property(UNIT, 'StatusText')!r}")
+            f"{host.name} is {role} but reports {host.property(UNIT, 'StatusText')!r}")
         lines[host.name] = host.property(UNIT, "StatusText")
         shown = host.text("systemctl", "status", "--no-pager", "--full", UNIT)
         expect(f'Status: "{role}' in shown, f"systemctl status on {host.name} shows no status:\n{shown}")
@@ -131,7 +131,7 @@ def the_journal_explains(stage):
     host = stage.cluster.hosts[0]
     lines = host.text("journalctl", "--no-pager", "-o", "json", f"--unit={UNIT}").splitlines()
     ready = [entry for entry in map(json.loads, lines) if entry["MESSAGE"] == "ready to serve client requests"]
-    expect(ready and ready[-1]["PRIORITY"] == "6" and "MESSAGE_ID" in ready[-1], "no entry with an id says that it serves")
+    expect(ready and ready[-1]["PRIORITY"] == "6" and "MESSAGE_ID" in ready[-1], "no entry with a message ID reports readiness")
     led = [entry for entry in map(json.loads, lines) if entry["MESSAGE"].startswith("elected leader")]
     expect(led and "COVEY_LEADER" in led[-1], "entries have no fields")
     shown = host.text("journalctl", "--no-pager", "-x", f"MESSAGE_ID={ready[-1]['MESSAGE_ID']}")
@@ -149,9 +149,9 @@ def the_units_are_locked_down(stage):
     pid = host.property(UNIT, "MainPID")
     status = dict(line.split(":\t", 1) for line in host.text("cat", f"/proc/{pid}/status").splitlines() if ":\t" in line)
     expect(status["Seccomp"] == "2" and status["NoNewPrivs"] == "1", "no system call filter")
-    expect(int(status["CapEff"], 16) == 0 and int(status["CapBnd"], 16) == 0, "it has capabilities")
+    expect(int(status["CapEff"], 16) == 0 and int(status["CapBnd"], 16) == 0, "the server has capabilities")
     owner = host.text("stat", "-c", "%U %a", f"/var/lib/covey/{NAME}")
-    expect(owner == "covey 700", f"the data is {owner}")
+    expect(owner == "covey 700", f"the data directory has owner and mode {owner}")
     return ", ".join(shown)
 
 
@@ -179,7 +179,7 @@ def a_hung_member_is_ended_by_the_watchdog(stage):
     stage.writer.wait_for_more()
     gap = stage.writer.longest_gap(at, time.monotonic())
     wait_restarted(leader, before)
-    expect("Watchdog timeout" in leader.text("journalctl", "--no-pager", "-o", "cat", f"--since=@{since:.3f}", f"UNIT={UNIT}"), "not by it")
+    expect("Watchdog timeout" in leader.text("journalctl", "--no-pager", "-o", "cat", f"--since=@{since:.3f}", f"UNIT={UNIT}"), "the restart was not caused by the watchdog")
     stage.cluster.wait_healthy()
     return f"without an acknowledged write {gap:.2f} s"
 
@@ -207,7 +207,7 @@ def a_leader_cut_off_from_its_peers(stage):
     stage.writer.wait_for_more()
     gap = stage.writer.longest_gap(since, time.monotonic())
     # The isolated leader must step down and refuse writes.
-    until(lambda: leader.property(UNIT, "StatusText").startswith("NO LEADER"), 20, f"{leader.name} still says it leads")
+    until(lambda: leader.property(UNIT, "StatusText").startswith("NO LEADER"), 20, f"{leader.name} does not report the loss of its leadership")
     try:
         cluster.gateway(leader, timeout=3).put(b"alone", b"x")
     except (OSError, ValueError):
@@ -235,7 +235,7 @@ def a_member_that_hears_nobody(stage):
     deaf.heal()
     cluster.wait_healthy()
     now = int(cluster.gateway(leader).post("/v3/maintenance/status", {})["raftTerm"])
-    expect(now == term, f"the term went from {term} to {now}: an election nobody needed")
+    expect(now == term, f"the term went from {term} to {now}: an unnecessary election")
     return f"same term; without an acknowledged write {gap:.2f} s"
 
 
@@ -304,7 +304,7 @@ def the_package_goes_and_the_data_stays(stage):
         host.run(["dpkg", "--purge", "covey"])
         host.run(["test", "-d", f"/var/lib/covey/{NAME}/member/wal"])
         host.run(["test", "-f", f"/etc/covey/{NAME}/tls/peer.key"])
-        expect("/usr/bin/covey" not in host.run(["sh", "-c", "ls /usr/bin/covey"], check=False).stdout, "the program is still there")
+        expect("/usr/bin/covey" not in host.run(["sh", "-c", "ls /usr/bin/covey"], check=False).stdout, "the binary is still installed")
     # The package can be reinstalled over what remains.
     host = stage.cluster.hosts[0]
     host.run(["dpkg", "--install", "/var/tmp/covey.deb"])

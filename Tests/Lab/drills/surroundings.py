@@ -58,7 +58,7 @@ def restarted(fleet, host):
 
 def nothing_was_changed(fleet, members):
     listing = fleet.operate("member", "ls")
-    expect(members == {line.split()[0] for line in listing.splitlines()[1:]}, f"other members than before:\n{listing}")
+    expect(members == {line.split()[0] for line in listing.splitlines()[1:]}, f"the membership changed:\n{listing}")
 
 
 @drill()
@@ -74,7 +74,7 @@ def a_clock_that_is_minutes_off_is_named(stage):
                 found = re.search(rf"the clock of {wrong.name} differs by (-?\d+) ms", said)
                 told = found and abs(int(found[1]) - seconds * 1000) < 5000
                 expect(told, f"{verb} does not say that {wrong.name} is {seconds} s off:\n{said}")
-        expect("CLOCK" in said and "nothing was changed" in said, f"the gate is not named:\n{said}")
+        expect("CLOCK" in said and "nothing was changed" in said, f"the refusal does not name the safety check:\n{said}")
         nothing_was_changed(fleet, members)
     return f"{found[0]}; {quietest(stage, begun)}"
 
@@ -114,14 +114,14 @@ def a_name_that_means_another_host_is_named(stage):
         for host, meaning in ((wrong, f"({name} resolves to {right.address} on that host)"), (blind, f"{name} cannot be resolved on that host")):
             lines = [line for line in said.splitlines() if line.startswith(f"FAIL agents.handshake {host.name}: ")]
             told = lines and f"{named.name} port 2378" in lines[0] and meaning in lines[0]
-            expect(told, f"it does not say what {host.name} makes of it:\n{said}")
-        expect(f"FAIL agents.handshake {right.name}" not in said, f"{right.name} knows the name:\n{said}")
+            expect(told, f"preflight does not show how {host.name} resolves the name:\n{said}")
+        expect(f"FAIL agents.handshake {right.name}" not in said, f"{right.name} resolves the name correctly but is reported:\n{said}")
         said = operate("member", "replace", old.name, named.name, status=3)
         # The leaving member does not need to reach anyone.
         told = [host for host in (wrong, blind) if host != old]
         for host in told:
-            expect(f"{host.name} cannot reach {named.name} port 2378" in said, f"the gate does not name {host.name}:\n{said}")
-        expect("CERT" in said and "nothing was changed" in said, f"the gate is not named:\n{said}")
+            expect(f"{host.name} cannot reach {named.name} port 2378" in said, f"the safety check does not name {host.name}:\n{said}")
+        expect("CERT" in said and "nothing was changed" in said, f"the refusal does not name the safety check:\n{said}")
     finally:
         for host, text in before.items():
             host.run(["tee", "/etc/hosts"], input=text)
@@ -139,7 +139,7 @@ def looked_again(fleet, hosts):
     for host in hosts:
         for _ in range(2):
             seen = [age(host)]
-            until(lambda seen=seen: seen.append(age(host)) or seen[-1] < seen[-2], 40, f"the agent of {host.name} does not look", pause=0.5)
+            until(lambda seen=seen: seen.append(age(host)) or seen[-1] < seen[-2], 40, f"the agent of {host.name} does not poll the cluster", pause=0.5)
 
 
 @drill(always=False)
@@ -152,7 +152,7 @@ def an_election_nobody_asked_for_is_waited_out(stage):
         fleet.operate("apply")
         fleet.operate("member", "move-leader")
         said = fleet.operate("restart", fleet.followers()[0].name)
-        expect("unplanned leader election" not in said, f"it waits for its own doing:\n{said}")
+        expect("unplanned leader election" not in said, f"the restart waits after a planned leadership transfer:\n{said}")
         looked_again(fleet, fleet.hosts)
         leader = fleet.leader()
         leader.run(["systemctl", "kill", "--signal=KILL", UNIT])
@@ -161,7 +161,7 @@ def an_election_nobody_asked_for_is_waited_out(stage):
         old, new = fleet.followers()[0], fleet.spare
         said = fleet.operate("member", "replace", old.name, new.name)
         waited = re.search(r"unplanned leader election (\d+) s ago; waiting (\d+) s", said)
-        expect(waited and int(waited[1]) + int(waited[2]) == 30, f"it does not wait for quiet:\n{said}")
+        expect(waited and int(waited[1]) + int(waited[2]) == 30, f"the replacement does not wait for the quiet time:\n{said}")
     finally:
         fleet.settings = []
     fleet.now(*fleet.others(old), new)

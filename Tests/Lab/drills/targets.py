@@ -56,9 +56,9 @@ class Bucket:
     def __init__(self, fleet):
         program = os.environ.get(SERVER, "")
         if not program:
-            raise NotHere(f"a bucket needs a server: install SeaweedFS, and name its program: {SERVER}=/PATH/weed")
+            raise NotHere(f"a bucket needs a server: install SeaweedFS, and set the path of its binary: {SERVER}=/PATH/weed")
         if not shutil.which(program):
-            raise NotHere(f"{SERVER}={program} is no program")
+            raise NotHere(f"{SERVER}={program} is not an executable")
         self.fleet, self.place = fleet, fleet.folder / "store"
         address = fleet.lab.operator_address
         self.endpoint = f"https://{address}:8443"
@@ -72,8 +72,8 @@ class Bucket:
         words += ["-master.volumeSizeLimitMB=128", "-volume.max=40"]
         words += ["-s3", f"-s3.config={self.place}/s3.json", "-s3.port.https=8443", f"-s3.cert.file={certificate}", f"-s3.key.file={key}"]
         begin(fleet, words, self.place / "server.log")
-        until(lambda: self._makes_bucket(address), 30, f"the store does not start; see {self.place}/server.log")
-        until(lambda: answers(address, 8443), 30, f"the store has no port for clients; see {self.place}/server.log")
+        until(lambda: self._makes_bucket(address), 30, f"the S3 server does not start; see {self.place}/server.log")
+        until(lambda: answers(address, 8443), 30, f"the S3 server does not listen; see {self.place}/server.log")
         self.setting = "{url: s3://%s/prod, endpoint: '%s', trustedCA: /etc/covey/store-ca.crt}" % (BUCKET, self.endpoint)
 
     def _key_file(self, secret):
@@ -112,7 +112,7 @@ class BehindSSH:
     def __init__(self, fleet):
         program = shutil.which("sshd", path="/usr/sbin:/sbin:" + os.environ.get("PATH", ""))
         if not program:
-            raise NotHere("it needs sshd: apt-get install openssh-server")
+            raise NotHere("this drill needs sshd: apt-get install openssh-server")
         self.fleet, self.place = fleet, fleet.folder / "cellar"
         self.address = fleet.lab.operator_address
         (self.place / "backup").mkdir(parents=True)

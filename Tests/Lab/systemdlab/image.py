@@ -88,6 +88,6 @@ def build(more=()):
         debian.stdout.close()
         if debian.wait() != 0 or packed.returncode != 0:
             unfinished.unlink(missing_ok=True)
-            raise LabError("the base image could not be made; see the lines above")
+            raise LabError("the base image could not be built; see the lines above")
         unfinished.rename(image)
     return image

@@ -81,7 +81,7 @@ class Lab:
 
         def ready_or_dead():
             if entry.poll() is not None:
-                raise LabError(f"the lab cannot be made: {(self.state / 'holder.log').read_text().strip()}")
+                raise LabError(f"the lab cannot be created: {(self.state / 'holder.log').read_text().strip()}")
             return (self.state / "ready").exists()
 
         until(ready_or_dead, 30, "the lab's network and mounts do not come up")

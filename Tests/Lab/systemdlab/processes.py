@@ -63,7 +63,7 @@ class Remembered:
         pid = self.find()
         if pid is not None:
             os.kill(pid, number)
-            until(lambda: start_time(pid) is None, seconds, f"process {pid} does not end")
+            until(lambda: start_time(pid) is None, seconds, f"process {pid} does not exit")
         self.path.unlink(missing_ok=True)
 
 

@@ -226,7 +226,7 @@ class Node:
         """Expects the call to fail with exactly the status code and message in `wanted` (a string, or a list of alternatives)."""
         wanted = [wanted] if isinstance(wanted, str) else wanted
         try:
-            until("%s takes a connection" % self.name, self.responds)
+            until("%s accepts a connection" % self.name, self.responds)
             self.call(method, **fields)
         except grpc.RpcError as error:
             expect(error_text(error) in wanted, "%s on %s: %s, wanted %s" % (method, self.name, error_text(error), wanted))
@@ -357,7 +357,7 @@ class Cluster:
 
     def lead(self, node, seconds=20):
         """Transfers leadership to `node`."""
-        target = until("%s says who it is" % node.name, lambda: node.id, seconds)
+        target = until("%s reports its ID" % node.name, lambda: node.id, seconds)
 
         def moved():
             leader = self.leader()

@@ -25,7 +25,7 @@ class Image:
         kind, digest = reference["digest"].split(":")
         with open(os.path.join(self.directory, "blobs", kind, digest), "rb") as file:
             data = file.read()
-        expect(hashlib.sha256(data).hexdigest() == digest and len(data) == reference["size"], "%s is not what it is called" % digest)
+        expect(hashlib.sha256(data).hexdigest() == digest and len(data) == reference["size"], "%s does not match its digest" % digest)
         return data
 
     def unpack(self, tag, directory):
@@ -65,7 +65,7 @@ class Container:
     def run(self, *args, status=0):
         # The command is resolved with the image's PATH.
         done = subprocess.run(self.argv(args), env=self.environment, capture_output=True, text=True, check=False)
-        expect(done.returncode == status, "%s ended with %s: %s%s" % (" ".join(args), done.returncode, done.stdout, done.stderr))
+        expect(done.returncode == status, "%s exited with %s: %s%s" % (" ".join(args), done.returncode, done.stdout, done.stderr))
         return done.stdout + done.stderr
 
     def start(self, args):
@@ -89,5 +89,5 @@ def build_image(scenario, name):
     directory = os.path.join(scenario.directory, name)
     done = subprocess.run(
         [os.path.join(ROOT, "Units/image/build"), scenario.env.covey, directory], capture_output=True, text=True, check=False)
-    expect(done.returncode == 0, "the image is not made: " + done.stderr)
+    expect(done.returncode == 0, "the image could not be built: " + done.stderr)
     return directory, done.stdout.strip()

@@ -23,4 +23,4 @@ def convert_to(node, kind, flags=()):
     node.start("existing", flags=([IMPORT_FLAG] if kind == "covey" else []) + list(flags))
     until("%s is healthy as %s" % (node.name, kind), lambda: node.http("/health")[0] == 200)
     # A channel that a writer used while the member was down is still in its reconnect backoff.
-    until("%s takes calls" % node.name, node.responds)
+    until("%s accepts calls" % node.name, node.responds)
