@@ -7,7 +7,7 @@ import json, math, pathlib, random, sys, tempfile, time
 from browser import Browser
 
 PAGE = pathlib.Path(__file__).resolve().parents[2] / "Sources/Cluster/Console/Page"
-folder, now = pathlib.Path(sys.argv[1]), int(time.time())
+directory, now = pathlib.Path(sys.argv[1]), int(time.time())
 random.seed(1)
 
 
@@ -26,21 +26,21 @@ def state(level, summary, members, reasons=(), operation=None):
                  ("kv4", "start", "intent" if operation else "done", "" if operation else "active (running)")])]
     status = {"cluster": "main", "level": level, "summary": summary, "reasons": list(reasons), "drift": [], "notes": [], "observed": now,
               "members": members}
-    paces = {one["name"]: {"writes": 120, "reads": 300 + random.random() * 99, "writeTime": .004, "syncTime": .002} for one in members}
-    cluster = {"source": "the agent of kv1", "status": status, "paces": paces, "backupAge": 2400,
+    rates = {one["name"]: {"writes": 120, "reads": 300 + random.random() * 99, "writeTime": .004, "syncTime": .002} for one in members}
+    cluster = {"source": "the agent of kv1", "status": status, "paces": rates, "backupAge": 2400,
                "prefixes": [{"prefix": prefix, "writtenBytes": written * 1e6, "growthBytes": grown * 1e6} for prefix, written, grown in [
                  ("/registry/events/", 41, 38), ("/registry/pods/", 22, 1.4), ("/registry/leases/", 160, 0), ("/registry/configmaps/", 1.1, -2.6)]],
              "audit": [step for step in steps if step["phase"] != "intent"]}
     if operation:
-        cluster["operation"] = {"kind": operation, "state": "open", "owner": "ann@desk", "began": now - 63, "overrides": [], "steps": steps, "news": news}
+        cluster["operation"] = {"kind": operation, "state": "open", "owner": "ann@desk", "began": now - 63, "overrides": [], "steps": steps, "news": progress}
     return {"clusters": [cluster]}
 
 
-news = {"step": "5 of 8: start kv4 as a learner", "waiting": "kv4 has not caught up yet: 5,200 changes are left", "gates": [
+progress = {"step": "5 of 8: start kv4 as a learner", "waiting": "kv4 has not caught up yet: 5,200 changes are left", "gates": [
     {"name": name, "state": state, "seen": seen} for name, state, seen in [
         ("QUORUM", "passed", "3 of 3 healthy, one leader, term 2"), ("MEMBERS", "passed", "3 members, all as recorded"),
         ("HASH", "passed", "equal at revision 81204"), ("CAUGHTUP", "passed", "all within 12 entries"), ("ALARM", "passed", "none"),
-        ("DISK", "overridden", "kv2: 1 of 100 syncs takes 130 ms"), ("CERT", "passed", "27 days left"), ("CLOCK", "passed", "within 3 ms"),
+        ("DISK", "overridden", "kv2: p99 fsync latency is 130 ms"), ("CERT", "passed", "27 days left"), ("CLOCK", "passed", "within 3 ms"),
         ("BACKUP", "told", "the inventory configures no backups (spec.backup)")]]}
 count = 360
 hours = {"cluster": "main", "time": [now - 60 * (count - number) for number in range(count)],
@@ -50,23 +50,23 @@ hours = {"cluster": "main", "time": [now - 60 * (count - number) for number in r
          "syncTime": [.002 + .001 * random.random() for _ in range(count)],
          "storeBytes": [60e6 + number * 6e4 for number in range(count)],
          "leaderChanges": [int(number == 200) for number in range(count)]}
-well = "The cluster is healthy: all 3 members are serving, and the cluster survives the loss of any one of them."
+healthy_summary = "The cluster is healthy: all 3 members are serving, and the cluster survives the loss of any one of them."
 three = [member("kv1", "leader"), member("kv2"), member("kv3")]
 down = {"health": "unreachable", "reason": "connect https://10.0.0.2:2379: Connection refused", "ageSeconds": 14}
 examples = {
-    "healthy": state("HEALTHY", well, three),
+    "healthy": state("HEALTHY", healthy_summary, three),
     "killed": state("AT-RISK", "The cluster is available but at risk: 2 of 3 members are serving, and if one more fails, the cluster stops.",
                     [three[0], member("kv2", **down), three[2]],
                     ["1 of 3 voters are missing; 0 more may fail", f"kv2 is unreachable: {down['reason']}"]),
-    "replacement": state("HEALTHY", well, three + [member("kv4", "learner", lag=5200)], operation="members"),
+    "replacement": state("HEALTHY", healthy_summary, three + [member("kv4", "learner", lag=5200)], operation="members"),
     "disk": state("AT-RISK", "The cluster is available but at risk, although all 3 members are serving.", three[:2] + [member("kv3", diskFree=7e6)],
                   ["kv3: only 7 MiB free in /var/lib/covey/main: the member will stop when it runs out of space: free up disk space on kv3"]),
 }
 with Browser() as browser, tempfile.NamedTemporaryFile("w", suffix=".html") as file:
     for name, example in examples.items():
-        told = json.dumps([["plots", hours], ["state", example]])
+        payload = json.dumps([["plots", hours], ["state", example]])
         source = ("class EventSource { constructor() { this.readyState = 1; this.heard = {};"
-                  f" setTimeout(() => {{ for (const [name, data] of {told}) this.heard[name]({{ data: JSON.stringify(data) }}); }}); }}"
+                  f" setTimeout(() => {{ for (const [name, data] of {payload}) this.heard[name]({{ data: JSON.stringify(data) }}); }}); }}"
                   " addEventListener(name, act) { this.heard[name] = act; } }\n")
         html = (PAGE / "page.html").read_text().replace("{{style}}", (PAGE / "page.css").read_text())
         file.seek(0), file.truncate()
@@ -74,5 +74,5 @@ with Browser() as browser, tempfile.NamedTemporaryFile("w", suffix=".html") as f
         file.flush()
         browser.open(f"file://{file.name}")
         browser.wait("document.querySelector('.member')")
-        browser.picture(folder / f"{name}.png")
-    assert not browser.complaints(), browser.complaints()
+        browser.screenshot(directory / f"{name}.png")
+    assert not browser.errors(), browser.errors()

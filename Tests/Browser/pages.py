@@ -2,7 +2,7 @@
 """Tests the status page in a real browser, with a real cluster of agents: a member is killed, a member is replaced, and a disk is
 full. Takes pictures for docs/how-to/status-page.md, and fails when the page does not show the truth.
 
-    make release && Tests/Browser/pages.py [FOLDER]          needs root (a small disk) and Debian's chromium; three minutes
+    make release && Tests/Browser/pages.py [DIRECTORY]       needs root (a small disk) and Debian's chromium; three minutes
 """
 import atexit, json, os, pathlib, random, re, shutil, signal, subprocess, sys, tempfile, threading, time, urllib.request
 from browser import Browser
@@ -20,10 +20,10 @@ net = f"127.{random.randint(60, 250)}.{random.randint(1, 250)}"
 agents = {}
 
 
-def covey(*words, check=True):
-    done = subprocess.run([COVEY, *words, "-f", "cluster.yaml"], cwd=place, text=True, stdout=subprocess.PIPE, stderr=subprocess.STDOUT)
+def covey(*args, check=True):
+    done = subprocess.run([COVEY, *args, "-f", "cluster.yaml"], cwd=place, text=True, stdout=subprocess.PIPE, stderr=subprocess.STDOUT)
     if check and done.returncode:
-        raise SystemExit(f"covey {' '.join(words)}: {done.returncode}\n{done.stdout}")
+        raise SystemExit(f"covey {' '.join(args)}: {done.returncode}\n{done.stdout}")
     return done.stdout
 
 
@@ -74,8 +74,8 @@ def write():
     number = 0
     while not is_over.wait(0.2):
         number += 1
-        for words in (["put", f"/registry/pods/{number % 500}", "x" * random.randint(1000, 9000)], ["get", f"/registry/pods/{number % 500}"]):
-            subprocess.run([COVEY, "ctl", *words], env=environment, stdout=subprocess.DEVNULL, stderr=subprocess.DEVNULL)
+        for args in (["put", f"/registry/pods/{number % 500}", "x" * random.randint(1000, 9000)], ["get", f"/registry/pods/{number % 500}"]):
+            subprocess.run([COVEY, "ctl", *args], env=environment, stdout=subprocess.DEVNULL, stderr=subprocess.DEVNULL)
 
 
 is_over = threading.Event()
@@ -92,10 +92,10 @@ def agree(browser, level):
     deadline = time.monotonic() + 120
     while True:
         browser.wait(f"document.querySelector('.level').textContent == '{level}'", seconds=120)
-        told = json.loads(covey("status", "-o", "json", check=False))
-        if told["level"] == level:
+        payload = json.loads(covey("status", "-o", "json", check=False))
+        if payload["level"] == level:
             return
-        assert time.monotonic() < deadline, f"the page shows {level}, covey status {told['level']}: {told['reasons']}"
+        assert time.monotonic() < deadline, f"the page shows {level}, covey status {payload['level']}: {payload['reasons']}"
 
 
 pictures.mkdir(parents=True, exist_ok=True)
@@ -107,13 +107,13 @@ with Browser() as browser:
     # Wait for enough samples to draw the plots and to list the key prefix.
     browser.wait("hours.get('main').time.length > 5 && document.body.innerText.includes('/registry/pods/')", seconds=300)
     agree(browser, "HEALTHY")
-    browser.picture(pictures / "healthy.png")
-    browser.picture(pictures / "phone.png", width=390, dark=True)
+    browser.screenshot(pictures / "healthy.png")
+    browser.screenshot(pictures / "phone.png", width=390, dark=True)
 
     off("kv2")
     browser.wait("document.querySelector('.member.bad')")
     agree(browser, "AT-RISK")
-    browser.picture(pictures / "killed.png")
+    browser.screenshot(pictures / "killed.png")
     start("kv2")
     agree(browser, "HEALTHY")
 
@@ -122,20 +122,20 @@ with Browser() as browser:
     # Wait for the safety checks and the current step.
     browser.wait("document.querySelectorAll('ol.steps li').length > 5 && document.querySelectorAll('ul.steps li').length > 5"
                  " && document.querySelector('.operation .step')", seconds=120)
-    browser.picture(pictures / "replacement.png")
-    said = replacing.communicate()[0]
-    assert replacing.returncode == 0, said
+    browser.screenshot(pictures / "replacement.png")
+    output = replacing.communicate()[0]
+    assert replacing.returncode == 0, output
     browser.wait("!document.querySelector('.operation')")
 
-    room = os.statvfs(small)
-    with open(small / "somebody's", "wb") as file:
-        os.posix_fallocate(file.fileno(), 0, room.f_bavail * room.f_frsize - (8 << 20))
+    space = os.statvfs(small)
+    with open(small / "filler", "wb") as file:
+        os.posix_fallocate(file.fileno(), 0, space.f_bavail * space.f_frsize - (8 << 20))
     browser.wait("document.querySelector('.troubles') && document.querySelector('.troubles').innerText.includes('MiB free in')")
     agree(browser, "AT-RISK")
-    browser.picture(pictures / "disk.png")
+    browser.screenshot(pictures / "disk.png")
 
     # The agent's own status page shows the same cluster.
     page = json.load(urllib.request.urlopen(f"http://{net}.1:2374/status.json", timeout=5))
     assert [one["status"]["cluster"] for one in page["clusters"]] == ["main"], page
-    assert not browser.complaints(), browser.complaints()
+    assert not browser.errors(), browser.errors()
 print("the page agrees with covey status")

@@ -9,7 +9,7 @@ from harness.checks import expect
 from harness.cluster import until
 from harness.container import Container, Image, build_image
 
-PROGRAMS = os.environ["KUBERNETES"]
+BINARIES = os.environ["KUBERNETES"]
 PKI = "/etc/kubernetes/pki"
 
 
@@ -25,14 +25,14 @@ kubernetesVersion: %s
 """ % (os.environ["NODE_ADDRESS"], more.strip(), release())
 
 
-def run(words, **more):
-    done = subprocess.run(words, capture_output=True, text=True, check=False, **more)
-    expect(done.returncode == 0, "%s exited with %d: %s%s" % (" ".join(words), done.returncode, done.stdout, done.stderr))
+def run(args, **more):
+    done = subprocess.run(args, capture_output=True, text=True, check=False, **more)
+    expect(done.returncode == 0, "%s exited with %d: %s%s" % (" ".join(args), done.returncode, done.stdout, done.stderr))
     return done.stdout + done.stderr
 
 
-def kubeadm(*words, folder="/nonexistent"):
-    return run([os.path.join(PROGRAMS, "kubeadm"), *words], env={**os.environ, "KUBEADM_INIT_DRYRUN_DIR": folder})
+def kubeadm(*args, directory="/nonexistent"):
+    return run([os.path.join(BINARIES, "kubeadm"), *args], env={**os.environ, "KUBEADM_INIT_DRYRUN_DIR": directory})
 
 
 def release():
@@ -41,14 +41,14 @@ def release():
 
 def external(scenario):
     """kubeadm accepts the configuration that `covey kubeadm` prints, and the cluster passes its preflight checks."""
-    folder = scenario.unstarted(0).directory
-    inventory, state, files = ROOT + "/Inventory/local.yaml", folder + "/state", folder + "/kubeadm-etcd"
+    directory = scenario.unstarted(0).directory
+    inventory, state, files = ROOT + "/Inventory/local.yaml", directory + "/state", directory + "/kubeadm-etcd"
     covey = scenario.env.covey
-    with open(folder + "/up", "wb") as log:
+    with open(directory + "/up", "wb") as log:
         up = subprocess.Popen([covey, "up", inventory, "--state-dir", state], stdout=log, stderr=log)
     try:
         def ready():
-            with open(folder + "/up") as file:
+            with open(directory + "/up") as file:
                 text = file.read()
             expect(up.poll() is None, "covey up has exited: " + text)
             return "ready after" in text
@@ -56,7 +56,7 @@ def external(scenario):
         printed = subprocess.run(
             [covey, "kubeadm", "-f", inventory, "--state-dir", state, "--output-dir", files], capture_output=True, text=True, check=False)
         expect(printed.returncode == 0, "covey kubeadm: " + printed.stderr)
-        path = folder + "/etcd.yaml"
+        path = directory + "/etcd.yaml"
         with open(path, "w") as file:
             file.write(printed.stdout)
         kubeadm("config", "validate", "--config", path)
@@ -64,8 +64,8 @@ def external(scenario):
         with open(path, "w") as file:
             file.write(node_configuration(printed.stdout.replace(PKI + "/etcd", files).replace(PKI, files)))
         # Ignore the checks that fail because this machine is not a node.
-        said = kubeadm("init", "phase", "preflight", "--config", path, "--dry-run", "--ignore-preflight-errors=all", "--v=1", folder=folder)
-        expect("validating the external etcd version" in said and "ExternalEtcd" not in said, "kubeadm rejects the external etcd: " + said)
+        output = kubeadm("init", "phase", "preflight", "--config", path, "--dry-run", "--ignore-preflight-errors=all", "--v=1", directory=directory)
+        expect("validating the external etcd version" in output and "ExternalEtcd" not in output, "kubeadm rejects the external etcd: " + output)
     finally:
         up.terminate()
         up.wait()
@@ -75,24 +75,24 @@ class Pod:
     """The etcd static pod and certificates that kubeadm generates. It runs either Covey's image or upstream etcd, on the same files."""
 
     def __init__(self, scenario):
-        folder = scenario.unstarted(0).directory
+        directory = scenario.unstarted(0).directory
         image = Image(os.path.join(build_image(scenario, "image")[0], "oci"))
         tag = next(tag for tag in image.tags if "covey" in tag)
-        self.container, self.process, self.is_real = Container(image, tag, folder + "/root"), None, False
+        self.container, self.process, self.is_real = Container(image, tag, directory + "/root"), None, False
         local = """apiVersion: kubeadm.k8s.io/v1beta4
 kind: ClusterConfiguration
 etcd: {local: {imageRepository: localhost/covey, imageTag: %s}}
 """ % tag
-        path = folder + "/kubeadm.yaml"
+        path = directory + "/kubeadm.yaml"
         with open(path, "w") as file:
             file.write(node_configuration(local + "certificatesDir: " + self.container.path(PKI)))
         for part in ("etcd-ca", "etcd-server", "etcd-peer", "etcd-healthcheck-client"):
             kubeadm("init", "phase", "certs", part, "--config", path)
         with open(path, "w") as file:
             file.write(node_configuration(local))
-        kubeadm("init", "phase", "etcd", "local", "--config", path, "--dry-run", folder=folder)
+        kubeadm("init", "phase", "etcd", "local", "--config", path, "--dry-run", directory=directory)
         # kubectl converts the manifest to JSON offline.
-        manifest = run([PROGRAMS + "/kubectl", "label", "--local", "--filename", folder + "/etcd.yaml", "a=b", "--output=json"])
+        manifest = run([BINARIES + "/kubectl", "label", "--local", "--filename", directory + "/etcd.yaml", "a=b", "--output=json"])
         self.etcd = json.loads(manifest)["spec"]["containers"][0]
         expect(self.etcd["image"] == "localhost/covey/etcd:" + tag, "the image is " + self.etcd["image"])
         for mount in self.etcd["volumeMounts"]:
@@ -111,19 +111,19 @@ etcd: {local: {imageRepository: localhost/covey, imageTag: %s}}
             get = self.etcd[kind]["httpGet"]
             url = "http://%s:%s%s" % (get["host"], ports.get(get["port"], get["port"]), get["path"])
 
-            def well():
+            def is_healthy():
                 expect(self.process.poll() is None, "the server has exited: " + self.container.log()[-2000:])
                 return subprocess.run(["curl", "--silent", "--fail", url], stdout=subprocess.DEVNULL, check=False).returncode == 0
-            until("the %s at %s succeeds" % (kind, url), well)
+            until("the %s at %s succeeds" % (kind, url), is_healthy)
 
-    def ask(self, *words):
+    def request(self, *args):
         """Runs etcdctl with the certificate of kubeadm's health check."""
         names = ["--cacert=%s/etcd/ca.crt" % PKI, "--cert=%s/etcd/healthcheck-client.crt" % PKI,
                  "--key=%s/etcd/healthcheck-client.key" % PKI]
-        return self.container.run("etcdctl", "--endpoints=https://127.0.0.1:2379", *names, *words)
+        return self.container.run("etcdctl", "--endpoints=https://127.0.0.1:2379", *names, *args)
 
-    def held(self):
-        return json.loads(self.ask("endpoint", "hashkv", "--write-out=json"))[0]["HashKV"]["hash"]
+    def data_hash(self):
+        return json.loads(self.request("endpoint", "hashkv", "--write-out=json"))[0]["HashKV"]["hash"]
 
     def end(self):
         if not self.process or self.process.poll() is not None:
@@ -141,20 +141,20 @@ def static_pod(scenario):
     try:
         if not real:
             pod.start()
-            expect("is healthy" in pod.ask("endpoint", "health"), "the server is not healthy")
+            expect("is healthy" in pod.request("endpoint", "health"), "the server is not healthy")
             return "with %d flags" % (len(pod.etcd["command"]) - 1)
         pod.start(real=real)
-        pod.ask("put", "/registry/a", "by etcd")
-        held = pod.held()
+        pod.request("put", "/registry/a", "by etcd")
+        data_hash = pod.data_hash()
         pod.end()
         pod.start("--import-etcd-data")
-        expect(pod.held() == held, "the hash differs after the import")
-        pod.ask("put", "/registry/b", "by covey")
-        held = pod.held()
+        expect(pod.data_hash() == data_hash, "the hash differs after the import")
+        pod.request("put", "/registry/b", "by covey")
+        data_hash = pod.data_hash()
         pod.end()
         pod.container.run("etcdutl", "export", "/var/lib/etcd", "--in-place")
         pod.start(real=real)
-        expect(pod.held() == held, "the hash differs after the export")
+        expect(pod.data_hash() == data_hash, "the hash differs after the export")
         return "taken over and given back, with %d flags" % (len(pod.etcd["command"]) - 1)
     finally:
         pod.end()

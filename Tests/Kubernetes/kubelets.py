@@ -48,7 +48,7 @@ kind: InitConfiguration
 certificateKey: {key}
 bootstrapTokens: [{{token: {token}}}]
 localAPIEndpoint: {{advertiseAddress: {address}}}
-timeouts: {patience}
+timeouts: {timeouts}
 ---
 apiVersion: kubeadm.k8s.io/v1beta4
 kind: ClusterConfiguration
@@ -67,7 +67,7 @@ JOIN = """apiVersion: kubeadm.k8s.io/v1beta4
 kind: JoinConfiguration
 controlPlane: {{certificateKey: {key}, localAPIEndpoint: {{advertiseAddress: {address}}}}}
 discovery: {{bootstrapToken: {{apiServerEndpoint: "{first}:6443", token: {token}, unsafeSkipCAVerification: true}}}}
-timeouts: {patience}
+timeouts: {timeouts}
 """
 
 GIVE_BACK = """  initContainers:
@@ -84,40 +84,40 @@ class Balancer(API):
     """A round-robin load balancer over the API servers that are ready."""
 
     def __init__(self, apis):
-        self.apis, self.ready, self.turn, self.is_over = apis, apis, 0, threading.Event()
-        threading.Thread(target=self.look, daemon=True).start()
+        self.apis, self.ready, self.counter, self.is_over = apis, apis, 0, threading.Event()
+        threading.Thread(target=self.poll_readiness, daemon=True).start()
 
-    def look(self):
+    def poll_readiness(self):
         while not self.is_over.wait(1):
-            self.ready = [api for api in self.apis if api.ask("GET", "/readyz")[0] == 200] or self.apis
+            self.ready = [api for api in self.apis if api.request("GET", "/readyz")[0] == 200] or self.apis
 
-    def ask(self, method, path, body=None):
-        self.turn += 1
+    def request(self, method, path, body=None):
+        self.counter += 1
         ready = self.ready
-        return ready[self.turn % len(ready)].ask(method, path, body)
+        return ready[self.counter % len(ready)].request(method, path, body)
 
 
 class Administrator:
     """The admin certificate that kubeadm created, with the interface that `API` expects."""
 
-    def __init__(self, host, folder):
+    def __init__(self, host, directory):
         known = json.loads(host.text("kubectl", "--kubeconfig=" + ADMIN, "config", "view", "--raw", "--output=json"))
         cluster, user = known["clusters"][0]["cluster"], known["users"][0]["user"]
-        self.authority, self.certificate = os.path.join(folder, "authority"), os.path.join(folder, "administrator")
-        for path, parts in ((self.authority, [cluster["certificate-authority-data"]]),
+        self.ca, self.certificate = os.path.join(directory, "ca"), os.path.join(directory, "administrator")
+        for path, parts in ((self.ca, [cluster["certificate-authority-data"]]),
                             (self.certificate, [user["client-certificate-data"], user["client-key-data"]])):
             with open(path, "wb") as file:
                 file.write(b"\n".join(map(base64.b64decode, parts)))
 
     def context(self, _):
-        context = ssl.create_default_context(cafile=self.authority)
+        context = ssl.create_default_context(cafile=self.ca)
         context.load_cert_chain(self.certificate)
         return context
 
 
 class ControlPlane:
-    def __init__(self, lab, folder, release):
-        self.hosts, self.folder, self.release = lab.hosts(), folder, release
+    def __init__(self, lab, directory, release):
+        self.hosts, self.directory, self.release = lab.hosts(), directory, release
         self.first, self.key = self.hosts[0], self.hosts[0].text("kubeadm", "certs", "certificate-key")
 
     def make(self, etcd):
@@ -131,17 +131,17 @@ class ControlPlane:
     def join(self, host):
         self.kubeadm(host, ["join"], JOIN, first=self.first.address)
 
-    def kubeadm(self, host, words, configuration, **more):
+    def kubeadm(self, host, args, configuration, **more):
         nodes.write(host, "/run/kubeadm.yaml", configuration.format(
-            key=self.key, token=TOKEN, address=host.address, patience=MINUTES, **more))
-        host.run(["kubeadm", *words, "--config=/run/kubeadm.yaml"], timeout=3600)
+            key=self.key, token=TOKEN, address=host.address, timeouts=MINUTES, **more))
+        host.run(["kubeadm", *args, "--config=/run/kubeadm.yaml"], timeout=3600)
 
     def users(self):
-        administrator = Administrator(self.first, self.folder)
+        administrator = Administrator(self.first, self.directory)
         return Users(Balancer([API(host.address, administrator) for host in self.hosts]), pause=0.1)
 
-    def kubectl(self, *words, check=True):
-        return self.first.run(["kubectl", "--kubeconfig=" + ADMIN, *words], check=check).stdout
+    def kubectl(self, *args, check=True):
+        return self.first.run(["kubectl", "--kubeconfig=" + ADMIN, *args], check=check).stdout
 
     def pods(self):
         """Returns the system pods by name, or none while the API server is unavailable."""
@@ -157,11 +157,11 @@ class ControlPlane:
         until("the pods of %d control planes are ready" % len(self.hosts), lambda: wanted <= {
             name for name, pod in self.pods().items() if is_ready(pod)}, seconds, 1)
 
-    def etcdctl(self, *words):
+    def etcdctl(self, *args):
         """Runs etcdctl in the first host's etcd pod."""
         names = ["--cacert=%s/ca.crt" % ETCD_PKI, "--cert=%s/server.crt" % ETCD_PKI, "--key=%s/server.key" % ETCD_PKI]
         return json.loads(self.kubectl(
-            "exec", "--namespace=kube-system", "etcd-" + self.first.name, "--", "etcdctl", "--write-out=json", *names, *words))
+            "exec", "--namespace=kube-system", "etcd-" + self.first.name, "--", "etcdctl", "--write-out=json", *names, *args))
 
     def members(self):
         """Returns {member ID: reported version}."""
@@ -206,14 +206,14 @@ def made(stage):
     """With Covey from the beginning: init, join, a reboot, an upgrade, a reset and another join."""
     plane = stage.control_plane(stage.image_for_kubeadm)
     users = plane.users()
-    users.go_on()
+    users.wait_for_progress()
     host = plane.hosts[1]
     host.wait_rebooted(host.reboot())
     plane.settle()
-    users.go_on()
+    users.wait_for_progress()
     if stage.next:
         upgrade(plane, stage)
-        users.go_on()
+        users.wait_for_progress()
     ids, last = set(plane.members()), plane.hosts[-1]
     last.run(["kubeadm", "reset", "--force"], timeout=600)
     left = set(plane.members())
@@ -222,9 +222,9 @@ def made(stage):
     plane.join(last)
     plane.settle()
     expect(len(plane.members()) == len(ids), "the host has not come back as a member")
-    said = users.end()
+    output = users.end()
     plane.is_same_everywhere()
-    return "%s; %s" % (said, plane.probes())
+    return "%s; %s" % (output, plane.probes())
 
 
 def upgrade(plane, stage):
@@ -248,50 +248,50 @@ def moved(stage):
     theirs = next(line.split(": ")[1] for line in plane.first.text("cat", MANIFEST).splitlines() if " image: " in line)
     flag = "    - --import-etcd-data\n"
     for host in plane.hosts:
-        users.go_on()
+        users.wait_for_progress()
         plane.change(host, ("image: " + theirs, "image: " + stage.image), ("    - etcd\n", "    - etcd\n" + flag))
     ours = plane.members()
     expect(ours.keys() == before.keys() and not set(ours.values()) & set(before.values()), "%s became %s" % (before, ours))
     plane.is_same_everywhere()
     for host in plane.hosts:
-        users.go_on()
+        users.wait_for_progress()
         plane.change(host, ("image: " + stage.image, "image: " + theirs), (flag, ""), ("  containers:\n", GIVE_BACK % stage.image))
-    users.go_on()
-    said = users.end()
+    users.wait_for_progress()
+    output = users.end()
     expect(plane.members() == before, "%s came back as %s" % (before, plane.members()))
     plane.is_same_everywhere()
-    return "etcd %s, Covey as %s, and back; %s; %s" % (*set(before.values()), *set(ours.values()), said, plane.probes())
+    return "etcd %s, Covey as %s, and back; %s; %s" % (*set(before.values()), *set(ours.values()), output, plane.probes())
 
 
 class Operator:
     """Runs operator commands in the hosts' network."""
 
     def __init__(self, plane, lab, build):
-        self.plane, self.folder, self.program = plane, plane.folder, os.path.join(build, "release/covey")
+        self.plane, self.directory, self.binary = plane, plane.directory, os.path.join(build, "release/covey")
         package = os.path.join(build, "package")
         for host in plane.hosts:
             host.put(os.path.join(package, max(name for name in os.listdir(package) if name.endswith(".deb"))), "/var/tmp/covey.deb")
             host.run(["dpkg", "--install", "/var/tmp/covey.deb"])
         for name in ("ca.crt", "healthcheck-client.crt", "healthcheck-client.key"):
-            plane.first.get(ETCD_PKI + "/" + name, os.path.join(self.folder, name))
+            plane.first.get(ETCD_PKI + "/" + name, os.path.join(self.directory, name))
         # Stands in for ssh.
-        self.door = lab.doors(self.folder, plane.hosts)
+        self.remote_shell = lab.remote_shell(self.directory, plane.hosts)
 
-    def types(self, *words, status=0):
-        done = subprocess.run([self.program, *words], cwd=self.folder, stdout=subprocess.PIPE, stderr=subprocess.STDOUT, text=True)
-        print("$ covey %s\n%s" % (" ".join(words), done.stdout), flush=True)
-        expect(done.returncode == status, "covey %s: exit %d, not %d" % (" ".join(words), done.returncode, status))
+    def execute(self, *args, status=0):
+        done = subprocess.run([self.binary, *args], cwd=self.directory, stdout=subprocess.PIPE, stderr=subprocess.STDOUT, text=True)
+        print("$ covey %s\n%s" % (" ".join(args), done.stdout), flush=True)
+        expect(done.returncode == status, "covey %s: exit %d, not %d" % (" ".join(args), done.returncode, status))
         return done.stdout
 
-    def adopt(self, *words):
-        return self.types(
+    def adopt(self, *args):
+        return self.execute(
             "adopt", "https://%s:2379" % self.plane.first.address, "--cacert=ca.crt", "--cert=healthcheck-client.crt",
-            "--key=healthcheck-client.key", "--remote-shell", self.door, *words)
+            "--key=healthcheck-client.key", "--remote-shell", self.remote_shell, *args)
 
     def sees_all_healthy(self):
-        said = until("status reports HEALTHY", lambda: subprocess.run(
-            [self.program, "status"], cwd=self.folder, stdout=subprocess.PIPE, text=True).stdout.startswith("main  HEALTHY"), 300, 2)
-        return said and self.types("status")
+        output = until("status reports HEALTHY", lambda: subprocess.run(
+            [self.binary, "status"], cwd=self.directory, stdout=subprocess.PIPE, text=True).stdout.startswith("main  HEALTHY"), 300, 2)
+        return output and self.execute("status")
 
 
 def adopted(stage):
@@ -301,7 +301,7 @@ def adopted(stage):
 
     def processes():
         return {host.name: host.text("pidof", "etcd") for host in plane.hosts}
-    before, inventory = processes(), os.path.join(operator.folder, "cluster.yaml")
+    before, inventory = processes(), os.path.join(operator.directory, "cluster.yaml")
     operator.adopt()
     with open(inventory) as file:
         text = file.read()
@@ -311,8 +311,8 @@ def adopted(stage):
     operator.adopt("--yes")
     expect(processes() == before, "a member was restarted: %s, %s" % (before, processes()))
     operator.sees_all_healthy()
-    for words in (["restart"], ["migrate", "--to", "covey"]):
-        expect("runs under kubelet.service" in operator.types(*words, status=3), "the refusal does not name kubelet.service")
+    for args in (["restart"], ["migrate", "--to", "covey"]):
+        expect("runs under kubelet.service" in operator.execute(*args, status=3), "the refusal does not name kubelet.service")
     # The kubelet, not Covey, restarts a member that dies.
     host = plane.hosts[-1]
     host.run(["kill", "-KILL", before[host.name]])
@@ -323,46 +323,46 @@ def adopted(stage):
         one.run(["install", "-d", "-o", "covey", "-m", "0700", "/srv/backup"])
     with open(inventory, "a") as file:
         file.write("  backup: {targets: {near: /srv/backup}}\n")
-    operator.types("apply")
+    operator.execute("apply")
     until("a backup is verified", lambda: any('"verified"' in one.run(
         ["cat", "/var/lib/covey-backup/main/report.json"], check=False).stdout for one in plane.hosts), 300, 2)
     return "%d members" % len(before)
 
 
 class Stage:
-    def __init__(self, wishes):
-        self.programs, self.next, self.etcd, self.keep = wishes.programs, wishes.next, wishes.etcd, wishes.keep
-        self.folder = tempfile.mkdtemp(dir="/dev/shm", prefix="covey-kubelets-")
-        self.image_folder = os.path.join(os.environ.get("COVEY_BUILD", os.path.join(ROOT, ".build")), "image")
-        archives = [name for name in os.listdir(self.image_folder) if name.endswith(".oci.tar")]
-        expect(len(archives) == 1, "expected exactly one image in %s: make image" % self.image_folder)
-        with open(os.path.join(self.image_folder, "oci/index.json")) as file:
+    def __init__(self, options):
+        self.binaries, self.next, self.etcd, self.keep = options.binaries, options.next, options.etcd, options.keep
+        self.directory = tempfile.mkdtemp(dir="/dev/shm", prefix="covey-kubelets-")
+        self.image_directory = os.path.join(os.environ.get("COVEY_BUILD", os.path.join(ROOT, ".build")), "image")
+        archives = [name for name in os.listdir(self.image_directory) if name.endswith(".oci.tar")]
+        expect(len(archives) == 1, "expected exactly one image in %s: make image" % self.image_directory)
+        with open(os.path.join(self.image_directory, "oci/index.json")) as file:
             names = [one["annotations"]["io.containerd.image.name"] for one in json.load(file)["manifests"]]
         self.image = next(name for name in names if "-covey" in name)
         repository, tag = self.image.rsplit(":", 1)
         self.image_for_kubeadm = "imageRepository: %s, imageTag: %s" % (os.path.dirname(repository), tag)
         self.archives = ["/opt/covey/" + archives[0]]
-        self.folders = {"covey": self.image_folder, "images": self.folder, "programs": self.programs}
-        for name in ("programs", "next"):
+        self.directories = {"covey": self.image_directory, "images": self.directory, "binaries": self.binaries}
+        for name in ("binaries", "next"):
             if getattr(self, name):
-                self.folders[name] = getattr(self, name)
-                packing.pack(self.folders[name], os.path.join(self.folder, name + ".tar"), self.etcd)
+                self.directories[name] = getattr(self, name)
+                packing.pack(self.directories[name], os.path.join(self.directory, name + ".tar"), self.etcd)
                 self.archives.append("/opt/images/%s.tar" % name)
 
     def control_plane(self, etcd):
-        pause = next(name for name in packing.wanted(self.programs) if "/pause:" in name)
+        pause = next(name for name in packing.wanted(self.binaries) if "/pause:" in name)
         for host in self.lab.up(3):
-            nodes.furnish(host, "programs", pause, self.archives)
+            nodes.provision(host, "binaries", pause, self.archives)
         self.lab.join_network()
-        plane = ControlPlane(self.lab, self.folder, packing.release(self.programs))
+        plane = ControlPlane(self.lab, self.directory, packing.release(self.binaries))
         plane.make(etcd)
         return plane
 
     def play(self, scenario):
-        self.lab, began = nodes.lab("kubelets-%d-%s" % (os.getpid(), scenario.__name__), self.folders), time.monotonic()
+        self.lab, began = nodes.lab("kubelets-%d-%s" % (os.getpid(), scenario.__name__), self.directories), time.monotonic()
         try:
-            said = scenario(self)
-            print("passed  %s (%d s): %s" % (scenario.__name__, time.monotonic() - began, said), flush=True)
+            output = scenario(self)
+            print("passed  %s (%d s): %s" % (scenario.__name__, time.monotonic() - began, output), flush=True)
         finally:
             if self.keep:
                 print("the lab stays: LAB_ID=%s Tests/Lab/lab status" % self.lab.id)
@@ -372,22 +372,22 @@ class Stage:
 
 def main():
     parser = argparse.ArgumentParser(description=__doc__, formatter_class=argparse.RawDescriptionHelpFormatter)
-    parser.add_argument("--programs", required=True)
+    parser.add_argument("--binaries", required=True)
     for name in ("next", "etcd"):
         parser.add_argument("--" + name)
     parser.add_argument("--keep", action="store_true")
     parser.add_argument("names", nargs="*")
-    wishes = parser.parse_args()
-    scenarios = {scenario.__name__: scenario for scenario in [made] + [moved, adopted] * bool(wishes.etcd)}
-    unknown = set(wishes.names) - scenarios.keys()
+    options = parser.parse_args()
+    scenarios = {scenario.__name__: scenario for scenario in [made] + [moved, adopted] * bool(options.etcd)}
+    unknown = set(options.names) - scenarios.keys()
     if unknown:
         parser.error("there is no %s; there are: %s" % (" ".join(sorted(unknown)), " ".join(scenarios)))
-    stage = Stage(wishes)
+    stage = Stage(options)
     try:
-        for name in wishes.names or scenarios:
+        for name in options.names or scenarios:
             stage.play(scenarios[name])
     finally:
-        shutil.rmtree(stage.folder, ignore_errors=not wishes.keep)
+        shutil.rmtree(stage.directory, ignore_errors=not options.keep)
 
 
 if __name__ == "__main__":

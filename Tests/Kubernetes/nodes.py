@@ -61,11 +61,11 @@ WantedBy=multi-user.target
 """
 
 
-def lab(identity, folders):
+def lab(identity, directories):
     """Returns a lab whose hosts see `directories` ({name: path}) read-only at /opt/NAME."""
     # Container runtimes must be able to set the sysctls of their network namespace.
     os.environ["SYSTEMD_NSPAWN_API_VFS_WRITABLE"] = "network"
-    seen = ["--bind-ro=%s:/opt/%s" % (os.path.realpath(path), name) for name, path in folders.items()]
+    seen = ["--bind-ro=%s:/opt/%s" % (os.path.realpath(path), name) for name, path in directories.items()]
     return Lab(identity, data_megabytes=8192, packages=PACKAGES, options=["--system-call-filter=add_key keyctl", *seen])
 
 
@@ -75,11 +75,11 @@ def write(host, path, text, mode="644"):
 
 def use(host, release):
     """Switches to the binaries in /opt/`release`, like a package upgrade."""
-    for program in ("kubelet", "kubeadm", "kubectl"):
-        host.run(["ln", "-sf", "/opt/%s/%s" % (release, program), "/usr/bin/" + program])
+    for binary in ("kubelet", "kubeadm", "kubectl"):
+        host.run(["ln", "-sf", "/opt/%s/%s" % (release, binary), "/usr/bin/" + binary])
 
 
-def furnish(host, release, pause, archives):
+def provision(host, release, pause, archives):
     use(host, release)
     write(host, "/etc/containerd/config.toml", CONTAINERD % pause)
     write(host, "/etc/cni/net.d/10-pods.conflist", NETWORK)

@@ -24,45 +24,45 @@ def builder():
 BUILD = builder()
 
 
-def stand_in(folder):
-    program = os.path.join(folder, "stand-in")
-    subprocess.run(["cc", "-static", "-O1", "-o", program, os.path.join(HERE, "standin.c")], check=True)
-    return program
+def stand_in(directory):
+    binary = os.path.join(directory, "stand-in")
+    subprocess.run(["cc", "-static", "-O1", "-o", binary, os.path.join(HERE, "standin.c")], check=True)
+    return binary
 
 
-def kubeadm(programs, *words):
+def kubeadm(binaries, *args):
     # Discard kubeadm's warnings that this machine is not a node.
     return subprocess.run(
-        [os.path.join(programs, "kubeadm"), *words], check=True, stdout=subprocess.PIPE, stderr=subprocess.DEVNULL, text=True).stdout
+        [os.path.join(binaries, "kubeadm"), *args], check=True, stdout=subprocess.PIPE, stderr=subprocess.DEVNULL, text=True).stdout
 
 
-def release(programs):
-    return kubeadm(programs, "version", "--output=short").strip()
+def release(binaries):
+    return kubeadm(binaries, "version", "--output=short").strip()
 
 
-def wanted(programs):
+def wanted(binaries):
     """Returns the image names that this kubeadm release uses."""
-    return kubeadm(programs, "config", "images", "list", "--kubernetes-version=" + release(programs)).split()
+    return kubeadm(binaries, "config", "images", "list", "--kubernetes-version=" + release(binaries)).split()
 
 
-def pack(programs, archive, etcd=None):
+def pack(binaries, archive, etcd=None):
     """Writes an archive for `ctr images import` with all images of the Kubernetes release in `binaries`. It includes the etcd image if
     `etcd` names a directory with its binaries."""
     with tempfile.TemporaryDirectory(dir=os.path.dirname(archive)) as place:
         files, idle = {}, stand_in(place)
-        for name in wanted(programs):
-            program = name.rsplit("/", 1)[1].split(":")[0]
-            if program in SERVERS:
-                files[name] = {"/usr/local/bin/" + program: os.path.join(programs, program)}
-            elif program != "etcd":
-                files[name] = {"/" + program: idle, "/usr/local/bin/" + program: idle}
+        for name in wanted(binaries):
+            binary = name.rsplit("/", 1)[1].split(":")[0]
+            if binary in SERVERS:
+                files[name] = {"/usr/local/bin/" + binary: os.path.join(binaries, binary)}
+            elif binary != "etcd":
+                files[name] = {"/" + binary: idle, "/usr/local/bin/" + binary: idle}
             elif etcd:
                 files[name] = {"/usr/local/bin/" + part: os.path.join(etcd, part) for part in ("etcd", "etcdctl", "etcdutl")}
         write(archive, os.path.join(place, "layout"), files)
 
 
-def write(archive, folder, images):
-    layout, manifests = BUILD.Layout(folder), []
+def write(archive, directory, images):
+    layout, manifests = BUILD.Layout(directory), []
     for name, files in images.items():
         layer = BUILD.Layer(0)
         for path, file in files.items():

@@ -12,16 +12,16 @@ import threading
 
 from harness.checks import expect
 from harness.cluster import until
-from controlplane import PROGRAMS
+from controlplane import BINARIES
 from kubeadm import kubeadm, node_configuration, run
 
-FOLDER = "/etc/kubernetes"
-MANIFESTS, ADMIN = FOLDER + "/manifests", FOLDER + "/super-admin.conf"
+DIRECTORY = "/etc/kubernetes"
+MANIFESTS, ADMIN = DIRECTORY + "/manifests", DIRECTORY + "/super-admin.conf"
 
 
 class Kubelet:
-    def __init__(self, folder, programs):
-        self.folder, self.programs, self.running, self.is_over = folder, programs, {}, threading.Event()
+    def __init__(self, directory, binaries):
+        self.directory, self.binaries, self.running, self.is_over = directory, binaries, {}, threading.Event()
         self.thread = threading.Thread(target=self.run, daemon=True)
         self.thread.start()
 
@@ -30,12 +30,12 @@ class Kubelet:
         while not self.is_over.wait(0.1):
             there = {name for name in os.listdir(MANIFESTS) if name.endswith(".yaml")}
             for name in sorted(there - self.running.keys()):
-                words = ["label", "--local", "--filename", MANIFESTS + "/" + name, "a=b", "--output=json"]
-                pod = json.loads(run([PROGRAMS + "/kubectl", *words]))
+                args = ["label", "--local", "--filename", MANIFESTS + "/" + name, "a=b", "--output=json"]
+                pod = json.loads(run([BINARIES + "/kubectl", *args]))
                 command = pod["spec"]["containers"][0]["command"]
-                with open("%s/%s.log" % (self.folder, name), "ab") as log:
+                with open("%s/%s.log" % (self.directory, name), "ab") as log:
                     self.running[name] = subprocess.Popen(
-                        [self.programs.get(command[0], os.path.join(PROGRAMS, command[0])), *command[1:]], stdout=log, stderr=log)
+                        [self.binaries.get(command[0], os.path.join(BINARIES, command[0])), *command[1:]], stdout=log, stderr=log)
             for name in sorted(self.running.keys() - there):
                 self.stop(name)
             # A pod that exits is restarted.
@@ -57,10 +57,10 @@ class Kubelet:
             self.stop(name)
 
 
-def kubectl(*words, check=True):
+def kubectl(*args, check=True):
     done = subprocess.run(
-        [PROGRAMS + "/kubectl", "--kubeconfig", ADMIN, *words], capture_output=True, text=True, check=False)
-    expect(not check or done.returncode == 0, "kubectl %s: %s" % (" ".join(words), done.stderr))
+        [BINARIES + "/kubectl", "--kubeconfig", ADMIN, *args], capture_output=True, text=True, check=False)
+    expect(not check or done.returncode == 0, "kubectl %s: %s" % (" ".join(args), done.stderr))
     return done.stdout
 
 
@@ -68,13 +68,13 @@ def is_ready():
     return kubectl("get", "--raw", "/readyz", check=False).startswith("ok")
 
 
-def node(folder, etcd):
+def node(directory, etcd):
     """Prepares kubeadm's directories in this test's mount namespace. Returns the path of the kubeadm configuration."""
-    for path in (FOLDER, "/var/lib/etcd"):
+    for path in (DIRECTORY, "/var/lib/etcd"):
         os.makedirs(path, exist_ok=True)
-    os.makedirs(folder + "/kubernetes")
-    run(["mount", "--bind", folder + "/kubernetes", FOLDER])
-    path = folder + "/kubeadm.yaml"
+    os.makedirs(directory + "/kubernetes")
+    run(["mount", "--bind", directory + "/kubernetes", DIRECTORY])
+    path = directory + "/kubeadm.yaml"
     with open(path, "w") as file:
         file.write(node_configuration(etcd))
     return path
@@ -85,7 +85,7 @@ def notes(*names):
         kubectl("create", "configmap", name)
 
 
-def is_back(watched):
+def expect_restored(watched):
     """Checks that the backup's objects are restored, that later ones are gone, and that old watches cannot resume."""
     until("the API server is ready", is_ready, 120)
     found = kubectl("get", "configmaps", "--output=name").split()
@@ -107,93 +107,93 @@ def seen():
 
 
 def stacked_restored(scenario):
-    folder, covey = scenario.unstarted(0).directory, scenario.env.covey
-    path = node(folder, """apiVersion: kubeadm.k8s.io/v1beta4
+    directory, covey = scenario.unstarted(0).directory, scenario.env.covey
+    path = node(directory, """apiVersion: kubeadm.k8s.io/v1beta4
 kind: ClusterConfiguration
 etcd: {local: {imageRepository: localhost/covey, imageTag: 3.7.0-covey0.1.0, dataDir: %s/data}}
-""" % folder)
+""" % directory)
     kubeadm("init", "phase", "certs", "all", "--config", path)
     kubeadm("init", "phase", "kubeconfig", "super-admin", "--config", path)
     kubeadm("init", "phase", "control-plane", "apiserver", "--config", path)
     kubeadm("init", "phase", "etcd", "local", "--config", path)
-    os.makedirs(folder + "/bin")
+    os.makedirs(directory + "/bin")
     for name in ("covey", "etcd"):
-        os.symlink(covey, folder + "/bin/" + name)
-    kubelet = Kubelet(folder, {"etcd": folder + "/bin/etcd"})
+        os.symlink(covey, directory + "/bin/" + name)
+    kubelet = Kubelet(directory, {"etcd": directory + "/bin/etcd"})
     try:
         until("the API server is ready", is_ready, 120)
         notes("kept")
-        backup = folder + "/monday.db"
-        pki = FOLDER + "/pki/etcd"
+        backup = directory + "/monday.db"
+        pki = DIRECTORY + "/pki/etcd"
         run([covey, "ctl", "--endpoints=https://127.0.0.1:2379", "--cacert=%s/ca.crt" % pki, "--cert=%s/healthcheck-client.crt" % pki,
              "--key=%s/healthcheck-client.key" % pki, "snapshot", "save", backup])
         notes("lost")
         watched = seen()
-        steps = run([covey, "kubeadm", "restore", backup], cwd=folder)
+        steps = run([covey, "kubeadm", "restore", backup], cwd=directory)
         expect("Nothing was changed" in steps and is_ready(), "printing the steps changed something: " + steps)
         # Run every step except the final readiness check, which would fail until the API server is up.
         typed = steps[:steps.index("# 4.")]
-        run(["bash", "-euxc", typed], env={**os.environ, "PATH": folder + "/bin:" + os.environ["PATH"]})
-        is_back(watched)
+        run(["bash", "-euxc", typed], env={**os.environ, "PATH": directory + "/bin:" + os.environ["PATH"]})
+        expect_restored(watched)
     finally:
         kubelet.end()
-        run(["umount", FOLDER])
+        run(["umount", DIRECTORY])
 
 
 def restored_by_agents(scenario):
     """The cluster is external, and one of its hosts has an API server."""
-    folder, covey = scenario.unstarted(0).directory, scenario.env.covey
-    hosts, inventory, state = ("n1", "n2", "n3"), folder + "/cluster.yaml", folder + "/state"
+    directory, covey = scenario.unstarted(0).directory, scenario.env.covey
+    hosts, inventory, state = ("n1", "n2", "n3"), directory + "/cluster.yaml", directory + "/state"
     with open(inventory, "w") as file:
         file.write("metadata: {name: main}\nspec:\n  supervisor: processes\n  storage: {maxFsyncP99: 1s}\n  hosts:\n" + "".join(
             "    %s: {address: 127.7.0.%d, client: %d, peer: %d, metrics: %d}\n" % (
                 name, number + 1, 2379 + 10 * number, 2380 + 10 * number, 2381 + 10 * number)
             for number, name in enumerate(hosts)))
 
-    def operate(*words):
-        return run([covey, *words, "-f", inventory, "--state-dir", state], cwd=folder)
+    def operate(*args):
+        return run([covey, *args, "-f", inventory, "--state-dir", state], cwd=directory)
 
-    os.makedirs(folder + "/bin")
-    os.symlink(covey, folder + "/bin/covey")
-    os.environ["PATH"] = folder + "/bin:" + os.environ["PATH"]
-    operate("enroll", "--remote-shell", "env COVEY_AGENT_ROOT=%s/HOST" % folder)
+    os.makedirs(directory + "/bin")
+    os.symlink(covey, directory + "/bin/covey")
+    os.environ["PATH"] = directory + "/bin:" + os.environ["PATH"]
+    operate("enroll", "--remote-shell", "env COVEY_AGENT_ROOT=%s/HOST" % directory)
     agents, kubelet, is_mounted = [], None, False
     try:
         for name in hosts:
-            with open("%s/%s.log" % (folder, name), "wb") as log:
+            with open("%s/%s.log" % (directory, name), "wb") as log:
                 agents.append(subprocess.Popen(
-                    [covey, "agent", "--root", folder + "/" + name, "--supervisor", "processes"], stdout=log, stderr=log))
+                    [covey, "agent", "--root", directory + "/" + name, "--supervisor", "processes"], stdout=log, stderr=log))
         for name in hosts:
-            until("the agent of %s listens" % name, lambda name=name: "listening on" in read("%s/%s.log" % (folder, name)))
+            until("the agent of %s listens" % name, lambda name=name: "listening on" in read("%s/%s.log" % (directory, name)))
         operate("apply")
-        printed = operate("kubeadm", "--output-dir", folder + "/kubeadm-etcd")
-        path = node(folder, printed)
+        printed = operate("kubeadm", "--output-dir", directory + "/kubeadm-etcd")
+        path = node(directory, printed)
         is_mounted = True
-        os.makedirs(FOLDER + "/pki/etcd")
-        shutil.copy(folder + "/kubeadm-etcd/ca.crt", FOLDER + "/pki/etcd/ca.crt")
+        os.makedirs(DIRECTORY + "/pki/etcd")
+        shutil.copy(directory + "/kubeadm-etcd/ca.crt", DIRECTORY + "/pki/etcd/ca.crt")
         for ending in ("crt", "key"):
-            shutil.copy(folder + "/kubeadm-etcd/apiserver-etcd-client." + ending, FOLDER + "/pki/")
+            shutil.copy(directory + "/kubeadm-etcd/apiserver-etcd-client." + ending, DIRECTORY + "/pki/")
         for part in ("ca", "apiserver", "apiserver-kubelet-client", "front-proxy-ca", "front-proxy-client", "sa"):
             kubeadm("init", "phase", "certs", part, "--config", path)
         kubeadm("init", "phase", "kubeconfig", "super-admin", "--config", path)
         kubeadm("init", "phase", "control-plane", "apiserver", "--config", path)
         # The first host's agent searches for the manifests here.
-        os.makedirs(folder + "/n1/etc", exist_ok=True)
-        os.symlink(FOLDER, folder + "/n1/etc/kubernetes")
-        kubelet = Kubelet(folder, {})
+        os.makedirs(directory + "/n1/etc", exist_ok=True)
+        os.symlink(DIRECTORY, directory + "/n1/etc/kubernetes")
+        kubelet = Kubelet(directory, {})
         until("the API server is ready", is_ready, 120)
         notes("kept")
-        backup, client = folder + "/monday.db", state + "/main/client"
+        backup, client = directory + "/monday.db", state + "/main/client"
         run([covey, "ctl", "--endpoints=https://127.7.0.1:2379", "--cacert=%s/ca.crt" % client, "--cert=%s/client.crt" % client,
              "--key=%s/client.key" % client, "snapshot", "save", backup])
         notes("lost")
         watched = seen()
-        said = operate("kubeadm", "restore", backup, "--confirm", "main")
-        expect("The API servers on n1 are stopped first" in said and "the API servers on n1 are ready" in said, "unexpected output:\n" + said)
+        output = operate("kubeadm", "restore", backup, "--confirm", "main")
+        expect("The API servers on n1 are stopped first" in output and "the API servers on n1 are ready" in output, "unexpected output:\n" + output)
         # Do not wait: the command has reported that the API server is ready.
         expect(is_ready(), "the API server is not ready")
-        is_back(watched)
-        return said.strip().splitlines()[-1]
+        expect_restored(watched)
+        return output.strip().splitlines()[-1]
     finally:
         if kubelet:
             kubelet.end()
@@ -201,4 +201,4 @@ def restored_by_agents(scenario):
             agent.kill()
             agent.wait()
         if is_mounted:
-            run(["umount", FOLDER])
+            run(["umount", DIRECTORY])

@@ -1,5 +1,5 @@
-/* Stands in for programs of a node that matter nothing to what is tested: pause, CoreDNS and kube-proxy. It runs until it is told to
- * end. With arguments it also answers the probes of CoreDNS. `kubeadm upgrade` starts it with -v, and waits for its end. */
+/* Stands in for node components that are irrelevant to the tests: pause, CoreDNS and kube-proxy. It runs until it is terminated.
+ * With -conf it also serves the health probes of CoreDNS. `kubeadm upgrade` starts it with -v, and waits for it to exit. */
 
 #include <netinet/in.h>
 #include <poll.h>
@@ -21,24 +21,24 @@ static int listening(int port) {
     return bind(listener, (struct sockaddr *)&address, sizeof address) || listen(listener, 16) ? -1 : listener;
 }
 
-int main(int count, char **words) {
-    if (count > 1 && !strcmp(words[1], "-v")) return 0;
+int main(int count, char **args) {
+    if (count > 1 && !strcmp(args[1], "-v")) return 0;
     signal(SIGTERM, end);
     signal(SIGINT, end);
     signal(SIGPIPE, SIG_IGN);
-    /* As the first process of a pod it inherits what others leave behind. */
+    /* As the first process of a pod it inherits orphaned processes. */
     signal(SIGCHLD, SIG_IGN);
-    if (count == 1 || strcmp(words[1], "-conf")) for (;;) pause();
+    if (count == 1 || strcmp(args[1], "-conf")) for (;;) pause();
 
-    static const char well[] = "HTTP/1.1 200 OK\r\nContent-Length: 2\r\nConnection: close\r\n\r\nOK";
+    static const char response[] = "HTTP/1.1 200 OK\r\nContent-Length: 2\r\nConnection: close\r\n\r\nOK";
     struct pollfd ports[] = {{.fd = listening(8080), .events = POLLIN}, {.fd = listening(8181), .events = POLLIN}};
     for (;;) {
         poll(ports, 2, -1);
         for (int i = 0; i < 2; i++) {
             if (!(ports[i].revents & POLLIN)) continue;
-            char asked[4096];
+            char request[4096];
             int connection = accept(ports[i].fd, 0, 0);
-            if (read(connection, asked, sizeof asked) > 0) write(connection, well, sizeof well - 1);
+            if (read(connection, request, sizeof request) > 0) write(connection, response, sizeof response - 1);
             close(connection);
         }
     }

@@ -43,7 +43,7 @@ def controllers(plane):
         plane.add_node("node%d" % number)
     plane.kubectl("create", "namespace", "work")
     plane.kubectl("create", "deployment", "many", "--namespace=work", "--image=none", "--replicas=50")
-    until("50 pods are bound to nodes", lambda: plane.lives() and sum(
+    until("50 pods are bound to nodes", lambda: plane.expect_running() and sum(
         "nodeName" in pod["spec"] for pod in plane.api.get("/api/v1/namespaces/work/pods")["items"]) == 50, 60, 0.2)
     until("Scheduled events exist", lambda: scheduled(plane))
 
@@ -62,8 +62,8 @@ def objects(plane):
 
     def make(name):
         began = time.monotonic()
-        status, answer = api.ask("POST", SECRETS, secret(name))
-        expect(status == 201, "%s was not created: %s %s" % (name, status, answer))
+        status, response = api.request("POST", SECRETS, secret(name))
+        expect(status == 201, "%s was not created: %s %s" % (name, status, response))
         return time.monotonic() - began
     began = time.monotonic()
     with concurrent.futures.ThreadPoolExecutor(8) as pool:
@@ -74,13 +74,13 @@ def objects(plane):
         until("the watcher saw all %s" % what, lambda: watcher.problem or sum(counter.values()) >= OBJECTS)
         expect(not watcher.problem, "the watch ended: %s" % watcher.problem)
         expect(sorted(counter.elements()) == names, "each was %s once" % what)
-    seen(watcher.came, "made")
+    seen(watcher.added, "made")
     expect([item["metadata"]["name"] for item in api.pages(SECRETS, 300)] == names, "the pages contain each object once")
     seen_by_kubectl = plane.kubectl("get", "secrets", "--namespace=work", "--chunk-size=0", "--output=name").split()
     expect(len(seen_by_kubectl) == OBJECTS, "kubectl sees %d" % len(seen_by_kubectl))
-    status, answer = api.ask("DELETE", SECRETS)
-    expect(status == 200, "not deleted: %s" % answer)
-    seen(watcher.went, "deleted")
+    status, response = api.request("DELETE", SECRETS)
+    expect(status == 200, "not deleted: %s" % response)
+    seen(watcher.deleted, "deleted")
     spent, memory = used(plane.c)
     return "%d objects/s, p50 %.1f ms, p99 %.1f ms, members' CPU %.1f s, memory %d MB" % (
         rate, took[len(took) // 2] * 1000, took[len(took) * 99 // 100] * 1000, spent - before, memory)
@@ -94,16 +94,16 @@ def lists_from_cache(plane):
 
 def faults(plane):
     c, users = plane.c, Users(plane.api)
-    users.go_on()
+    users.wait_for_progress()
     killed = c.leader()
     killed.kill()
-    users.go_on()
+    users.wait_for_progress()
     killed.start("existing")
     until("%s is back" % killed.name, lambda: killed.http("/health")[0] == 200)
     c.lead(killed)
-    users.go_on()
+    users.wait_for_progress()
     c.lead(c.followers()[0])
-    users.go_on()
+    users.wait_for_progress()
     return users.end()
 
 
@@ -114,17 +114,17 @@ def control_plane(scenario, size=3, kind=None, more=faults):
     try:
         plane.start()
         controllers(plane)
-        said = [objects(plane)]
+        output = [objects(plane)]
         lists_from_cache(plane)
-        said.append(more(plane))
+        output.append(more(plane))
         until("the API server compacts", lambda: c.leader().hash()[1] > 0, 60, 0.2)
         until("events expire with their leases", lambda: not scheduled(plane), 60, 0.2)
-        plane.lives()
+        plane.expect_running()
         expect("revision has been compacted" not in plane.log("kube-apiserver"), "a watch could not resume at its revision")
     finally:
         plane.end()
     c.same()
-    return "; ".join(filter(None, said))
+    return "; ".join(filter(None, output))
 
 
 def test_one_member(scenario):
@@ -142,9 +142,9 @@ def test_conversion_from_and_to_etcd(scenario):
         users = Users(plane.api)
         for kind in ("covey", "etcd36"):
             for node in plane.c:
-                users.go_on()
+                users.wait_for_progress()
                 convert_to(node, kind)
-        users.go_on()
+        users.wait_for_progress()
         return users.end()
     print(control_plane(scenario, kind="etcd36", more=walk))
 

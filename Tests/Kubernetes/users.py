@@ -30,18 +30,18 @@ class Users:
             number += 1
             name, began, again = "u%d-%d" % (user, number), time.monotonic(), False
             while not self.stopped:
-                status, answer = self.api.ask("POST", SECRETS, secret(name))
+                status, response = self.api.request("POST", SECRETS, secret(name))
                 # An earlier attempt may have succeeded despite its error.
                 if status == 201 or status == 409 and again:
                     self.made.append(name)
                     self.longest = max(self.longest, time.monotonic() - began)
                     break
                 again = True
-                self.refusals["%d %s" % (status, answer["message"][:80])] += 1
+                self.refusals["%d %s" % (status, response["message"][:80])] += 1
                 time.sleep(0.05)
             time.sleep(self.pause)
 
-    def go_on(self):
+    def wait_for_progress(self):
         count = len(self.made)
         until("objects are created again", lambda: len(self.made) > count + 50)
 

@@ -7,13 +7,13 @@ from concurrent.futures import ThreadPoolExecutor
 
 from systemdlab.processes import until
 
-from .acts import ADOPTED, expect
-from .backups import switch_on
-from .certificates import Authority
+from .suites import ADOPTED, expect
+from .backups import enable_backups
+from .certificates import CA
 from .cluster import NAME, UNIT
-from .fleet import judged
-from .moving import walked
-from .upstream import PROGRAMS, Upstream
+from .fleet import check_exit_code
+from .migration import migrate
+from .upstream import BINARIES, Upstream
 
 drill = ADOPTED.drill
 
@@ -49,10 +49,10 @@ class Adopted(Upstream):
     # The inventory that `covey adopt` wrote, with the lab's adjustments.
     found = None
 
-    def __init__(self, lab, hosts, package, program):
-        super().__init__(lab, hosts, package, program)
-        self.clients, self.peers = Authority(self.folder, "client"), Authority(self.folder, "peer")
-        self.client_authority = self.clients.certificate
+    def __init__(self, lab, hosts, package, binary):
+        super().__init__(lab, hosts, package, binary)
+        self.clients, self.peers = CA(self.directory, "client"), CA(self.directory, "peer")
+        self.client_ca = self.clients.certificate
         self.operator_certificate, self.operator_key = self.clients.issue("operator", "root")
 
     def write_inventory(self):
@@ -61,19 +61,19 @@ class Adopted(Upstream):
         head, hosts = self.found.split("  hosts:\n")
         lines = {line.split(":")[0].strip(): line for line in hosts.splitlines()}
         text = head + "".join(f"  {line}\n" for line in self.settings) + "  hosts:\n"
-        for host in self.everywhere:
+        for host in self.all_hosts:
             line = lines.get(host.name, f"    {host.name}: {{address: {host.address}}}")
             text += (line if host in self.hosts else line[:-1] + ", role: spare}") + "\n"
         self.inventory.write_text(text)
 
-    def adopt(self, *words, status=0):
+    def adopt(self, *args, status=0):
         """Runs outside the lab's namespaces, like `enroll`, because the remote shell enters the hosts from there."""
         done = subprocess.run(
             [
-                self.program, "adopt", self.endpoints[0], f"--cacert={self.client_authority}", f"--cert={self.operator_certificate}",
-                f"--key={self.operator_key}", "--remote-shell", self.doors(self.everywhere), *words,
-            ], cwd=self.folder, stdout=subprocess.PIPE, stderr=subprocess.STDOUT, text=True, timeout=300)
-        return judged(("adopt", *words), done.returncode, status, done.stdout)
+                self.binary, "adopt", self.endpoints[0], f"--cacert={self.client_ca}", f"--cert={self.operator_certificate}",
+                f"--key={self.operator_key}", "--remote-shell", self.remote_shell(self.all_hosts), *args,
+            ], cwd=self.directory, stdout=subprocess.PIPE, stderr=subprocess.STDOUT, text=True, timeout=300)
+        return check_exit_code(("adopt", *args), done.returncode, status, done.stdout)
 
     def processes(self):
         """Returns each member's pid and start time."""
@@ -95,15 +95,15 @@ class Adopted(Upstream):
 def a_cluster_of_etcd_serves(stage):
     """Sets up etcd manually, following the package's documentation."""
     fleet = stage.cluster
-    for host in fleet.everywhere:
+    for host in fleet.all_hosts:
         # Imitates the installation of the package.
         host.run(["useradd", "--system", "--home-dir", "/var/lib/etcd", "--shell", "/usr/sbin/nologin", "etcd"])
         host.run(["install", "-d", "-m", "0700", "-o", "etcd", "-g", "etcd", "/var/lib/etcd"])
-        host.put(PROGRAMS["3.5"], fleet.engine, mode=0o755)
+        host.put(BINARIES["3.5"], fleet.engine, mode=0o755)
     for host in fleet.hosts:
         names = [f"DNS:{host.name}", f"IP:{host.address}", "IP:127.0.0.1"]
-        for kind, authority in (("server", fleet.clients), ("peer", fleet.peers)):
-            certificate, key = authority.issue(f"{host.name}-{kind}", host.name, names)
+        for kind, ca in (("server", fleet.clients), ("peer", fleet.peers)):
+            certificate, key = ca.issue(f"{host.name}-{kind}", host.name, names)
             host.put(certificate, f"{PLACE}/{kind}.crt", mode=0o644)
             host.put(key, f"{PLACE}/{kind}.key", mode=0o640, owner="root:etcd")
         host.put(fleet.clients.certificate, f"{PLACE}/clients.crt", mode=0o644)
@@ -117,14 +117,14 @@ def a_cluster_of_etcd_serves(stage):
 
 
 @drill()
-def it_is_adopted_without_a_restart(stage):
+def the_cluster_is_adopted_without_a_restart(stage):
     fleet = stage.cluster
     with ThreadPoolExecutor() as pool:
-        list(pool.map(lambda host: host.put(fleet.package, "/var/tmp/covey.deb"), fleet.everywhere))
-        list(pool.map(lambda host: host.run(["dpkg", "--install", "/var/tmp/covey.deb"]), fleet.everywhere))
+        list(pool.map(lambda host: host.put(fleet.package, "/var/tmp/covey.deb"), fleet.all_hosts))
+        list(pool.map(lambda host: host.run(["dpkg", "--install", "/var/tmp/covey.deb"]), fleet.all_hosts))
     before = fleet.processes()
-    said = fleet.adopt()
-    expect("Nothing was changed on any host" in said and f"unit: {ETCD}" in said, f"adopt does not describe its plan:\n{said}")
+    output = fleet.adopt()
+    expect("Nothing was changed on any host" in output and f"unit: {ETCD}" in output, f"adopt does not describe its plan:\n{output}")
     for host in fleet.hosts:
         expect(host.run(["test", "-e", "/etc/covey/agent/agent.key"], check=False).returncode, f"{host.name} was changed without --yes")
     # The lab's disk is slower than a server's, and only one drill needs the default 30 s wait after an election.
@@ -133,7 +133,7 @@ def it_is_adopted_without_a_restart(stage):
     fleet.write_inventory()
     done = fleet.adopt("--yes")
     expect(fleet.processes() == before, f"a member was restarted: {before}, {fleet.processes()}")
-    fleet.is_called_healthy()
+    fleet.wait_status_healthy()
     expect("Nothing to do" in fleet.operate("apply"), "apply is not a no-op after the adoption")
     fleet.adopt("--yes")
     expect(fleet.processes() == before, "a second adoption restarted a member")
@@ -143,9 +143,9 @@ def it_is_adopted_without_a_restart(stage):
 
 
 @drill()
-def its_members_become_coveys_and_are_given_back(stage):
+def the_cluster_is_migrated_to_covey_and_back(stage):
     fleet = stage.cluster
-    there = walked(stage, "covey")
+    there = migrate(stage, "covey")
     for host in fleet.hosts:
         states = host.property(UNIT, "ActiveState"), host.property(ETCD, "ActiveState")
         expect(states == ("active", "inactive"), f"{host.name}: {UNIT} and {ETCD} are {states}")
@@ -153,7 +153,7 @@ def its_members_become_coveys_and_are_given_back(stage):
         host.run(["systemctl", "start", ETCD], check=False)
         expect(host.property(ETCD, "ActiveState") == "inactive", f"{host.name}: {ETCD} was started on Covey's data")
     stage.writer.wait_for_more(500, seconds=120)
-    back = walked(stage, "etcd")
+    back = migrate(stage, "etcd")
     for host in fleet.hosts:
         states = host.property(UNIT, "ActiveState"), host.property(ETCD, "ActiveState")
         expect(states == ("inactive", "active"), f"{host.name}: {UNIT} and {ETCD} are {states}")
@@ -162,20 +162,20 @@ def its_members_become_coveys_and_are_given_back(stage):
 
 
 @drill()
-def it_is_backed_up_and_a_member_is_replaced(stage):
+def the_cluster_is_backed_up_and_a_member_is_replaced(stage):
     """The new member runs etcd under Covey's unit, with externally issued certificates."""
     fleet = stage.cluster
-    taker = switch_on(fleet)
+    backup_host = enable_backups(fleet)
     old, new = fleet.followers()[0], fleet.host("h4")
     names = [f"DNS:{new.name}", f"IP:{new.address}", "DNS:localhost", "IP:127.0.0.1", "IP:::1"]
-    for kind, authority, role in (("server", fleet.clients, "client"), ("client", fleet.clients, "client"), ("peer", fleet.peers, "peer")):
-        certificate, key = authority.issue(f"{new.name}-{kind}", new.name, names)
+    for kind, ca, role in (("server", fleet.clients, "client"), ("client", fleet.clients, "client"), ("peer", fleet.peers, "peer")):
+        certificate, key = ca.issue(f"{new.name}-{kind}", new.name, names)
         new.put(certificate, f"/etc/covey/{NAME}/given/{kind}.crt", mode=0o644)
         new.put(key, f"/etc/covey/{NAME}/given/{kind}.key", mode=0o600)
-        new.put(authority.certificate, f"/etc/covey/{NAME}/given/{role}-ca.crt", mode=0o644)
+        new.put(ca.certificate, f"/etc/covey/{NAME}/given/{role}-ca.crt", mode=0o644)
     fleet.operate("member", "replace", old.name, new.name)
-    fleet.now(*fleet.others(old), new)
+    fleet.set_members(*fleet.others(old), new)
     old.run(["systemctl", "start", ETCD], check=False)
     expect(old.property(ETCD, "ActiveState") == "inactive", f"{old.name}: the replaced member could be started again")
     expect(new.property(UNIT, "ActiveState") == "active", f"{new.name}: {UNIT} does not run")
-    return f"{taker.name} takes verified backups; {new.name} replaced {old.name}"
+    return f"{backup_host.name} takes verified backups; {new.name} replaced {old.name}"

@@ -5,9 +5,9 @@ import time
 
 from systemdlab.processes import until
 
-from .acts import FLEET, expect
+from .suites import FLEET, expect
 from .cluster import NAME
-from .targets import FOLDER, Folder
+from .targets import DIRECTORY, DirectoryTarget
 
 drill = FLEET.drill
 
@@ -16,38 +16,38 @@ RECIPIENT = "age1wqtar8yudcl0xkuhlct43rze858j2cgdppwv4hzgzxmwj7vrz9lqz3qnsq"
 KEY = "AGE-SECRET-KEY-1MKMM2DQ3J38KCHEJD5PZPNK6WSQF3XG2RXCH5KD280QTFY8SF6QQ26XL0X\n"
 
 
-def taker(fleet):
+def backup_host(fleet):
     """Returns the host that currently takes backups, and its report."""
     for host in fleet.hosts:
-        said = host.run(["cat", f"/var/lib/covey-backup/{NAME}/report.json"], check=False).stdout
-        report = json.loads(said) if said.startswith("{") else {}
+        output = host.run(["cat", f"/var/lib/covey-backup/{NAME}/report.json"], check=False).stdout
+        report = json.loads(output) if output.startswith("{") else {}
         if report.get("taking"):
             return host, report
     return None
 
 
-def near(fleet):
+def target_report(fleet):
     """Returns the backup host's report on the first target, or an empty report if no host takes backups."""
-    found = taker(fleet)
+    found = backup_host(fleet)
     return found[1]["targets"][0] if found else {}
 
 
-def desk(host, *words, check=True):
+def backup_command(host, *args, check=True):
     """Runs `covey backup` on a host, against its local target directory."""
-    return host.run(["covey", "backup", *words, "--target", FOLDER], check=check)
+    return host.run(["covey", "backup", *args, "--target", DIRECTORY], check=check)
 
 
-def switch_on(fleet, target=None):
+def enable_backups(fleet, target=None):
     """Enables backups to `target` (default: a directory on each host) and installs the decryption key. Returns the backup host."""
-    target = target or Folder(fleet)
+    target = target or DirectoryTarget(fleet)
     for host in fleet.hosts:
         target.prepare(host)
         host.run(["sh", "-c", "umask 077; cat > /run/backup.key"], input=KEY)
     fleet.settings = ["backup: {targets: {near: %s}, encryptTo: [%s], changes: 1s}" % (target.setting, RECIPIENT)]
     fleet.write_inventory()
     fleet.operate("apply")
-    host, _ = until(lambda: taker(fleet), 40, "no host takes backups")
-    until(lambda: near(fleet).get("verified"), 60, "no backup is verified")
+    host, _ = until(lambda: backup_host(fleet), 40, "no host takes backups")
+    until(lambda: target_report(fleet).get("verified"), 60, "no backup is verified")
     return host
 
 
@@ -57,7 +57,7 @@ def a_mistake_is_undone_from_a_backup(stage):
     fleet = stage.cluster
     try:
         begun = time.monotonic()
-        host = switch_on(fleet)
+        host = enable_backups(fleet)
         expect(host.name != fleet.leader().name, "the leader's host takes the backups")
         took = time.monotonic() - begun
         expect("the last verified backup was taken at" in fleet.operate("status"), "status does not report the last verified backup")
@@ -69,20 +69,20 @@ def a_mistake_is_undone_from_a_backup(stage):
         before = time.strftime("%Y-%m-%dT%H:%M:%SZ", time.gmtime())
         time.sleep(1.2)
         gateway.put(b"precious", b"oops")
-        moment = lambda: desk(host, "get", "--key", "precious", "--at", before, "-i", "/run/backup.key", check=False).stdout
+        moment = lambda: backup_command(host, "get", "--key", "precious", "--at", before, "-i", "/run/backup.key", check=False).stdout
         until(lambda: "what nobody has twice" in moment(), 20, "the value from before the mistake cannot be restored")
         last = str(revision(gateway))
-        newest = lambda: desk(host, "get", "--key", "precious", "--revision", last, "-i", "/run/backup.key", check=False).stdout
+        newest = lambda: backup_command(host, "get", "--key", "precious", "--revision", last, "-i", "/run/backup.key", check=False).stdout
         until(lambda: "oops" in newest(), 20, "the last change is not in the backup")
 
         # A missing share is reported at once, and the first backup after its return succeeds.
-        host.run(["mv", FOLDER, FOLDER + ".away"])
-        said = fleet.operate("backup", "now", status=1)
-        expect("does not exist; mount the share" in said, f"the output does not give the reason:\n{said}")
-        host.run(["mv", FOLDER + ".away", FOLDER])
-        said = fleet.operate("backup", "now")
-        expect("verified" in said, f"the backup is not reported as verified:\n{said}")
-        listed = json.loads(desk(host, "ls", "-o", "json").stdout)["backups"]
+        host.run(["mv", DIRECTORY, DIRECTORY + ".away"])
+        output = fleet.operate("backup", "now", status=1)
+        expect("does not exist; mount the share" in output, f"the output does not give the reason:\n{output}")
+        host.run(["mv", DIRECTORY + ".away", DIRECTORY])
+        output = fleet.operate("backup", "now")
+        expect("verified" in output, f"the backup is not reported as verified:\n{output}")
+        listed = json.loads(backup_command(host, "ls", "-o", "json").stdout)["backups"]
         expect([one["manifest"]["state"] for one in listed] == ["verified"] * len(listed), f"not all are verified: {listed}")
     finally:
         fleet.settings = []

@@ -6,23 +6,23 @@ from concurrent.futures import ThreadPoolExecutor
 
 from systemdlab.processes import LabError, until
 
-from .acts import FLEET, UPSTREAM, expect
+from .suites import FLEET, UPSTREAM, expect
 from .cluster import NAME, UNIT
 from .fleet import AGENT, CRASHES, Command
 
 drill = FLEET.drill
 
 
-def every_act(function):
-    for act in (FLEET, *UPSTREAM.values()):
-        act.drill(loaded=False)(function)
+def every_suite(function):
+    for suite in (FLEET, *UPSTREAM.values()):
+        suite.drill(loaded=False)(function)
     return function
 
 
-@every_act
-def the_package_is_on_all_hosts(stage):
+@every_suite
+def the_package_is_installed_on_all_hosts(stage):
     with ThreadPoolExecutor() as pool:
-        list(pool.map(lambda host: install(stage.cluster, host), stage.cluster.everywhere))
+        list(pool.map(lambda host: install(stage.cluster, host), stage.cluster.all_hosts))
 
 
 def install(fleet, host):
@@ -43,11 +43,11 @@ def wipe(host):
         systemctl daemon-reload; systemctl reset-failed"""])
 
 
-@every_act
-def agents_get_their_identity(stage):
+@every_suite
+def agents_are_enrolled(stage):
     """Enrolls all hosts except h5, which joins with a token."""
     fleet = stage.cluster
-    hosts = [host for host in fleet.everywhere if host.name != "h5"]
+    hosts = [host for host in fleet.all_hosts if host.name != "h5"]
     fleet.enroll(*hosts)
     for host in hosts:
         expect(host.text("stat", "-c", "%a", "/etc/covey/agent/agent.key") == "600", f"{host.name}: the agent's key does not have mode 600")
@@ -55,56 +55,56 @@ def agents_get_their_identity(stage):
 
 
 @drill(loaded=False)
-def a_host_joins_by_a_token_typed_there(stage):
+def a_host_joins_with_a_token(stage):
     fleet, host = stage.cluster, stage.cluster.host("h5")
     enrolment = Command(fleet, ["enroll", "--token", host.name])
     line = enrolment.wait_for(r"(?m)^covey agent join .*$")[0]
-    words = line.split()
-    expect(words[words.index("--host") + 1] == host.name and words[words.index("--server") + 1].startswith("10.73.0.1:"), line)
-    pin = words.index("--ca-pin") + 1
-    wrong = [*words[:pin], "sha256:" + "0" * 64, *words[pin + 1:]]
+    args = line.split()
+    expect(args[args.index("--host") + 1] == host.name and args[args.index("--server") + 1].startswith("10.73.0.1:"), line)
+    pin = args.index("--ca-pin") + 1
+    wrong = [*args[:pin], "sha256:" + "0" * 64, *args[pin + 1:]]
     refused = host.run(wrong, check=False)
     expect(refused.returncode == 3 and "the token was not sent" in refused.stderr, f"a wrong CA pin was accepted: {refused.stderr}")
-    host.run(words)
+    host.run(args)
     enrolment.end()
-    fleet.agent_is_up(host)
+    fleet.wait_for_agent(host)
     expect(host.text("stat", "-c", "%a", "/etc/covey/agent/agent.key") == "600", "the agent's key does not have mode 600")
     # A token works only once, even while another enrollment is waiting for hosts.
     again = Command(fleet, ["enroll", "--token", host.name])
     fresh = again.wait_for(r"(?m)^covey agent join .*$")[0].split()
-    used = host.run(words, check=False)
+    used = host.run(args, check=False)
     expect(used.returncode == 3, f"a token was used twice: {used.stdout}{used.stderr}")
     host.run(fresh)
     again.end()
-    fleet.agent_is_up(host)
+    fleet.wait_for_agent(host)
     return used.stderr.strip()
 
 
 @drill(loaded=False)
-def what_cannot_become_a_cluster_is_refused(stage):
+def an_unsafe_bootstrap_is_refused(stage):
     """Drills 3 and 13: an inventory with a duplicate address, and a host with unknown member data."""
     fleet = stage.cluster
     right = fleet.inventory.read_text()
     fleet.inventory.write_text(right.replace(fleet.host("h2").address, fleet.host("h3").address))
-    said = fleet.operate("validate", status=2)
-    expect(fleet.host("h3").address in said and "cluster.yaml:" in said, f"validate does not name the address and its position in the file:\n{said}")
+    output = fleet.operate("validate", status=2)
+    expect(fleet.host("h3").address in output and "cluster.yaml:" in output, f"validate does not name the address and its position in the file:\n{output}")
     fleet.operate("apply", status=2)
     fleet.inventory.write_text(right)
-    stranger = fleet.host("h1")
-    stranger.run(["mkdir", "-p", f"/var/lib/covey/{NAME}/member"])
-    said = fleet.operate("apply", status=3)
-    expect("h1" in said, f"apply does not name the host with the data:\n{said}")
+    dirty_host = fleet.host("h1")
+    dirty_host.run(["mkdir", "-p", f"/var/lib/covey/{NAME}/member"])
+    output = fleet.operate("apply", status=3)
+    expect("h1" in output, f"apply does not name the host with the data:\n{output}")
     for host in fleet.hosts:
         expect(host.run(["test", "-e", f"/etc/covey/{NAME}/server.yaml"], check=False).returncode, f"{host.name} was changed")
-    for host in fleet.everywhere:
+    for host in fleet.all_hosts:
         for place in (f"/etc/covey/{NAME}/tls", f"/var/lib/covey-agent/{NAME}/ledger.json"):
             expect(host.run(["test", "-e", place], check=False).returncode, f"{host.name} has {place}: something was changed")
     expect(" open " not in fleet.operate("op", "ls"), "an operation is open")
-    stranger.run(["rmdir", f"/var/lib/covey/{NAME}/member"])
+    dirty_host.run(["rmdir", f"/var/lib/covey/{NAME}/member"])
 
 
 @drill(loaded=False, brief=False)
-def a_bootstrap_that_lost_a_host_is_given_up(stage):
+def a_bootstrap_that_lost_a_host_is_aborted(stage):
     """Drill 2: h3 loses power before its member starts. The bootstrap is rolled back, also on h3 once it returns, and the next attempt
     creates a different cluster."""
     fleet, lost = stage.cluster, stage.cluster.host("h3")
@@ -113,13 +113,13 @@ def a_bootstrap_that_lost_a_host_is_given_up(stage):
     stay = f"/etc/systemd/system/{AGENT}.d/95-drill.conf"
     lost.run(["tee", stay], input="[Service]\nRestartSec=600\n")
     lost.run(["systemctl", "daemon-reload"])
-    fleet.agent_dies_at(lost, "unmask+enable+start/intent")
-    said = fleet.operate("apply", status=4)
-    expect("covey op resume" in said and "covey op abort" in said, f"apply does not explain how to continue:\n{said}")
+    fleet.crash_agent_at(lost, "unmask+enable+start/intent")
+    output = fleet.operate("apply", status=4)
+    expect("covey op resume" in output and "covey op abort" in output, f"apply does not explain how to continue:\n{output}")
     stage.tokens = {fleet.ledger(others[0])["token"]}
     # Two of three members run and have a leader. A client admitted now would write data that is about to be quarantined.
     leader = fleet.leader(others)
-    expect("rejected" in client_of_a_cluster(stage, leader), f"{leader.name} accepts clients during the bootstrap")
+    expect("rejected" in try_ordinary_client(stage, leader), f"{leader.name} accepts clients during the bootstrap")
     lost.power_loss(lose_unsynced=True, silent=False)
     fleet.operate("op", "abort")
     ledger = f"/var/lib/covey-agent/{NAME}/ledger.json"
@@ -130,37 +130,37 @@ def a_bootstrap_that_lost_a_host_is_given_up(stage):
     lost.boot()
     lost.run(["rm", stay])
     lost.run(["systemctl", "daemon-reload"])
-    fleet.agent_is_up(lost)
+    fleet.wait_for_agent(lost)
     expect(fleet.ledger(lost)["token"] in stage.tokens, f"{lost.name} has no ledger of the aborted bootstrap, so the drill tests nothing")
     fleet.clear_quarantine()
 
 
-def client_of_a_cluster(stage, host):
+def try_ordinary_client(stage, host):
     """Connects as an ordinary client with a valid certificate. Returns "served", or "rejected" if the journal shows the rejection."""
     fleet = stage.cluster
-    place, since = fleet.folder / "kubernetes", time.time()
+    place, since = fleet.directory / "kubernetes", time.time()
     fleet.operate("kubeadm", "--output-dir", place, "--skip-check")
     names = [f"--cacert={place}/ca.crt", f"--cert={place}/apiserver-etcd-client.crt", f"--key={place}/apiserver-etcd-client.key"]
-    words = [fleet.program, "ctl", f"--endpoints=https://{host.address}:2379", "--dial-timeout=2s", "--command-timeout=3s", *names]
+    args = [fleet.binary, "ctl", f"--endpoints=https://{host.address}:2379", "--dial-timeout=2s", "--command-timeout=3s", *names]
     try:
-        stage.lab.operator([*words, "get", "--consistency=s", "first"], timeout=30)
+        stage.lab.operator([*args, "get", "--consistency=s", "first"], timeout=30)
         return "served"
     except LabError as error:
-        told = host.text("journalctl", "--no-pager", "-o", "cat", f"--since=@{since:.3f}", f"--unit={UNIT}")
-        return "rejected" if "rejected connection on client endpoint" in told else f"not rejected: {error}"
+        journal = host.text("journalctl", "--no-pager", "-o", "cat", f"--since=@{since:.3f}", f"--unit={UNIT}")
+        return "rejected" if "rejected connection on client endpoint" in journal else f"not rejected: {error}"
 
 
 @drill(loaded=False, brief=False)
-def a_bootstrap_goes_on_after_an_agent_was_killed(stage):
+def a_bootstrap_is_resumed_after_an_agent_was_killed(stage):
     """Drill 1: an agent is killed while the ledger is pending. Resuming yields one cluster, with the original token."""
     fleet, victim = stage.cluster, stage.cluster.host("h2")
-    fleet.agent_dies_at(victim, "certificates/intent")
-    said = fleet.operate("apply", status=4)
-    expect("covey op resume" in said, f"apply does not explain how to continue:\n{said}")
+    fleet.crash_agent_at(victim, "certificates/intent")
+    output = fleet.operate("apply", status=4)
+    expect("covey op resume" in output, f"apply does not explain how to continue:\n{output}")
     begun = fleet.ledger(victim)
-    fleet.died(victim)
+    fleet.wait_for_crash(victim)
     expect(begun["state"] == "pending", f"killed too late: {begun['state']}")
-    fleet.agent_is_up(victim)
+    fleet.wait_for_agent(victim)
     fleet.operate("apply", status=5)
     # On a busy machine the agent may miss its timeout of a few seconds. The resume is then refused and changes nothing.
     until(lambda: "unreachable" not in fleet.operate("op", "resume", status=(0, 3, 4)), 60, f"the agent on {victim.name} is unreachable")
@@ -177,24 +177,24 @@ def a_bootstrap_goes_on_after_an_agent_was_killed(stage):
         expect(host.property(UNIT, "ActiveState") == "inactive", f"{host.name}: a member of the decommissioned cluster is running")
         expect("retired" in host.text("ls", "/var/lib/covey/quarantine"), f"{host.name}: the data is not quarantined")
     fleet.clear_quarantine()
-    return "and the cluster was ended again: its data is set aside"
+    return "the cluster was then decommissioned, and its data quarantined"
 
 
-@every_act
-def one_apply_makes_a_cluster(stage):
+@every_suite
+def one_apply_creates_a_cluster(stage):
     fleet = stage.cluster
     fleet.operate("preflight")
-    said = fleet.operate("apply")
-    first = re.search(r"first write acknowledged by a quorum ([0-9.]+) s", said)
-    expect(first, f"apply does not report when the first write was acknowledged:\n{said}")
+    output = fleet.operate("apply")
+    first = re.search(r"first write acknowledged by a quorum ([0-9.]+) s", output)
+    expect(first, f"apply does not report when the first write was acknowledged:\n{output}")
     fleet.wait_healthy()
     for host in fleet.hosts:
         text = host.text("cat", f"/etc/covey/{NAME}/server.yaml")
         expect(re.search(r'initial-cluster-state: "?existing', text), f"{host.name} would bootstrap a new cluster at its next start:\n{text}")
         expect(host.text("systemctl", "is-enabled", UNIT) == "enabled", f"{UNIT} on {host.name} is not enabled")
     expect("Nothing to do" in fleet.operate("apply"), "a second apply is not a no-op")
-    said = client_of_a_cluster(stage, fleet.leader())
-    expect(said == "served", f"a client is not served: {said}")
+    output = try_ordinary_client(stage, fleet.leader())
+    expect(output == "served", f"a client is not served: {output}")
     expect(fleet.ledger(fleet.host("h1"))["token"] not in getattr(stage, "tokens", ()), "the token of an earlier cluster is used again")
-    fleet.is_called_healthy()
+    fleet.wait_status_healthy()
     return f"first write acknowledged by a quorum after {first[1]} s"

@@ -8,25 +8,25 @@ from systemdlab.processes import run
 DAYS = "30"
 
 
-class Authority:
-    def __init__(self, folder, name):
-        self.folder, self.name = Path(folder), name
-        self.certificate = self.folder / f"{name}-ca.crt"
-        self.key = self.folder / f"{name}-ca.key"
+class CA:
+    def __init__(self, directory, name):
+        self.directory, self.name = Path(directory), name
+        self.certificate = self.directory / f"{name}-ca.crt"
+        self.key = self.directory / f"{name}-ca.key"
         run(
             [
                 "openssl", "req", "-x509", "-newkey", "ec", "-pkeyopt", "ec_paramgen_curve:P-256", "-nodes", "-days", DAYS,
-                "-subj", f"/CN={name} authority", "-keyout", self.key, "-out", self.certificate,
+                "-subj", f"/CN={name} CA", "-keyout", self.key, "-out", self.certificate,
                 "-addext", "basicConstraints=critical,CA:TRUE", "-addext", "keyUsage=critical,keyCertSign,cRLSign",
             ])
 
     def issue(self, name, subject, names=()):
         """Returns the paths of the certificate and the key."""
-        key, request, certificate, wishes = (self.folder / f"{name}.{end}" for end in ("key", "csr", "crt", "ext"))
+        key, request, certificate, extensions = (self.directory / f"{name}.{end}" for end in ("key", "csr", "crt", "ext"))
         lines = ["basicConstraints=critical,CA:FALSE", "keyUsage=critical,digitalSignature", "extendedKeyUsage=serverAuth,clientAuth"]
         if names:
             lines.append("subjectAltName=" + ",".join(names))
-        wishes.write_text("\n".join(lines) + "\n")
+        extensions.write_text("\n".join(lines) + "\n")
         run(
             [
                 "openssl", "req", "-newkey", "ec", "-pkeyopt", "ec_paramgen_curve:P-256", "-nodes", "-subj", f"/CN={subject}",
@@ -35,6 +35,6 @@ class Authority:
         run(
             [
                 "openssl", "x509", "-req", "-in", request, "-CA", self.certificate, "-CAkey", self.key, "-CAcreateserial",
-                "-days", DAYS, "-extfile", wishes, "-out", certificate,
+                "-days", DAYS, "-extfile", extensions, "-out", certificate,
             ])
         return certificate, key

@@ -10,9 +10,9 @@ import time
 
 from systemdlab.processes import run, until
 
-from .acts import FLEET, expect
+from .suites import FLEET, expect
 from .cluster import NAME, UNIT
-from .members import quietest
+from .members import longest_gap_summary
 from .operators import interrupt
 
 drill = FLEET.drill
@@ -27,22 +27,22 @@ def pids(fleet):
 
 def issuer(fleet, host):
     """Returns the issuer of the certificate on the host's client port."""
-    words = ["sh", "-c", f"openssl s_client -connect {host.address}:2379 </dev/null 2>/dev/null | openssl x509 -noout -issuer"]
-    return subprocess.run(fleet.lab.entering(words), stdout=subprocess.PIPE, text=True).stdout.strip()
+    args = ["sh", "-c", f"openssl s_client -connect {host.address}:2379 </dev/null 2>/dev/null | openssl x509 -noout -issuer"]
+    return subprocess.run(fleet.lab.entering(args), stdout=subprocess.PIPE, text=True).stdout.strip()
 
 
 class OldClient:
     """A client that keeps the certificate and the trusted CA from the start of the drill."""
 
     def __init__(self, fleet):
-        self.folder = fleet.folder / "old-client"
-        self.folder.mkdir()
-        for path in (fleet.client_authority, fleet.operator_certificate, fleet.operator_key):
-            shutil.copy(path, self.folder)
+        self.directory = fleet.directory / "old-client"
+        self.directory.mkdir()
+        for path in (fleet.client_ca, fleet.operator_certificate, fleet.operator_key):
+            shutil.copy(path, self.directory)
 
     def is_served(self, host):
-        context = ssl.create_default_context(cafile=str(self.folder / "ca.crt"))
-        context.load_cert_chain(str(self.folder / "client.crt"), str(self.folder / "client.key"))
+        context = ssl.create_default_context(cafile=str(self.directory / "ca.crt"))
+        context.load_cert_chain(str(self.directory / "client.crt"), str(self.directory / "client.key"))
         connection = http.client.HTTPSConnection(host.address, 2379, timeout=5, context=context)
         try:
             connection.request("POST", "/v3/maintenance/status", "{}")
@@ -54,75 +54,75 @@ class OldClient:
 
 
 @drill(**LONG)
-def authorities_are_exchanged_without_a_restart(stage):
+def ca_rotation_needs_no_restart(stage):
     """Drill 32: an agent is killed during the rotation. The rotation lists the clients that still use the old CA and waits for them."""
     fleet, begun, before = stage.cluster, time.monotonic(), pids(stage.cluster)
     victim, old = fleet.followers()[0], OldClient(fleet)
-    fleet.agent_dies_at(victim, "trust/switched")
-    _, how = fleet.carried_out("certs", "rotate-ca", "peer")
-    fleet.died(victim)
-    fleet.agent_is_up(victim)
+    fleet.crash_agent_at(victim, "trust/switched")
+    _, how = fleet.run_to_completion("certs", "rotate-ca", "peer")
+    fleet.wait_for_crash(victim)
+    fleet.wait_for_agent(victim)
     fleet.operate("certs", "rotate-ca", "agent")
     # The writer and the watcher count as such clients.
     exchange = ("certs", "rotate-ca", "client", "--quiet-period", "0s")
-    said = fleet.operate(*exchange, status=4)
-    expect(re.search(r"root +10\.73\.0\.1 +now", said), f"the clients that still use the old CA are not listed:\n{said}")
+    output = fleet.operate(*exchange, status=4)
+    expect(re.search(r"root +10\.73\.0\.1 +now", output), f"the clients that still use the old CA are not listed:\n{output}")
     expect("G2" in issuer(fleet, victim), f"{victim.name} presents a certificate from {issuer(fleet, victim)}")
     expect(old.is_served(victim), "a client with an old certificate is refused before the old CA is removed")
-    stage.writer.begins_anew.set()
+    stage.writer.reconnect.set()
     stage.watcher.stop()
     stage.writer.wait_for_more(50)
     # Members notice a closed connection with a short delay.
     end = f"{NAME} client CA G2 has replaced {NAME} client CA"
     until(lambda: end in fleet.operate(*exchange, status=(0, 4)), 30, "the old client CA is not removed")
     expect(not old.is_served(victim), "a client with a certificate from the removed CA is served")
-    said = fleet.operate("ca", "ls")
+    output = fleet.operate("ca", "ls")
     for role in ("agent", "client", "peer"):
-        expect(f"{NAME} {role} CA G2" in said and not re.search(rf"{NAME} {role} CA  ", said), f"a CA other than G2 remains:\n{said}")
+        expect(f"{NAME} {role} CA G2" in output and not re.search(rf"{NAME} {role} CA  ", output), f"a CA other than G2 remains:\n{output}")
     fleet.operate("certs", "verify")
     expect(pids(fleet) == before, "the rotation restarted a member")
-    return f"three CAs rotated in {time.monotonic() - begun:.1f} s, the first {how}; {quietest(stage, begun)}"
+    return f"three CAs rotated in {time.monotonic() - begun:.1f} s, the first {how}; {longest_gap_summary(stage, begun)}"
 
 
-class Programs:
+class Releases:
     """Creates signed releases and references them in the inventory. It also configures `spec.hooks` to record each upgrade step."""
 
     def __init__(self, fleet):
-        self.fleet, self.folder = fleet, fleet.folder / f"programs-{time.monotonic_ns()}"
-        self.told = self.folder / "told"
-        fleet.operate("artifact", "key", "release", "--output-dir", self.folder)
-        self.trusted = (self.folder / "release.pub").read_text().strip()
+        self.fleet, self.directory = fleet, fleet.directory / f"releases-{time.monotonic_ns()}"
+        self.hook_log = self.directory / "hooks.log"
+        fleet.operate("artifact", "key", "release", "--output-dir", self.directory)
+        self.trusted = (self.directory / "release.pub").read_text().strip()
 
-    def name(self, program):
-        run([self.fleet.program, "artifact", "sign", program, "--key", self.folder / "release.key"])
-        tell = f"[tee, -a, {self.told}]"
+    def name(self, binary):
+        run([self.fleet.binary, "artifact", "sign", binary, "--key", self.directory / "release.key"])
+        hook_command = f"[tee, -a, {self.hook_log}]"
         self.fleet.settings = [
-            'server: {artifact: {file: %s, keys: {release: "%s"}}}' % (program, self.trusted),
-            f"hooks: {{beforeStep: {tell}, afterStep: {tell}, onFailure: {tell}}}",
+            'server: {artifact: {file: %s, keys: {release: "%s"}}}' % (binary, self.trusted),
+            f"hooks: {{beforeStep: {hook_command}, afterStep: {hook_command}, onFailure: {hook_command}}}",
         ]
         self.fleet.write_inventory()
 
     def script(self, name, check, start):
         """Creates a shell script that reports itself as a newer Covey."""
-        program = self.folder / name
-        program.write_text(
+        binary = self.directory / name
+        binary.write_text(
             f'#!/bin/sh\ncase "$*" in\n--version) echo "covey 9.9.9" ;;\n*--check-config) {check} ;;\n*) {start} ;;\nesac\n')
-        program.chmod(0o755)
-        self.name(program)
+        binary.chmod(0o755)
+        self.name(binary)
 
     def next(self):
         """Creates a copy of the installed binary with one byte appended."""
-        program = self.folder / "covey-next"
-        self.fleet.hosts[0].get("/usr/bin/covey", program)
-        with program.open("ab") as file:
+        binary = self.directory / "covey-next"
+        self.fleet.hosts[0].get("/usr/bin/covey", binary)
+        with binary.open("ab") as file:
             file.write(b"\n")
-        program.chmod(0o755)
-        self.name(program)
+        binary.chmod(0o755)
+        self.name(binary)
 
     def steps(self):
         """Returns the (hook, step) pairs recorded since the last call."""
-        lines = self.told.read_text().splitlines() if self.told.exists() else []
-        self.told.unlink(missing_ok=True)
+        lines = self.hook_log.read_text().splitlines() if self.hook_log.exists() else []
+        self.hook_log.unlink(missing_ok=True)
         return [(json.loads(line)["hook"], json.loads(line)["step"]) for line in lines]
 
     def none(self):
@@ -135,74 +135,74 @@ UPGRADE = ("upgrade", "--canary", "2s", "--soak", "1s")
 
 
 @drill(**LONG)
-def a_program_that_fails_is_taken_back(stage):
+def a_failing_release_is_rolled_back(stage):
     """Drills 19 and 21."""
     fleet, begun = stage.cluster, time.monotonic()
-    programs, first = Programs(fleet), pids(fleet)
-    programs.script("strict", "echo there is no setting quota; exit 1", "exit 1")
-    said = fleet.operate(*UPGRADE, status=3)
-    expect("there is no setting quota" in said and pids(fleet) == first, f"a release that rejects the configuration was started:\n{said}")
-    expect(programs.steps() == [], "hooks ran for steps that never started")
-    programs.script("broken", "exit 0", "echo no such luck >&2; exit 1")
-    said = fleet.operate(*UPGRADE, status=1)
+    releases, first = Releases(fleet), pids(fleet)
+    releases.script("strict", "echo there is no setting quota; exit 1", "exit 1")
+    output = fleet.operate(*UPGRADE, status=3)
+    expect("there is no setting quota" in output and pids(fleet) == first, f"a release that rejects the configuration was started:\n{output}")
+    expect(releases.steps() == [], "hooks ran for steps that never started")
+    releases.script("broken", "exit 0", "echo no such luck >&2; exit 1")
+    output = fleet.operate(*UPGRADE, status=1)
     touched = [name for name, pid in pids(fleet).items() if pid != first[name]]
-    expect(len(touched) == 1 and f"{touched[0]} runs its previous release again" in said, f"{touched} were restarted:\n{said}")
+    expect(len(touched) == 1 and f"{touched[0]} runs its previous release again" in output, f"{touched} were restarted:\n{output}")
     expect(touched[0] != fleet.leader().name, "the leader was the canary")
-    told = [(hook, f"restart {touched[0]}") for hook in ("beforeStep", "onFailure")]
-    expect(programs.steps() == told, f"hooks did not run for {told}")
-    programs.none()
-    return f"{time.monotonic() - begun:.1f} s; {quietest(stage, begun)}"
+    hook_log = [(hook, f"restart {touched[0]}") for hook in ("beforeStep", "onFailure")]
+    expect(releases.steps() == hook_log, f"hooks did not run for {hook_log}")
+    releases.none()
+    return f"{time.monotonic() - begun:.1f} s; {longest_gap_summary(stage, begun)}"
 
 
 @drill(**LONG)
-def a_slow_program_is_taken_back(stage):
+def a_slow_release_is_rolled_back(stage):
     """Drill 21, latency: the new release adds 20 ms to each WAL sync. The slowdown must last five minutes to cause a rollback."""
     fleet, begun = stage.cluster, time.monotonic()
-    programs, first = Programs(fleet), pids(fleet)
-    programs.script("slow", "exit 0", 'export COVEY_FAILPOINTS=log.sync=delay:20@1+; exec /usr/bin/covey "$@"')
-    said = fleet.operate("upgrade", "--canary", "20m", status=1, timeout=600)
+    releases, first = Releases(fleet), pids(fleet)
+    releases.script("slow", "exit 0", 'export COVEY_FAILPOINTS=log.sync=delay:20@1+; exec /usr/bin/covey "$@"')
+    output = fleet.operate("upgrade", "--canary", "20m", status=1, timeout=600)
     touched = [name for name, pid in pids(fleet).items() if pid != first[name]]
-    expect(len(touched) == 1 and f"{touched[0]} runs its previous release again" in said, f"{touched} were restarted:\n{said}")
-    expect("1.5 times the latency of the other members" in said, f"the output does not give the reason:\n{said}")
-    programs.none()
-    return f"{time.monotonic() - begun:.1f} s; {quietest(stage, begun)}"
+    expect(len(touched) == 1 and f"{touched[0]} runs its previous release again" in output, f"{touched} were restarted:\n{output}")
+    expect("1.5 times the latency of the other members" in output, f"the output does not give the reason:\n{output}")
+    releases.none()
+    return f"{time.monotonic() - begun:.1f} s; {longest_gap_summary(stage, begun)}"
 
 
 @drill(**LONG)
-def members_get_another_program_and_the_old_one_back(stage):
+def members_are_upgraded_and_rolled_back(stage):
     """Drills 22 and 23: an upgrade is interrupted during the canary phase, resumed while an agent is killed, and finalized. A second
     upgrade is then reverted with `covey rollback`."""
     fleet, begun = stage.cluster, time.monotonic()
-    programs, first = Programs(fleet), pids(fleet)
-    programs.next()
+    releases, first = Releases(fleet), pids(fleet)
+    releases.next()
     command = fleet.begin(*UPGRADE)
     canary = command.wait_for(r"(h\d) +healthy; observing it as a canary for \d+ s")[1]
     interrupt(command)
-    said = command.end(4)
-    expect("STOPPED: interrupted" in said and "covey op resume" in said, f"the output does not explain how to continue:\n{said}")
+    output = command.end(4)
+    expect("STOPPED: interrupted" in output and "covey op resume" in output, f"the output does not explain how to continue:\n{output}")
     victim = next(host for host in fleet.followers() if host.name != canary)
-    fleet.agent_dies_at(victim, "activate/linked")
-    said = fleet.operate("op", "resume", "--soak", "1s", status=(0, 4))
-    fleet.died(victim)
-    how = "resumed once" if "STOPPED" not in said else "resumed twice"
-    if "STOPPED" in said:
-        fleet.agent_is_up(victim)
-        said += fleet.operate("op", "resume", "--soak", "1s")
-    proven = set(re.findall(r"(h\d) +canary passed", said))
-    expect(proven == set(first), f"only {proven} passed the canary check:\n{said}")
+    fleet.crash_agent_at(victim, "activate/linked")
+    output = fleet.operate("op", "resume", "--soak", "1s", status=(0, 4))
+    fleet.wait_for_crash(victim)
+    how = "resumed once" if "STOPPED" not in output else "resumed twice"
+    if "STOPPED" in output:
+        fleet.wait_for_agent(victim)
+        output += fleet.operate("op", "resume", "--soak", "1s")
+    passed = set(re.findall(r"(h\d) +canary passed", output))
+    expect(passed == set(first), f"only {passed} passed the canary check:\n{output}")
     expect(all(pid != first[name] for name, pid in pids(fleet).items()), "not all members were restarted")
     expect("Nothing to do" in fleet.operate("apply"), "apply is not a no-op after the upgrade")
-    there, since = quietest(stage, begun), time.monotonic()
-    said = fleet.operate("finalize")
-    expect("rollback target" in said, f"finalize does not list the rollback target that it removes:\n{said}")
+    there, since = longest_gap_summary(stage, begun), time.monotonic()
+    output = fleet.operate("finalize")
+    expect("rollback target" in output, f"finalize does not list the rollback target that it removes:\n{output}")
     fleet.operate("rollback", status=3)
     # Upgrade to the binary of the installed package, then roll back.
-    programs.none()
+    releases.none()
     leader = fleet.leader().name
-    said = fleet.operate(*UPGRADE)
-    order = re.findall(r"\] \d/\d restart (h\d)", said)
+    output = fleet.operate(*UPGRADE)
+    order = re.findall(r"\] \d/\d restart (h\d)", output)
     expect(len(order) == 3 and order[-1] == leader, f"the leader {leader} was not last: {order}")
-    upgraded, since = quietest(stage, since), time.monotonic()
+    upgraded, since = longest_gap_summary(stage, since), time.monotonic()
     fleet.operate("rollback", "--soak", "0s")
     fleet.operate("rollback", status=3)
-    return f"{time.monotonic() - begun:.1f} s, {how}; {there}; uninterrupted: {upgraded}; back: {quietest(stage, since)}"
+    return f"{time.monotonic() - begun:.1f} s, {how}; {there}; uninterrupted: {upgraded}; back: {longest_gap_summary(stage, since)}"

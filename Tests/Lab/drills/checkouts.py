@@ -1,6 +1,6 @@
 """Two operators share one inventory. This runs last in its suite, because hosts that have seen a generation require one from then on."""
 
-from .acts import FLEET, expect
+from .suites import FLEET, expect
 from .cluster import NAME
 
 drill = FLEET.drill
@@ -17,9 +17,9 @@ def an_old_checkout_undoes_nothing(stage):
     ledger = fleet.ledger(fleet.hosts[0])
     for text, reason in ((old, "has no generation"), (numbered(old, 1), "is generation 1, and 2"), (numbered(old, 2), "the same generation, 2")):
         fleet.inventory.write_text(text)
-        for words in (["apply"], ["member", "replace", fleet.hosts[0].name, fleet.spare.name]):
-            said = fleet.operate(*words, status=3)
-            expect("GENERATION: " in said and reason in said and "metadata.generation: 3" in said, f"covey {' '.join(words)}:\n{said}")
+        for args in (["apply"], ["member", "replace", fleet.hosts[0].name, fleet.spare.name]):
+            output = fleet.operate(*args, status=3)
+            expect("GENERATION: " in output and reason in output and "metadata.generation: 3" in output, f"covey {' '.join(args)}:\n{output}")
     expect(fleet.ledger(fleet.hosts[0]) == ledger, "something was changed")
     fleet.inventory.write_text(new)
 

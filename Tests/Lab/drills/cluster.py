@@ -6,22 +6,21 @@ import json
 import ssl
 import tempfile
 import time
-import urllib.parse
 from pathlib import Path
 
-from systemdlab.processes import LabError, run, until
+from systemdlab.processes import run, until
 
-from .certificates import Authority
+from .certificates import CA
 
 NAME = "main"
 UNIT = f"covey-server@{NAME}.service"
 
 
 class Cluster:
-    def __init__(self, lab, hosts, package, program):
-        self.lab, self.hosts, self.package, self.program = lab, hosts, Path(package), Path(program)
-        self.folder = Path(tempfile.mkdtemp(prefix="covey-drill-"))
-        self.inventory = self.folder / "cluster.yaml"
+    def __init__(self, lab, hosts, package, binary):
+        self.lab, self.hosts, self.package, self.binary = lab, hosts, Path(package), Path(binary)
+        self.directory = Path(tempfile.mkdtemp(prefix="covey-drill-"))
+        self.inventory = self.directory / "cluster.yaml"
         lines = [f"metadata: {{name: {NAME}}}", "spec:", "  hosts:"] + [f"    {host.name}: {host.address}" for host in hosts]
         self.inventory.write_text("\n".join(lines) + "\n")
 
@@ -32,9 +31,9 @@ class Cluster:
     # Set up
 
     def issue_certificates(self):
-        clients, peers = Authority(self.folder, "client"), Authority(self.folder, "peer")
+        clients, peers = CA(self.directory, "client"), CA(self.directory, "peer")
         self.operator_certificate, self.operator_key = clients.issue("operator", "operator")
-        self.client_authority = clients.certificate
+        self.client_ca = clients.certificate
         for host in self.hosts:
             names = [f"DNS:{host.name}", f"IP:{host.address}"]
             server = clients.issue(f"{host.name}-server", host.name, names + ["DNS:localhost", "IP:127.0.0.1"])
@@ -50,29 +49,29 @@ class Cluster:
 
     def render(self, token=""):
         """With `token`, renders the configuration for a new cluster; without it, for existing members."""
-        place = self.folder / ("new" if token else "existing")
-        run([self.program, "render", "--output-dir", place, *(["--new", token] if token else []), self.inventory])
+        place = self.directory / ("new" if token else "existing")
+        run([self.binary, "render", "--output-dir", place, *(["--new", token] if token else []), self.inventory])
         for host in self.hosts:
             for file in (place / host.name).rglob("*"):
                 if file.is_file():
                     host.put(file, "/" + str(file.relative_to(place / host.name)), mode=0o644)
             host.run(["systemctl", "daemon-reload"])
 
-    def each(self, *words):
+    def each(self, *args):
         for host in self.hosts:
-            host.run(words)
+            host.run(args)
 
     # Queries
 
-    def control_words(self, *words):
+    def ctl_args(self, *args):
         """Returns a `covey ctl` command line with endpoints and credentials, to be run in the lab's network."""
         return [
-            self.program, "ctl", f"--endpoints={','.join(self.endpoints)}", f"--cacert={self.client_authority}",
-            f"--cert={self.operator_certificate}", f"--key={self.operator_key}", *words,
+            self.binary, "ctl", f"--endpoints={','.join(self.endpoints)}", f"--cacert={self.client_ca}",
+            f"--cert={self.operator_certificate}", f"--key={self.operator_key}", *args,
         ]
 
-    def control(self, *words, timeout=20):
-        return self.lab.operator(self.control_words(*words), timeout=timeout)
+    def control(self, *args, timeout=20):
+        return self.lab.operator(self.ctl_args(*args), timeout=timeout)
 
     def gateway(self, host, timeout=2.0):
         return Gateway(self, host, timeout)
@@ -150,7 +149,7 @@ class Gateway:
     """A client for one member's JSON API, on a persistent mutual TLS connection. Its thread must have joined the lab's network."""
 
     def __init__(self, cluster, host, timeout):
-        context = ssl.create_default_context(cafile=str(cluster.client_authority))
+        context = ssl.create_default_context(cafile=str(cluster.client_ca))
         context.load_cert_chain(str(cluster.operator_certificate), str(cluster.operator_key))
         self.connection = http.client.HTTPSConnection(host.address, 2379, timeout=timeout, context=context)
         self.name = host.name
@@ -158,13 +157,13 @@ class Gateway:
     def post(self, path, body):
         try:
             self.connection.request("POST", path, json.dumps(body), {"Content-Type": "application/json"})
-            answer = self.connection.getresponse()
-            text = answer.read()
+            response = self.connection.getresponse()
+            text = response.read()
         except (OSError, http.client.HTTPException):
             self.connection.close()
             raise
-        if answer.status != 200:
-            raise ValueError(f"{self.name} {path}: {answer.status} {text.decode(errors='replace')[:300]}")
+        if response.status != 200:
+            raise ValueError(f"{self.name} {path}: {response.status} {text.decode(errors='replace')[:300]}")
         return json.loads(text)
 
     def put(self, key, value):
@@ -173,9 +172,9 @@ class Gateway:
     def all_keys(self, prefix, since=None):
         """Returns {key: (value, mod revision)} for a prefix, starting at the key `since`."""
         first, end = base64.b64encode(since or prefix).decode(), base64.b64encode(prefix[:-1] + bytes([prefix[-1] + 1])).decode()
-        answer = self.post("/v3/kv/range", {"key": first, "range_end": end})
-        return {base64.b64decode(kv["key"]): (base64.b64decode(kv["value"]), int(kv["mod_revision"])) for kv in answer.get("kvs", [])}
+        response = self.post("/v3/kv/range", {"key": first, "range_end": end})
+        return {base64.b64decode(kv["key"]): (base64.b64decode(kv["value"]), int(kv["mod_revision"])) for kv in response.get("kvs", [])}
 
     def hash(self, revision):
-        answer = self.post("/v3/maintenance/hashkv", {"revision": revision})
-        return answer["hash"], answer.get("compact_revision", "0"), answer["header"]["cluster_id"]
+        response = self.post("/v3/maintenance/hashkv", {"revision": revision})
+        return response["hash"], response.get("compact_revision", "0"), response["header"]["cluster_id"]

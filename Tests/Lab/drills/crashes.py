@@ -4,10 +4,10 @@ import time
 
 from systemdlab.processes import LabError, until
 
-from . import promises
-from .acts import FLEET, expect
+from . import invariants
+from .suites import FLEET, expect
 from .cluster import UNIT
-from .members import quietest
+from .members import longest_gap_summary
 
 drill = FLEET.drill
 
@@ -30,14 +30,14 @@ def replace_while_an_agent_dies(stage, who, point):
     # Connections are refused at once, which is faster than timing out. Another drill covers the timeouts.
     dead.power_loss(lose_unsynced=True, silent=False)
     victim = spare if who == "spare" else kept[-1]
-    fleet.agent_dies_at(victim, point)
+    fleet.crash_agent_at(victim, point)
     since = time.time()
-    _, how = fleet.carried_out("member", "replace", dead.name, spare.name, "--attest-dead", dead.name)
-    fleet.died(victim)
+    _, how = fleet.run_to_completion("member", "replace", dead.name, spare.name, "--attest-dead", dead.name)
+    fleet.wait_for_crash(victim)
     changes = fleet.member_changes(kept[0], since)
     expect(len(changes) == 3, f"killed at {point}: expected one removal, one addition and one promotion: {changes}")
     dead.boot()
-    fleet.now(*kept, spare)
+    fleet.set_members(*kept, spare)
     fleet.wait_healthy()
     until(lambda: dead.property(UNIT, "ActiveState") in ("inactive", "failed"), 30, "the member that was declared dead serves again")
     fleet.clear_quarantine()
@@ -52,7 +52,7 @@ def killed_at(stage, points):
         except Exception as error:
             raise LabError(f"agent of the {who} killed at {point}: {error}") from error
     resumed = ways.count("resumed")
-    return f"{len(points)} kills, {resumed} resumed, the others continued automatically; {quietest(stage, begun)}"
+    return f"{len(points)} kills, {resumed} resumed, the others continued automatically; {longest_gap_summary(stage, begun)}"
 
 
 @drill()
@@ -78,24 +78,24 @@ def the_quorum_is_lost_in_the_middle_of_a_replacement(stage):
     command = fleet.begin("member", "replace", dead.name, spare.name, "--attest-dead", dead.name)
     command.wait_for(rf"\[ok \] \d/\d remove {dead.name}")
     lost.power_loss(lose_unsynced=True, silent=False)
-    said = command.end(4)
-    expect("NO-QUORUM" in said and f"start {lost.name}" in said, f"the output does not say that starting {lost.name} restores the quorum:\n{said}")
-    expect("covey op resume" in said, f"the output does not explain how to continue:\n{said}")
+    output = command.end(4)
+    expect("NO-QUORUM" in output and f"start {lost.name}" in output, f"the output does not say that starting {lost.name} restores the quorum:\n{output}")
+    expect("covey op resume" in output, f"the output does not explain how to continue:\n{output}")
     status = fleet.operate("status", status=13)
     expect("NO-QUORUM" in status and lost.name in status, f"status does not name {lost.name}:\n{status}")
-    promises.the_cluster_is_not_healthy(left, "NO-QUORUM")
+    invariants.expect_unhealthy(left, "NO-QUORUM")
     refused = fleet.operate("op", "resume", status=3)
     expect(lost.name in refused, f"resume without a quorum does not name {lost.name}:\n{refused}")
     lost.boot()
-    fleet.agent_is_up(lost)
+    fleet.wait_for_agent(lost)
     until(lambda: fleet.statuses()[lost.name], 30, f"the member of {lost.name} does not come back")
     fleet.leader([lost, left])
     fleet.operate("op", "resume")
     changes = fleet.member_changes(left, since)
     expect(len(changes) == 3, f"expected one removal, one addition and one promotion: {changes}")
     dead.boot()
-    fleet.now(left, lost, spare)
-    return quietest(stage, begun)
+    fleet.set_members(left, lost, spare)
+    return longest_gap_summary(stage, begun)
 
 
 @drill()
@@ -104,16 +104,16 @@ def an_agent_is_killed_while_its_member_restarts(stage):
     fleet, begun = stage.cluster, time.monotonic()
     host = fleet.followers()[0]
     before = {one.name: one.property(UNIT, "MainPID") for one in fleet.hosts}
-    fleet.agent_dies_at(host, "restart/acted")
+    fleet.crash_agent_at(host, "restart/acted")
     command = fleet.begin("restart", "--soak", "1s")
-    fleet.died(host)
+    fleet.wait_for_crash(host)
     at = time.monotonic()
     until(lambda: fleet.statuses()[host.name], 30, f"the member of {host.name} does not come back")
     back = time.monotonic() - at
-    said = command.end((0, 4))
-    if "STOPPED" in said:
-        fleet.agent_is_up(host)
+    output = command.end((0, 4))
+    if "STOPPED" in output:
+        fleet.wait_for_agent(host)
         fleet.operate("op", "resume", "--soak", "1s")
     for one in fleet.hosts:
         expect(one.property(UNIT, "MainPID") != before[one.name], f"the member of {one.name} was not restarted")
-    return f"serves again after {back:.1f} s; {'resumed' if 'STOPPED' in said else 'continued automatically'}; {quietest(stage, begun)}"
+    return f"serves again after {back:.1f} s; {'resumed' if 'STOPPED' in output else 'continued automatically'}; {longest_gap_summary(stage, begun)}"

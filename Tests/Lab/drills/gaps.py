@@ -7,8 +7,8 @@ from typing import NamedTuple
 
 from .fleet import MEMBERS_CHANGED
 
-LED = "1b9b7e95d5cb4d358682de4e2d27bea8"
-LOOKING = "looking and gates"
+LEADER_ELECTED = "1b9b7e95d5cb4d358682de4e2d27bea8"
+CHECKS = "safety checks"
 
 
 class Gap(NamedTuple):
@@ -23,17 +23,17 @@ class Gap(NamedTuple):
 
 def moments(fleet, command, witness, since):
     """Returns the start time of each phase of a replacement. `since` is the wall-clock time at which the command started."""
-    found = [(command.begun, LOOKING)]
-    for heard, line in zip(command.heard, command.lines):
+    found = [(command.begun, CHECKS)]
+    for received_at, line in zip(command.received_at, command.lines):
         done = re.search(r"\[ok \] \d+/\d+ (prepare|add|remove) ", line)
         if re.search(r"  op \S+ · epoch", line):
-            found.append((heard, "prepare"))
+            found.append((received_at, "prepare"))
         elif done:
-            found.append((heard, {"prepare": "add", "add": "remove", "remove": "afterwards"}[done[1]]))
+            found.append((received_at, {"prepare": "add", "add": "remove", "remove": "afterwards"}[done[1]]))
     offset = time.time() - time.monotonic()
-    for entry in fleet.told(witness, since, MEMBERS_CHANGED, LED):
+    for entry in fleet.journal_entries(witness, since, MEMBERS_CHANGED, LEADER_ELECTED):
         change = re.match(r"(added learner|promoted|removed)", entry.get("COVEY_CHANGE", ""))
-        name = change[1] if change else "another leads" if entry.get("COVEY_LEADER") else entry.get("COVEY_CHANGE", "?")
+        name = change[1] if change else "leader change" if entry.get("COVEY_LEADER") else entry.get("COVEY_CHANGE", "?")
         found.append((int(entry["__REALTIME_TIMESTAMP"]) / 1e6 - offset, f"after: {name}"))
     return sorted(found)
 
@@ -42,14 +42,14 @@ def of(writer, since, until_time, marks):
     """Returns each gap with the step in which it began and the writer's errors during it."""
     found = []
     for begun, ended in writer.gaps(since, until_time):
-        step = next((name for moment, name in reversed(marks) if moment <= begun), LOOKING)
-        refusals = [f"{host} after {failed - asked:.2f}: {why}" for asked, failed, host, why in list(writer.refused)
-                    if asked < ended and failed > begun]
+        step = next((name for moment, name in reversed(marks) if moment <= begun), CHECKS)
+        refusals = [f"{host} after {failed - started:.2f}: {why}" for started, failed, host, why in list(writer.refused)
+                    if started < ended and failed > begun]
         found.append(Gap(ended - begun, step, refusals))
     return found
 
 
-class Account:
+class GapReport:
     """Totals per step over several operations: the duration, and the time without an acknowledged write."""
 
     def __init__(self, writer):

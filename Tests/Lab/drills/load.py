@@ -12,7 +12,7 @@ import subprocess
 import threading
 import time
 
-from systemdlab.processes import LabError, program_below, until
+from systemdlab.processes import LabError, find_descendant, until
 
 PREFIX = b"w/"
 
@@ -29,7 +29,7 @@ class Writer(threading.Thread):
         self.refused = []  # (start time, failure time, host, error)
         self.ending = threading.Event()
         # Set to reconnect with the current certificates.
-        self.begins_anew = threading.Event()
+        self.reconnect = threading.Event()
         self.failure = None
 
     def run(self):
@@ -41,25 +41,25 @@ class Writer(threading.Thread):
 
     def _write(self):
         # The membership changes, so include every host that may get a member.
-        hosts = getattr(self.cluster, "everywhere", self.cluster.hosts)
-        doors = [self.cluster.gateway(host, timeout=1.0) for host in hosts]
-        turn = 0
+        hosts = getattr(self.cluster, "all_hosts", self.cluster.hosts)
+        clients = [self.cluster.gateway(host, timeout=1.0) for host in hosts]
+        current = 0
         while not self.ending.wait(self.pause):
-            if self.begins_anew.is_set():
-                self.begins_anew.clear()
-                for door in doors:
-                    door.connection.close()
-                doors = [self.cluster.gateway(host, timeout=1.0) for host in hosts]
+            if self.reconnect.is_set():
+                self.reconnect.clear()
+                for client in clients:
+                    client.connection.close()
+                clients = [self.cluster.gateway(host, timeout=1.0) for host in hosts]
             key = b"w/%08d" % self.tried
             self.tried += 1
-            asked = time.monotonic()
+            started = time.monotonic()
             try:
-                answer = doors[turn].put(key, key[::-1])
+                response = clients[current].put(key, key[::-1])
             except (OSError, http.client.HTTPException, ValueError) as error:
-                self.refused.append((asked, time.monotonic(), doors[turn].name, f"{type(error).__name__} {error}"[:120]))
-                turn = (turn + 1) % len(doors)
+                self.refused.append((started, time.monotonic(), clients[current].name, f"{type(error).__name__} {error}"[:120]))
+                current = (current + 1) % len(clients)
                 continue  # the outcome is unknown; only acknowledged writes count
-            self.acknowledged[key] = int(answer["header"]["revision"])
+            self.acknowledged[key] = int(response["header"]["revision"])
             self.acknowledged_at.append(time.monotonic())
 
     def finish(self):
@@ -99,27 +99,27 @@ class Watcher(threading.Thread):
         self.last = int(cluster.gateway(cluster.hosts[0]).post("/v3/maintenance/status", {})["header"]["revision"])
         self.seen = {}  # key -> revision
         self.faults = []
-        self.times_begun = 0
-        self.said = ""
+        self.start_count = 0
+        self.output = ""
         self.ending = threading.Event()
         self.process = None
 
     def run(self):
-        while not self.ending.wait(0.1 if self.times_begun else 0):
-            self.times_begun += 1
-            words = self.cluster.control_words("watch", "--prefix", PREFIX.decode(), f"--rev={self.last + 1}", "--write-out=json")
+        while not self.ending.wait(0.1 if self.start_count else 0):
+            self.start_count += 1
+            args = self.cluster.ctl_args("watch", "--prefix", PREFIX.decode(), f"--rev={self.last + 1}", "--write-out=json")
             self.process = subprocess.Popen(
-                self.cluster.lab.entering(words), stdin=subprocess.DEVNULL, stdout=subprocess.PIPE, stderr=subprocess.PIPE, text=True)
+                self.cluster.lab.entering(args), stdin=subprocess.DEVNULL, stdout=subprocess.PIPE, stderr=subprocess.PIPE, text=True)
             for line in self.process.stdout:
                 for event in json.loads(line).get("Events") or []:
                     self._event(base64.b64decode(event["kv"]["key"]), int(event["kv"]["mod_revision"]))
-            self.said = self.process.stderr.read().strip()
+            self.output = self.process.stderr.read().strip()
             self.process.wait()
 
     def stop(self):
         """Kills the current watch. Unless `ending` is set, a new one starts with the current certificates."""
         process = until(lambda: self.process, 10, "no watch is running")
-        command = until(lambda: process.poll() is not None or program_below(process.pid), 10, "the watch does not start")
+        command = until(lambda: process.poll() is not None or find_descendant(process.pid), 10, "the watch does not start")
         if command is not True:
             with contextlib.suppress(ProcessLookupError):
                 os.kill(command, signal.SIGKILL)
@@ -142,7 +142,7 @@ class Watcher(threading.Thread):
         self.join(10)
         missing = sorted(acknowledged.keys() - self.seen.keys())
         if missing:
-            self.faults.append(f"{len(missing)} acknowledged writes without an event, first {missing[0].decode()}; last words: {self.said[-300:]}")
+            self.faults.append(f"{len(missing)} acknowledged writes without an event, first {missing[0].decode()}; last output: {self.output[-300:]}")
         wrong = [key.decode() for key, revision in acknowledged.items() if self.seen.get(key, revision) != revision]
         if wrong:
             self.faults.append(f"other revisions than acknowledged: {wrong[:3]}")
@@ -159,7 +159,7 @@ def compare(cluster, writer, since=PREFIX):
         if lost:
             raise LabError(f"{host.name} lost {len(lost)} acknowledged writes, first {sorted(lost)[0].decode()}")
     revision = int(cluster.gateway(cluster.hosts[0]).post("/v3/maintenance/status", {})["header"]["revision"])
-    everywhere = until(lambda: cluster.hashes(revision), 20, f"not all members report their hash at revision {revision}")
-    if len(set(everywhere.values())) != 1:
-        raise LabError(f"members differ at revision {revision}: {everywhere}")
+    hashes = until(lambda: cluster.hashes(revision), 20, f"not all members report their hash at revision {revision}")
+    if len(set(hashes.values())) != 1:
+        raise LabError(f"members differ at revision {revision}: {hashes}")
     return revision

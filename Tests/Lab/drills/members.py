@@ -6,55 +6,55 @@ import time
 
 from systemdlab.processes import LabError, until
 
-from . import gaps, promises
-from .acts import FLEET, UPSTREAM, expect
+from . import gaps, invariants
+from .suites import FLEET, UPSTREAM, expect
 from .cluster import NAME, UNIT
 from .fleet import MEMBERS_CHANGED
-from .gaps import LED
+from .gaps import LEADER_ELECTED
 
 drill = FLEET.drill
 
 
 def on_upstream(function):
-    for act in UPSTREAM.values():
-        act.drill()(function)
+    for suite in UPSTREAM.values():
+        suite.drill()(function)
     return function
 
 
-def quietest(stage, since):
+def longest_gap_summary(stage, since):
     now = time.monotonic()
     stage.writer.wait_for_more()
     return f"without an acknowledged write at most {stage.writer.longest_gap(since, now):.2f} s"
 
 
-def is_set_aside(host):
+def expect_quarantined(host):
     expect(host.property(UNIT, "ActiveState") == "inactive", f"{host.name}: the replaced member still runs")
     expect(NAME in host.text("ls", "/var/lib/covey/quarantine"), f"{host.name}: the replaced member's data is not quarantined")
 
 
 @drill()
-def labels_and_order_mean_nothing(stage):
+def host_names_and_order_do_not_change_the_membership(stage):
     """Drill 15: reordering or renaming hosts is not a membership change; only addresses matter."""
     fleet = stage.cluster
-    fleet.everywhere.reverse()
+    fleet.all_hosts.reverse()
     fleet.write_inventory()
-    said = fleet.operate("apply")
-    fleet.everywhere.reverse()
-    expect("Nothing to do" in said, f"reordering the hosts causes a change:\n{said}")
+    output = fleet.operate("apply")
+    fleet.all_hosts.reverse()
+    expect("Nothing to do" in output, f"reordering the hosts causes a change:\n{output}")
     fleet.write_inventory()
     right = fleet.inventory.read_text()
     fleet.inventory.write_text(re.sub(r"(?m)^    h(\d):", r"    kv\1:", right))
-    said = fleet.operate("apply", "--dry-run", status=range(4))
+    output = fleet.operate("apply", "--dry-run", status=range(4))
     fleet.inventory.write_text(right)
-    expect(not re.search(r"(?m)^ *\d+ +(?:add|remove) ", said), f"renaming the hosts changes the membership:\n{said}")
-    return said.strip().splitlines()[-1]
+    expect(not re.search(r"(?m)^ *\d+ +(?:add|remove) ", output), f"renaming the hosts changes the membership:\n{output}")
+    return output.strip().splitlines()[-1]
 
 
-def led_by_another_first(witness, number, since):
+def expect_transfer_before_removal(witness, number, since):
     """Checks in a remaining member's journal that leadership moved before the old leader was removed."""
-    words = ["journalctl", "--no-pager", "-o", "json", f"--since=@{since:.3f}", f"--unit={UNIT}"]
+    args = ["journalctl", "--no-pager", "-o", "json", f"--since=@{since:.3f}", f"--unit={UNIT}"]
     leader = None
-    for line in witness.text(*words, f"MESSAGE_ID={LED}", f"MESSAGE_ID={MEMBERS_CHANGED}").splitlines():
+    for line in witness.text(*args, f"MESSAGE_ID={LEADER_ELECTED}", f"MESSAGE_ID={MEMBERS_CHANGED}").splitlines():
         entry = json.loads(line)
         leader = entry.get("COVEY_LEADER", leader)
         if entry.get("COVEY_CHANGE") == f"removed member {number:x}":
@@ -67,33 +67,33 @@ def all_members_are_replaced_one_by_one(stage):
     """Replaces each member with the current spare. A leader first transfers leadership to a remaining member (drill 17)."""
     fleet = stage.cluster
     alone = gaps.quiet(stage.writer)
-    account, begun, term = gaps.Account(stage.writer), time.monotonic(), raft_term(fleet)
+    gap_report, begun, term = gaps.GapReport(stage.writer), time.monotonic(), raft_term(fleet)
     for old in list(fleet.hosts):
         new, at, led = fleet.spare, time.monotonic(), fleet.leader().name == old.name
         number = int(fleet.gateway(old).post("/v3/maintenance/status", {})["header"]["member_id"])
-        asked, kept = time.time(), fleet.others(old)[0]
+        started, kept = time.time(), fleet.others(old)[0]
         command = fleet.begin("member", "replace", old.name, new.name)
         command.end()
         if led:
-            led_by_another_first(kept, number, asked)
+            expect_transfer_before_removal(kept, number, started)
         stage.writer.wait_for_more()
-        account.add(at, gaps.moments(fleet, command, kept, asked))
-        is_set_aside(old)
-        fleet.now(*fleet.others(old), new)
+        gap_report.add(at, gaps.moments(fleet, command, kept, started))
+        expect_quarantined(old)
+        fleet.set_members(*fleet.others(old), new)
         expect("Nothing to do" in fleet.operate("apply"), "a second apply is not a no-op")
     took, terms = time.monotonic() - begun, raft_term(fleet) - term
     usual = f"usually one each {stage.writer.usual(begun) * 1000:.0f} ms"
-    return f"{took:.1f} s, {account}; {alone}; {usual}; {terms + 1} terms"
+    return f"{took:.1f} s, {gap_report}; {alone}; {usual}; {terms + 1} terms"
 
 
 @on_upstream
-def a_living_member_is_replaced(stage):
+def a_live_member_is_replaced(stage):
     fleet, since = stage.cluster, time.monotonic()
     old, new = fleet.leader(), fleet.spare
     fleet.operate("member", "replace", old.name, new.name)
-    gap = quietest(stage, since)
-    is_set_aside(old)
-    fleet.now(*fleet.others(old), new)
+    gap = longest_gap_summary(stage, since)
+    expect_quarantined(old)
+    fleet.set_members(*fleet.others(old), new)
     return gap
 
 
@@ -104,11 +104,11 @@ def all_members_restart_one_by_one(stage):
     leader = fleet.leader()
     before = {host.name: host.property(UNIT, "MainPID") for host in fleet.hosts}
     begun = time.monotonic()
-    said = fleet.operate("restart", "--soak", "1s")
-    gap = quietest(stage, begun)
+    output = fleet.operate("restart", "--soak", "1s")
+    gap = longest_gap_summary(stage, begun)
     for host in fleet.hosts:
         expect(host.property(UNIT, "MainPID") != before[host.name], f"the member of {host.name} was not restarted")
-    order = re.findall(r"\] \d/\d restart (h\d)", said)
+    order = re.findall(r"\] \d/\d restart (h\d)", output)
     expect(order and order[-1] == leader.name, f"the leader {leader.name} was not last: {order}")
     return gap
 
@@ -119,8 +119,8 @@ def a_broken_member_is_restarted_first(stage):
     fleet = stage.cluster
     broken, begun = fleet.followers()[0], time.monotonic()
     broken.run(["systemctl", "stop", UNIT])
-    said = fleet.operate("restart", "--soak", "1s")
-    order = re.findall(r"\] \d/\d restart (h\d)", said)
+    output = fleet.operate("restart", "--soak", "1s")
+    order = re.findall(r"\] \d/\d restart (h\d)", output)
     expect(order and order[0] == broken.name and len(order) == 3, f"{broken.name} was not first: {order}")
     # The hosts share one monotonic clock. The broken member must have served before any other one stopped.
     served = int(broken.property(UNIT, "ActiveEnterTimestampMonotonic"))
@@ -128,7 +128,7 @@ def a_broken_member_is_restarted_first(stage):
         stopped = int(host.property(UNIT, "InactiveEnterTimestampMonotonic"))
         expect(stopped > served, f"{host.name} was stopped while {broken.name} was down")
     fleet.wait_healthy()
-    return quietest(stage, begun)
+    return longest_gap_summary(stage, begun)
 
 
 @on_upstream
@@ -138,13 +138,13 @@ def a_dead_member_is_replaced(stage):
     fleet, begun = stage.cluster, time.monotonic()
     dead, spare = fleet.leader(), fleet.spare
     dead.power_loss(lose_unsynced=True)
-    said = fleet.operate("member", "replace", dead.name, spare.name, status=3)
-    expect("FENCE" in said and f"--attest-dead {dead.name}" in said, f"the refusal does not suggest --attest-dead:\n{said}")
-    promises.the_cluster_is_not_healthy(fleet.others(dead)[0], "AT-RISK")
+    output = fleet.operate("member", "replace", dead.name, spare.name, status=3)
+    expect("FENCE" in output and f"--attest-dead {dead.name}" in output, f"the refusal does not suggest --attest-dead:\n{output}")
+    invariants.expect_unhealthy(fleet.others(dead)[0], "AT-RISK")
     fleet.operate("member", "replace", dead.name, spare.name, "--attest-dead", dead.name)
-    took, gap = time.monotonic() - begun, quietest(stage, begun)
+    took, gap = time.monotonic() - begun, longest_gap_summary(stage, begun)
     dead.boot()
-    fleet.now(*fleet.others(dead), spare)
+    fleet.set_members(*fleet.others(dead), spare)
     until(lambda: dead.property(UNIT, "ActiveState") in ("inactive", "failed"), 30, "the member that was declared dead serves again")
     return f"{took:.1f} s, {gap}; the host that came back is not a member"
 
@@ -161,7 +161,7 @@ def all_hosts_of_the_fleet_reboot(stage):
     fleet.wait_healthy()
     healthy = time.monotonic() - begun
     for host in fleet.hosts:
-        fleet.agent_is_up(host)
+        fleet.wait_for_agent(host)
         text = host.text("cat", f"/etc/covey/{NAME}/server.yaml")
         expect(re.search(r'initial-cluster-state: "?existing', text), f"{host.name} would bootstrap a new cluster at its next start:\n{text}")
     return f"healthy without intervention after {healthy:.1f} s"
@@ -174,22 +174,22 @@ def scaled(stage, *counts):
         begun, names = time.monotonic(), {host.name for host in fleet.hosts}
         term = raft_term(fleet)
         if count > len(names):
-            coming = [host for host in fleet.everywhere if host.name not in names][:count - len(names)]
-            said = fleet.operate("member", "add", *[host.name for host in coming])
+            coming = [host for host in fleet.all_hosts if host.name not in names][:count - len(names)]
+            output = fleet.operate("member", "add", *[host.name for host in coming])
             hosts = [*fleet.hosts, *coming]
         else:
             # Include the leader, which must transfer leadership first.
             leader = fleet.leader()
             leaving = [leader, *fleet.others(leader)][:len(names) - count]
-            said = fleet.operate("member", "remove", *[host.name for host in leaving])
+            output = fleet.operate("member", "remove", *[host.name for host in leaving])
             hosts = fleet.others(*leaving)
             for host in leaving:
-                is_set_aside(host)
-        steps = re.findall(r"\[ok \] \d+/\d+ (?:add|remove) .*  voters (\d), can lose (\d)", said)
+                expect_quarantined(host)
+        steps = re.findall(r"\[ok \] \d+/\d+ (?:add|remove) .*  voters (\d), can lose (\d)", output)
         between = range(len(names), count, 1 if count > len(names) else -1)
         wanted = [(str(number), str((number - 1) // 2)) for number in [*list(between)[1:], count]]
-        expect(steps == wanted, f"voters and tolerance were {steps}, not {wanted}:\n{said}")
-        fleet.now(*hosts)
+        expect(steps == wanted, f"voters and tolerance were {steps}, not {wanted}:\n{output}")
+        fleet.set_members(*hosts)
         fleet.wait_healthy()
         terms = raft_term(fleet) - term
         expect(terms <= len(steps), f"{terms} elections for {len(steps)} changes")
@@ -204,16 +204,16 @@ def raft_term(fleet):
 
 
 @drill()
-def three_become_five_and_one_and_three_again(stage):
+def the_cluster_scales_up_and_down(stage):
     begun = time.monotonic()
-    return f"{scaled(stage, 5, 3, 1, 3)}; {quietest(stage, begun)}"
+    return f"{scaled(stage, 5, 3, 1, 3)}; {longest_gap_summary(stage, begun)}"
 
 
 @drill(always=False)
-def one_three_five_three_one_five_times(stage):
+def the_cluster_scales_up_and_down_five_times(stage):
     begun = time.monotonic()
     scaled(stage, 1)
     for _ in range(5):
         scaled(stage, 3, 5, 3, 1)
     scaled(stage, 3)
-    return f"{time.monotonic() - begun:.0f} s, {quietest(stage, begun)}"
+    return f"{time.monotonic() - begun:.0f} s, {longest_gap_summary(stage, begun)}"

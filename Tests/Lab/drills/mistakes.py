@@ -4,13 +4,13 @@ import time
 
 from systemdlab.processes import until
 
-from . import hands, leaves, ownership, transcripts
-from .cluster import NAME, UNIT
+from . import drift, expiry, ownership, transcripts
+from .cluster import UNIT
 from .fleet import AGENT
-from .promises import HEALTH
+from .invariants import HEALTH
 
-TROUBLE = hands.TROUBLE
-DIFFERS = "7d3c0b5a2f8e4c0f9a5d1e6b4c2f7a18"
+HOST_PROBLEM = drift.HOST_PROBLEM
+HOST_DRIFT = "7d3c0b5a2f8e4c0f9a5d1e6b4c2f7a18"
 CERTIFICATES = "b1f4d6a07c3e4f52a9c81e0d35f7a201"
 NO_LEADER = "5adc568ed7704cb590d33c6ba1222620"
 UNREACHABLE = "6df7ee08f2604423a6f4dda942bbee5e"
@@ -21,28 +21,28 @@ DATA = ownership.DATA
 
 def its_settings_were_edited(stage, host):
     """`server.yaml` was edited on {host}, and the server has not been restarted."""
-    host.run(["sed", "-i", "s/^snapshot-count: .*/snapshot-count: 7/", f"{hands.FOLDER}/server.yaml"])
-    yield host, AGENT, DIFFERS, "covey apply"
+    host.run(["sed", "-i", "s/^snapshot-count: .*/snapshot-count: 7/", f"{drift.DIRECTORY}/server.yaml"])
+    yield host, AGENT, HOST_DRIFT, "covey apply"
     stage.cluster.operate("apply")
 
 
 def its_unit_was_masked(stage, host):
     """The server on {host} was stopped and masked."""
     host.run(["systemctl", "mask", "--now", UNIT])
-    yield host, AGENT, DIFFERS, "covey apply"
+    yield host, AGENT, HOST_DRIFT, "covey apply"
     stage.cluster.operate("apply")
 
 
 def a_certificate_was_deleted(stage, host):
     """The server certificate and key of {host} were deleted."""
-    host.run(["sh", "-c", f"rm {hands.FOLDER}/tls/server.*"])
-    yield host, AGENT, DIFFERS, "covey apply"
+    host.run(["sh", "-c", f"rm {drift.DIRECTORY}/tls/server.*"])
+    yield host, AGENT, HOST_DRIFT, "covey apply"
     stage.cluster.operate("apply")
 
 
 def its_certificates_have_expired(stage, host):
     """The certificates of {host} expired yesterday, and its server was restarted."""
-    leaves.expire(stage.cluster, host)
+    expiry.expire(stage.cluster, host)
     yield host, AGENT, CERTIFICATES, f"covey certs repair {host.name}"
     stage.cluster.operate("certs", "repair", host.name)
 
@@ -50,14 +50,14 @@ def its_certificates_have_expired(stage, host):
 def its_disk_is_full(stage, host):
     """The disk of {host} is full."""
     host.fill_disk()
-    yield host, AGENT, TROUBLE, "free space on that disk; nothing else is needed"
+    yield host, AGENT, HOST_PROBLEM, "free space on that disk; nothing else is needed"
     host.empty_disk()
 
 
-def its_data_was_deleted_below_it(stage, host):
+def its_data_was_deleted_while_running(stage, host):
     """The data directory of {host} was deleted. Its server still has the deleted files open."""
     host.run(["rm", "-r", f"{DATA}/member"])
-    yield host, AGENT, TROUBLE, f"covey member rebuild {host.name}"
+    yield host, AGENT, HOST_PROBLEM, f"covey member rebuild {host.name}"
     stage.cluster.operate("member", "rebuild", host.name)
 
 
@@ -66,14 +66,14 @@ def it_starts_without_data(stage, host):
     host.run(["systemctl", "stop", UNIT])
     host.run(["sh", "-c", f"rm -r {DATA}/* {DATA}.identity.json"])
     host.run(["systemctl", "start", "--no-block", UNIT])
-    yield host, AGENT, TROUBLE, f"covey member rebuild {host.name}"
+    yield host, AGENT, HOST_PROBLEM, f"covey member rebuild {host.name}"
     stage.cluster.operate("member", "rebuild", host.name)
 
 
-def its_server_ends_again_and_again(stage, host):
+def its_server_crashes_repeatedly(stage, host):
     """The server on {host} crashes right after each start."""
-    hands.end_again_and_again(host)
-    yield host, AGENT, TROUBLE, "fix what its last messages complain about"
+    drift.crash_repeatedly(host)
+    yield host, AGENT, HOST_PROBLEM, "fix the error in the server's last log messages"
     host.run(["systemctl", "restart", UNIT])
 
 
@@ -82,12 +82,12 @@ def it_is_off(stage, host):
     host.power_loss(lose_unsynced=True, silent=False)
     yield stage.cluster.others(host)[0], UNIT, UNREACHABLE, f"restore power to {host.name}, or covey member replace {host.name} SPARE --attest-dead {host.name}"
     host.boot()
-    stage.cluster.agent_is_up(host)
+    stage.cluster.wait_for_agent(host)
 
 
 def it_is_cut_off(stage, host):
     """A firewall drops the traffic between {host} and the others."""
-    host.partition([one for one in stage.cluster.everywhere if one is not host])
+    host.partition([one for one in stage.cluster.all_hosts if one is not host])
     yield host, UNIT, NO_LEADER, "repair the network between the peer ports; `covey certs verify` tries them all"
     host.heal()
 
@@ -107,7 +107,7 @@ def its_data_is_an_old_copy(stage, host):
 
 MISTAKES = [
     its_settings_were_edited, its_unit_was_masked, a_certificate_was_deleted, its_certificates_have_expired, its_disk_is_full,
-    its_data_was_deleted_below_it, it_starts_without_data, its_server_ends_again_and_again, it_is_off, it_is_cut_off,
+    its_data_was_deleted_while_running, it_starts_without_data, its_server_crashes_repeatedly, it_is_off, it_is_cut_off,
     it_has_the_data_of_another, its_data_is_an_old_copy,
 ]
 

@@ -6,19 +6,19 @@ import re
 import signal
 import time
 
-from systemdlab.processes import program_below, until
+from systemdlab.processes import find_descendant, until
 
-from .acts import FLEET, expect
+from .suites import FLEET, expect
 from .cluster import NAME, UNIT
 from .fleet import AGENT
-from .members import quietest
+from .members import longest_gap_summary
 
 drill = FLEET.drill
 
 
 def interrupt(command):
     """Sends Ctrl-C to the command. Returns false if it had already exited."""
-    pid = until(lambda: program_below(command.process.pid) or command.process.poll() is not None, 10, "the command does not start")
+    pid = until(lambda: find_descendant(command.process.pid) or command.process.poll() is not None, 10, "the command does not start")
     if pid is True:
         return False
     os.kill(pid, signal.SIGINT)
@@ -27,12 +27,12 @@ def interrupt(command):
 
 # Points at which to interrupt a replacement: a pattern in its output, or a predicate on the new host's entry in the member list.
 MOMENTS = {
-    "it has begun": r"  op members-",
+    "the operation has started": r"  op members-",
     "the spare is prepared": r"\[ok \] 1/3 prepare",
     "there is a learner": lambda listed: listed is not None,
-    "there is a voter more": lambda listed: listed == {"learner": False},
+    "the learner is promoted": lambda listed: listed == {"learner": False},
     "the spare is added": r"\[ok \] 2/3 add",
-    "the old data is set aside": r"  data quarantined: ",
+    "the old data is quarantined": r"  data quarantined: ",
     "the old member is removed": r"\[ok \] 3/3 remove",
 }
 
@@ -56,27 +56,27 @@ def interrupted(stage, moments, seed):
     for name in moments:
         old, new, since = fleet.followers()[0], fleet.spare, time.time()
         kept = fleet.others(old)
-        words = ("member", "replace", old.name, new.name)
-        command = fleet.begin(*words)
+        args = ("member", "replace", old.name, new.name)
+        command = fleet.begin(*args)
         wait_for_moment(fleet, command, MOMENTS[name], new, kept)
         interrupt(command)
-        said = command.end((0, 1, 4))
+        output = command.end((0, 1, 4))
         context = f"seed {seed}, interrupted when {name}"
-        if "STOPPED" in said:
-            expect("covey op resume" in said and "covey op abort" in said, f"{context}: the output does not explain how to continue:\n{said}")
-            expect("STOPPED: interrupted" in said, f"{context}: the operation stopped for another reason:\n{said}")
+        if "STOPPED" in output:
+            expect("covey op resume" in output and "covey op abort" in output, f"{context}: the output does not explain how to continue:\n{output}")
+            expect("STOPPED: interrupted" in output, f"{context}: the operation stopped for another reason:\n{output}")
             expect(" open " in fleet.operate("op", "ls"), f"{context}: the operation is not open any more")
             fleet.operate("op", "resume")
         elif command.process.returncode == 1:
-            expect("nothing was changed" in said.lower(), f"{context}: the output does not say that nothing was changed:\n{said}")
-            fleet.operate(*words)
-        outcome = {0: "was done already", 1: "begun again", 4: "resumed"}[command.process.returncode]
+            expect("nothing was changed" in output.lower(), f"{context}: the output does not say that nothing was changed:\n{output}")
+            fleet.operate(*args)
+        outcome = {0: "was done already", 1: "restarted", 4: "resumed"}[command.process.returncode]
         ways.append(f"{name}: {outcome}")
         changes = fleet.member_changes(kept[0], since)
         expect(len(changes) == 3, f"{context}: expected one addition, one promotion and one removal: {changes}")
-        fleet.now(*kept, new)
+        fleet.set_members(*kept, new)
         fleet.clear_quarantine()
-    return f"seed {seed}: {', '.join(ways)}; {quietest(stage, begun)}"
+    return f"seed {seed}: {', '.join(ways)}; {longest_gap_summary(stage, begun)}"
 
 
 @drill()
@@ -87,7 +87,7 @@ def an_operator_presses_ctrl_c(stage):
 
 
 @drill()
-def a_change_goes_on_with_the_inventory_it_began_with(stage):
+def a_change_resumes_with_its_original_inventory(stage):
     """The inventory may be edited or outdated when an operation is resumed. Here it lacks the new host."""
     fleet, begun = stage.cluster, time.monotonic()
     old, new = fleet.followers()[0], fleet.spare
@@ -99,18 +99,18 @@ def a_change_goes_on_with_the_inventory_it_began_with(stage):
     lines = [line for line in right.splitlines(keepends=True) if not line.startswith(f"    {new.name}:")]
     fleet.inventory.write_text("".join(lines).replace("quota: 256MiB", "quota: 300MiB"))
     try:
-        said = fleet.operate("op", "resume")
+        output = fleet.operate("op", "resume")
     finally:
         fleet.inventory.write_text(right)
-    expect("was started with an inventory that differs" in said, f"resume does not report which inventory it uses:\n{said}")
+    expect("was started with an inventory that differs" in output, f"resume does not report which inventory it uses:\n{output}")
     expect(fleet.listed(new, kept) == {"learner": False}, f"{new.name} is not a voter")
     expect(str(256 << 20) in new.text("cat", f"/etc/covey/{NAME}/server.yaml"), f"{new.name} has settings that were written later")
-    fleet.now(*kept, new)
-    return quietest(stage, begun)
+    fleet.set_members(*kept, new)
+    return longest_gap_summary(stage, begun)
 
 
 @drill(always=False)
-def a_change_is_interrupted_again_and_again(stage):
+def a_change_is_interrupted_at_every_point(stage):
     """Interrupts at every point, in random order."""
     seed = drill_seed()
     return interrupted(stage, random.Random(seed).sample(list(MOMENTS), len(MOMENTS)), seed)
@@ -123,39 +123,39 @@ def two_operators_at_once(stage):
     first, second = fleet.followers()
     spare = fleet.spare
     commands = [(old, fleet.begin("member", "replace", old.name, spare.name)) for old in (first, second)]
-    said = {old.name: command.end((0, 3, 5, 6)) for old, command in commands}
+    output = {old.name: command.end((0, 3, 5, 6)) for old, command in commands}
     codes = {old.name: command.process.returncode for old, command in commands}
     winners = [old for old, command in commands if command.process.returncode == 0]
     expect(len(winners) <= 1, f"two operations were carried out: {codes}")
     for old, command in commands:
-        expect(old in winners or "Nothing to do" not in said[old.name], f"the refused operator got no explanation:\n{said[old.name]}")
+        expect(old in winners or "Nothing to do" not in output[old.name], f"the refused operator got no explanation:\n{output[old.name]}")
     if not winners:
         # Each got part of the lock, and both have released it.
         fleet.operate("member", "replace", first.name, spare.name)
         winners = [first]
     changes = fleet.member_changes(fleet.others(first, second)[0], since)
     expect(len(changes) == 3, f"expected one addition, one promotion and one removal: {changes}")
-    fleet.now(*fleet.others(winners[0]), spare)
-    return f"exit codes {sorted(codes.values())}; {quietest(stage, begun)}"
+    fleet.set_members(*fleet.others(winners[0]), spare)
+    return f"exit codes {sorted(codes.values())}; {longest_gap_summary(stage, begun)}"
 
 
 @drill(always=False)
-def a_member_is_wanted_while_one_is_down(stage):
+def changes_are_refused_while_a_member_is_down(stage):
     """The refusal names the member that is down, and nothing is changed."""
     fleet, begun = stage.cluster, time.monotonic()
     down = fleet.followers()[0]
     members = {host.name for host in fleet.hosts}
     down.power_loss(lose_unsynced=True, silent=False)
     until(lambda: fleet.statuses()[down.name] is None, 30, f"{down.name} still responds")
-    said = fleet.operate("member", "add", fleet.spare.name, "--accept-even", status=3)
-    expect(down.name in said and "nothing was changed" in said, f"the refusal does not name {down.name}:\n{said}")
-    said = fleet.operate("restart", fleet.others(down)[0].name, status=3)
-    expect(down.name in said, f"the refusal of a restart does not name {down.name}:\n{said}")
+    output = fleet.operate("member", "add", fleet.spare.name, "--accept-even", status=3)
+    expect(down.name in output and "nothing was changed" in output, f"the refusal does not name {down.name}:\n{output}")
+    output = fleet.operate("restart", fleet.others(down)[0].name, status=3)
+    expect(down.name in output, f"the refusal of a restart does not name {down.name}:\n{output}")
     down.boot()
     fleet.wait_healthy()
     listing = fleet.operate("member", "ls")
     expect(members == {line.split()[0] for line in listing.splitlines()[1:]}, f"the membership changed:\n{listing}")
-    return quietest(stage, begun)
+    return longest_gap_summary(stage, begun)
 
 
 @drill(always=False)
@@ -170,9 +170,9 @@ def a_setting_is_changed(stage):
     try:
         fleet.inventory.write_text(
             right.replace("quota: 256MiB", "quota: 300MiB").replace("  hosts:", f"  limits: {{openFiles: {files}}}\n  hosts:"))
-        fleet.agent_dies_at(victim, "render/written")
-        _, how = fleet.carried_out("apply", "--soak", "1s")
-        fleet.died(victim)
+        fleet.crash_agent_at(victim, "render/written")
+        _, how = fleet.run_to_completion("apply", "--soak", "1s")
+        fleet.wait_for_crash(victim)
         for host in fleet.hosts:
             text = host.text("cat", f"/etc/covey/{NAME}/server.yaml")
             expect(str(300 << 20) in text, f"{host.name} has the wrong quota:\n{text}")
@@ -184,27 +184,27 @@ def a_setting_is_changed(stage):
     finally:
         fleet.inventory.write_text(right)
     # The same crash while reverting, with no later step on that host: the agent's periodic check must trigger the daemon-reload.
-    fleet.agent_dies_at(victim, "render/written")
-    asked = fleet.begin("apply", "--soak", "1s")
-    fleet.died(victim)
-    fleet.agent_is_up(victim)
+    fleet.crash_agent_at(victim, "render/written")
+    started = fleet.begin("apply", "--soak", "1s")
+    fleet.wait_for_crash(victim)
+    fleet.wait_for_agent(victim)
     until(lambda: victim.property(UNIT, "NeedDaemonReload") == "no", 30, f"systemd on {victim.name} does not read the unit's file")
-    if "STOPPED" in asked.end((0, 4)):
+    if "STOPPED" in started.end((0, 4)):
         fleet.operate("op", "resume", "--soak", "1s")
-    return f"{how}; {quietest(stage, begun)}"
+    return f"{how}; {longest_gap_summary(stage, begun)}"
 
 
 @drill()
-def the_package_is_taken_away_and_comes_back(stage):
+def the_package_is_removed_and_reinstalled(stage):
     """Removing the package from one host puts the cluster at risk. Reinstalling it is enough to recover."""
     fleet, begun = stage.cluster, time.monotonic()
     host = fleet.followers()[0]
     host.run(["dpkg", "--remove", "covey"])
     until(lambda: fleet.statuses()[host.name] is None, 30, f"the member of {host.name} keeps running without its package")
-    said = fleet.operate("status", status=12)
-    expect(host.name in said, f"status does not name {host.name}:\n{said}")
+    output = fleet.operate("status", status=12)
+    expect(host.name in output, f"status does not name {host.name}:\n{output}")
     host.run(["dpkg", "--install", "/var/tmp/covey.deb"])
-    fleet.agent_is_up(host)
+    fleet.wait_for_agent(host)
     expect(host.text("systemctl", "is-enabled", AGENT) == "enabled", f"{AGENT} would not start with {host.name}")
     took = fleet.wait_healthy()
-    return f"healthy {took:.1f} s after the reinstallation; {quietest(stage, begun)}"
+    return f"healthy {took:.1f} s after the reinstallation; {longest_gap_summary(stage, begun)}"

@@ -4,8 +4,8 @@ import time
 
 from systemdlab.processes import until
 
-from . import bootstrap, promises
-from .acts import FLEET, expect
+from . import bootstrap, invariants
+from .suites import FLEET, expect
 from .cluster import NAME, UNIT
 
 drill = FLEET.drill
@@ -14,14 +14,14 @@ FOREIGN = "3b0d5f5f7c0d4d3f9f2c8a54e1b7c6d2"
 LOST = "e4c1d1b9f0a8475f8f2d6b3a7c5e9d10"
 
 
-def is_whole(stage):
+def expect_settled(stage):
     stage.cluster.wait_healthy()
     expect("Nothing to do" in stage.cluster.operate("apply"), "apply is not a no-op")
 
 
 def give_data_of(fleet, owner, victim):
     """Starts `victim` on a copy of the data of `owner`. Only one member is stopped at a time, so the cluster keeps its quorum."""
-    archive, there = fleet.folder / "member.tar", "/var/tmp/member.tar"
+    archive, there = fleet.directory / "member.tar", "/var/tmp/member.tar"
     owner.run(["systemctl", "stop", UNIT])
     owner.run(["tar", "-C", DATA, "-Scf", there, "member"])
     owner.run(["systemctl", "start", UNIT])
@@ -68,12 +68,12 @@ def a_member_does_not_start_on_the_data_of_another(stage):
     victim, owner = fleet.followers()
     give_data_of(fleet, owner, victim)
     expect(victim.property(UNIT, "ExecMainStatus") == "78", f"exit {victim.property(UNIT, 'ExecMainStatus')}")
-    said = fleet.told(victim, begun, FOREIGN)
-    expect(said and all(name in said[0]["COVEY_ERROR"] for name in (victim.name, owner.name)), f"the error does not name both hosts: {said}")
-    promises.the_journal_explains(victim, f"MESSAGE_ID={FOREIGN}")
+    output = fleet.journal_entries(victim, begun, FOREIGN)
+    expect(output and all(name in output[0]["COVEY_ERROR"] for name in (victim.name, owner.name)), f"the error does not name both hosts: {output}")
+    invariants.expect_journal_documented(victim, f"MESSAGE_ID={FOREIGN}")
     give_back_data(victim)
-    is_whole(stage)
-    return said[0]["COVEY_ERROR"].split(". ")[0]
+    expect_settled(stage)
+    return output[0]["COVEY_ERROR"].split(". ")[0]
 
 
 @drill()
@@ -81,8 +81,8 @@ def an_old_copy_of_the_data_does_not_vote(stage):
     fleet, begun = stage.cluster, time.time()
     old = fleet.followers()[0]
     since = return_to_old_copy(stage, old)
-    until(lambda: fleet.told(old, begun, LOST), 30, f"{old.name} does not notice that its data is old")
-    is_whole(stage)
+    until(lambda: fleet.journal_entries(old, begun, LOST), 30, f"{old.name} does not notice that its data is old")
+    expect_settled(stage)
     stage.writer.wait_for_more()
     return f"without an acknowledged write at most {stage.writer.longest_gap(since, time.monotonic()):.2f} s"
 
@@ -97,15 +97,15 @@ def records_of_an_agent_are_deleted(stage):
     # Keep the audit log, because `covey audit --verify` would rightly report its loss.
     host.run(["rm", f"/var/lib/covey-agent/{NAME}/ledger.json", f"{DATA}.identity.json"])
     host.run(["systemctl", "start", "covey-agent.service"])
-    fleet.agent_is_up(host)
-    said = fleet.operate("doctor", status=(0, 1))
-    expect("away" not in said and f"mv {DATA}" not in said, f"doctor advises to move live data:\n{said}")
-    is_whole(stage)
+    fleet.wait_for_agent(host)
+    output = fleet.operate("doctor", status=(0, 1))
+    expect("away" not in output and f"mv {DATA}" not in output, f"doctor advises to move live data:\n{output}")
+    expect_settled(stage)
     expect(host.property(UNIT, "MainPID") == process, f"{host.name}: the member was restarted")
 
 
 @drill()
-def a_host_is_installed_anew(stage):
+def a_host_is_reinstalled(stage):
     """A host is reinstalled with the same name and address and an empty disk. `apply` refuses and names the command to run. The host's
     audit log starts over."""
     fleet = stage.cluster
@@ -114,32 +114,32 @@ def a_host_is_installed_anew(stage):
     bootstrap.wipe(host)
     bootstrap.install(fleet, host)
     fleet.enroll(host)
-    said = fleet.operate("apply", status=3)
-    expect(f"covey member rebuild {host.name}" in said, f"apply does not suggest member rebuild:\n{said}")
+    output = fleet.operate("apply", status=3)
+    expect(f"covey member rebuild {host.name}" in output, f"apply does not suggest member rebuild:\n{output}")
     since = time.monotonic()
-    said = fleet.operate("member", "rebuild", host.name)
-    expect("can lose 0" in said, f"the output does not report the reduced fault tolerance:\n{said}")
+    output = fleet.operate("member", "rebuild", host.name)
+    expect("can lose 0" in output, f"the output does not report the reduced fault tolerance:\n{output}")
     took = time.monotonic() - since
-    said = fleet.operate("audit", "--verify")
-    expect("the host was enrolled again" in said, f"audit --verify does not report the missing records:\n{said}")
-    is_whole(stage)
+    output = fleet.operate("audit", "--verify")
+    expect("the host was enrolled again" in output, f"audit --verify does not report the missing records:\n{output}")
+    expect_settled(stage)
     return f"{took:.1f} s"
 
 
 @drill()
-def nobody_is_removed_while_one_that_stays_is_cut_off(stage):
+def no_member_is_removed_while_a_remaining_one_is_partitioned(stage):
     """A remaining member is reachable by the operator but not by its peers. Only the members' own peer connectivity reveals this."""
     fleet, new = stage.cluster, stage.cluster.spare
     cut, old = fleet.followers()
     command = fleet.begin("member", "replace", old.name, new.name, "--catch-up-timeout", "10s")
     command.wait_for(r"\[ok \] \d+/\d+ prepare ")
-    cut.partition([host for host in fleet.everywhere if host is not cut])
-    said = command.end(status=(1, 3, 4))
+    cut.partition([host for host in fleet.all_hosts if host is not cut])
+    output = command.end(status=(1, 3, 4))
     kept = fleet.listed(old, [fleet.leader([old, *fleet.others(old, cut)])])
     cut.heal()
-    expect(kept == {"learner": False}, f"{old.name} was removed although {cut.name} was cut off:\n{said}")
+    expect(kept == {"learner": False}, f"{old.name} was removed although {cut.name} was cut off:\n{output}")
     fleet.wait_healthy()
-    if "covey op abort" in said:
+    if "covey op abort" in output:
         fleet.operate("op", "abort")
-    is_whole(stage)
-    return said.strip().splitlines()[-1][:200]
+    expect_settled(stage)
+    return output.strip().splitlines()[-1][:200]

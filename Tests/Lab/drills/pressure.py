@@ -7,10 +7,10 @@ import time
 
 from systemdlab.processes import until
 
-from .acts import FLEET, expect
+from .suites import FLEET, expect
 from .cluster import NAME, UNIT
 from .fleet import AGENT
-from .members import quietest
+from .members import longest_gap_summary
 
 drill = FLEET.drill
 
@@ -27,7 +27,7 @@ def the_learner_is_cut_off_while_it_is_promoted(stage):
 
 
 @drill(always=False)
-def answers_to_the_operator_are_lost_while_a_learner_is_promoted(stage):
+def responses_to_the_operator_are_lost_while_a_learner_is_promoted(stage):
     """Drill 9, one-way partition: requests arrive, but responses are lost."""
     fleet, lines = stage.cluster, []
     for _ in range(3):
@@ -57,14 +57,14 @@ def around_the_promotion(stage, fault, heal, seconds):
     struck = fleet.listed(new, [new]) or seen
     time.sleep(seconds)
     heal(new)
-    said = command.end((0, 4))
-    if "STOPPED" in said:
+    output = command.end((0, 4))
+    if "STOPPED" in output:
         fleet.operate("op", "resume")
     changes = fleet.member_changes(kept[0], since)
     expect(len(changes) == 3, f"expected one addition, one promotion and one removal: {changes}")
-    fleet.now(*kept, new)
+    fleet.set_members(*kept, new)
     when = "before" if struck["learner"] else "after"
-    return f"fault injected {when} the promotion, {'resumed' if 'STOPPED' in said else 'continued automatically'}; {quietest(stage, begun)}"
+    return f"fault injected {when} the promotion, {'resumed' if 'STOPPED' in output else 'continued automatically'}; {longest_gap_summary(stage, begun)}"
 
 
 @drill()
@@ -84,9 +84,9 @@ def a_slow_learner_is_not_promoted(stage):
         seen = fleet.listed(new, fleet.hosts)
         roles |= {seen["learner"]} if seen else set()
         time.sleep(0.2)
-    said = command.end(1)
-    expect(roles == {True}, f"a learner that had not caught up was promoted:\n{said}")
-    expect("did not catch up within" in said and "removed" in said, f"the output does not report the timeout and the removal:\n{said}")
+    output = command.end(1)
+    expect(roles == {True}, f"a learner that had not caught up was promoted:\n{output}")
+    expect("did not catch up within" in output and "removed" in output, f"the output does not report the timeout and the removal:\n{output}")
     expect(fleet.listed(new, fleet.hosts) is None, "the learner is still a member")
     expect(new.property(UNIT, "ActiveState") == "inactive", f"the member of {new.name} still runs")
     expect("aborted" in new.text("ls", "/var/lib/covey/quarantine"), "the learner's data is not quarantined")
@@ -94,37 +94,37 @@ def a_slow_learner_is_not_promoted(stage):
     expect(members == {line.split()[0] for line in listing.splitlines()[1:]}, f"the membership changed:\n{listing}")
     new.heal()
     fleet.operate("member", "replace", old.name, new.name)
-    fleet.now(*fleet.others(old), new)
+    fleet.set_members(*fleet.others(old), new)
     fleet.control("del", "--prefix", "large/")
-    return quietest(stage, begun)
+    return longest_gap_summary(stage, begun)
 
 
 @drill()
-def a_spare_without_room_is_given_up_early(stage):
+def a_spare_without_free_space_fails_early(stage):
     """The DISK safety check refuses the spare. With an override, the operation fails early and can be aborted."""
     fleet, begun = stage.cluster, time.monotonic()
     old, new = fleet.followers()[0], fleet.spare
     members = {host.name for host in fleet.hosts}
-    words = ("member", "replace", old.name, new.name)
+    args = ("member", "replace", old.name, new.name)
     new.fill_disk()
     try:
-        said = fleet.operate(*words, status=3)
-        expect("DISK" in said and new.name in said, f"the safety check does not name {new.name}:\n{said}")
-        asked = time.monotonic()
-        said = fleet.operate(*words, "--override", "DISK", "--reason", "drill", status=4)
-        took = time.monotonic() - asked
+        output = fleet.operate(*args, status=3)
+        expect("DISK" in output and new.name in output, f"the safety check does not name {new.name}:\n{output}")
+        started = time.monotonic()
+        output = fleet.operate(*args, "--override", "DISK", "--reason", "drill", status=4)
+        took = time.monotonic() - started
     finally:
         new.empty_disk()
     fleet.operate("op", "abort")
-    expect("No space left on device" in said, f"the output does not give the reason:\n{said}")
+    expect("No space left on device" in output, f"the output does not give the reason:\n{output}")
     expect(fleet.listed(new, fleet.hosts) is None, f"{new.name} is still a member")
     listing = fleet.operate("member", "ls")
     expect(members == {line.split()[0] for line in listing.splitlines()[1:]}, f"the membership changed:\n{listing}")
-    return f"failed after {took:.1f} s; {quietest(stage, begun)}"
+    return f"failed after {took:.1f} s; {longest_gap_summary(stage, begun)}"
 
 
 @drill()
-def a_disk_that_syncs_slowly_is_named(stage):
+def a_disk_that_syncs_slowly_is_reported(stage):
     """Drill 27: strace delays each sync by 80 ms. Preflight fails, doctor and the member's warning name the disk, and status shows it,
     also on other hosts. Leadership is moved manually, because the applied inventory has a lax limit. Another drill covers the automatic
     transfer."""
@@ -138,13 +138,13 @@ def a_disk_that_syncs_slowly_is_named(stage):
     slow.slow_sync(AGENT, 80)
     try:
         for verb in ("preflight", "doctor"):
-            said = fleet.operate(verb, status=1)
-            lines = [line for line in said.splitlines() if line.startswith(f"FAIL disk.fdatasync {slow.name}: p99")]
-            expect(lines and "/var/lib/covey" in lines[0], f"{verb} does not name the disk of {slow.name}:\n{said}")
+            output = fleet.operate(verb, status=1)
+            lines = [line for line in output.splitlines() if line.startswith(f"FAIL disk.fdatasync {slow.name}: p99")]
+            expect(lines and "/var/lib/covey" in lines[0], f"{verb} does not name the disk of {slow.name}:\n{output}")
         slow.normal_sync(AGENT)
-        words = ["journalctl", "--no-pager", "-o", "json", f"--since=@{since:.3f}", f"--unit={UNIT}", f"MESSAGE_ID={SLOW}"]
-        told = until(lambda: slow.text(*words), 60, f"the member of {slow.name} does not say that its disk is slow")
-        entry = json.loads(told.splitlines()[-1])
+        args = ["journalctl", "--no-pager", "-o", "json", f"--since=@{since:.3f}", f"--unit={UNIT}", f"MESSAGE_ID={SLOW}"]
+        entries = until(lambda: slow.text(*args), 60, f"the member of {slow.name} does not say that its disk is slow")
+        entry = json.loads(entries.splitlines()[-1])
         expect(entry["PRIORITY"] == "4" and entry.get("COVEY_PATH", "").startswith("/var/lib/covey"), f"the warning does not name the disk: {entry}")
         until(
             lambda: f"{slow.name}: its disk is slow" in fleet.operate("status", status=(0, 11, 12)), 60,
@@ -161,7 +161,7 @@ def a_disk_that_syncs_slowly_is_named(stage):
         slow.normal_sync(AGENT)
     # The speed-up depends on the machine, so it is not checked.
     expect(fleet.leader().name != slow.name, f"{slow.name} still leads")
-    return f"{lines[0]}; {before:.0f} writes a second before the leader moved, {after:.0f} after; {quietest(stage, begun)}"
+    return f"{lines[0]}; {before:.0f} writes a second before the leader moved, {after:.0f} after; {longest_gap_summary(stage, begun)}"
 
 
 def seen_on(host, slow):
@@ -175,7 +175,7 @@ def seen_on(host, slow):
 
 
 @drill(always=False)
-def a_leader_hands_over_because_its_disk_is_slow(stage):
+def leadership_moves_away_from_a_slow_disk(stage):
     """Drill 27, automatic: the agent transfers leadership by policy, and the journal records why."""
     fleet, begun, since = stage.cluster, time.monotonic(), time.time()
     slow, right = fleet.leader(), fleet.inventory.read_text()
@@ -188,16 +188,16 @@ def a_leader_hands_over_because_its_disk_is_slow(stage):
         at = time.monotonic()
         until(lambda: fleet.leader().name != slow.name, 150, f"{slow.name} is still the leader", pause=1)
         took = time.monotonic() - at
-        words = ["journalctl", "--no-pager", "-o", "json", f"--since=@{since:.3f}", f"MESSAGE_ID={MOVED}"]
-        told = until(lambda: slow.text(*words), 20, f"the journal of {slow.name} does not give the reason")
-        entry = json.loads(told.splitlines()[-1])
+        args = ["journalctl", "--no-pager", "-o", "json", f"--since=@{since:.3f}", f"MESSAGE_ID={MOVED}"]
+        entries = until(lambda: slow.text(*args), 20, f"the journal of {slow.name} does not give the reason")
+        entry = json.loads(entries.splitlines()[-1])
         expect(entry["COVEY_MEMBER"] == slow.name and "transferred leadership to" in entry["MESSAGE"], f"unexpected journal entry: {entry}")
         expect("move-leader" in fleet.operate("audit"), "the audit log does not record the transfer")
     finally:
         slow.normal_sync(UNIT)
         fleet.inventory.write_text(right)
         fleet.operate("apply")
-    return f"after {took:.0f} s: {entry['MESSAGE']}; {quietest(stage, begun)}"
+    return f"after {took:.0f} s: {entry['MESSAGE']}; {longest_gap_summary(stage, begun)}"
 
 
 def put(fleet, key, value):

@@ -7,7 +7,7 @@ import time
 
 from systemdlab.processes import LabError, run, until
 
-from .acts import HOSTS, expect
+from .suites import HOSTS, expect
 from .cluster import NAME, UNIT
 
 drill = HOSTS.drill
@@ -21,8 +21,8 @@ def wait_restarted(host, before, seconds=60):
     until(lambda: restarts(host) > before and host.property(UNIT, "ActiveState") == "active", seconds, f"{UNIT} on {host.name} is not back")
 
 
-def journal(host, since, *words):
-    return host.text("journalctl", "--no-pager", "-o", "cat", f"--since=@{since:.3f}", f"--unit={UNIT}", *words)
+def journal(host, since, *args):
+    return host.text("journalctl", "--no-pager", "-o", "cat", f"--since=@{since:.3f}", f"--unit={UNIT}", *args)
 
 
 # Without load: installation and bootstrap
@@ -39,12 +39,12 @@ def the_package_installs_on_bare_hosts(stage):
         running = host.text("systemctl", "list-units", "--no-legend", "--state=active", "covey-*")
         expect(running == "", f"{host.name}: installing started {running}")
         expect(host.text("covey", "version").startswith("covey "), f"{host.name}: the binary does not run")
-    the_tools_are_there(stage.cluster.hosts[0])
+    expect_etcd_tools(stage.cluster.hosts[0])
     size = stage.cluster.package.stat().st_size / 1e6
     return f"{size:.1f} MB, starts nothing"
 
 
-def the_tools_are_there(host):
+def expect_etcd_tools(host):
     """Checks that etcdctl and etcdutl are on the PATH, that another package's etcdctl takes precedence, and that ours returns after it."""
     expect("etcdctl version" in host.text("etcdctl", "version"), "etcdctl is not on the PATH")
     expect("etcdutl version" in host.text("etcdutl", "version"), "etcdutl is not on the PATH")
@@ -69,9 +69,9 @@ def three_members_come_up_with_mutual_tls(stage):
     cluster.issue_certificates()
     for host in cluster.hosts:
         # The default watchdog timeout of a minute is too long for a drill.
-        impatient = "[Service]\nWatchdogSec=4\nTimeoutAbortSec=2\n"
+        short_watchdog = "[Service]\nWatchdogSec=4\nTimeoutAbortSec=2\n"
         host.run(["mkdir", "-p", f"/etc/systemd/system/{UNIT}.d"])
-        host.run(["tee", f"/etc/systemd/system/{UNIT}.d/90-drill.conf"], input=impatient)
+        host.run(["tee", f"/etc/systemd/system/{UNIT}.d/90-drill.conf"], input=short_watchdog)
     cluster.render(token=secrets.token_hex(16))
     begun = time.monotonic()
     for host in cluster.hosts:
@@ -98,11 +98,11 @@ def acknowledged(cluster):
 
 
 @drill(loaded=False)
-def a_stranger_is_refused(stage):
+def a_client_without_a_certificate_is_refused(stage):
     host = stage.cluster.hosts[0]
-    words = [stage.cluster.program, "ctl", f"--endpoints=https://{host.address}:2379", f"--cacert={stage.cluster.client_authority}"]
+    args = [stage.cluster.binary, "ctl", f"--endpoints=https://{host.address}:2379", f"--cacert={stage.cluster.client_ca}"]
     try:
-        stage.lab.operator([*words, "--dial-timeout=2s", "--command-timeout=3s", "get", "first"], timeout=30)
+        stage.lab.operator([*args, "--dial-timeout=2s", "--command-timeout=3s", "get", "first"], timeout=30)
     except LabError:
         pass
     else:
@@ -111,7 +111,7 @@ def a_stranger_is_refused(stage):
 
 
 @drill(loaded=False)
-def systemctl_says_how_a_member_is(stage):
+def systemctl_shows_the_state_of_a_member(stage):
     leader = stage.cluster.leader()
     lines = {}
     for host in stage.cluster.hosts:
@@ -127,7 +127,7 @@ def systemctl_says_how_a_member_is(stage):
 
 
 @drill(loaded=False)
-def the_journal_explains(stage):
+def the_journal_explains_its_entries(stage):
     host = stage.cluster.hosts[0]
     lines = host.text("journalctl", "--no-pager", "-o", "json", f"--unit={UNIT}").splitlines()
     ready = [entry for entry in map(json.loads, lines) if entry["MESSAGE"] == "ready to serve client requests"]
@@ -159,7 +159,7 @@ def the_units_are_locked_down(stage):
 
 
 @drill()
-def a_killed_member_is_started_again(stage):
+def a_killed_member_is_restarted(stage):
     leader = stage.cluster.leader()
     before, since = restarts(leader), time.monotonic()
     leader.run(["systemctl", "kill", "--signal=KILL", UNIT])
@@ -171,7 +171,7 @@ def a_killed_member_is_started_again(stage):
 
 
 @drill()
-def a_hung_member_is_ended_by_the_watchdog(stage):
+def a_hung_member_is_killed_by_the_watchdog(stage):
     leader, since, at = stage.cluster.leader(), time.time(), time.monotonic()
     before = restarts(leader)
     expect("WatchdogSec=60" in leader.text("systemctl", "cat", UNIT), "the unit has no watchdog")
@@ -220,7 +220,7 @@ def a_leader_cut_off_from_its_peers(stage):
 
 
 @drill()
-def a_member_that_hears_nobody(stage):
+def a_member_that_receives_nothing(stage):
     """One-way partition: the member can send but not receive. It must not depose a leader that the others still follow."""
     cluster = stage.cluster
     leader, deaf = cluster.leader(), cluster.followers()[0]
@@ -247,12 +247,12 @@ def a_full_disk(stage):
     begun = time.monotonic()
     full = f"the disk of /var/lib/covey/{NAME} is full"
     until(lambda: full in journal(host, since), 60, f"{host.name} does not say that its disk is full")
-    said = next(line for line in journal(host, since).splitlines() if full in line)
+    output = next(line for line in journal(host, since).splitlines() if full in line)
     stage.writer.wait_for_more()
     gap = stage.writer.longest_gap(begun, time.monotonic())
     host.empty_disk()
     cluster.wait_healthy(90)
-    return f"without an acknowledged write {gap:.2f} s; the log: {said[:160]}"
+    return f"without an acknowledged write {gap:.2f} s; the log: {output[:160]}"
 
 
 @drill()
@@ -283,7 +283,7 @@ def power_fails_everywhere(stage):
         host.power_loss(lose_unsynced=True)
     begun = time.monotonic()
     for host in stage.cluster.hosts:
-        run(stage.lab.entering(["ip", "link", "set", host.cable, "up"]))
+        run(stage.lab.entering(["ip", "link", "set", host.veth, "up"]))
         host.start()
     for host in stage.cluster.hosts:
         host.wait_ready()
@@ -296,7 +296,7 @@ def power_fails_everywhere(stage):
 
 
 @drill(loaded=False)
-def the_package_goes_and_the_data_stays(stage):
+def removing_the_package_keeps_the_data(stage):
     for host in stage.cluster.hosts:
         host.run(["dpkg", "--remove", "covey"])
         expect(host.text("systemctl", "list-units", "--no-legend", "--state=active,failed", "covey-*") == "", "something still runs")

@@ -9,10 +9,10 @@ import subprocess
 
 from systemdlab.processes import run, until
 
-from .acts import NotHere
-from .certificates import Authority
+from .suites import MissingPrerequisite
+from .certificates import CA
 
-FOLDER = "/srv/backup"
+DIRECTORY = "/srv/backup"
 # The credentials of a target called `near`, on each host.
 CREDENTIALS = "/etc/covey/backup/near"
 BUCKET = "covey-backups"
@@ -24,29 +24,29 @@ SERVER = "SEAWEEDFS"
 # (wrong restore arguments, each with the expected hint) and `args` (the correct restore arguments).
 
 
-class Folder:
+class DirectoryTarget:
     """A directory on each host. Its contents must be copied to the operator before the hosts are wiped."""
 
-    setting = FOLDER
+    setting = DIRECTORY
 
     def __init__(self, fleet):
         self.fleet = fleet
 
     def prepare(self, host):
-        host.run(["install", "-d", "-o", "covey", "-m", "0700", FOLDER])
+        host.run(["install", "-d", "-o", "covey", "-m", "0700", DIRECTORY])
 
-    def survive(self, taker):
-        self.share = self.fleet.folder / "share"
+    def survive(self, backup_host):
+        self.share = self.fleet.directory / "share"
         shutil.rmtree(self.share, ignore_errors=True)
         self.share.mkdir()
-        taker.run(["tar", "-C", FOLDER, "-cf", "/var/tmp/backup.tar", "."])
-        taker.get("/var/tmp/backup.tar", self.fleet.folder / "backup.tar")
-        run(["tar", "-C", self.share, "-xf", self.fleet.folder / "backup.tar"])
+        backup_host.run(["tar", "-C", DIRECTORY, "-cf", "/var/tmp/backup.tar", "."])
+        backup_host.get("/var/tmp/backup.tar", self.fleet.directory / "backup.tar")
+        run(["tar", "-C", self.share, "-xf", self.fleet.directory / "backup.tar"])
 
     def refusals(self, home):
         return ()
 
-    def words(self):
+    def args(self):
         return ["--target", self.share]
 
 
@@ -54,26 +54,26 @@ class Bucket:
     """An S3 server with its own CA and a single authorized access key."""
 
     def __init__(self, fleet):
-        program = os.environ.get(SERVER, "")
-        if not program:
-            raise NotHere(f"a bucket needs a server: install SeaweedFS, and set the path of its binary: {SERVER}=/PATH/weed")
-        if not shutil.which(program):
-            raise NotHere(f"{SERVER}={program} is not an executable")
-        self.fleet, self.place = fleet, fleet.folder / "store"
+        binary = os.environ.get(SERVER, "")
+        if not binary:
+            raise MissingPrerequisite(f"a bucket needs a server: install SeaweedFS, and set the path of its binary: {SERVER}=/PATH/weed")
+        if not shutil.which(binary):
+            raise MissingPrerequisite(f"{SERVER}={binary} is not an executable")
+        self.fleet, self.place = fleet, fleet.directory / "store"
         address = fleet.lab.operator_address
         self.endpoint = f"https://{address}:8443"
         (self.place / "data").mkdir(parents=True)
-        self.authority = Authority(self.place, "store")
-        certificate, key = self.authority.issue("server", "store", [f"IP:{address}"])
+        self.ca = CA(self.place, "store")
+        certificate, key = self.ca.issue("server", "store", [f"IP:{address}"])
         self.credentials, self.wrong = self._key_file("secret"), self._key_file("guessed")
         rights = {"name": "covey", "credentials": [{"accessKey": "covey", "secretKey": "secret"}], "actions": ["Read", "Write", "List"]}
         (self.place / "s3.json").write_text(json.dumps({"identities": [rights]}))
-        words = [shutil.which(program), "server", f"-ip={address}", f"-dir={self.place}/data"]
-        words += ["-master.volumeSizeLimitMB=128", "-volume.max=40"]
-        words += ["-s3", f"-s3.config={self.place}/s3.json", "-s3.port.https=8443", f"-s3.cert.file={certificate}", f"-s3.key.file={key}"]
-        begin(fleet, words, self.place / "server.log")
+        args = [shutil.which(binary), "server", f"-ip={address}", f"-dir={self.place}/data"]
+        args += ["-master.volumeSizeLimitMB=128", "-volume.max=40"]
+        args += ["-s3", f"-s3.config={self.place}/s3.json", "-s3.port.https=8443", f"-s3.cert.file={certificate}", f"-s3.key.file={key}"]
+        begin(fleet, args, self.place / "server.log")
         until(lambda: self._makes_bucket(address), 30, f"the S3 server does not start; see {self.place}/server.log")
-        until(lambda: answers(address, 8443), 30, f"the S3 server does not listen; see {self.place}/server.log")
+        until(lambda: is_listening(address, 8443), 30, f"the S3 server does not listen; see {self.place}/server.log")
         self.setting = "{url: s3://%s/prod, endpoint: '%s', trustedCA: /etc/covey/store-ca.crt}" % (BUCKET, self.endpoint)
 
     def _key_file(self, secret):
@@ -92,31 +92,31 @@ class Bucket:
             return False
 
     def prepare(self, host):
-        host.put(self.authority.certificate, "/etc/covey/store-ca.crt", mode=0o644)
+        host.put(self.ca.certificate, "/etc/covey/store-ca.crt", mode=0o644)
         give_credentials(host, self.credentials)
 
-    def survive(self, taker):
+    def survive(self, backup_host):
         """Nothing to do: the data is not on the hosts."""
 
     def refusals(self, home):
-        yield self.words(self.wrong), "the key needs GetObject"
+        yield self.args(self.wrong), "the key needs GetObject"
 
-    def words(self, credentials=None):
-        place = ["--target", f"s3://{BUCKET}/prod", "--endpoint", self.endpoint, "--trusted-ca", self.authority.certificate]
+    def args(self, credentials=None):
+        place = ["--target", f"s3://{BUCKET}/prod", "--endpoint", self.endpoint, "--trusted-ca", self.ca.certificate]
         return [*place, "--credentials", credentials or self.credentials]
 
 
-class BehindSSH:
+class SFTPTarget:
     """This machine's sshd, restricted to SFTP."""
 
     def __init__(self, fleet):
-        program = shutil.which("sshd", path="/usr/sbin:/sbin:" + os.environ.get("PATH", ""))
-        if not program:
-            raise NotHere("this drill needs sshd: apt-get install openssh-server")
-        self.fleet, self.place = fleet, fleet.folder / "cellar"
+        binary = shutil.which("sshd", path="/usr/sbin:/sbin:" + os.environ.get("PATH", ""))
+        if not binary:
+            raise MissingPrerequisite("this drill needs sshd: apt-get install openssh-server")
+        self.fleet, self.place = fleet, fleet.directory / "sftp"
         self.address = fleet.lab.operator_address
         (self.place / "backup").mkdir(parents=True)
-        for name in ("host", "account", "stranger"):
+        for name in ("host", "account", "unauthorized"):
             run(["ssh-keygen", "-q", "-t", "ed25519", "-N", "", "-f", self.place / name])
         (self.place / "sshd_config").write_text(f"""
             ListenAddress {self.address}:2222
@@ -131,8 +131,8 @@ class BehindSSH:
             ForceCommand internal-sftp
         """)
         os.makedirs("/run/sshd", exist_ok=True)
-        begin(fleet, [program, "-D", "-e", "-f", self.place / "sshd_config"], self.place / "server.log")
-        until(lambda: answers(self.address, 2222), 30, f"sshd does not start; see {self.place}/server.log")
+        begin(fleet, [binary, "-D", "-e", "-f", self.place / "sshd_config"], self.place / "server.log")
+        until(lambda: is_listening(self.address, 2222), 30, f"sshd does not start; see {self.place}/server.log")
         public = " ".join((self.place / "host.pub").read_text().split()[:2])
         self.known = f"[{self.address}]:2222 {public}\n"
         self.setting = f"sftp://root@{self.address}:2222{self.place}/backup"
@@ -141,16 +141,16 @@ class BehindSSH:
         host.run(["tee", "/etc/ssh/ssh_known_hosts"], input=self.known)
         give_credentials(host, self.place / "account")
 
-    def survive(self, taker):
+    def survive(self, backup_host):
         """Nothing to do: the data is not on the hosts."""
 
     def refusals(self, home):
-        yield self.words(), f"ssh-keyscan -p 2222 {self.address}"
+        yield self.args(), f"ssh-keyscan -p 2222 {self.address}"
         (home / ".ssh").mkdir(mode=0o700)
         (home / ".ssh/known_hosts").write_text(self.known)
-        yield self.words("stranger"), "Permission denied"
+        yield self.args("unauthorized"), "Permission denied"
 
-    def words(self, key="account"):
+    def args(self, key="account"):
         return ["--target", self.setting, "--credentials", self.place / key]
 
 
@@ -159,13 +159,13 @@ def give_credentials(host, file):
     host.put(file, CREDENTIALS, mode=0o600, owner="covey:covey")
 
 
-def begin(fleet, words, log):
+def begin(fleet, args, log):
     """Starts a server that exits with the lab."""
     with open(log, "wb") as output:
-        subprocess.Popen(fleet.lab.entering(words), stdin=subprocess.DEVNULL, stdout=output, stderr=output)
+        subprocess.Popen(fleet.lab.entering(args), stdin=subprocess.DEVNULL, stdout=output, stderr=output)
 
 
-def answers(address, port):
+def is_listening(address, port):
     connection = http.client.HTTPConnection(address, port, timeout=5)
     try:
         connection.connect()

@@ -2,63 +2,62 @@
 each. Timestamps are shifted to noon of a fixed day, so that pages of different runs can be compared."""
 
 import re
-import subprocess
 
 from systemdlab.processes import until
 
-from .acts import Act
-from .bootstrap import agents_get_their_identity, the_package_is_on_all_hosts
-from .cluster import NAME, UNIT
+from .suites import Suite
+from .bootstrap import agents_are_enrolled, the_package_is_installed_on_all_hosts
+from .cluster import UNIT
 from .fleet import AGENT
-from .promises import HEALTH
+from .invariants import HEALTH
 
-ACT = Act("transcripts", 4)
-drill = ACT.drill
-drill(loaded=False)(the_package_is_on_all_hosts)
-drill(loaded=False)(agents_get_their_identity)
+SUITE = Suite("transcripts", 4)
+drill = SUITE.drill
+drill(loaded=False)(the_package_is_installed_on_all_hosts)
+drill(loaded=False)(agents_are_enrolled)
 
 REMOVED = "9f30512ff8ad4c04acb533b433d0acc0"
 
 
 class Page:
     def __init__(self, stage, title, text):
-        self.fleet, self.folder = stage.cluster, stage.transcripts
+        self.fleet, self.directory = stage.cluster, stage.transcripts
         self.parts = [f"# {title}\n\n{text}\n\nWritten by `Tests/Lab/drill --transcripts docs/transcripts`.\n"]
 
     def say(self, text):
         self.parts.append(f"\n{text}\n")
 
-    def covey(self, *words, status=0):
+    def covey(self, *args, status=0):
         """Runs and records a command on the operator's machine."""
-        said = self.fleet.operate(*words, status=status)
-        self._block("$", f"covey {' '.join(words)}", said, self._code(said, status))
-        return said
+        output = self.fleet.operate(*args, status=status)
+        self._block("$", f"covey {' '.join(args)}", output, self._code(output, status))
+        return output
 
-    def on(self, host, *words, shown=None, head=None):
+    def on(self, host, *args, shown=None, head=None):
         """Runs and records a command on a host, whatever its exit code."""
-        done = host.run(words, check=False)
-        said = done.stdout + done.stderr
-        if head and len(said.splitlines()) > head:
-            said = "\n".join(said.splitlines()[:head]) + "\n...\n"
-        self._block(f"{host.name}#", shown or " ".join(words), said, done.returncode)
-        return said
+        done = host.run(args, check=False)
+        output = done.stdout + done.stderr
+        if head and len(output.splitlines()) > head:
+            output = "\n".join(output.splitlines()[:head]) + "\n...\n"
+        self._block(f"{host.name}#", shown or " ".join(args), output, done.returncode)
+        return output
 
-    def _code(self, said, status):
+    def _code(self, output, status):
         return status if isinstance(status, int) else None
 
-    def _block(self, prompt, command, said, code):
+    def _block(self, prompt, command, output, code):
         tail = f"(exit code {code})\n" if code else ""
-        self.parts.append(f"\n```\n{prompt} {command}\n{said.rstrip()}\n{tail}```\n")
+        self.parts.append(f"\n```\n{prompt} {command}\n{output.rstrip()}\n{tail}```\n")
 
     def write(self, name):
-        self.folder.mkdir(parents=True, exist_ok=True)
+        self.directory.mkdir(parents=True, exist_ok=True)
         text = tidy("".join(self.parts), self.fleet)
-        (self.folder / f"{name}.md").write_text(text)
+        (self.directory / f"{name}.md").write_text(text)
 
 
 def tidy(text, fleet):
     """Removes paths and timestamps that are specific to this run."""
-    text = text.replace(f"{fleet.folder}/", "").replace(str(fleet.folder), ".")
+    text = text.replace(f"{fleet.directory}/", "").replace(str(fleet.directory), ".")
     first = None
 
     def noon(match):
@@ -76,9 +75,9 @@ def tidy(text, fleet):
     return "\n".join(line.rstrip() for line in text.splitlines()) + "\n"
 
 
-def journal(page, host, *words, fields=None, head=None):
+def journal(page, host, *args, fields=None, head=None):
     """Records `journalctl -o json`, reduced to Covey's fields to fit on a page."""
-    done = host.text("journalctl", "--no-pager", "-o", "json", *words)
+    done = host.text("journalctl", "--no-pager", "-o", "json", *args)
     import json
 
     lines = []
@@ -87,7 +86,7 @@ def journal(page, host, *words, fields=None, head=None):
         kept = {key: entry[key] for key in ["MESSAGE", "PRIORITY", "MESSAGE_ID", *sorted(k for k in entry if k.startswith("COVEY_"))] if key in entry}
         lines.append(json.dumps(kept))
     lines = lines[:head] if head else lines
-    page._block(f"{host.name}#", f"journalctl -o json {' '.join(words)} | jq -c '{{MESSAGE, PRIORITY, MESSAGE_ID, COVEY_...}}'", "\n".join(lines), 0)
+    page._block(f"{host.name}#", f"journalctl -o json {' '.join(args)} | jq -c '{{MESSAGE, PRIORITY, MESSAGE_ID, COVEY_...}}'", "\n".join(lines), 0)
 
 
 @drill(loaded=False)
@@ -104,7 +103,7 @@ def a_bootstrap(stage):
     fleet.wait_healthy()
     leader = fleet.leader()
     until(lambda: "HEALTHY" in leader.property(AGENT, "StatusText"), 60, "the agent does not report the cluster as healthy")
-    fleet.is_called_healthy()
+    fleet.wait_status_healthy()
     page.covey("status")
     page.covey("certs", "ls")
     page.say("On a host, `systemctl` shows the state of its member and its agent.")
@@ -155,11 +154,11 @@ def a_failure(stage):
     page.say("It is not known yet whether the host is off or only unreachable.")
     page.covey("member", "replace", dead.name, spare.name, status=3)
     page.say(f"An operator has checked and confirms that the host is off. Just after {dead.name} has been removed, {lost.name} fails.")
-    words = ["member", "replace", dead.name, spare.name, "--attest-dead", dead.name]
-    command = fleet.begin(*words)
+    args = ["member", "replace", dead.name, spare.name, "--attest-dead", dead.name]
+    command = fleet.begin(*args)
     command.wait_for(rf"\[ok \] \d/\d remove {dead.name}")
     lost.power_loss(lose_unsynced=True, silent=False)
-    page._block("$", f"covey {' '.join(words)}", command.end(4), 4)
+    page._block("$", f"covey {' '.join(args)}", command.end(4), 4)
     page.covey("status", status=13)
     page.covey("doctor", status=1)
     page.say(f"On {left.name}, the only remaining member:")
@@ -172,7 +171,7 @@ def a_failure(stage):
     page.covey("op", "resume", status=3)
     page.say(f"{lost.name} has power again, and the operation continues where it stopped.")
     lost.boot()
-    fleet.agent_is_up(lost)
+    fleet.wait_for_agent(lost)
     fleet.leader([left, lost])
     until(lambda: fleet.statuses()[lost.name], 30, f"{lost.name} does not come back")
     page.covey("op", "resume")
@@ -190,4 +189,4 @@ def a_failure(stage):
     page.on(dead, "journalctl", "--no-pager", "-x", "-n", "1", "-o", "short", f"MESSAGE_ID={REMOVED}")
     page.on(dead, "systemctl", "--failed", "--no-pager")
     page.write("failure")
-    fleet.is_called_healthy()
+    fleet.wait_status_healthy()

@@ -6,24 +6,24 @@ from pathlib import Path
 
 from systemdlab.processes import LabError
 
-from .acts import UPSTREAM
+from .suites import UPSTREAM
 from .fleet import Fleet
 
 ROOT = Path(os.path.realpath(__file__)).parent.parent.parent.parent
-PROGRAMS = {"3.4": Path("/usr/bin/etcd"), "3.5": ROOT / ".deps/etcd-3.5.1/etcd"}
+BINARIES = {"3.4": Path("/usr/bin/etcd"), "3.5": ROOT / ".deps/etcd-3.5.1/etcd"}
 
 
-def program_of(act):
-    return next(PROGRAMS[version] for version, one in UPSTREAM.items() if one is act)
+def binary_of(suite):
+    return next(BINARIES[version] for version, one in UPSTREAM.items() if one is suite)
 
 
-def upstream(act):
+def upstream(suite):
     """Returns the cluster factory for an upstream suite."""
 
-    def make(lab, hosts, package, program):
-        fleet = Upstream(lab, hosts, package, program)
+    def make(lab, hosts, package, binary):
+        fleet = Upstream(lab, hosts, package, binary)
         for host in hosts:
-            host.put(program_of(act), fleet.engine, mode=0o755)
+            host.put(binary_of(suite), fleet.engine, mode=0o755)
         return fleet
 
     return make
@@ -35,11 +35,11 @@ class Upstream(Fleet):
     def hashes(self, revision):
         """Uses gRPC, because the JSON gateway of these etcd versions lacks HashKV."""
         try:
-            answers = json.loads(self.control("endpoint", "hashkv", f"--rev={revision}", "--write-out=json"))
+            responses = json.loads(self.control("endpoint", "hashkv", f"--rev={revision}", "--write-out=json"))
         except LabError:
             return None
         found = {}
-        for answer in answers:
-            told = answer["HashKV"]
-            found[answer["Endpoint"]] = (told["hash"], told.get("compact_revision", 0), told["header"]["cluster_id"])
+        for response in responses:
+            result = response["HashKV"]
+            found[response["Endpoint"]] = (result["hash"], result.get("compact_revision", 0), result["header"]["cluster_id"])
         return found if len(found) == len(self.hosts) else None

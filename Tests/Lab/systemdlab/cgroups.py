@@ -38,18 +38,18 @@ def groups(lab_id):
 
 def make(lab_groups, host):
     for group in lab_groups:
-        for folder in (group, group / host):
-            folder.mkdir(exist_ok=True)
+        for directory in (group, group / host):
+            directory.mkdir(exist_ok=True)
             for name in ("cpuset.cpus", "cpuset.mems"):
-                source = folder.parent / name
+                source = directory.parent / name
                 # A new v1 cpuset is empty and accepts no process.
-                if source.exists() and not (folder / "cgroup.controllers").exists():
-                    (folder / name).write_text(source.read_text())
+                if source.exists() and not (directory / "cgroup.controllers").exists():
+                    (directory / name).write_text(source.read_text())
         if is_unified_only():
-            for folder in (group.parent, group):
+            for directory in (group.parent, group):
                 for controller in ("cpu", "memory", "pids", "io", "cpuset"):
                     try:
-                        (folder / "cgroup.subtree_control").write_text(f"+{controller}")
+                        (directory / "cgroup.subtree_control").write_text(f"+{controller}")
                     except OSError:
                         pass  # not every machine has every controller; tests of limits check for themselves
 
@@ -67,9 +67,9 @@ def remove(lab_groups, host=None):
         if not left:
             return True
         for top in left:
-            for folder, _, _ in os.walk(top, topdown=False):
+            for directory, _, _ in os.walk(top, topdown=False):
                 try:
-                    os.rmdir(folder)
+                    os.rmdir(directory)
                 except OSError:
                     pass
         time.sleep(0.03)
@@ -81,7 +81,7 @@ def process_group(lab_groups, host, unit):
     for group in lab_groups:
         if (group / host / "payload").exists() or (group / host / "system.slice").exists():
             base = group / host / "payload" if (group / host / "payload").exists() else group / host
-            for folder, _, files in os.walk(base):
-                if os.path.basename(folder) == unit and "cgroup.procs" in files:
-                    return Path(folder) / "cgroup.procs"
+            for directory, _, files in os.walk(base):
+                if os.path.basename(directory) == unit and "cgroup.procs" in files:
+                    return Path(directory) / "cgroup.procs"
     return None

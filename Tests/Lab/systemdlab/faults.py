@@ -5,10 +5,9 @@ import os
 import signal
 import struct
 import subprocess
-import time
 
 from . import cgroups
-from .processes import LabError, Remembered, run, start_time, until
+from .processes import LabError, PidFile, run, start_time, until
 
 DATA = "/var/lib/covey"
 SHUTDOWN = 0x8004587D  # FS_IOC_SHUTDOWN
@@ -23,7 +22,7 @@ class Faults:
         namespace stays connected and refuses connections."""
         leader, supervisor = self._leader(), self.supervisor()
         if silent:
-            run(self.lab.entering(["ip", "link", "set", self.cable, "down"]))
+            run(self.lab.entering(["ip", "link", "set", self.veth, "down"]))
         if lose_unsynced:
             # Without this, no write is ever lost, because the page cache outlives the host.
             self._data_ioctl(SHUTDOWN, struct.pack("I", 2))
@@ -35,19 +34,19 @@ class Faults:
     # Network
 
     def cut(self):
-        run(self.lab.entering(["ip", "link", "set", self.cable, "nomaster"]))
+        run(self.lab.entering(["ip", "link", "set", self.veth, "nomaster"]))
 
     def heal(self):
-        run(self.lab.entering(["ip", "link", "set", self.cable, "master", "br0"]))
-        run(self.lab.entering(["ip", "link", "set", self.cable, "up"]))
+        run(self.lab.entering(["ip", "link", "set", self.veth, "master", "br0"]))
+        run(self.lab.entering(["ip", "link", "set", self.veth, "up"]))
         self._nft("delete table inet lab", check=False)
         # Usually there is no qdisc to remove.
-        subprocess.run(self.lab.entering(["tc", "qdisc", "del", "dev", self.cable, "root"]), capture_output=True)
+        subprocess.run(self.lab.entering(["tc", "qdisc", "del", "dev", self.veth, "root"]), capture_output=True)
 
     def throttle(self, bytes_a_second):
         """Limits the host's incoming bandwidth."""
         rate = ["rate", f"{bytes_a_second * 8}bit", "burst", "64kb", "latency", "200ms"]
-        run(self.lab.entering(["tc", "qdisc", "replace", "dev", self.cable, "root", "tbf", *rate]))
+        run(self.lab.entering(["tc", "qdisc", "replace", "dev", self.veth, "root", "tbf", *rate]))
 
     def mute(self, address, port):
         """Drops the host's packets from `port` to `address`. Incoming packets still arrive."""
@@ -118,7 +117,7 @@ class Faults:
                 "-e", f"inject=fsync,fdatasync:delay_enter={milliseconds * 1000}", "-p", str(pids[0]),
             ],
             stdin=subprocess.DEVNULL, stdout=subprocess.DEVNULL, stderr=subprocess.DEVNULL, start_new_session=True)
-        Remembered(self.folder / f"strace-{unit}").remember(tracer.pid)
+        PidFile(self.directory / f"strace-{unit}").record(tracer.pid)
 
         def attached():
             with open(f"/proc/{pids[0]}/status") as file:
@@ -128,8 +127,8 @@ class Faults:
 
     def normal_sync(self, unit="*"):
         """Removes the sync delay of one unit, or of all."""
-        for path in self.folder.glob(f"strace-{unit}"):
-            Remembered(path).end(signal.SIGTERM)
+        for path in self.directory.glob(f"strace-{unit}"):
+            PidFile(path).end(signal.SIGTERM)
 
     # Processes
 

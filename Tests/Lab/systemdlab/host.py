@@ -15,14 +15,14 @@ class Host(Faults):
     def __init__(self, lab, name):
         self.lab = lab
         self.name = name
-        self.folder = lab.state / "hosts" / name
+        self.directory = lab.state / "hosts" / name
 
     @property
     def address(self):
         return inside.address(self.lab.network, self.name)
 
     @property
-    def cable(self):
+    def veth(self):
         return f"v{self.name[1:]}"
 
     # Lifecycle
@@ -52,7 +52,7 @@ class Host(Faults):
     def start(self):
         if self.supervisor() is not None:
             raise LabError(f"{self.name} is running already")
-        disk = self.folder / "data.img"
+        disk = self.directory / "data.img"
         # Two loop devices on one image would corrupt it.
         until(lambda: not disk.exists() or not run(["losetup", "-j", disk]), 10, f"the disk of {self.name} is still in use")
         run(self.lab.entering([sys.executable, self.entry(), "_inside", "supervise", str(self.lab.state), self.name]))
@@ -65,16 +65,16 @@ class Host(Faults):
     def wait_ready(self, seconds=90):
         """Waits until systemd has finished booting, even if some units failed."""
 
-        def answered():
+        def booted():
             if self.leader() is None:
                 return False
             state = self.run(["systemctl", "is-system-running", "--wait"], check=False).stdout.strip()
             return state in ("running", "degraded")
 
-        until(answered, seconds, f"{self.name} does not come up; its console: {self.folder}/console.log", pause=0.05)
+        until(booted, seconds, f"{self.name} does not come up; its console: {self.directory}/console.log", pause=0.05)
 
     def boot(self):
-        run(self.lab.entering(["ip", "link", "set", self.cable, "up"]))
+        run(self.lab.entering(["ip", "link", "set", self.veth, "up"]))
         self.start()
         self.wait_ready()
 
@@ -96,19 +96,19 @@ class Host(Faults):
 
     # Commands and files
 
-    def entering(self, words):
-        return ["nsenter", "-t", str(self._leader()), "-a", "--", *PLAIN, *map(str, words)]
+    def entering(self, args):
+        return ["nsenter", "-t", str(self._leader()), "-a", "--", *PLAIN, *map(str, args)]
 
-    def run(self, words, check=True, input=None, timeout=120):
+    def run(self, args, check=True, input=None, timeout=120):
         """Runs in the host but in our control group: daemons are started with systemctl."""
         done = subprocess.run(
-            self.entering(words), input=input, stdout=subprocess.PIPE, stderr=subprocess.PIPE, text=True, timeout=timeout)
+            self.entering(args), input=input, stdout=subprocess.PIPE, stderr=subprocess.PIPE, text=True, timeout=timeout)
         if check and done.returncode != 0:
-            raise LabError(f"{self.name}: {' '.join(map(str, words))}: exit {done.returncode}: {(done.stderr or done.stdout).strip()[-2000:]}")
+            raise LabError(f"{self.name}: {' '.join(map(str, args))}: exit {done.returncode}: {(done.stderr or done.stdout).strip()[-2000:]}")
         return done
 
-    def text(self, *words):
-        return self.run(words).stdout.strip()
+    def text(self, *args):
+        return self.run(args).stdout.strip()
 
     def put(self, source, target, mode=None, owner=None):
         """Copies a file to the host atomically."""

@@ -43,22 +43,22 @@ chmod 0755 "$1/usr/local/sbin/lab-init" "$1/root"
 """
 
 
-def folder():
+def directory():
     return Path(os.environ.get("LAB_CACHE", "/var/tmp/covey-lab"))
 
 
 def path(more=()):
     """Returns the image's path, which includes a digest of its inputs."""
     digest = hashlib.sha256("\n".join([SUITE, *BASE, *LIBRARIES, *more, HOOK]).encode()).hexdigest()[:16]
-    return folder() / f"base-{SUITE}-{digest}.sqfs"
+    return directory() / f"base-{SUITE}-{digest}.sqfs"
 
 
 def mirror():
     """Returns LAB_MIRROR, or the Debian mirror that this machine uses."""
     if "LAB_MIRROR" in os.environ:
         return os.environ["LAB_MIRROR"]
-    words = ["apt-get", "indextargets", "--format", "$(REPO_URI)", f"Codename: {SUITE}", "Identifier: Packages"]
-    found = run(words).split()
+    args = ["apt-get", "indextargets", "--format", "$(REPO_URI)", f"Codename: {SUITE}", "Identifier: Packages"]
+    found = run(args).split()
     return found[0] if found else "http://deb.debian.org/debian"
 
 

@@ -14,8 +14,8 @@ from . import cgroups
 REBOOT = 133  # nspawn's exit code when the host reboots; with --keep-unit the caller must restart it
 
 
-def _do(*words):
-    subprocess.run([str(word) for word in words], check=True)
+def _do(*args):
+    subprocess.run([str(word) for word in args], check=True)
 
 
 def settings(state):
@@ -67,61 +67,61 @@ def _wire(lab, host):
     _do("ip", "-n", host, "link", "set", "eth0", "up")
 
 
-def _furnish(lab, host, folder):
+def _provision(lab, host, directory):
     """Creates the host's writable state once: its identity, and a separate data disk that can be filled or slowed down."""
-    if (folder / "made").exists():
+    if (directory / "made").exists():
         return
-    upper = folder / "upper"
+    upper = directory / "upper"
     (upper / "etc").mkdir(parents=True)
-    (folder / "work").mkdir()
+    (directory / "work").mkdir()
     (upper / "etc/hostname").write_text(host + "\n")
     # A stable machine ID keeps the journals of earlier boots attributed to this host.
     identity = subprocess.run(["md5sum"], input=f"{lab['id']}-{host}".encode(), capture_output=True, check=True).stdout
     (upper / "etc/machine-id").write_text(identity.decode().split()[0] + "\n")
     (upper / "etc/hosts").write_text(Path("/run/lab/hosts").read_text())
     (upper / "etc/resolv.conf").touch()
-    disk = folder / "data.img"
+    disk = directory / "data.img"
     with open(disk, "wb") as file:
         file.truncate(lab["dataMegabytes"] << 20)
     _do("mkfs.ext4", "-q", "-m", "0", "-E", "lazy_itable_init=1,lazy_journal_init=1,nodiscard", disk)
-    (folder / "made").touch()
+    (directory / "made").touch()
 
 
 def supervise(state, host):
     """Mounts and boots a host, and restarts it when it reboots. Runs in its own mount namespace."""
     lab = settings(state)
-    folder = Path(state) / "hosts" / host
-    folder.mkdir(parents=True, exist_ok=True)
+    directory = Path(state) / "hosts" / host
+    directory.mkdir(parents=True, exist_ok=True)
     groups = [Path(group) for group in lab["groups"]]
-    console = os.open(folder / "console.log", os.O_WRONLY | os.O_CREAT | os.O_APPEND, 0o644)
+    console = os.open(directory / "console.log", os.O_WRONLY | os.O_CREAT | os.O_APPEND, 0o644)
     os.dup2(console, 1)
     os.dup2(console, 2)
     Path("/proc/self/comm").write_text(f"lab:{host}")
-    _furnish(lab, host, folder)
+    _provision(lab, host, directory)
     root, data = f"/run/lab/{host}", f"/run/lab/{host}.data"
     os.makedirs(root, exist_ok=True)
     os.makedirs(data, exist_ok=True)
-    layers = f"lowerdir=/run/lab/base,upperdir={folder}/upper,workdir={folder}/work"
+    layers = f"lowerdir=/run/lab/base,upperdir={directory}/upper,workdir={directory}/work"
     _do("mount", "-t", "overlay", "covey-lab", "-o", layers, root)
-    _do("mount", "-o", "loop", folder / "data.img", data)
-    words = [
+    _do("mount", "-o", "loop", directory / "data.img", data)
+    args = [
         "systemd-nspawn", "--quiet", f"--directory={root}", f"--machine={host}", "--register=no", "--keep-unit", "--console=pipe",
         f"--network-namespace-path=/run/netns/{host}", "--capability=CAP_NET_ADMIN", f"--bind={data}:/var/lib/covey",
         "--kill-signal=SIGRTMIN+3", "--link-journal=no", "--resolv-conf=off", "--timezone=off",
         *lab["options"],
     ]
     # cgroup v1 controllers must be made writable before systemd starts.
-    words.append("-b" if cgroups.is_unified_only() else "/usr/local/sbin/lab-init")
+    args.append("-b" if cgroups.is_unified_only() else "/usr/local/sbin/lab-init")
     while True:
         cgroups.remove(groups, host)
         cgroups.make(groups, host)
-        running = subprocess.Popen(words, stdin=subprocess.DEVNULL, preexec_fn=lambda: cgroups.enter(groups, host))
+        running = subprocess.Popen(args, stdin=subprocess.DEVNULL, preexec_fn=lambda: cgroups.enter(groups, host))
         if running.wait() != REBOOT:
             break
 
 
-def main(words):
-    verb, state, *rest = words
+def main(args):
+    verb, state, *rest = args
     if verb == "hold":
         hold(state)
     elif verb == "supervise" and len(rest) == 1:

@@ -5,12 +5,11 @@ import os
 import shutil
 import subprocess
 import sys
-import time
 from pathlib import Path
 
 from . import cgroups, image, inside, requirements
 from .host import Host
-from .processes import LabError, Remembered, children, run, until
+from .processes import LabError, PidFile, children, run, until
 
 ENTRY = Path(__file__).resolve().parent.parent / "lab"
 
@@ -34,7 +33,7 @@ class Lab:
         # Prefer tmpfs, so that boots do not wait for a busy disk. fsync timings measured there are meaningless.
         self.state = Path("/dev/shm" if _memory_is_enough() else "/var/tmp") / f"covey-lab-{self.id}"
         self.data_megabytes, self.packages, self.options = data_megabytes, packages, options
-        self.holder_file = Remembered(self.state / "holder")
+        self.holder_file = PidFile(self.state / "holder")
 
     @property
     def holder(self):
@@ -48,8 +47,8 @@ class Lab:
         return [Path(group) for group in inside.settings(self.state)["groups"]]
 
     def hosts(self):
-        folder = self.state / "hosts"
-        return [Host(self, entry.name) for entry in sorted(folder.iterdir())] if folder.exists() else []
+        directory = self.state / "hosts"
+        return [Host(self, entry.name) for entry in sorted(directory.iterdir())] if directory.exists() else []
 
     def host(self, name):
         if not (name.startswith("h") and name[1:] in "123456789"):
@@ -85,7 +84,7 @@ class Lab:
             return (self.state / "ready").exists()
 
         until(ready_or_dead, 30, "the lab's network and mounts do not come up")
-        self.holder_file.remember(children(entry.pid)[0])
+        self.holder_file.record(children(entry.pid)[0])
         hosts = [self.host(f"h{number}") for number in range(1, count + 1)]
         for host in hosts:
             host.start()
@@ -109,22 +108,22 @@ class Lab:
 
     # Commands
 
-    def entering(self, words):
+    def entering(self, args):
         """Wraps a command to run in the lab's namespaces, at the operator's address."""
         # Outside, packets for the hosts' addresses would leave through the machine's default route.
-        return ["nsenter", "-t", str(self.holder), "-m", "-n", "-p", "-u", "-i", "--", *map(str, words)]
+        return ["nsenter", "-t", str(self.holder), "-m", "-n", "-p", "-u", "-i", "--", *map(str, args)]
 
-    def operator(self, words, **options):
-        return run(self.entering(words), **options)
+    def operator(self, args, **options):
+        return run(self.entering(args), **options)
 
-    def doors(self, folder, hosts):
+    def remote_shell(self, directory, hosts):
         """Returns a --remote-shell value that stands in for ssh; HOST is replaced by the host's name. The wrappers are rewritten on each
         call, because a restarted host has a new pid."""
         for host in hosts:
-            door = Path(folder) / f"enter-{host.name}"
-            door.write_text(f"#!/bin/sh\nexec {' '.join(host.entering([]))} \"$@\"\n")
-            door.chmod(0o755)
-        return f"{folder}/enter-HOST"
+            wrapper = Path(directory) / f"enter-{host.name}"
+            wrapper.write_text(f"#!/bin/sh\nexec {' '.join(host.entering([]))} \"$@\"\n")
+            wrapper.chmod(0o755)
+        return f"{directory}/enter-HOST"
 
     def join_network(self):
         """Moves only the calling thread into the lab's network namespace."""

@@ -34,22 +34,22 @@ def name_of(pid):
         return ""
 
 
-def program_below(pid, name="covey"):
+def find_descendant(pid, name="covey"):
     """Finds the command below its nsenter wrapper. Killing only the wrapper would leave the command running."""
     for child in children(pid):
-        found = child if name_of(child) == name else program_below(child, name)
+        found = child if name_of(child) == name else find_descendant(child, name)
         if found:
             return found
     return None
 
 
-class Remembered:
+class PidFile:
     """Records a process in a file, so that later commands can find it."""
 
     def __init__(self, path):
         self.path = Path(path)
 
-    def remember(self, pid):
+    def record(self, pid):
         self.path.write_text(f"{pid} {start_time(pid)}\n")
 
     def find(self):
@@ -68,25 +68,25 @@ class Remembered:
 
 
 # Multiplies all timeouts, to allow for a busy machine. It costs time only when something fails.
-PATIENCE = 4
+TIMEOUT_FACTOR = 4
 
 
-def until(happened, seconds, otherwise, pause=0.02):
+def until(condition, seconds, message, pause=0.02):
     """Polls `condition` and returns its first true value. Raises `message` on timeout."""
-    seconds *= PATIENCE
+    seconds *= TIMEOUT_FACTOR
     end = time.monotonic() + seconds
     while True:
-        value = happened()
+        value = condition()
         if value:
             return value
         if time.monotonic() > end:
-            raise LabError(f"{otherwise} (waited {seconds:g} s)")
+            raise LabError(f"{message} (waited {seconds:g} s)")
         time.sleep(pause)
 
 
-def run(words, **options):
+def run(args, **options):
     """Runs a command that must succeed, and returns its standard output."""
-    done = subprocess.run([str(word) for word in words], stdout=subprocess.PIPE, stderr=subprocess.PIPE, text=True, **options)
+    done = subprocess.run([str(word) for word in args], stdout=subprocess.PIPE, stderr=subprocess.PIPE, text=True, **options)
     if done.returncode != 0:
-        raise LabError(f"{' '.join(map(str, words))}: exit {done.returncode}: {(done.stderr or done.stdout).strip()[-2000:]}")
+        raise LabError(f"{' '.join(map(str, args))}: exit {done.returncode}: {(done.stderr or done.stdout).strip()[-2000:]}")
     return done.stdout

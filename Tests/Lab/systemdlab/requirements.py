@@ -7,7 +7,7 @@ import subprocess
 from .processes import LabError
 
 # Binary -> Debian package.
-PROGRAMS = {
+BINARIES = {
     "systemd-nspawn": "systemd-container",
     "mmdebstrap": "mmdebstrap",
     "mksquashfs": "squashfs-tools",
@@ -25,7 +25,7 @@ PROGRAMS = {
 
 def missing():
     path = os.environ.get("PATH", "") + ":/usr/sbin:/sbin"
-    return {program: package for program, package in PROGRAMS.items() if not shutil.which(program, path=path)}
+    return {binary: package for binary, package in BINARIES.items() if not shutil.which(binary, path=path)}
 
 
 def install():

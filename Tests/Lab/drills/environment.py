@@ -10,10 +10,10 @@ import urllib.request
 
 from systemdlab.processes import LabError, run, until
 
-from .acts import FLEET, expect
+from .suites import FLEET, expect
 from .cluster import UNIT
-from .fleet import AGENT, judged
-from .members import quietest
+from .fleet import AGENT, check_exit_code
+from .members import longest_gap_summary
 
 drill = FLEET.drill
 
@@ -31,12 +31,12 @@ int clock_gettime(clockid_t clock, struct timespec *now) {
 
 
 @contextlib.contextmanager
-def clock_off(fleet, host, seconds):
+def skewed_clock(fleet, host, seconds):
     """Shifts the clock of the host's agent, which is the clock that the checks query."""
     compiler = shutil.which("cc") or shutil.which("clang")
     if not compiler:
         raise LabError("a C compiler (cc, clang) is needed to set an agent's clock")
-    source, library = fleet.folder / "clock.c", fleet.folder / "clock.so"
+    source, library = fleet.directory / "clock.c", fleet.directory / "clock.so"
     source.write_text(CLOCK)
     run([compiler, "-shared", "-fPIC", "-O1", f"-DSECONDS=({seconds})", "-o", library, source])
     host.put(library, "/usr/lib/drill-clock.so", mode=0o755)
@@ -53,34 +53,34 @@ def clock_off(fleet, host, seconds):
 def restarted(fleet, host):
     host.run(["systemctl", "daemon-reload"])
     host.run(["systemctl", "restart", AGENT])
-    fleet.agent_is_up(host)
+    fleet.wait_for_agent(host)
 
 
-def nothing_was_changed(fleet, members):
+def expect_members(fleet, members):
     listing = fleet.operate("member", "ls")
     expect(members == {line.split()[0] for line in listing.splitlines()[1:]}, f"the membership changed:\n{listing}")
 
 
 @drill()
-def a_clock_that_is_minutes_off_is_named(stage):
+def clock_skew_is_reported(stage):
     """For a fast and a slow clock, preflight and doctor report the host and the offset, and the CLOCK safety check refuses the host."""
     fleet, begun = stage.cluster, time.monotonic()
     wrong, old = fleet.spare, fleet.followers()[0]
     members = {host.name for host in fleet.hosts}
     for seconds in (180, -180):
-        with clock_off(fleet, wrong, seconds):
+        with skewed_clock(fleet, wrong, seconds):
             for verb, code in (("preflight", 1), ("doctor", 1), (("member", "replace", old.name, wrong.name), 3)):
-                said = fleet.operate(*((verb,) if isinstance(verb, str) else verb), status=code)
-                found = re.search(rf"the clock of {wrong.name} differs by (-?\d+) ms", said)
-                told = found and abs(int(found[1]) - seconds * 1000) < 5000
-                expect(told, f"{verb} does not say that {wrong.name} is {seconds} s off:\n{said}")
-        expect("CLOCK" in said and "nothing was changed" in said, f"the refusal does not name the safety check:\n{said}")
-        nothing_was_changed(fleet, members)
-    return f"{found[0]}; {quietest(stage, begun)}"
+                output = fleet.operate(*((verb,) if isinstance(verb, str) else verb), status=code)
+                found = re.search(rf"the clock of {wrong.name} differs by (-?\d+) ms", output)
+                reported = found and abs(int(found[1]) - seconds * 1000) < 5000
+                expect(reported, f"{verb} does not say that {wrong.name} is {seconds} s off:\n{output}")
+        expect("CLOCK" in output and "nothing was changed" in output, f"the refusal does not name the safety check:\n{output}")
+        expect_members(fleet, members)
+    return f"{found[0]}; {longest_gap_summary(stage, begun)}"
 
 
 @drill()
-def a_name_that_means_another_host_is_named(stage):
+def wrong_name_resolution_is_reported(stage):
     """A name resolves to an outdated address on one host and not at all on another. Preflight reports both, and the CERT safety check
     refuses to add the named host."""
     fleet, begun = stage.cluster, time.monotonic()
@@ -91,18 +91,18 @@ def a_name_that_means_another_host_is_named(stage):
     line = f"{named.address} {name}\n"
     lines = {wrong: f"{right.address} {name}\n", blind: ""}
     before = {}
-    for host in fleet.everywhere:
+    for host in fleet.all_hosts:
         before[host] = host.run(["cat", "/etc/hosts"], check=False).stdout
         host.run(["tee", "/etc/hosts"], input=before[host] + lines.get(host, line))
-    own = fleet.folder / "hosts"
+    own = fleet.directory / "hosts"
     own.write_text(f"127.0.0.1 localhost\n{line}")
     # The operator's machine must resolve the name too. The bind mount is visible only to this command.
     seen = ["unshare", "--mount", "sh", "-c", 'mount --bind "$0" /etc/hosts && exec "$@"', own]
 
-    def operate(*words, status=0):
-        command = fleet.lab.entering([*seen, "env", "-C", fleet.folder, fleet.program, *words])
+    def operate(*args, status=0):
+        command = fleet.lab.entering([*seen, "env", "-C", fleet.directory, fleet.binary, *args])
         done = subprocess.run(command, stdout=subprocess.PIPE, stderr=subprocess.STDOUT, text=True, timeout=120)
-        return judged(words, done.returncode, status, done.stdout)
+        return check_exit_code(args, done.returncode, status, done.stdout)
 
     def enroll(text):
         fleet.inventory.write_text(text)
@@ -110,27 +110,27 @@ def a_name_that_means_another_host_is_named(stage):
 
     try:
         enroll(kept.replace(f"address: {named.address}", f"address: {name}"))
-        said = operate("preflight", status=1)
+        output = operate("preflight", status=1)
         for host, meaning in ((wrong, f"({name} resolves to {right.address} on that host)"), (blind, f"{name} cannot be resolved on that host")):
-            lines = [line for line in said.splitlines() if line.startswith(f"FAIL agents.handshake {host.name}: ")]
-            told = lines and f"{named.name} port 2378" in lines[0] and meaning in lines[0]
-            expect(told, f"preflight does not show how {host.name} resolves the name:\n{said}")
-        expect(f"FAIL agents.handshake {right.name}" not in said, f"{right.name} resolves the name correctly but is reported:\n{said}")
-        said = operate("member", "replace", old.name, named.name, status=3)
+            lines = [line for line in output.splitlines() if line.startswith(f"FAIL agents.handshake {host.name}: ")]
+            reported = lines and f"{named.name} port 2378" in lines[0] and meaning in lines[0]
+            expect(reported, f"preflight does not show how {host.name} resolves the name:\n{output}")
+        expect(f"FAIL agents.handshake {right.name}" not in output, f"{right.name} resolves the name correctly but is reported:\n{output}")
+        output = operate("member", "replace", old.name, named.name, status=3)
         # The leaving member does not need to reach anyone.
-        told = [host for host in (wrong, blind) if host != old]
-        for host in told:
-            expect(f"{host.name} cannot reach {named.name} port 2378" in said, f"the safety check does not name {host.name}:\n{said}")
-        expect("CERT" in said and "nothing was changed" in said, f"the refusal does not name the safety check:\n{said}")
+        reported = [host for host in (wrong, blind) if host != old]
+        for host in reported:
+            expect(f"{host.name} cannot reach {named.name} port 2378" in output, f"the safety check does not name {host.name}:\n{output}")
+        expect("CERT" in output and "nothing was changed" in output, f"the refusal does not name the safety check:\n{output}")
     finally:
         for host, text in before.items():
             host.run(["tee", "/etc/hosts"], input=text)
         enroll(kept)
-    nothing_was_changed(fleet, members)
-    return f"{lines[0]}; {quietest(stage, begun)}"
+    expect_members(fleet, members)
+    return f"{lines[0]}; {longest_gap_summary(stage, begun)}"
 
 
-def looked_again(fleet, hosts):
+def wait_for_fresh_poll(fleet, hosts):
     """Waits until each host's agent has completed two polls of the cluster, so that one has run entirely after this call."""
     def age(host):
         page = urllib.request.urlopen(f"http://{host.address}:2377/metrics", timeout=5).read().decode()
@@ -143,7 +143,7 @@ def looked_again(fleet, hosts):
 
 
 @drill(always=False)
-def an_election_nobody_asked_for_is_waited_out(stage):
+def a_change_waits_after_an_unplanned_election(stage):
     """The QUORUM safety check with a 30 s quiet time: a change waits after the leader was killed, but not after a planned transfer."""
     fleet, begun = stage.cluster, time.monotonic()
     fleet.settings = ["policy: {quietTime: 30s}"]
@@ -151,18 +151,18 @@ def an_election_nobody_asked_for_is_waited_out(stage):
     try:
         fleet.operate("apply")
         fleet.operate("member", "move-leader")
-        said = fleet.operate("restart", fleet.followers()[0].name)
-        expect("unplanned leader election" not in said, f"the restart waits after a planned leadership transfer:\n{said}")
-        looked_again(fleet, fleet.hosts)
+        output = fleet.operate("restart", fleet.followers()[0].name)
+        expect("unplanned leader election" not in output, f"the restart waits after a planned leadership transfer:\n{output}")
+        wait_for_fresh_poll(fleet, fleet.hosts)
         leader = fleet.leader()
         leader.run(["systemctl", "kill", "--signal=KILL", UNIT])
         fleet.leader(fleet.others(leader))
         fleet.wait_healthy()
         old, new = fleet.followers()[0], fleet.spare
-        said = fleet.operate("member", "replace", old.name, new.name)
-        waited = re.search(r"unplanned leader election (\d+) s ago; waiting (\d+) s", said)
-        expect(waited and int(waited[1]) + int(waited[2]) == 30, f"the replacement does not wait for the quiet time:\n{said}")
+        output = fleet.operate("member", "replace", old.name, new.name)
+        waited = re.search(r"unplanned leader election (\d+) s ago; waiting (\d+) s", output)
+        expect(waited and int(waited[1]) + int(waited[2]) == 30, f"the replacement does not wait for the quiet time:\n{output}")
     finally:
         fleet.settings = []
-    fleet.now(*fleet.others(old), new)
-    return f"{waited[0]}; {quietest(stage, begun)}"
+    fleet.set_members(*fleet.others(old), new)
+    return f"{waited[0]}; {longest_gap_summary(stage, begun)}"

@@ -6,8 +6,8 @@ import time
 
 from systemdlab.processes import until
 
-from . import promises
-from .acts import FLEET, expect
+from . import invariants
+from .suites import FLEET, expect
 from .cluster import NAME, UNIT
 
 drill = FLEET.drill
@@ -17,27 +17,27 @@ SUCCEEDED = "6f0c2f4f1d5b4f0e9a7c3b8d2e1f4a61"
 
 def write(fleet, name, count=200):
     """Writes `count` keys under the prefix `name`. Returns {key: acknowledged revision}."""
-    door = fleet.gateway(fleet.leader())
-    return {b"%s/%03d" % (name, i): int(door.put(b"%s/%03d" % (name, i), b"x")["header"]["revision"]) for i in range(count)}
+    client = fleet.gateway(fleet.leader())
+    return {b"%s/%03d" % (name, i): int(client.put(b"%s/%03d" % (name, i), b"x")["header"]["revision"]) for i in range(count)}
 
 
 def stored(fleet, name):
     return fleet.gateway(fleet.hosts[0], timeout=10).all_keys(name + b"/")
 
 
-def is_whole(fleet):
+def expect_settled(fleet):
     fleet.wait_healthy()
     expect("Nothing to do" in fleet.operate("apply"), "apply is not a no-op")
     open_ones = [line for line in fleet.operate("op", "ls").splitlines() if " open " in line]
     expect(not open_ones, f"an operation is still open: {open_ones}")
     fleet.operate("audit", "--verify")
-    promises.systemd_is_content(fleet)
+    invariants.expect_no_failed_units(fleet)
 
 
 def watch_from(fleet, revision):
     """Returns the output of a watch that resumes at `revision`."""
-    words = fleet.lab.entering(fleet.control_words("watch", "--prefix", "before/", f"--rev={revision}"))
-    done = subprocess.run(words, stdin=subprocess.DEVNULL, capture_output=True, text=True, timeout=20)
+    args = fleet.lab.entering(fleet.ctl_args("watch", "--prefix", "before/", f"--rev={revision}"))
+    done = subprocess.run(args, stdin=subprocess.DEVNULL, capture_output=True, text=True, timeout=20)
     return done.stdout + done.stderr
 
 
@@ -45,40 +45,40 @@ def watch_from(fleet, revision):
 def two_of_three_disks_are_lost(stage):
     """Drill 37. One host loses its data. The other returns only after the recovery."""
     fleet = stage.cluster
-    is_whole(fleet)
-    backup = fleet.folder / "before.db"
+    expect_settled(fleet)
+    backup = fleet.directory / "before.db"
     before = write(fleet, b"before")
     leader = fleet.leader()
-    words = fleet.control_words("snapshot", "save", backup)
+    args = fleet.ctl_args("snapshot", "save", backup)
     # A snapshot needs a single endpoint.
-    words[2] = f"--endpoints=https://{leader.address}:2379"
-    fleet.lab.operator(words)
+    args[2] = f"--endpoints=https://{leader.address}:2379"
+    fleet.lab.operator(args)
     after = write(fleet, b"after")
-    bare, ghost = fleet.followers()
+    bare, offline = fleet.followers()
     begun = time.monotonic()
     bare.run(["systemctl", "kill", "-s", "KILL", UNIT])
     bare.run(["systemctl", "stop", UNIT])
     bare.run(["rm", "-rf", f"{DATA}/member"])
-    ghost.power_loss(lose_unsynced=True, silent=False)
-    said = fleet.operate("recover", "plan")
-    expect(f"NOTHING IS LOST if {ghost.name} comes back" in said, f"the plan does not mention the lossless option:\n{said}")
-    expect(f"{leader.name} was the leader, so it has every write that was acknowledged" in said, f"the expected data loss is not reported:\n{said}")
+    offline.power_loss(lose_unsynced=True, silent=False)
+    output = fleet.operate("recover", "plan")
+    expect(f"NOTHING IS LOST if {offline.name} comes back" in output, f"the plan does not mention the lossless option:\n{output}")
+    expect(f"{leader.name} was the leader, so it has every write that was acknowledged" in output, f"the expected data loss is not reported:\n{output}")
     plan = f"recovery-{NAME}.json"
     expect("--confirm" in fleet.operate("recover", "apply", plan, status=2), "the refusal does not mention --confirm")
     fleet.operate("recover", "apply", plan, "--confirm", NAME)
     took = time.monotonic() - begun
-    fleet.hosts = fleet.others(ghost)
+    fleet.hosts = fleet.others(offline)
     kept = {**stored(fleet, b"before"), **stored(fleet, b"after")}
     lost = [key for key, revision in {**before, **after}.items() if kept.get(key, (b"", 0))[1] != revision]
     expect(not lost, f"{len(lost)} acknowledged writes are lost without being reported, {lost[:1]}")
     expect("compacted" in watch_from(fleet, max(after.values())), "a resumed watch does not get a compaction error")
     # The host returns with its old data and the old cluster's certificates.
-    ghost.boot()
-    until(lambda: ghost.property(UNIT, "LoadState") == "masked", 60, f"the server of {ghost.name} is not masked, although its cluster was replaced")
-    promises.the_journal_explains(ghost, f"MESSAGE_ID={SUCCEEDED}")
-    fleet.hosts = sorted([*fleet.hosts, ghost], key=lambda host: host.name)
+    offline.boot()
+    until(lambda: offline.property(UNIT, "LoadState") == "masked", 60, f"the server of {offline.name} is not masked, although its cluster was replaced")
+    invariants.expect_journal_documented(offline, f"MESSAGE_ID={SUCCEEDED}")
+    fleet.hosts = sorted([*fleet.hosts, offline], key=lambda host: host.name)
     fleet.operate("apply")
-    is_whole(fleet)
+    expect_settled(fleet)
     stage.backup, stage.written = backup, (before, after)
     # The cluster has a new ID from here on.
     stage.cluster_ids = set()
@@ -86,21 +86,21 @@ def two_of_three_disks_are_lost(stage):
 
 
 @drill(loaded=False, brief=False)
-def everything_since_a_backup_is_given_up(stage):
+def the_cluster_is_restored_from_a_snapshot(stage):
     """Drill 35."""
     fleet, (before, after) = stage.cluster, stage.written
     # The disks are small, and earlier drills have left quarantined data.
     fleet.clear_quarantine()
     revision = int(fleet.gateway(fleet.leader()).post("/v3/maintenance/status", {})["header"]["revision"])
     begun = time.monotonic()
-    said = fleet.operate("restore", stage.backup, "--confirm", NAME)
+    output = fleet.operate("restore", stage.backup, "--confirm", NAME)
     took = time.monotonic() - begun
-    expect("LOST: everything since then" in said, f"the expected data loss is not reported:\n{said}")
+    expect("LOST: everything since then" in output, f"the expected data loss is not reported:\n{output}")
     expect(stored(fleet, b"before").keys() == before.keys(), "keys from the backup are missing")
     expect(not stored(fleet, b"after"), "keys written after the backup exist")
     now = int(fleet.gateway(fleet.leader()).post("/v3/maintenance/status", {})["header"]["revision"])
     expect(now > revision, f"the revision went from {revision} to {now}")
-    is_whole(fleet)
+    expect_settled(fleet)
     # The cluster has a new ID from here on.
     stage.cluster_ids = set()
     return f"serves again after {took:.1f} s"

@@ -24,7 +24,7 @@ class Drill(NamedTuple):
     brief: bool
 
 
-class Act:
+class Suite:
     def __init__(self, name, hosts, always=True, brief=False, **lab):
         """`lab`: additional keyword arguments for `Lab`."""
         self.name, self.hosts, self.always, self.brief, self.lab = name, hosts, always, brief, lab
@@ -39,12 +39,12 @@ class Act:
 
         return add
 
-    def chosen(self, words, size):
+    def chosen(self, args, size):
         """Returns the drills whose names contain one of `args`, preceded by the set-up: the leading drills that run without load."""
         first = next((number for number, drill in enumerate(self.drills) if drill.loaded), 0)
         setup, rest = self.drills[:first], self.drills[first:]
-        if words:
-            rest = [one for one in rest if any(word in f"{self.name}: {one.name}" for word in words)]
+        if args:
+            rest = [one for one in rest if any(word in f"{self.name}: {one.name}" for word in args)]
         elif size != "all":
             is_wanted = lambda one: one.brief if size == "brief" else one.always
             rest = [one for one in rest if is_wanted(one) and self.always]
@@ -52,25 +52,25 @@ class Act:
         return setup + rest if rest else []
 
 
-class NotHere(Exception):
+class MissingPrerequisite(Exception):
     """The machine lacks a prerequisite of a drill. The message names it and how to install it."""
 
 
-def expect(condition, otherwise):
+def expect(condition, message):
     if not condition:
-        raise LabError(otherwise)
+        raise LabError(message)
 
 
 # Members that are set up manually with systemctl.
-HOSTS = Act("hosts", 3, brief=True)
+HOSTS = Suite("hosts", 3, brief=True)
 # Members that agents manage.
-FLEET = Act("fleet", 5)
+FLEET = Suite("fleet", 5)
 # Agent-managed members that run upstream etcd.
 UPSTREAM = {
-    "3.4": Act("etcd-3.4", 4),
-    "3.5": Act("etcd-3.5", 4, always=False),
+    "3.4": Suite("etcd-3.4", 4),
+    "3.5": Suite("etcd-3.5", 4, always=False),
 }
 # An existing etcd cluster that agents adopt.
-ADOPTED = Act("adopted", 4, always=False)
+ADOPTED = Suite("adopted", 4, always=False)
 # Everything but a backup is lost. Each drill creates its own cluster. The hosts need ssh for the SFTP target.
-BURNT = Act("burnt", 3, always=False, data_megabytes=1024, packages=("openssh-client",))
+TOTAL_LOSS = Suite("total-loss", 3, always=False, data_megabytes=1024, packages=("openssh-client",))

@@ -9,7 +9,7 @@ from concurrent.futures import ThreadPoolExecutor
 from systemdlab.processes import LabError, until
 
 from . import load
-from .acts import expect
+from .suites import expect
 from .cluster import NAME, UNIT
 
 AGENT = "covey-agent.service"
@@ -17,30 +17,30 @@ HEALTH = f"covey-health@{NAME}.service"
 RECORDS = f"/var/lib/covey-agent/{NAME}"
 
 
-def kept(stage):
+def check_all(stage):
     """Checks the invariants after a drill. To save time, writes from earlier drills are not compared again until the end."""
     cluster = stage.cluster
     cluster.wait_healthy()
     if stage.writer is not None:
-        load.compare(cluster, stage.writer, since=stage.proven)
-        stage.proven = max(stage.writer.acknowledged, default=stage.proven)
+        load.compare(cluster, stage.writer, since=stage.verified)
+        stage.verified = max(stage.writer.acknowledged, default=stage.verified)
     ids = {status["header"]["cluster_id"] for status in cluster.statuses().values()}
     stage.cluster_ids |= ids
     expect(len(stage.cluster_ids) == 1, f"more than one cluster ID was seen: {sorted(stage.cluster_ids)}")
     for host in cluster.with_agents():
-        journal_is_whole(host)
+        verify_agent_journal(host)
     if cluster.with_agents():
         open_ones = [line for line in cluster.operate("op", "ls").splitlines() if " open " in line]
         expect(not open_ones, f"an operation is still open: {open_ones}")
         expect("Nothing to do" in cluster.operate("apply"), "a second apply is not a no-op")
         cluster.operate("audit", "--verify")
-        systemd_is_content(cluster)
+        expect_no_failed_units(cluster)
     cluster.clear_quarantine()
 
 
-def systemd_is_content(cluster):
+def expect_no_failed_units(cluster):
     """Runs the health unit as its timer would, then checks that `systemctl --failed` lists none of Covey's units."""
-    def look(host):
+    def failed_units(host):
         if host in cluster.hosts:
             # The health unit reports the agent's last poll, which can be ten seconds old.
             until(
@@ -49,43 +49,43 @@ def systemd_is_content(cluster):
         return host, host.text("systemctl", "list-units", "--failed", "--plain", "--no-legend", "covey*")
 
     with ThreadPoolExecutor() as pool:
-        for host, failed in pool.map(look, cluster.with_agents()):
+        for host, failed in pool.map(failed_units, cluster.with_agents()):
             expect(not failed, f"{host.name}: failed units:\n{failed}")
 
 
-def systemctl_tells(cluster):
+def expect_systemctl_status(cluster):
     """At the end of a suite, checks that systemctl shows the state of the member and the cluster on each member host."""
     for host in cluster.with_agents():
         if host not in cluster.hosts:
             continue
-        status_says(host, AGENT, f"{NAME} active, healthy", f"cluster HEALTHY {len(cluster.hosts)}/{len(cluster.hosts)} can lose")
+        wait_for_status_text(host, AGENT, f"{NAME} active, healthy", f"cluster HEALTHY {len(cluster.hosts)}/{len(cluster.hosts)} can lose")
         # Upstream etcd sets no systemd status text.
         if not cluster.engine:
-            status_says(host, UNIT, "voters")
+            wait_for_status_text(host, UNIT, "voters")
 
 
-def status_says(host, unit, *words):
+def wait_for_status_text(host, unit, *args):
     """Waits until a unit's status text contains all of `args`. An agent polls the cluster every ten seconds."""
     until(
-        lambda: all(word in host.property(unit, "StatusText") for word in words), 40,
-        f"the status of {unit} on {host.name} does not contain {words}", pause=0.5)
+        lambda: all(word in host.property(unit, "StatusText") for word in args), 40,
+        f"the status of {unit} on {host.name} does not contain {args}", pause=0.5)
     shown = host.text("systemctl", "status", "--no-pager", "--full", unit)
-    expect(all(word in shown for word in words), f"systemctl status on {host.name} does not show the status text:\n{shown}")
+    expect(all(word in shown for word in args), f"systemctl status on {host.name} does not show the status text:\n{shown}")
 
 
-def the_cluster_is_not_healthy(host, level):
+def expect_unhealthy(host, level):
     """Checks on a member host that the agent reports this health level and that the health unit fails."""
-    status_says(host, AGENT, f"cluster {level}")
+    wait_for_status_text(host, AGENT, f"cluster {level}")
     host.run(["systemctl", "start", HEALTH], check=False)
     expect(host.run(["systemctl", "is-failed", HEALTH], check=False).stdout.strip() == "failed", f"{host.name}: {HEALTH} has not failed")
     failed = host.text("systemctl", "--failed", "--plain", "--no-legend")
     expect(HEALTH in failed, f"{host.name}: systemctl --failed does not show {HEALTH}:\n{failed}")
 
 
-def the_journal_explains(host, *words):
+def expect_journal_documented(host, *args):
     """Checks that Covey's critical and operation-related journal entries have a message ID, and that the catalog explains each ID.
     Returns the numbers of entries and IDs."""
-    lines = host.text("journalctl", "--no-pager", "-o", "json", f"--unit={UNIT}", f"--unit={AGENT}", *words).splitlines()
+    lines = host.text("journalctl", "--no-pager", "-o", "json", f"--unit={UNIT}", f"--unit={AGENT}", *args).splitlines()
     entries = [json.loads(line) for line in lines if line.startswith("{")]
     # Ignore systemd's own entries about the units.
     ours = [entry for entry in entries if entry.get("_SYSTEMD_UNIT") in (UNIT, AGENT)]
@@ -102,7 +102,7 @@ def the_journal_explains(host, *words):
     return len(ours), len(ids)
 
 
-def journal_is_whole(host):
+def verify_agent_journal(host):
     """Verifies the agent journal's checksum chain, sequence numbers and epochs, independently of the agent's own reader."""
     path = f"{RECORDS}/journal"
     text = host.run(["cat", path], check=False).stdout

@@ -5,14 +5,14 @@ import time
 
 from systemdlab.processes import run, until
 
-from .acts import FLEET, expect
+from .suites import FLEET, expect
 from .cluster import NAME, UNIT
-from .members import quietest
+from .members import longest_gap_summary
 
 drill = FLEET.drill
 
 DAY = 86_400
-FOLDER = f"/etc/covey/{NAME}"
+DIRECTORY = f"/etc/covey/{NAME}"
 RENEWED = "b1f4d6a07c3e4f52a9c81e0d35f7a202"
 
 SETTINGS = """[ca]
@@ -46,12 +46,12 @@ def age(fleet, host, begin, end):
     """Replaces the host's three certificates with ones valid from `begin` to `end` days from now. Returns the server certificate's
     serial number."""
     generation = f"tls-{int(time.time())}-drill"
-    place = fleet.folder / generation
+    place = fleet.directory / generation
     place.mkdir(exist_ok=True)
     (place / "index").touch()
     (place / "index.attr").write_text("unique_subject = no\n")
     both = [f"IP:{host.address}", f"DNS:{host.name}"]
-    host.run(["cp", "-a", f"{FOLDER}/{host.text('readlink', f'{FOLDER}/tls')}", f"{FOLDER}/{generation}"])
+    host.run(["cp", "-a", f"{DIRECTORY}/{host.text('readlink', f'{DIRECTORY}/tls')}", f"{DIRECTORY}/{generation}"])
     for kind, role, common, names in (
         ("server", "client", host.name, both + ["DNS:localhost", "IP:127.0.0.1", "IP:::1"]),
         ("peer", "peer", host.name, both),
@@ -73,10 +73,10 @@ def age(fleet, host, begin, end):
                 "openssl", "ca", "-batch", "-notext", "-config", place / "settings", "-extensions", "leaf", "-in", request, "-out",
                 certificate, "-startdate", utc(now + begin * DAY), "-enddate", utc(now + end * DAY),
             ])
-        host.put(key, f"{FOLDER}/{generation}/{kind}.key", mode=0o600, owner="covey:covey")
-        host.put(certificate, f"{FOLDER}/{generation}/{kind}.crt", mode=0o644, owner="covey:covey")
-    host.run(["ln", "-sfn", generation, f"{FOLDER}/tls.drill"])
-    host.run(["mv", "-T", f"{FOLDER}/tls.drill", f"{FOLDER}/tls"])
+        host.put(key, f"{DIRECTORY}/{generation}/{kind}.key", mode=0o600, owner="covey:covey")
+        host.put(certificate, f"{DIRECTORY}/{generation}/{kind}.crt", mode=0o644, owner="covey:covey")
+    host.run(["ln", "-sfn", generation, f"{DIRECTORY}/tls.drill"])
+    host.run(["mv", "-T", f"{DIRECTORY}/tls.drill", f"{DIRECTORY}/tls"])
     return run(["openssl", "x509", "-noout", "-serial", "-in", place / f"{host.name}-server.crt"]).strip()
 
 
@@ -94,8 +94,8 @@ def expire(fleet, *hosts):
 
 def shown(fleet, host):
     """Returns the serial number of the certificate on the host's client port."""
-    words = ["sh", "-c", f"openssl s_client -connect {host.address}:2379 </dev/null 2>/dev/null | openssl x509 -noout -serial"]
-    return subprocess.run(fleet.lab.entering(words), stdout=subprocess.PIPE, text=True).stdout.strip()
+    args = ["sh", "-c", f"openssl s_client -connect {host.address}:2379 </dev/null 2>/dev/null | openssl x509 -noout -serial"]
+    return subprocess.run(fleet.lab.entering(args), stdout=subprocess.PIPE, text=True).stdout.strip()
 
 
 @drill(brief=True)
@@ -105,18 +105,18 @@ def expired_certificates_of_one_member_are_repaired(stage):
     host = fleet.followers()[0]
     expire(fleet, host)
     until(lambda: fleet.statuses()[host.name] is None, 30, "an expired certificate is accepted")
-    said = fleet.operate("status", status=12)
-    expect("AT-RISK" in said and f"{host.name}: its certificate has expired" in said, f"status does not report the expired certificate:\n{said}")
-    said = fleet.operate("doctor", status=1)
-    expect(f"covey certs repair {host.name}" in said, f"doctor does not say how to repair it:\n{said}")
+    output = fleet.operate("status", status=12)
+    expect("AT-RISK" in output and f"{host.name}: its certificate has expired" in output, f"status does not report the expired certificate:\n{output}")
+    output = fleet.operate("doctor", status=1)
+    expect(f"covey certs repair {host.name}" in output, f"doctor does not say how to repair it:\n{output}")
     at = time.monotonic()
-    said = fleet.operate("certs", "repair")
+    output = fleet.operate("certs", "repair")
     took = time.monotonic() - at
-    expect(f"repair {host.name}" in said and said.count("[ok ]") == 1, f"expected a repair of this host only:\n{said}")
+    expect(f"repair {host.name}" in output and output.count("[ok ]") == 1, f"expected a repair of this host only:\n{output}")
     expect(took < 120, f"the repair took {took:.0f} s")
     fleet.wait_healthy()
     fleet.operate("certs", "verify")
-    return f"repaired in {took:.1f} s; {quietest(stage, begun)}"
+    return f"repaired in {took:.1f} s; {longest_gap_summary(stage, begun)}"
 
 
 @drill()
@@ -125,19 +125,19 @@ def expired_certificates_of_all_members_are_repaired(stage):
     fleet, begun = stage.cluster, time.monotonic()
     expire(fleet, *fleet.hosts)
     until(lambda: not any(fleet.statuses().values()), 30, "an expired certificate is accepted")
-    said = fleet.operate("status", status=(13, 14))
-    expect("NO-QUORUM" in said or "UNKNOWN" in said, said)
+    output = fleet.operate("status", status=(13, 14))
+    expect("NO-QUORUM" in output or "UNKNOWN" in output, output)
     at = time.monotonic()
-    said = fleet.operate("certs", "repair")
+    output = fleet.operate("certs", "repair")
     took = time.monotonic() - at
-    expect(said.count("[ok ]") == 3, f"not all were repaired:\n{said}")
+    expect(output.count("[ok ]") == 3, f"not all were repaired:\n{output}")
     expect(took < 360, f"the repair took {took:.0f} s")
     healthy = fleet.wait_healthy()
     fleet.operate("certs", "verify")
-    return f"three repaired in {took:.1f} s, healthy {healthy:.1f} s later; {quietest(stage, begun)}"
+    return f"three repaired in {took:.1f} s, healthy {healthy:.1f} s later; {longest_gap_summary(stage, begun)}"
 
 
-def renewed_by_itself(stage, *hosts):
+def renew_automatically(stage, *hosts):
     """Installs certificates that are five days overdue for renewal, which the agent detects within seconds. Returns the time until each
     host renewed."""
     fleet = stage.cluster
@@ -157,10 +157,10 @@ def renewed_by_itself(stage, *hosts):
         waiting.remove(done)
         took.append(time.monotonic() - begun)
     for host in hosts:
-        def told(host=host):
+        def renewal_logged(host=host):
             return host.text("journalctl", "--no-pager", "-o", "cat", f"--since=@{since:.3f}", f"MESSAGE_ID={RENEWED}")
 
-        until(told, 20, f"the journal of {host.name} does not say that its certificates were renewed")
+        until(renewal_logged, 20, f"the journal of {host.name} does not say that its certificates were renewed")
         expect(host.property(UNIT, "MainPID") == pids[host.name], f"the member of {host.name} was restarted for its certificates")
     fleet.settings = []
     fleet.write_inventory()
@@ -169,14 +169,14 @@ def renewed_by_itself(stage, *hosts):
 
 
 @drill()
-def certificates_renew_by_themselves(stage):
-    took = renewed_by_itself(stage, stage.cluster.followers()[0])
+def certificates_renew_automatically(stage):
+    took = renew_automatically(stage, stage.cluster.followers()[0])
     return f"after {took[0]:.1f} s, without a restart"
 
 
 @drill(always=False)
-def certificates_renew_by_themselves_one_host_after_the_other(stage):
+def certificates_renew_automatically_one_host_at_a_time(stage):
     """3.8: two hosts never renew within the same minute."""
-    took = renewed_by_itself(stage, *stage.cluster.hosts)
+    took = renew_automatically(stage, *stage.cluster.hosts)
     expect(all(later - earlier > 50 for earlier, later in zip(took, took[1:])), f"hosts renewed {took} s after renewal was due")
     return "after " + ", ".join(f"{one:.0f} s" for one in took)

@@ -1,0 +1,196 @@
+"""Manual changes that are visible only on the host. They must be detected, reported, and repaired by `covey apply`."""
+
+import json
+import subprocess
+import time
+from types import SimpleNamespace
+
+from systemdlab.processes import until
+
+from . import invariants
+from .suites import FLEET, expect
+from .cluster import NAME, UNIT
+from .fleet import AGENT
+from .members import longest_gap_summary
+
+drill = FLEET.drill
+
+DIRECTORY = f"/etc/covey/{NAME}"
+HOST_PROBLEM = "7d3c0b5a2f8e4c0f9a5d1e6b4c2f7a17"
+
+
+@drill()
+def manual_changes_are_reported_and_repaired(stage):
+    """An edited file, a masked unit and a missing certificate are repaired. Only the stopped member is restarted."""
+    fleet, begun = stage.cluster, time.monotonic()
+    leader = fleet.leader()
+    edited, masked = fleet.followers()
+    pids = {host.name: host.property(UNIT, "MainPID") for host in (leader, edited)}
+    edited.run(["sed", "-i", "s/^snapshot-count: .*/snapshot-count: 7/", f"{DIRECTORY}/server.yaml"])
+    masked.run(["mkdir", "-p", f"{DIRECTORY}/server.d"])
+    masked.run(["tee", f"{DIRECTORY}/server.d/site.yaml"], input="max-request-bytes: 2097152\n")
+    leader.run(["sh", "-c", f"mv {DIRECTORY}/tls/client.crt /var/tmp/client.crt"])
+    masked.run(["systemctl", "mask", "--now", UNIT])
+    output = fleet.operate("status", status=12)
+    for args in (f"{edited.name}: {DIRECTORY}/server.yaml differs in: snapshot-count", f"{masked.name}: the server unit is masked"):
+        expect(args in output, f"status does not contain {args!r}:\n{output}")
+    output = fleet.operate("apply", "--dry-run", "--detailed-exitcode", status=10)
+    for args in ("- snapshot-count: 7", f"{leader.name}  certificate client: is missing", f"repair {masked.name}: enable and start"):
+        expect(args in output, f"the plan does not show {args!r}:\n{output}")
+    fleet.operate("apply")
+    fleet.wait_healthy()
+    for host, pid in pids.items():
+        expect(fleet.host(host).property(UNIT, "MainPID") == pid, f"the member of {host} was restarted unnecessarily")
+    # Per-host overrides in server.d are preserved.
+    expect("max-request-bytes: 2097152" in masked.text("cat", f"{DIRECTORY}/server.yaml"), "the host's local override is not in effect")
+    expect(f"{masked.name} has local overrides" in fleet.operate("status"), "status does not show the host's local override")
+    masked.run(["rm", f"{DIRECTORY}/server.d/site.yaml"])
+    fleet.operate("apply", "--soak", "0s")
+    expect("snapshot-count: 7" not in edited.text("cat", f"{DIRECTORY}/server.yaml"), "the manual edit was not reverted")
+    return longest_gap_summary(stage, begun)
+
+
+@drill()
+def a_fresh_checkout_takes_nothing_over(stage):
+    """A colleague has only the inventory. The hosts must keep their CA, and the members their certificates."""
+    fleet = stage.cluster
+    shown = {host.name: host.text("sha256sum", "/etc/covey/agent/ca.crt", f"{DIRECTORY}/tls/peer.crt") for host in fleet.hosts}
+    # Like every `enroll`, this runs outside the lab's namespaces.
+    args = ["env", "-C", fleet.directory, fleet.binary, "enroll", "--state-dir", "colleague", "--remote-shell", fleet.remote_shell(fleet.all_hosts)]
+    done = subprocess.run(args, stdout=subprocess.PIPE, stderr=subprocess.STDOUT, text=True, timeout=120)
+    expect(done.returncode == 3 and "enrolled with" in done.stdout, f"an operator without the CA enrolled hosts: exit {done.returncode}\n{done.stdout}")
+    output = fleet.operate("certs", "renew", fleet.hosts[0].name, "--state-dir", "colleague", status=(1, 3))
+    expect("covey operator request" in output, f"the output does not explain how to get access:\n{output}")
+    for host in fleet.hosts:
+        now = host.text("sha256sum", "/etc/covey/agent/ca.crt", f"{DIRECTORY}/tls/peer.crt")
+        expect(now == shown[host.name], f"{host.name} has a different CA or certificate")
+    expect("Nothing to do" in fleet.operate("apply"), "apply is not a no-op")
+
+
+@drill()
+def status_is_unknown_when_no_host_is_reachable(stage):
+    """Five unreachable hosts cost a single timeout, and none is reported as lost."""
+    fleet, operator = stage.cluster, SimpleNamespace(address="10.73.0.1")
+    for host in fleet.all_hosts:
+        host.partition([operator])
+    begun = time.monotonic()
+    try:
+        output = fleet.operate("status", status=14)
+    finally:
+        took = time.monotonic() - begun
+        for host in fleet.all_hosts:
+            host.heal()
+    expect("UNKNOWN" in output and "NO-QUORUM" not in output, f"status must be UNKNOWN when no host is reachable:\n{output}")
+    fleet.wait_healthy()
+    wait_until_resolved(fleet)
+    return f"reported after {took:.1f} s"
+
+
+@drill()
+def members_without_agents_are_not_reported_healthy(stage):
+    """The members serve, but their disks and files are not monitored."""
+    fleet = stage.cluster
+    for host in fleet.hosts:
+        host.run(["systemctl", "stop", AGENT])
+    try:
+        output = fleet.operate("status", status=11)
+    finally:
+        for host in fleet.hosts:
+            host.run(["systemctl", "start", AGENT])
+    expect("are unreachable, so disks, files and certificates there are not monitored" in output, f"status does not report the unmonitored hosts:\n{output}")
+    wait_until_resolved(fleet)
+
+
+@drill()
+def all_commands_follow_the_same_conventions(stage):
+    """Help, JSON output, usage errors and exit codes are consistent across commands."""
+    fleet = stage.cluster
+    expect(fleet.operate("help", "apply") == fleet.operate("apply", "--help"), "help apply and apply --help differ")
+    for args, code in (
+        (["version"], 0), (["status"], 0), (["apply"], 0), (["operator", "request", "alice"], 2), (["restart", "nobody"], 2),
+        (["apply", "--reason", "x"], 2), (["ca", "import", "nothing", "--identity", "nobody"], 2),
+    ):
+        done = subprocess.run(fleet.args(*args, "-o", "json"), stdout=subprocess.PIPE, stderr=subprocess.DEVNULL, text=True, timeout=60)
+        expect(done.returncode == code, f"covey {' '.join(args)} -o json: exit {done.returncode}, not {code}:\n{done.stdout}")
+        output = json.loads(done.stdout)
+        expect(output["schemaVersion"] == 1 and (code == 0 or output["exitCode"] == code and output["problem"]), f"{args}: {output}")
+    for args, refusal in ((["apply", "--reason", "x"], "has no effect without"), (["restart", "h1", "h2"], "this command takes only")):
+        expect(refusal in fleet.operate(*args, status=2), f"covey {' '.join(args)} is not refused, although an argument has no effect")
+    right = fleet.inventory.read_text()
+    fleet.inventory.write_text(right.replace("quota: 256MiB", "quota: 300MiB"))
+    try:
+        for options, code in (([], 0), (["--detailed-exitcode"], 10)):
+            output = fleet.operate("status", *options, status=code)
+            expect("the inventory has changed since it took effect" in output, f"status does not report the changed inventory:\n{output}")
+    finally:
+        fleet.inventory.write_text(right)
+
+
+@drill()
+def missing_data_of_a_running_member_is_reported(stage):
+    """The member notices nothing, because its files are still open. Its agent detects the loss, and the other agents at their next poll."""
+    fleet = stage.cluster
+    host, since = fleet.followers()[0], time.time()
+    other = fleet.others(host)[0]
+    host.run(["mv", f"/var/lib/covey/{NAME}/member", f"/var/lib/covey/{NAME}/member.away"])
+    try:
+        begun = time.monotonic()
+        output = fleet.operate("status", status=12)
+        expect(f"{host.name}: /var/lib/covey/{NAME}/member is missing, but the server is still running" in output, f"status does not report the missing data:\n{output}")
+        invariants.wait_for_status_text(host, AGENT, "ITS DATA IS GONE")
+        took = time.monotonic() - begun
+        invariants.expect_unhealthy(other, "AT-RISK")
+        args = ["journalctl", "--no-pager", "-x", f"--since=@{since:.3f}", f"MESSAGE_ID={HOST_PROBLEM}"]
+        until(lambda: all(one in host.text(*args) for one in ("covey member rebuild", "is at risk")), 20, "the journal does not report the missing data")
+    finally:
+        host.run(["mv", f"/var/lib/covey/{NAME}/member.away", f"/var/lib/covey/{NAME}/member"])
+    wait_until_resolved(fleet, host, other)
+    return f"shown by systemctl after {took:.1f} s"
+
+
+@drill()
+def a_full_disk_and_a_crash_loop_are_reported(stage):
+    """Only the agent can report these: a member runs for a while on a full disk, and a crashing one reports nothing between starts."""
+    fleet = stage.cluster
+    host = fleet.followers()[0]
+    other = fleet.others(host)[0]
+    begun = time.monotonic()
+    host.fill_disk()
+    try:
+        expect_in_status(fleet, f"{host.name}: only 0 MiB free in /var/lib/covey/{NAME}")
+        invariants.wait_for_status_text(host, AGENT, "THE DISK WITH ITS DATA IS FULL")
+        full = time.monotonic() - begun
+    finally:
+        host.empty_disk()
+    crash_repeatedly(host)
+    third = time.monotonic()
+    expect_in_status(fleet, f"{host.name}: the server was restarted ")
+    invariants.wait_for_status_text(other, AGENT, "cluster AT-RISK")
+    crash_loop = time.monotonic() - third
+    # A manual restart resets the restart count.
+    host.run(["systemctl", "restart", UNIT])
+    fleet.wait_healthy()
+    wait_until_resolved(fleet, host, other)
+    return f"full disk reported after {full:.1f} s, crash loop {crash_loop:.1f} s after the third crash"
+
+
+def crash_repeatedly(host):
+    """Kills the server three times, and waits for systemd to restart it each time."""
+    for _ in range(3):
+        until(lambda: host.property(UNIT, "MainPID") != "0", 30, f"the server of {host.name} is not restarted", pause=0.1)
+        host.run(["systemctl", "kill", "--signal=KILL", UNIT])
+        until(lambda: host.property(UNIT, "MainPID") == "0", 30, f"the server of {host.name} does not exit", pause=0.1)
+    until(lambda: host.property(UNIT, "ActiveState") == "active", 30, f"the server of {host.name} does not come back")
+
+
+def expect_in_status(fleet, args):
+    """Checks `covey status` once, without waiting: agents inspect their host on each request."""
+    output = fleet.operate("status", status=12)
+    expect(args in output, f"status does not contain {args!r}:\n{output}")
+
+
+def wait_until_resolved(fleet, *hosts):
+    """Waits until `covey status` is healthy for the operator and on `hosts`, which report the result of their agent's last poll."""
+    fleet.wait_status_healthy()
+    status = ["covey", "status", f"{DIRECTORY}/cluster.yaml"]
+    until(lambda: all(one.run(status, check=False).returncode == 0 for one in hosts), 30, "status on the hosts still reports the problem")

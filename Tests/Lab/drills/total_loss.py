@@ -1,0 +1,131 @@
+"""Drill 36: all hosts and the operator's machine are lost. With only a backup target and the decryption key, one command restores the
+cluster on bare hosts. MEGABYTES sets the amount of data (default 100)."""
+
+import os
+import random
+import shutil
+import subprocess
+import time
+from base64 import b64encode
+from concurrent.futures import ThreadPoolExecutor
+
+from systemdlab.processes import LabError, until
+
+from . import backups, bootstrap, targets
+from .suites import TOTAL_LOSS, expect
+from .cluster import NAME
+from .recovery import expect_settled, stored, write
+
+drill = TOTAL_LOSS.drill
+MEGABYTES = int(os.environ.get("MEGABYTES", 100))
+VALUE_BYTES = 1000
+
+
+@drill(loaded=False)
+def the_cluster_is_restored_from_a_directory(stage):
+    return restore_after_total_loss(stage, targets.DirectoryTarget(stage.cluster))
+
+
+@drill(loaded=False)
+def the_cluster_is_restored_from_a_bucket(stage):
+    return restore_after_total_loss(stage, targets.Bucket(stage.cluster))
+
+
+@drill(loaded=False)
+def the_cluster_is_restored_over_sftp(stage):
+    return restore_after_total_loss(stage, targets.SFTPTarget(stage.cluster))
+
+
+def restore_after_total_loss(stage, target):
+    fleet = stage.cluster
+    new_cluster(stage)
+    count = fill(fleet)
+    backup_host = backups.enable_backups(fleet, target)
+    # From now on, every backup includes the CAs.
+    fleet.operate("backup", "now")
+    written = write(fleet, b"latest")
+    sent = lambda: backups.target_report(fleet).get("changesRevision", 0) >= max(written.values())
+    until(sent, 30, "the last changes do not reach the target")
+    target.survive(backup_host)
+    ca = (fleet.state / "pki/client-ca.crt").read_bytes()
+    bare_hosts(stage)
+
+    home = fleet.directory / "home"
+    home.mkdir()
+    for args, help in target.refusals(home):
+        code, output = restore(fleet, home, args)
+        expect(code and help in output, f"exit {code}, expected a failure with this hint ({help}):\n{output}")
+    begun = time.monotonic()
+    code, output = restore(fleet, home, target.args())
+    took = time.monotonic() - begun
+    expect(code == 0, f"exit {code}:\n{output}")
+    kept = stored(fleet, b"latest")
+    lost = [key for key, revision in written.items() if kept.get(key, (b"", 0))[1] != revision]
+    expect(not lost, f"{len(lost)} writes that were in the target are lost, {lost[:1]}:\n{output}")
+    expect(filling(fleet) == count, f"{filling(fleet)} of {count} keys were restored")
+    expect((fleet.state / "pki/client-ca.crt").read_bytes() == ca, "the client CA was not restored")
+    expect_settled(fleet)
+    return f"{MEGABYTES} MB restored and serving {took:.1f} s after the command started:\n{output}"
+
+
+def restore(fleet, home, place):
+    """Runs `covey restore` on a machine without any state. Returns the exit code and the output."""
+    key = fleet.directory / "recipient.key"
+    key.write_text(backups.KEY)
+    key.chmod(0o600)
+    # Enters only the lab's network namespace, because the remote shell enters the hosts from outside.
+    args = ["nsenter", "-t", fleet.lab.holder, "-n", "--", "unshare", "--mount", "--"]
+    args += ["sh", "-c", 'mount --bind "$0" ~ && exec "$@"', home, "env", "-C", fleet.directory, fleet.binary]
+    args += ["restore", *place, "--identity", key, "--to", fleet.inventory]
+    args += ["--remote-shell", fleet.remote_shell(fleet.all_hosts), "--confirm", NAME]
+    try:
+        done = subprocess.run(list(map(str, args)), stdout=subprocess.PIPE, stderr=subprocess.STDOUT, text=True, timeout=600)
+    except subprocess.TimeoutExpired as late:
+        raise LabError(f"covey restore does not exit:\n{(late.stdout or b'').decode(errors='replace')}") from None
+    return done.returncode, done.stdout
+
+
+def new_cluster(stage):
+    """Creates a cluster with new CAs, discarding any earlier one."""
+    fleet = stage.cluster
+    bare_hosts(stage)
+    fleet.enroll(*fleet.all_hosts)
+    fleet.operate("apply")
+    stage.cluster_ids = set()
+
+
+def bare_hosts(stage):
+    """Resets the hosts to a fresh package installation, and leaves the operator only the inventory."""
+    fleet = stage.cluster
+    with ThreadPoolExecutor() as pool:
+        list(pool.map(destroy, fleet.all_hosts))
+    for place in (fleet.directory / ".covey", fleet.directory / "home"):
+        shutil.rmtree(place, ignore_errors=True)
+    fleet.settings = []
+    fleet.write_inventory()
+    bootstrap.the_package_is_installed_on_all_hosts(stage)
+
+
+def destroy(host):
+    bootstrap.wipe(host)
+    host.run(["rm", "-rf", targets.DIRECTORY])
+
+
+def fill(fleet):
+    """Writes incompressible values. Returns the number of keys."""
+    client, generator = fleet.gateway(fleet.leader(), timeout=30), random.Random(36)
+    count = MEGABYTES * 1_000_000 // VALUE_BYTES
+    for first in range(0, count, 100):
+        puts = [(b"filling/%08d" % i, generator.randbytes(VALUE_BYTES)) for i in range(first, min(first + 100, count))]
+        client.post("/v3/kv/txn", {"success": [{"requestPut": {"key": text(key), "value": text(value)}} for key, value in puts]})
+    return count
+
+
+def filling(fleet):
+    """Counts the keys written by `fill` that the cluster has."""
+    wanted = {"key": text(b"filling/"), "range_end": text(b"filling0"), "count_only": True}
+    return int(fleet.gateway(fleet.leader(), timeout=30).post("/v3/kv/range", wanted).get("count", 0))
+
+
+def text(value):
+    return b64encode(value).decode()
