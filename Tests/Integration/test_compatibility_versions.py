@@ -139,7 +139,9 @@ def downgrade(c, release, replace):
     node.call("Maintenance/Downgrade", action=1, version=release)
     wait_for_version(c, release)
     for node in c.running:
-        until("%s logs that it is ready to downgrade" % node.name, lambda: "The server is ready to downgrade" in node.log() or node.kind == "etcd35")
+        until(
+            "%s logs that it is ready to downgrade" % node.name,
+            lambda: "The server is ready to downgrade" in node.log() or node.kind == "etcd35")
         expect(node.kind == "etcd35" or node.status().downgradeInfo.enabled, "%s reports the downgrade" % node.name)
     for node in list(c):
         node.stop()

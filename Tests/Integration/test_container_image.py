@@ -101,7 +101,9 @@ def test_static_pod(scenario):
     pod.stop()
 
     pod.start("3.6")
-    expect(pod.process.wait(30) == 78 and "--import-etcd-data" in container.log(), "the server imports etcd's data without being asked: " + container.log()[-2000:])
+    expect(
+        pod.process.wait(30) == 78 and "--import-etcd-data" in container.log(),
+        "the server imports etcd's data without being asked: " + container.log()[-2000:])
     pod.start("3.6", "--import-etcd-data")
     pod.ready()
     expect(pod.etcdctl("endpoint", "hashkv") == hash_before, "the data differs")

@@ -126,7 +126,8 @@ def test_writes_lost_by_the_disk(scenario):
         node.start()
         c.ready()
         found = node.status().header.revision
-        expect(found <= durable_revision + 1, "the member starts with what the disk has, revision %d, not with %d" % (durable_revision, found))
+        expect(
+            found <= durable_revision + 1, "the member starts with what the disk has, revision %d, not with %d" % (durable_revision, found))
         last = put(100)
         node.kill()
         disk.unmount()

@@ -318,6 +318,8 @@ def test_proxies_discover_each_other(covey, etcd35, member, directory):
     expect(becomes_true(lambda: listed() == addresses, proxies[0].process), "proxies of both kinds find each other", listed())
     proxies[2].process.kill()
     proxies[2].process.wait()
-    expect(becomes_true(lambda: listed() == addresses - {proxies[2].address}, proxies[0].process), "a proxy that exited is deregistered", listed())
+    expect(
+        becomes_true(lambda: listed() == addresses - {proxies[2].address}, proxies[0].process), "a proxy that exited is deregistered",
+        listed())
     for proxy in proxies[:2]:
         proxy.stop()

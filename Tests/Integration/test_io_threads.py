@@ -46,7 +46,8 @@ def read_what_was_acknowledged(scenario, size):
             value = b"%d" % step
             revision = writer.call("KV/Txn", success=[{"request_put": dict(key=key, value=value)} for key in keys]).header.revision
             response = reader.call("KV/Range", key=b"%d/" % number, range_end=b"%d0" % number)
-            expect([pair.value for pair in response.kvs] == [value] * 2 and response.header.revision >= revision, "%s: %s" % (value, response))
+            expect(
+                [pair.value for pair in response.kvs] == [value] * 2 and response.header.revision >= revision, "%s: %s" % (value, response))
             if step % 50 == 49 and number == 0:
                 writer.call("KV/Compact", revision=revision)
     with concurrent.futures.ThreadPoolExecutor(4) as pool:

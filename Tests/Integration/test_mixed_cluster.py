@@ -467,7 +467,8 @@ def test_crash_during_snapshot_install(scenario):
             expect(not left, "nothing is left over after %s: %s" % (failpoint, left))
             # A snapshot that is not yet recorded in the WAL is sent again; a recorded one is installed from disk.
             output = {"covey": "replacing the store with the one received", "etcd35": "restoring the store from the received"}[kind]
-            expect((output in node.log()) == (failpoint != "snapshot.kept"), "the member continues from the files on disk after " + failpoint)
+            expect(
+                (output in node.log()) == (failpoint != "snapshot.kept"), "the member continues from the files on disk after " + failpoint)
             leader.call("Cluster/MemberRemove", ID=node.member)
             c.forget(node)
         for node in c:

@@ -316,7 +316,9 @@ def test_recovery_from_nospace(scenario):
     offline = os.path.getsize(os.path.join(node.data, "member", "store", "data.mdb"))
     expect(online <= offline * 1.1, "online %d bytes, offline %d" % (online, offline))
     _, _, reference, reference_keys = recover_from_nospace(scenario, "etcd35", quota)
-    expect(online / keys <= reference / reference_keys * 1.1, "%d bytes for %d keys, etcd %d for %d" % (online, keys, reference, reference_keys))
+    expect(
+        online / keys <= reference / reference_keys * 1.1,
+        "%d bytes for %d keys, etcd %d for %d" % (online, keys, reference, reference_keys))
     print("full %d, online %d, offline %d for %d keys; etcd %d for %d keys" % (full, online, offline, keys, reference, reference_keys))
 
 

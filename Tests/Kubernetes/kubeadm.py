@@ -64,8 +64,11 @@ def external(scenario):
         with open(path, "w") as file:
             file.write(node_configuration(printed.stdout.replace(PKI + "/etcd", files).replace(PKI, files)))
         # Ignore the checks that fail because this machine is not a node.
-        output = kubeadm("init", "phase", "preflight", "--config", path, "--dry-run", "--ignore-preflight-errors=all", "--v=1", directory=directory)
-        expect("validating the external etcd version" in output and "ExternalEtcd" not in output, "kubeadm rejects the external etcd: " + output)
+        output = kubeadm(
+            "init", "phase", "preflight", "--config", path, "--dry-run", "--ignore-preflight-errors=all", "--v=1", directory=directory)
+        expect(
+            "validating the external etcd version" in output and "ExternalEtcd" not in output,
+            "kubeadm rejects the external etcd: " + output)
     finally:
         up.terminate()
         up.wait()

@@ -189,7 +189,9 @@ def restored_by_agents(scenario):
         notes("lost")
         watched = seen()
         output = operate("kubeadm", "restore", backup, "--confirm", "main")
-        expect("The API servers on n1 are stopped first" in output and "the API servers on n1 are ready" in output, "unexpected output:\n" + output)
+        expect(
+            "The API servers on n1 are stopped first" in output and "the API servers on n1 are ready" in output,
+            "unexpected output:\n" + output)
         # Do not wait: the command has reported that the API server is ready.
         expect(is_ready(), "the API server is not ready")
         expect_restored(watched)

@@ -87,7 +87,9 @@ def an_unsafe_bootstrap_is_refused(stage):
     right = fleet.inventory.read_text()
     fleet.inventory.write_text(right.replace(fleet.host("h2").address, fleet.host("h3").address))
     output = fleet.operate("validate", status=2)
-    expect(fleet.host("h3").address in output and "cluster.yaml:" in output, f"validate does not name the address and its position in the file:\n{output}")
+    expect(
+        fleet.host("h3").address in output and "cluster.yaml:" in output,
+        f"validate does not name the address and its position in the file:\n{output}")
     fleet.operate("apply", status=2)
     fleet.inventory.write_text(right)
     dirty_host = fleet.host("h1")
@@ -190,7 +192,8 @@ def one_apply_creates_a_cluster(stage):
     fleet.wait_healthy()
     for host in fleet.hosts:
         text = host.text("cat", f"/etc/covey/{NAME}/server.yaml")
-        expect(re.search(r'initial-cluster-state: "?existing', text), f"{host.name} would bootstrap a new cluster at its next start:\n{text}")
+        expect(
+            re.search(r'initial-cluster-state: "?existing', text), f"{host.name} would bootstrap a new cluster at its next start:\n{text}")
         expect(host.text("systemctl", "is-enabled", UNIT) == "enabled", f"{UNIT} on {host.name} is not enabled")
     expect("Nothing to do" in fleet.operate("apply"), "a second apply is not a no-op")
     output = try_ordinary_client(stage, fleet.leader())

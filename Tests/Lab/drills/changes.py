@@ -141,7 +141,8 @@ def a_failing_release_is_rolled_back(stage):
     releases, first = Releases(fleet), pids(fleet)
     releases.script("strict", "echo there is no setting quota; exit 1", "exit 1")
     output = fleet.operate(*UPGRADE, status=3)
-    expect("there is no setting quota" in output and pids(fleet) == first, f"a release that rejects the configuration was started:\n{output}")
+    expect(
+        "there is no setting quota" in output and pids(fleet) == first, f"a release that rejects the configuration was started:\n{output}")
     expect(releases.steps() == [], "hooks ran for steps that never started")
     releases.script("broken", "exit 0", "echo no such luck >&2; exit 1")
     output = fleet.operate(*UPGRADE, status=1)

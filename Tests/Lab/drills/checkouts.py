@@ -19,7 +19,8 @@ def an_old_checkout_undoes_nothing(stage):
         fleet.inventory.write_text(text)
         for args in (["apply"], ["member", "replace", fleet.hosts[0].name, fleet.spare.name]):
             output = fleet.operate(*args, status=3)
-            expect("GENERATION: " in output and reason in output and "metadata.generation: 3" in output, f"covey {' '.join(args)}:\n{output}")
+            expect(
+                "GENERATION: " in output and reason in output and "metadata.generation: 3" in output, f"covey {' '.join(args)}:\n{output}")
     expect(fleet.ledger(fleet.hosts[0]) == ledger, "something was changed")
     fleet.inventory.write_text(new)
 

@@ -79,7 +79,9 @@ def the_quorum_is_lost_in_the_middle_of_a_replacement(stage):
     command.wait_for(rf"\[ok \] \d/\d remove {dead.name}")
     lost.power_loss(lose_unsynced=True, silent=False)
     output = command.end(4)
-    expect("NO-QUORUM" in output and f"start {lost.name}" in output, f"the output does not say that starting {lost.name} restores the quorum:\n{output}")
+    expect(
+        "NO-QUORUM" in output and f"start {lost.name}" in output,
+        f"the output does not say that starting {lost.name} restores the quorum:\n{output}")
     expect("covey op resume" in output, f"the output does not explain how to continue:\n{output}")
     status = fleet.operate("status", status=13)
     expect("NO-QUORUM" in status and lost.name in status, f"status does not name {lost.name}:\n{status}")

@@ -58,7 +58,9 @@ def a_fresh_checkout_takes_nothing_over(stage):
     # Like every `enroll`, this runs outside the lab's namespaces.
     args = ["env", "-C", fleet.directory, fleet.binary, "enroll", "--state-dir", "colleague", "--remote-shell", fleet.remote_shell(fleet.all_hosts)]
     done = subprocess.run(args, stdout=subprocess.PIPE, stderr=subprocess.STDOUT, text=True, timeout=120)
-    expect(done.returncode == 3 and "enrolled with" in done.stdout, f"an operator without the CA enrolled hosts: exit {done.returncode}\n{done.stdout}")
+    expect(
+        done.returncode == 3 and "enrolled with" in done.stdout,
+        f"an operator without the CA enrolled hosts: exit {done.returncode}\n{done.stdout}")
     output = fleet.operate("certs", "renew", fleet.hosts[0].name, "--state-dir", "colleague", status=(1, 3))
     expect("covey operator request" in output, f"the output does not explain how to get access:\n{output}")
     for host in fleet.hosts:
@@ -97,7 +99,9 @@ def members_without_agents_are_not_reported_healthy(stage):
     finally:
         for host in fleet.hosts:
             host.run(["systemctl", "start", AGENT])
-    expect("are unreachable, so disks, files and certificates there are not monitored" in output, f"status does not report the unmonitored hosts:\n{output}")
+    expect(
+        "are unreachable, so disks, files and certificates there are not monitored" in output,
+        f"status does not report the unmonitored hosts:\n{output}")
     wait_until_resolved(fleet)
 
 
@@ -136,12 +140,16 @@ def missing_data_of_a_running_member_is_reported(stage):
     try:
         begun = time.monotonic()
         output = fleet.operate("status", status=12)
-        expect(f"{host.name}: /var/lib/covey/{NAME}/member is missing, but the server is still running" in output, f"status does not report the missing data:\n{output}")
+        expect(
+            f"{host.name}: /var/lib/covey/{NAME}/member is missing, but the server is still running" in output,
+            f"status does not report the missing data:\n{output}")
         invariants.wait_for_status_text(host, AGENT, "ITS DATA IS GONE")
         took = time.monotonic() - begun
         invariants.expect_unhealthy(other, "AT-RISK")
         args = ["journalctl", "--no-pager", "-x", f"--since=@{since:.3f}", f"MESSAGE_ID={HOST_PROBLEM}"]
-        until(lambda: all(one in host.text(*args) for one in ("covey member rebuild", "is at risk")), 20, "the journal does not report the missing data")
+        until(
+            lambda: all(one in host.text(*args) for one in ("covey member rebuild", "is at risk")), 20,
+            "the journal does not report the missing data")
     finally:
         host.run(["mv", f"/var/lib/covey/{NAME}/member.away", f"/var/lib/covey/{NAME}/member"])
     wait_until_resolved(fleet, host, other)

@@ -139,7 +139,9 @@ def wait_for_fresh_poll(fleet, hosts):
     for host in hosts:
         for _ in range(2):
             seen = [age(host)]
-            until(lambda seen=seen: seen.append(age(host)) or seen[-1] < seen[-2], 40, f"the agent of {host.name} does not poll the cluster", pause=0.5)
+            until(
+                lambda seen=seen: seen.append(age(host)) or seen[-1] < seen[-2], 40, f"the agent of {host.name} does not poll the cluster",
+                pause=0.5)
 
 
 @drill(always=False)

@@ -106,7 +106,9 @@ def expired_certificates_of_one_member_are_repaired(stage):
     expire(fleet, host)
     until(lambda: fleet.statuses()[host.name] is None, 30, "an expired certificate is accepted")
     output = fleet.operate("status", status=12)
-    expect("AT-RISK" in output and f"{host.name}: its certificate has expired" in output, f"status does not report the expired certificate:\n{output}")
+    expect(
+        "AT-RISK" in output and f"{host.name}: its certificate has expired" in output,
+        f"status does not report the expired certificate:\n{output}")
     output = fleet.operate("doctor", status=1)
     expect(f"covey certs repair {host.name}" in output, f"doctor does not say how to repair it:\n{output}")
     at = time.monotonic()

@@ -142,7 +142,8 @@ class Watcher(threading.Thread):
         self.join(10)
         missing = sorted(acknowledged.keys() - self.seen.keys())
         if missing:
-            self.faults.append(f"{len(missing)} acknowledged writes without an event, first {missing[0].decode()}; last output: {self.output[-300:]}")
+            self.faults.append(
+                f"{len(missing)} acknowledged writes without an event, first {missing[0].decode()}; last output: {self.output[-300:]}")
         wrong = [key.decode() for key, revision in acknowledged.items() if self.seen.get(key, revision) != revision]
         if wrong:
             self.faults.append(f"other revisions than acknowledged: {wrong[:3]}")

@@ -163,7 +163,8 @@ def all_hosts_of_the_fleet_reboot(stage):
     for host in fleet.hosts:
         fleet.wait_for_agent(host)
         text = host.text("cat", f"/etc/covey/{NAME}/server.yaml")
-        expect(re.search(r'initial-cluster-state: "?existing', text), f"{host.name} would bootstrap a new cluster at its next start:\n{text}")
+        expect(
+            re.search(r'initial-cluster-state: "?existing', text), f"{host.name} would bootstrap a new cluster at its next start:\n{text}")
     return f"healthy without intervention after {healthy:.1f} s"
 
 

@@ -127,7 +127,9 @@ def twelve_mistakes(stage):
         seen, unit, message, remedy = next(course)
         # Skip the entry that reports the previous mistake as resolved.
         journal = ["journalctl", "--no-pager", "-x", "-n", "1", "-o", "short", "--grep=^(?!.*: resolved: )", f"MESSAGE_ID={message}"]
-        until(lambda: seen.run([*journal, f"--since=@{since:.3f}"], check=False).returncode == 0, 60, f"{seen.name} does not log the expected entry: {mistake.__name__}")
+        until(
+            lambda: seen.run([*journal, f"--since=@{since:.3f}"], check=False).returncode == 0, 60,
+            f"{seen.name} does not log the expected entry: {mistake.__name__}")
         # Its timer does this every minute.
         seen.run(["systemctl", "start", HEALTH], check=False)
         page.on(seen, "systemctl", "--failed", "--no-pager", "--no-legend")

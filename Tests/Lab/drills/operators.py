@@ -63,7 +63,9 @@ def interrupted(stage, moments, seed):
         output = command.end((0, 1, 4))
         context = f"seed {seed}, interrupted when {name}"
         if "STOPPED" in output:
-            expect("covey op resume" in output and "covey op abort" in output, f"{context}: the output does not explain how to continue:\n{output}")
+            expect(
+                "covey op resume" in output and "covey op abort" in output,
+                f"{context}: the output does not explain how to continue:\n{output}")
             expect("STOPPED: interrupted" in output, f"{context}: the operation stopped for another reason:\n{output}")
             expect(" open " in fleet.operate("op", "ls"), f"{context}: the operation is not open any more")
             fleet.operate("op", "resume")

@@ -69,7 +69,9 @@ def a_member_does_not_start_on_the_data_of_another(stage):
     give_data_of(fleet, owner, victim)
     expect(victim.property(UNIT, "ExecMainStatus") == "78", f"exit {victim.property(UNIT, 'ExecMainStatus')}")
     output = fleet.journal_entries(victim, begun, FOREIGN)
-    expect(output and all(name in output[0]["COVEY_ERROR"] for name in (victim.name, owner.name)), f"the error does not name both hosts: {output}")
+    expect(
+        output and all(name in output[0]["COVEY_ERROR"] for name in (victim.name, owner.name)),
+        f"the error does not name both hosts: {output}")
     invariants.expect_journal_documented(victim, f"MESSAGE_ID={FOREIGN}")
     give_back_data(victim)
     expect_settled(stage)

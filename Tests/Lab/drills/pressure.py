@@ -86,7 +86,8 @@ def a_slow_learner_is_not_promoted(stage):
         time.sleep(0.2)
     output = command.end(1)
     expect(roles == {True}, f"a learner that had not caught up was promoted:\n{output}")
-    expect("did not catch up within" in output and "removed" in output, f"the output does not report the timeout and the removal:\n{output}")
+    expect(
+        "did not catch up within" in output and "removed" in output, f"the output does not report the timeout and the removal:\n{output}")
     expect(fleet.listed(new, fleet.hosts) is None, "the learner is still a member")
     expect(new.property(UNIT, "ActiveState") == "inactive", f"the member of {new.name} still runs")
     expect("aborted" in new.text("ls", "/var/lib/covey/quarantine"), "the learner's data is not quarantined")
@@ -145,7 +146,9 @@ def a_disk_that_syncs_slowly_is_reported(stage):
         args = ["journalctl", "--no-pager", "-o", "json", f"--since=@{since:.3f}", f"--unit={UNIT}", f"MESSAGE_ID={SLOW}"]
         entries = until(lambda: slow.text(*args), 60, f"the member of {slow.name} does not say that its disk is slow")
         entry = json.loads(entries.splitlines()[-1])
-        expect(entry["PRIORITY"] == "4" and entry.get("COVEY_PATH", "").startswith("/var/lib/covey"), f"the warning does not name the disk: {entry}")
+        expect(
+            entry["PRIORITY"] == "4" and entry.get("COVEY_PATH", "").startswith("/var/lib/covey"),
+            f"the warning does not name the disk: {entry}")
         until(
             lambda: f"{slow.name}: its disk is slow" in fleet.operate("status", status=(0, 11, 12)), 60,
             f"status does not say that the disk of {slow.name} is slow", pause=1)

@@ -62,7 +62,9 @@ def two_of_three_disks_are_lost(stage):
     offline.power_loss(lose_unsynced=True, silent=False)
     output = fleet.operate("recover", "plan")
     expect(f"NOTHING IS LOST if {offline.name} comes back" in output, f"the plan does not mention the lossless option:\n{output}")
-    expect(f"{leader.name} was the leader, so it has every write that was acknowledged" in output, f"the expected data loss is not reported:\n{output}")
+    expect(
+        f"{leader.name} was the leader, so it has every write that was acknowledged" in output,
+        f"the expected data loss is not reported:\n{output}")
     plan = f"recovery-{NAME}.json"
     expect("--confirm" in fleet.operate("recover", "apply", plan, status=2), "the refusal does not mention --confirm")
     fleet.operate("recover", "apply", plan, "--confirm", NAME)
@@ -74,7 +76,9 @@ def two_of_three_disks_are_lost(stage):
     expect("compacted" in watch_from(fleet, max(after.values())), "a resumed watch does not get a compaction error")
     # The host returns with its old data and the old cluster's certificates.
     offline.boot()
-    until(lambda: offline.property(UNIT, "LoadState") == "masked", 60, f"the server of {offline.name} is not masked, although its cluster was replaced")
+    until(
+        lambda: offline.property(UNIT, "LoadState") == "masked", 60,
+        f"the server of {offline.name} is not masked, although its cluster was replaced")
     invariants.expect_journal_documented(offline, f"MESSAGE_ID={SUCCEEDED}")
     fleet.hosts = sorted([*fleet.hosts, offline], key=lambda host: host.name)
     fleet.operate("apply")

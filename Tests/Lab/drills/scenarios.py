@@ -179,7 +179,9 @@ def a_hung_member_is_killed_by_the_watchdog(stage):
     stage.writer.wait_for_more()
     gap = stage.writer.longest_gap(at, time.monotonic())
     wait_restarted(leader, before)
-    expect("Watchdog timeout" in leader.text("journalctl", "--no-pager", "-o", "cat", f"--since=@{since:.3f}", f"UNIT={UNIT}"), "the restart was not caused by the watchdog")
+    expect(
+        "Watchdog timeout" in leader.text("journalctl", "--no-pager", "-o", "cat", f"--since=@{since:.3f}", f"UNIT={UNIT}"),
+        "the restart was not caused by the watchdog")
     stage.cluster.wait_healthy()
     return f"without an acknowledged write {gap:.2f} s"
 
@@ -207,7 +209,9 @@ def a_leader_cut_off_from_its_peers(stage):
     stage.writer.wait_for_more()
     gap = stage.writer.longest_gap(since, time.monotonic())
     # The isolated leader must step down and refuse writes.
-    until(lambda: leader.property(UNIT, "StatusText").startswith("NO LEADER"), 20, f"{leader.name} does not report the loss of its leadership")
+    until(
+        lambda: leader.property(UNIT, "StatusText").startswith("NO LEADER"), 20,
+        f"{leader.name} does not report the loss of its leadership")
     try:
         cluster.gateway(leader, timeout=3).put(b"alone", b"x")
     except (OSError, ValueError):

@@ -86,7 +86,8 @@ def journal(page, host, *args, fields=None, head=None):
         kept = {key: entry[key] for key in ["MESSAGE", "PRIORITY", "MESSAGE_ID", *sorted(k for k in entry if k.startswith("COVEY_"))] if key in entry}
         lines.append(json.dumps(kept))
     lines = lines[:head] if head else lines
-    page._block(f"{host.name}#", f"journalctl -o json {' '.join(args)} | jq -c '{{MESSAGE, PRIORITY, MESSAGE_ID, COVEY_...}}'", "\n".join(lines), 0)
+    page._block(
+        f"{host.name}#", f"journalctl -o json {' '.join(args)} | jq -c '{{MESSAGE, PRIORITY, MESSAGE_ID, COVEY_...}}'", "\n".join(lines), 0)
 
 
 @drill(loaded=False)

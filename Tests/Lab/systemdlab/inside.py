@@ -132,7 +132,8 @@ def main(args):
             os.setsid()
             if os.fork() == 0:
                 me = str(Path(__file__).resolve().parent.parent / "lab")
-                os.execvp("unshare", ["unshare", "--mount", "--propagation", "private", sys.executable, me, "_inside", "mounted", state, *rest])
+                os.execvp(
+                    "unshare", ["unshare", "--mount", "--propagation", "private", sys.executable, me, "_inside", "mounted", state, *rest])
             os._exit(0)
     elif verb == "mounted":
         supervise(state, rest[0])
