@@ -24,7 +24,7 @@ private let everything: [SourceFile] = ["Sources", "Tests"].flatMap { directory 
     }
 }
 
-/// The programs and libraries that tests use. They follow the rules for `Sources`.
+/// The tools and libraries that tests use. They follow the rules for `Sources`.
 private let testTools = ["Tests/Support/", "Tests/Simulation/", "Tests/Benchmarks/", "Tests/Fuzz/Generator/"]
 
 /// All Swift files below a directory of the checkout. A directory without any is an error, so that a move cannot disable a rule.
@@ -61,7 +61,7 @@ private func offenders(_ files: [SourceFile], where matches: (Substring) -> Bool
     }
 }
 
-/// The same of lines that contain one of some words. Few files do, and only those are looked at line by line.
+/// Like the above, for lines that contain one of `words`. Few files do, and only those are searched line by line.
 private func offenders(_ directory: String, having words: [String], unless isExcused: (Substring) -> Bool = { _ in false }) -> [String] {
     offenders(files(directory).filter { file in words.contains { file.text.contains($0) } }) { line in
         words.contains { line.contains($0) } && !isExcused(line)
@@ -100,7 +100,8 @@ private func imports(_ line: Substring) -> String? {
             "Cluster/Planner": [], "Cluster/Certificates": ["Planner"], "Cluster/AgentAPI": ["Planner", "Certificates"],
             "Cluster/Operations": ["Planner", "Certificates", "AgentAPI"], "Cluster/Host": shared, "Cluster/Agent": shared + ["Host"],
             "Tools/CoveyCLI": shared, "Base": [], "Net": [], "Store": [], "Server": [], "Client": [],
-            "Tools/EtcdToolSupport": [], "Tools/Etcdctl": [], "Tools/Etcdutl": [],
+            "Tools/EtcdToolSupport": [], "Tools/Etcdctl": [], "Tools/Etcdutl": [], "Tools/Proxies": [], "Tools/protogen": [],
+            "Cluster/Inventory": [], "Cluster/Recovery": [], "Cluster/Backup": [], "Cluster/Console": ["Planner", "Operations"],
         ]
         for (directory, below) in allowed {
             let found = offenders("Sources/" + directory) { line in
@@ -114,8 +115,8 @@ private func imports(_ line: Substring) -> String? {
         #expect(offenders("Sources") { imports($0)?.hasPrefix("Foundation") == true } == [])
     }
 
-    /// The compiler accepts it there, and does nothing: other modules call the function, and generic ones look up their types each time.
-    @Test func `nothing is called inlinable in a type that other modules cannot inline`() {
+    /// The compiler accepts `@inlinable` there but ignores it: other modules call the function, and generic code is not specialized.
+    @Test func `inlinable members belong to types that are usable from inline`() {
         let found = files("Sources").filter { $0.text.contains("@inlinable") }.flatMap { file in
             var (isUsable, before) = (true, Substring())
             return offenders([file]) { line in
@@ -156,15 +157,15 @@ private func imports(_ line: Substring) -> String? {
         #expect(found == [])
     }
 
-    @Test func `a file holds one idea`() {
+    @Test func `source files have at most 700 lines`() {
         let found = files("Sources").filter { !$0.isGenerated && $0.lines.count > 700 }.map {
             "\($0.path): \($0.lines.count) lines"
         }
         #expect(found == [])
     }
 
-    /// What a file adds to another file's type for itself alone nobody else meets.
-    @Test func `nobody has to know more than thirty methods of a type`() {
+    /// Private methods that a file adds to another file's type do not count, because no other code can see them.
+    @Test func `a control plane type has at most thirty methods`() {
         var homes: [Substring: String] = [:]
         var methods: [(type: Substring, file: String, isHidden: Bool)] = []
         for file in controlPlane.flatMap(files) {
@@ -187,7 +188,7 @@ private func imports(_ line: Substring) -> String? {
 
     private static let kinds: Set<Substring> = ["class", "struct", "enum", "protocol", "extension", "actor"]
 
-    @Test func `whatever the journal is told by an id is explained in the catalog`() throws {
+    @Test func `every journal message ID is explained in the catalog`() throws {
         let catalog = try String(contentsOf: root.appendingPathComponent("Units/catalog/covey.catalog"), encoding: .utf8)
         let ids = files("Sources").flatMap(\.lines).compactMap { line -> Substring? in
             guard line.utf8.count > 32, line.utf8.last == UInt8(ascii: "\"") else { return nil }
@@ -202,7 +203,7 @@ private func imports(_ line: Substring) -> String? {
     }
 
     /// Headings are named as in a link: `docs/spec/apply.md#alarms`.
-    @Test func `documents that are cited have what is cited`() throws {
+    @Test func `cited documents and headings exist`() throws {
         var checked = 0
         for file in ["Sources", "Tests"].flatMap(files) where file.text.contains("docs/") {
             for match in file.text.matches(of: #/\bdocs/[-a-z0-9/]+\.md(?:#([-a-z0-9]+))?/#) {
@@ -217,8 +218,8 @@ private func imports(_ line: Substring) -> String? {
         #expect(checked > 25)
     }
 
-    /// Whoever searches a page for what is on the screen must find it there.
-    @Test func `what the table of mishaps quotes is what the program says`() throws {
+    /// A reader who searches the page for a message must find it.
+    @Test func `messages that the troubleshooting tables quote exist in the code`() throws {
         let lines = controlPlane.flatMap(files).flatMap(\.lines)
         // Texts that are continued on the next line.
         let code = lines.joined(separator: "\n").replacing(#/"\n\s*\+ "/#, with: "").replacing(#/\\\n\s*/#, with: "")
@@ -226,15 +227,15 @@ private func imports(_ line: Substring) -> String? {
         var checked = 0
         for table in page.components(separatedBy: "\n| What happened |").dropFirst() {
             for row in table.components(separatedBy: "\n\n")[0].split(separator: "\n").dropFirst(2) {
-                let said = row.components(separatedBy: " | ").dropFirst().first ?? ""
-                for quote in said.matches(of: #/`([^`]+)`/#).map(\.output.1) where !quote.hasPrefix("covey ") {
+                let messages = row.components(separatedBy: " | ").dropFirst().first ?? ""
+                for quote in messages.matches(of: #/`([^`]+)`/#).map(\.output.1) where !quote.hasPrefix("covey ") {
                     // What differs from host to host is not part of the sentence.
                     for part in String(quote).split(separator: #/\.\.\.|\b(kv|db)?\d+\b|\bmain\b|~|\/[\w\/.]+|"[^"]*"|[():;,]/#) {
                         let words = part.trimmingCharacters(in: .whitespaces)
                         guard words.contains(" ") else { continue }
                         // Not in the expectation, which would show all of the code.
-                        let isSaid = code.contains(words)
-                        #expect(isSaid, "nobody says \"\(words)\": \(row)")
+                        let isInCode = code.contains(words)
+                        #expect(isInCode, "no message contains \"\(words)\": \(row)")
                         checked += 1
                     }
                 }
