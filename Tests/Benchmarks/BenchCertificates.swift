@@ -15,7 +15,7 @@ struct BenchCertificates {
     init(in directory: String) {
         certificate = directory + "/server.pem"
         key = directory + "/server.key"
-        ca = directory + "/authority.pem"
+        ca = directory + "/ca.pem"
         clientCertificate = directory + "/client.pem"
         clientKey = directory + "/client.key"
         do {

@@ -27,13 +27,13 @@ struct MassDeleteBench {
             server.startEmpty()
             fill(server)
             IdleMachineWaiter.wait(report)
-            let (turns, stolen) = (server.iterationHistogram, IdleMachineWaiter.stolenMilliseconds)
+            let (histogramBefore, stolen) = (server.iterationHistogram, IdleMachineWaiter.stolenMilliseconds)
             let delete = DeleteRangeRequest(key: MassDeleteBench.first, rangeEnd: MassDeleteBench.end).encoded()
             let deleted = beside(server, LoadMethod("/etcdserverpb.KV/DeleteRange"), delete, seconds: 0.2)
             let compact = CompactionRequest(revision: Int64(MassDeleteBench.keys / MassDeleteBench.putsInOne) + 2).encoded()
             // The response comes immediately, and the compaction continues for a few seconds.
             let compacted = beside(server, LoadMethod("/etcdserverpb.KV/Compact"), compact, seconds: 5)
-            let added = zip(server.iterationHistogram, turns).map { (bound: $0.bound, count: $0.count - $1.count) }
+            let added = zip(server.iterationHistogram, histogramBefore).map { (bound: $0.bound, count: $0.count - $1.count) }
             if let all = added.last?.count, let longest = added.first(where: { $0.count == all }) {
                 report.note(
                     "of \(all) loop iterations while keys were deleted and compacted, none was over \(fixed(longest.bound * 1000, 0)) ms; "

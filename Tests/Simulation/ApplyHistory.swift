@@ -74,14 +74,14 @@ struct ApplyHistory {
     }
 
     private mutating func check(_ response: Bytes, _ applied: Applied, at index: LogIndex, by member: MemberID) {
-        var said = CRC32C()
+        var checksum = CRC32C()
         switch applied.outcome {
         case .noResponse: return
-        case .failed(let status): said.update(Bytes("\(status)".utf8))
+        case .failed(let status): checksum.update(Bytes("\(status)".utf8))
         // The header is left out, because it names the member and its term.
-        case .responded: said.update(Bytes(response.dropFirst(response.first == 0x0a ? 2 + Int(response[1]) : 0)))
+        case .responded: checksum.update(Bytes(response.dropFirst(response.first == 0x0a ? 2 + Int(response[1]) : 0)))
         }
-        if let known = responses.updateValue(said.value, forKey: index), known != said.value {
+        if let known = responses.updateValue(checksum.value, forKey: index), known != checksum.value {
             FailureReporter.fail("the request of entry \(index) gets a different response from \(member): \(applied.outcome)")
         }
     }

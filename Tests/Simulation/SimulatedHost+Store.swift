@@ -38,10 +38,10 @@ extension SimulatedHost {
         settings.learnersMax = 2
         // Report disk waits now and then, because reads then yield at additional points.
         let breather = YieldPoint()
-        var looks = 0
+        var polls = 0
         breather.diskStallCheck = {
-            looks += 1
-            return looks % 3 == 0
+            polls += 1
+            return polls % 3 == 0
         }
         do throws(RestoreError) { return try StateMachine(store, settings: settings, hasher: PlainPasswords(), breather: breather) } catch {
             world.fail("\(id) cannot open its store: \(error)")

@@ -164,7 +164,7 @@ final class SimulatedHost {
     /// Copies everything that is synced.
     func makeCopy() { copy = disk.copy() }
 
-    func saveAckWatermark(_ node: MemberCore) { if let promise = node.raft.ackWatermark { mark = promise } }
+    func saveAckWatermark(_ node: MemberCore) { if let watermark = node.raft.ackWatermark { mark = watermark } }
 
     // MARK: - Input
 

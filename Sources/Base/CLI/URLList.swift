@@ -83,10 +83,10 @@ package enum URLList {
         let rest = text[text.index(scheme, offsetBy: 1)...]
         let name = text[..<scheme].lowercased()
         guard rest.hasPrefix("//") else { return MemberURL(scheme: name, address: "", path: String(rest)) }
-        let authority = rest.dropFirst(2).prefix { $0 != "/" && $0 != "?" && $0 != "#" }
-        let path = String(rest.dropFirst(2 + authority.count))
-        if let reason = hostPortError(String(authority)) { throw refuse(reason) }
-        return MemberURL(scheme: name, address: String(authority), path: path)
+        let hostAndPort = rest.dropFirst(2).prefix { $0 != "/" && $0 != "?" && $0 != "#" }
+        let path = String(rest.dropFirst(2 + hostAndPort.count))
+        if let reason = hostPortError(String(hostAndPort)) { throw refuse(reason) }
+        return MemberURL(scheme: name, address: String(hostAndPort), path: path)
     }
 
     private static func schemeEnd(

@@ -35,10 +35,10 @@ package enum StandardStreams {
     package static func withoutEcho<Result>(_ body: () -> Result) -> Result {
         var settings = termios()
         guard isatty(0) == 1, unsafe tcgetattr(0, &settings) == 0 else { return body() }
-        var silent = settings
-        silent.c_lflag &= ~tcflag_t(ECHO)
+        var noEchoSettings = settings
+        noEchoSettings.c_lflag &= ~tcflag_t(ECHO)
         // TCSADRAIN keeps pending input, because a script that drives the terminal may send the password before the prompt.
-        unsafe tcsetattr(0, TCSADRAIN, &silent)
+        unsafe tcsetattr(0, TCSADRAIN, &noEchoSettings)
         defer { unsafe tcsetattr(0, TCSADRAIN, &settings) }
         return body()
     }

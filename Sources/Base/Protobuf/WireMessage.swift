@@ -64,9 +64,9 @@ extension WireMessage {
     /// For callers that already know `encodedSize`, for example because they have written a length prefix.
     package func append(to buffer: inout Bytes, size: Int) {
         buffer.append(addingCapacity: size) { output in
-            unsafe output.withUnsafeMutableBufferPointer { room, count in
+            unsafe output.withUnsafeMutableBufferPointer { storage, count in
                 var writer = unsafe WireWriter(
-                    filling: UnsafeMutableBufferPointer(rebasing: room[count..<count + size]))
+                    filling: UnsafeMutableBufferPointer(rebasing: storage[count..<count + size]))
                 encode(into: &writer)
                 invariant(writer.position == 0, "\(Self.self): \(writer.position) bytes fewer than counted")
                 count += size

@@ -121,7 +121,7 @@ package final class RotatingFileSink: LogSink {
         return [path] + before.sorted(by: >).map { directory + "/" + $0 }
     }
 
-    /// Backups are `FOLDER/PREFIX TIME SUFFIX`.
+    /// Backups are `DIRECTORY/PREFIX TIME SUFFIX`.
     private static func names(_ path: String) -> (directory: String, prefix: String, suffix: String) {
         let (stem, suffix) = split(path)
         let slash = stem.lastIndex(of: "/")

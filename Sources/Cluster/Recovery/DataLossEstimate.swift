@@ -28,19 +28,19 @@ package struct DataLossEstimate: Sendable, Equatable {
         let end = best.end
         self.best = end
         let voters = best.voters.map(\.id)
-        let told = witnesses.flatMap(\.acknowledged)
+        let watermarks = witnesses.flatMap(\.acknowledged)
         let had = voters.map { voter -> OfflineMemberState.LogPosition in
             let own = witnesses.filter { $0.member == voter }.map(\.end)
-            return (own + told.filter { $0.member == voter }.map(\.end)).max() ?? OfflineMemberState.LogPosition()
+            return (own + watermarks.filter { $0.member == voter }.map(\.end)).max() ?? OfflineMemberState.LogPosition()
         }.sorted(by: >)
         let majority = voters.count / 2
         let settled = majority < had.count && had[majority] > end ? had[majority] : nil
         certain = settled
         possible = had.first.flatMap { $0 > end && $0 != settled ? $0 : nil }
-        let followers = Set(told.filter { $0.term == best.term && $0.vote == best.member && $0.member != best.member }.map(\.member))
+        let followers = Set(watermarks.filter { $0.term == best.term && $0.vote == best.member && $0.member != best.member }.map(\.member))
         // A follower that joined after the election cast no vote, so votes alone would not identify the leader.
         let wasElected = best.lastLeaderTerm == best.term || best.vote == best.member && followers.count >= majority
-        wasLeader = best.end.term == best.term && wasElected && !told.contains { $0.term > best.term }
+        wasLeader = best.end.term == best.term && wasElected && !watermarks.contains { $0.term > best.term }
         uncommitted = best.end.index - min(best.end.index, max(best.commit, best.applied))
     }
 

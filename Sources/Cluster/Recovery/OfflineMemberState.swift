@@ -152,7 +152,7 @@ extension OfflineMemberState {
         func id(_ json: JSONValue, _ name: String) -> UInt64? { json[name]?.string.flatMap { UInt64($0, radix: 16) } }
         guard let engine = json["engine"]?.string, let member = id(json, "member"), let cluster = id(json, "cluster"),
             let term = json["term"]?.uint64, let vote = id(json, "vote"), let commit = json["commit"]?.uint64, let end = LogPosition(json),
-            let applied = json["applied"]?.uint64, let list = json["members"]?.array, let promises = json["acknowledged"]?.array,
+            let applied = json["applied"]?.uint64, let list = json["members"]?.array, let watermarks = json["acknowledged"]?.array,
             let isSilent = json["isSilent"]?.bool, let changed = json["changed"]?.int64, let bytes = json["bytes"]?.uint64
         else { return nil }
         var members: [Member] = []
@@ -163,7 +163,7 @@ extension OfflineMemberState {
             members.append(Member(id: MemberID(number), name: name, peerURLs: urls.compactMap(\.string), isLearner: isLearner))
         }
         var acknowledged: [Acknowledged] = []
-        for one in promises {
+        for one in watermarks {
             guard let number = id(one, "member"), let term = one["term"]?.uint64, let vote = id(one, "vote"), let end = LogPosition(one)
             else {
                 return nil

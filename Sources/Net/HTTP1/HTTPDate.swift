@@ -1,4 +1,4 @@
-// The Date header of an answer: `Sat, 21 Nov 2026 21:09:59 GMT`.
+// The Date header of a response: `Sat, 21 Nov 2026 21:09:59 GMT`.
 
 import Primitives
 

@@ -281,12 +281,12 @@ package protocol ClientSessionOwner: AnyObject {
 
     /// nghttp2 calls this when it can send more of a stream's body.
     fileprivate func fill(
-        _ stream: UnsafeMutablePointer<ClientStream>, _ buffer: UnsafeMutablePointer<UInt8>, _ room: Int,
+        _ stream: UnsafeMutablePointer<ClientStream>, _ buffer: UnsafeMutablePointer<UInt8>, _ capacity: Int,
         _ flags: UnsafeMutablePointer<UInt32>
     ) -> Int {
         let start = unsafe stream.pointee.outboundStart
         let waiting = unsafe stream.pointee.queuedBytes
-        let count = min(room, waiting)
+        let count = min(capacity, waiting)
         if count > 0 {
             unsafe stream.pointee.outbound.withUnsafeBufferPointer { bytes in
                 unsafe buffer.update(from: bytes.baseAddress.unsafelyUnwrapped + start, count: count)
@@ -417,12 +417,12 @@ private func with<R>(_ user: UnsafeMutableRawPointer?, _ body: (ClientSession) -
 }
 
 private func readRequestBody(
-    _: OpaquePointer?, _: Int32, _ buffer: UnsafeMutablePointer<UInt8>?, _ room: Int,
+    _: OpaquePointer?, _: Int32, _ buffer: UnsafeMutablePointer<UInt8>?, _ capacity: Int,
     _ flags: UnsafeMutablePointer<UInt32>?, _ source: UnsafeMutablePointer<nghttp2_data_source>?,
     _ user: UnsafeMutableRawPointer?
 ) -> Int {
     let stream = unsafe source.unsafelyUnwrapped.pointee.ptr.assumingMemoryBound(to: ClientStream.self)
     return unsafe with(user) {
-        unsafe $0.fill(stream, buffer.unsafelyUnwrapped, room, flags.unsafelyUnwrapped)
+        unsafe $0.fill(stream, buffer.unsafelyUnwrapped, capacity, flags.unsafelyUnwrapped)
     }
 }

@@ -48,7 +48,7 @@ package struct HuffmanCode: Sendable {
     package func decode(_ bytes: RawSpan, into output: inout [UInt8]) -> Bool {
         var isGood = true
         // No code is shorter than five bits.
-        output.append(addingCapacity: bytes.byteCount * 8 / 5 + 1) { room in isGood = decode(bytes, into: &room) }
+        output.append(addingCapacity: bytes.byteCount * 8 / 5 + 1) { span in isGood = decode(bytes, into: &span) }
         return isGood
     }
 

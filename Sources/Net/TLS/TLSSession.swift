@@ -291,9 +291,9 @@ import Primitives
     }
 
     /// Copies input for OpenSSL. 0 when there is none now.
-    fileprivate func readInput(_ destination: UnsafeMutablePointer<CChar>, _ room: Int) -> Int {
+    fileprivate func readInput(_ destination: UnsafeMutablePointer<CChar>, _ capacity: Int) -> Int {
         guard let input = unsafe input else { return 0 }
-        let count = min(room, input.count - inputStart)
+        let count = min(capacity, input.count - inputStart)
         if count > 0 {
             unsafe UnsafeMutableRawPointer(destination).copyMemory(from: input.baseAddress! + inputStart, byteCount: count)
             inputStart += count
@@ -314,10 +314,10 @@ import Primitives
 
     private init() {
         unsafe method = BIO_meth_new(BIO_get_new_index() | BIO_TYPE_SOURCE_SINK, "session")
-        unsafe BIO_meth_set_read(method) { bio, destination, room in
+        unsafe BIO_meth_set_read(method) { bio, destination, capacity in
             unsafe covey_bio_clear_retry(bio)
             guard let session = unsafe SessionBIO.session(bio), let destination = unsafe destination else { return -1 }
-            let count = unsafe session.readInput(destination, Int(room))
+            let count = unsafe session.readInput(destination, Int(capacity))
             if count == 0 {
                 unsafe covey_bio_retry_read(bio)
                 return -1

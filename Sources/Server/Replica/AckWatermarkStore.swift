@@ -76,10 +76,10 @@ final class AckWatermarkStore {
     /// Writes the watermark if it has changed, and returns whether it had.
     @discardableResult
     private func writeOwnWatermark() -> Bool {
-        guard let ownFile, let promise = member.raft.ackWatermark, promise != recorded else { return false }
-        recorded = promise
+        guard let ownFile, let watermark = member.raft.ackWatermark, watermark != recorded else { return false }
+        recorded = watermark
         do throws(SystemError) {
-            try ownFile.write([[member.identity.cluster.rawValue, member.identity.member.rawValue] + promise.numbers])
+            try ownFile.write([[member.identity.cluster.rawValue, member.identity.member.rawValue] + watermark.numbers])
         } catch {
             guard !hasLoggedWriteError else { return true }
             hasLoggedWriteError = true
@@ -96,8 +96,8 @@ final class AckWatermarkStore {
         seconds += 1
         if seconds % 60 == 0 { unsupportedPeers = [] }
         let id = member.identity.member
-        if member.raft.role == .leader, watermarks[id]?.term != member.raft.term, let promise = member.raft.ackWatermark {
-            watermarks[id] = promise
+        if member.raft.role == .leader, watermarks[id]?.term != member.raft.term, let watermark = member.raft.ackWatermark {
+            watermarks[id] = watermark
             isPeersFileStale = true
         }
         if isPeersFileStale {
@@ -107,8 +107,8 @@ final class AckWatermarkStore {
             // Peers resend their watermarks, so a failed write is harmless. A failing disk is reported by the WAL or the store.
             try? peersFile.write(watermarks.sorted { $0.key < $1.key }.map { [$0.key.rawValue] + $0.value.numbers })
         }
-        guard let promise = member.raft.ackWatermark, promise != lastSent else { return }
-        lastSent = promise
+        guard let watermark = member.raft.ackWatermark, watermark != lastSent else { return }
+        lastSent = watermark
         for other in others where !unsupportedPeers.contains(other.id) && member.transport?.activeSince(other.id) != nil { exchange(other) }
     }
 
@@ -164,8 +164,8 @@ final class AckWatermarkStore {
     /// Sends this member's watermark to a peer, and receives the one that the peer has stored for it.
     private func exchange(_ other: MemberRecord) {
         guard let transport = member.transport, inFlight.insert(other.id).inserted else { return }
-        let promise = member.raft.ackWatermark.map(\.numbers) ?? []
-        let body = ([member.identity.member.rawValue] + promise).map { String($0, radix: 16) }.joined(separator: " ")
+        let watermark = member.raft.ackWatermark.map(\.numbers) ?? []
+        let body = ([member.identity.member.rawValue] + watermark).map { String($0, radix: 16) }.joined(separator: " ")
         let request = PeerRequest(
             other.peerURLs, "/covey/promise", method: "POST", body: Bytes(body.utf8), cluster: member.identity.cluster,
             timeout: member.settings.electionTimeout)
@@ -179,7 +179,9 @@ final class AckWatermarkStore {
             // Any other status comes from a member that is still starting. It is queried again later.
             if response.status == 200 || response.status == 404 { responded.insert(id) }
             if response.status == 404 { unsupportedPeers.insert(id) }
-            if response.status == 200, let promise = AckWatermark(Self.numbers(response.body)[...]) { member.raft.checkWatermark(promise) }
+            if response.status == 200, let watermark = AckWatermark(Self.numbers(response.body)[...]) {
+                member.raft.checkWatermark(watermark)
+            }
         }
         if let vote = heldVotes.removeValue(forKey: id) { member.raft.step(vote) }
         if inFlight.isEmpty { stopWaiting() }
@@ -205,8 +207,8 @@ final class AckWatermarkStore {
         }
         var known = watermarks[id]
         if let own = member.raft.ackWatermark(of: id), known.map(own.isLater) ?? true { known = own }
-        if let promise = AckWatermark(numbers.dropFirst()), watermarks[id].map(promise.isLater) ?? true {
-            watermarks[id] = promise
+        if let watermark = AckWatermark(numbers.dropFirst()), watermarks[id].map(watermark.isLater) ?? true {
+            watermarks[id] = watermark
             isPeersFileStale = true
         }
         let text = known.map { $0.numbers.map { String($0, radix: 16) }.joined(separator: " ") } ?? ""

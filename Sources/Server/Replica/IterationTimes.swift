@@ -34,9 +34,9 @@ package struct IterationTimes {
         sum &+= took
         longest = max(longest, took)
         if parts.isEmpty { return [] }
-        let said = parts.sorted { $0.took > $1.took }
+        let longestFirst = parts.sorted { $0.took > $1.took }
         parts = []
-        return said
+        return longestFirst
     }
 }
 

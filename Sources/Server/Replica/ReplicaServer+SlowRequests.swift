@@ -50,19 +50,21 @@ extension ReplicaServer {
         guard now > waiter.started else { return }
         let took = now - waiter.started
         // A sync in this loop iteration ends before anything is applied, so it does not count as applying.
-        let turn = max(loop.now, waiter.started, lastSync.ended)
-        let applying = now &- turn
+        let committedAt = max(loop.now, waiter.started, lastSync.ended)
+        let applying = now &- committedAt
         guard took > settings.slowRequest || applying > settings.slowApply else { return }
         metrics.slowApplies += 1
-        guard let untold = slowRequestLimit.admit(at: now) else { return }
+        guard let suppressedCount = slowRequestLimit.admit(at: now) else { return }
         let expected = took > settings.slowRequest ? settings.slowRequest : settings.slowApply
         var fields: [(String, String)] = [
             ("took", RequestLogFormat.duration(took)), ("expected-duration", RequestLogFormat.duration(expected)), ("prefix", ""),
             ("request", RequestLogFormat.text(data)), ("response", "size:\(response)"),
-            ("until-committed", RequestLogFormat.duration(turn - waiter.started)),
+            ("until-committed", RequestLogFormat.duration(committedAt - waiter.started)),
         ]
-        fields += partsUntilCommitted(started: waiter.started, committed: turn)
-        fields += [("applying", RequestLogFormat.duration(applying)), ("pending", "\(waiters.count)"), ("suppressed", "\(untold)")]
+        fields += partsUntilCommitted(started: waiter.started, committed: committedAt)
+        fields += [
+            ("applying", RequestLogFormat.duration(applying)), ("pending", "\(waiters.count)"), ("suppressed", "\(suppressedCount)"),
+        ]
         warn("apply request took too long", fields)
         guard took > settings.slowRequest, let method = RequestLogFormat.method(data) else { return }
         // The same information in etcd's format, which tools search for.
@@ -106,14 +108,14 @@ extension ReplicaServer {
 
     func noteSlowRead(started: UInt64, asked: UInt64, confirmed: UInt64) {
         let took = loop.now &- started
-        guard took > settings.slowRequest, loop.now > started, let untold = slowRequestLimit.admit(at: loop.now) else { return }
+        guard took > settings.slowRequest, loop.now > started, let suppressedCount = slowRequestLimit.admit(at: loop.now) else { return }
         warn(
             "linearizable read took too long",
             [
                 ("took", RequestLogFormat.duration(took)), ("expected-duration", RequestLogFormat.duration(settings.slowRequest)),
                 ("until-asked", RequestLogFormat.duration(max(asked, started) - started)),
                 ("until-confirmed", RequestLogFormat.duration(max(confirmed, asked) - asked)),
-                ("until-applied", RequestLogFormat.duration(loop.now &- max(confirmed, asked))), ("suppressed", "\(untold)"),
+                ("until-applied", RequestLogFormat.duration(loop.now &- max(confirmed, asked))), ("suppressed", "\(suppressedCount)"),
             ])
     }
 }

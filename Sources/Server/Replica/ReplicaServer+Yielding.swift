@@ -42,9 +42,9 @@ extension ReplicaServer {
         raft.isApplyPaused = true
         while raft.hasReady, deferredReady?.halt == nil { perform(atYieldPoint: raft.ready()) }
         raft.isApplyPaused = wasPaused
-        let isSilent = now &- lastLinkHeartbeat > PeerTransport.heartbeatInterval
-        if isSilent { lastLinkHeartbeat = now }
-        transport.flushStreams(withLinkHeartbeat: isSilent)
+        let isHeartbeatDue = now &- lastLinkHeartbeat > PeerTransport.heartbeatInterval
+        if isHeartbeatDue { lastLinkHeartbeat = now }
+        transport.flushStreams(withLinkHeartbeat: isHeartbeatDue)
         isServicingRaft = false
     }
 
@@ -85,14 +85,14 @@ extension ReplicaServer {
                 return
             }
             // No client waits for the last iteration either, which saves the index.
-            guard !isStopped, let untold = long.note(took, now: loop.now) else { return }
+            guard !isStopped, let suppressedCount = long.note(took, now: loop.now) else { return }
             let what = parts.map { "\($0.what) \(RequestLogFormat.duration($0.took))" }.joined(separator: ", ")
-            let tell = took > SlowIterationLimiter.alarming ? warn : report
-            tell(
+            let emit = took > SlowIterationLimiter.alarming ? warn : report
+            emit(
                 "event loop was blocked",
                 [
                     ("took", RequestLogFormat.duration(took)), ("expected-duration", RequestLogFormat.duration(SlowIterationLimiter.least)),
-                    ("what", what.isEmpty ? "many small tasks, or waiting for the CPU" : what), ("suppressed", "\(untold)"),
+                    ("what", what.isEmpty ? "many small tasks, or waiting for the CPU" : what), ("suppressed", "\(suppressedCount)"),
                 ])
         }
     }

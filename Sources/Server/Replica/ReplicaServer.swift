@@ -595,12 +595,12 @@ package final class ReplicaServer {
         raft.transferLeader(to: target)
         loop.iterateAgain()
         let deadline = loop.now + settings.requestTimeout
-        func look() {
+        func poll() {
             // Waits until the next leader is known, so that requests that arrive meanwhile can be forwarded.
             guard raft.isLeader || raft.leader == .none, !isStopped, loop.now < deadline else { return done() }
-            loop.schedule(after: settings.heartbeat / 2, look)
+            loop.schedule(after: settings.heartbeat / 2, poll)
         }
-        look()
+        poll()
     }
 
     /// Writes what is left and releases the disk. Nothing is served after this.

@@ -21,7 +21,7 @@ package enum Reply {
     package var call: Call? {
         switch self {
         case .call(let call), .logged(let call, _): call
-        case .intercepted(let told): told.reply.call
+        case .intercepted(let wrapped): wrapped.reply.call
         case .body, .chunks, .discard: nil
         }
     }
@@ -30,9 +30,9 @@ package enum Reply {
     package func began(_ log: (any AccessRecorder)?, responseBytes: Int, _ failure: GRPCStatus?) {
         switch self {
         case .logged(_, let note): log?.end(note, responseBytes: responseBytes, failure)
-        case .intercepted(let told):
-            told.notifyAll { $0.end(responseBytes: responseBytes, failure) }
-            told.target.began(log, responseBytes: responseBytes, failure)
+        case .intercepted(let wrapped):
+            wrapped.notifyAll { $0.end(responseBytes: responseBytes, failure) }
+            wrapped.target.began(log, responseBytes: responseBytes, failure)
         case .call, .body, .chunks, .discard: break
         }
     }

@@ -1,4 +1,5 @@
-// The versions that the binaries report. Clients and tools use the etcd version to learn what a server can do; `Level` has the table.
+// The versions that the binaries report. Clients and tools use the etcd version to learn what a server can do; `CompatibilityVersion` has
+// the table.
 
 package enum ReleaseVersion {
     package static let covey = "0.1.0"

@@ -35,9 +35,9 @@ extension LMDBEnvironment {
     private func write(_ txn: OpaquePointer, _ table: StoreTable, _ key: RawSpan, _ value: RawSpan, _ flags: UInt32) -> Int32 {
         unsafe withValue(key) { name in
             guard hasChecksums else { return unsafe withValue(value) { unsafe mdb_put(txn, dbi(table), &name, &$0, flags) } }
-            var room = unsafe MDB_val(mv_size: value.byteCount + RecordChecksum.byteCount, mv_data: nil)
-            let code = unsafe mdb_put(txn, dbi(table), &name, &room, flags | UInt32(MDB_RESERVE))
-            guard code == MDB_SUCCESS, let start = unsafe room.mv_data else { return code }
+            var reserved = unsafe MDB_val(mv_size: value.byteCount + RecordChecksum.byteCount, mv_data: nil)
+            let code = unsafe mdb_put(txn, dbi(table), &name, &reserved, flags | UInt32(MDB_RESERVE))
+            guard code == MDB_SUCCESS, let start = unsafe reserved.mv_data else { return code }
             unsafe value.withUnsafeBytes { bytes in
                 if let source = bytes.baseAddress { unsafe start.copyMemory(from: source, byteCount: bytes.count) }
             }

@@ -23,7 +23,7 @@ package enum ImageLoadError: Error, CustomStringConvertible, Sendable {
 }
 
 package enum ImageLoad {
-    /// Builds the store in `directory` from the image at `path`, after removing the remains of an interrupted load. `check` sees each
+    /// Builds a store in `directory` from the image at `path`, after removing the remains of an interrupted load. `check` sees each
     /// record and may report a problem; `adding` writes records that the image lacks, or replaces some.
     package static func load(
         _ path: String, into directory: String, sums: Bool = true, leavingOut tables: Set<StoreTable> = [],

@@ -4,8 +4,8 @@
 //     put  ->  index (which revision)  +  batch (the bytes, once)  ->  takeBatch -> OrderedStore -> batchCommitted
 //     read ->  index -> pending revisions, or a view of the OrderedStore -> bytes copied into the response
 //
-// One thread owns the store. It calls `releaseView` at the end of each loop iteration, so that no view of the store stays open. It also
-// decides when a batch is big or old enough, submits it, and reports when it is durable.
+// One thread owns the store. It calls `releaseView` after each loop iteration, so that no view of the store stays open. It also decides
+// when a batch is big or old enough, submits it, and reports when it is durable.
 //
 // Guarantees: a write transaction takes effect atomically, under one revision. Reads return what was written, durable or not. A restart
 // restores the same index, revisions and hashes.

@@ -50,20 +50,20 @@ extension RaftNode {
     }
 
     /// Whether the log and the vote cover the watermark. A later term always does, because the outcome of the earlier term is known.
-    func covers(_ promise: AckWatermark) -> Bool {
-        if term != promise.term { return term > promise.term }
-        if promise.vote != .none && vote == .none { return false }
-        return promise.index <= log.snapshotIndex || log.matches(index: promise.index, term: promise.logTerm)
+    func covers(_ watermark: AckWatermark) -> Bool {
+        if term != watermark.term { return term > watermark.term }
+        if watermark.vote != .none && vote == .none { return false }
+        return watermark.index <= log.snapshotIndex || log.matches(index: watermark.index, term: watermark.logTerm)
     }
 
     /// Checks the log against a watermark that peers have recorded for this member. If the log is behind, fences the member and returns
     /// false.
     @discardableResult
-    package mutating func checkWatermark(_ promise: AckWatermark) -> Bool {
-        guard !settings.injectedBugs.contains(.trustsOldCopies), !covers(promise) else { return true }
+    package mutating func checkWatermark(_ watermark: AckWatermark) -> Bool {
+        guard !settings.injectedBugs.contains(.trustsOldCopies), !covers(watermark) else { return true }
         // No member has missed so many elections; see `termStepMax`.
-        guard promise.term - term <= Self.termStepMax else { return true }
-        fence(after: promise.term)
+        guard watermark.term - term <= Self.termStepMax else { return true }
+        fence(after: watermark.term)
         return false
     }
 

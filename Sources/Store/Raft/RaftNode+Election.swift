@@ -116,9 +116,9 @@ extension RaftNode {
     package mutating func reportGone(_ member: MemberID) {
         guard settings.preVote, role == .follower, member != .none, leader == member else { return }
         leader = .none
-        var turn = 0
-        for other in confState.members where other < id && other != member && confState.isVoter(other) { turn += 1 }
-        failoverTicksLeft = 1 + turn * RaftNode.failoverStaggerTicks
+        var rank = 0
+        for other in confState.members where other < id && other != member && confState.isVoter(other) { rank += 1 }
+        failoverTicksLeft = 1 + rank * RaftNode.failoverStaggerTicks
     }
 
     /// This is long enough for the previous member in the order to be elected.

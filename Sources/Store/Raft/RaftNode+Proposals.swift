@@ -36,12 +36,12 @@ extension RaftNode {
     private mutating func propose(_ entry: Entry) -> ProposalOutcome {
         switch role {
         case .leader:
-            let room = admitProposals(bytes: entry.data?.count ?? 0)
-            if room == .appended(0) {
+            let admission = admitProposals(bytes: entry.data?.count ?? 0)
+            if admission == .appended(0) {
                 appendProposal(entry)
                 return .appended(log.lastIndex)
             }
-            return room
+            return admission
         case .follower where leader != .none:
             forward(entry)
             return .forwarded(leader)

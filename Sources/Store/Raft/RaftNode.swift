@@ -163,8 +163,8 @@ package struct RaftNode: ~Copyable {
         fencedAfter = restart.fencedAfter
         drawElectionTimeout()
         unfenceIfCaughtUp()
-        if let promise = restart.ackWatermark, checkWatermark(promise), promise.term == term {
-            acknowledged = max(acknowledged, promise.index)
+        if let watermark = restart.ackWatermark, checkWatermark(watermark), watermark.term == term {
+            acknowledged = max(acknowledged, watermark.index)
         }
     }
 

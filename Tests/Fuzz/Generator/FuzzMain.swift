@@ -63,7 +63,7 @@ struct FuzzRun {
         let began = monotonic()
         let deadline = began + seconds * 1_000_000_000
         var now = began
-        var (sent, said) = (UInt64(0), began)
+        var (sent, reportedAt) = (UInt64(0), began)
         var polls = lines.map { _ in pollfd() }
         while now < deadline, sent < callsMax {
             for line in lines where !line.isConnected {
@@ -81,8 +81,8 @@ struct FuzzRun {
             now = monotonic()
             for (i, line) in lines.enumerated() where polls[i].revents != 0 { line.work(now: now) }
             sent = lines.reduce(0) { $0 + $1.sent }
-            if now - said > 10_000_000_000 {
-                said = now
+            if now - reportedAt > 10_000_000_000 {
+                reportedAt = now
                 print("\(sent) calls, \(sent * 1_000_000_000 / (now - began)) a second")
                 fflush(nil)
             }

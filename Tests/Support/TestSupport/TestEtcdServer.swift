@@ -94,8 +94,8 @@ package final class TestEtcdServer: @unchecked Sendable {
         posix_spawnattr_setsigmask(&attributes, &none)
         posix_spawnattr_setflags(&attributes, Int16(POSIX_SPAWN_SETSIGMASK))
         let script = """
-            folder=$1; shift; "$@" </dev/null & server=$!
-            if read word; then kill -$word $server; wait $server; else kill -9 $server; wait $server; rm -rf "$folder"; fi
+            directory=$1; shift; "$@" </dev/null & server=$!
+            if read word; then kill -$word $server; wait $server; else kill -9 $server; wait $server; rm -rf "$directory"; fi
             """
         var argv = (["sh", "-c", script, "sh", directory, program] + arguments).map { strdup($0) } + [nil]
         defer { for i in argv.indices { free(argv[i]) } }

@@ -14,21 +14,21 @@ private let second = AgeIdentity("AGE-SECRET-KEY-1NLDW5LQE7RE9EZFHETCQSQQPX52CER
 private func decoded(_ text: String) -> [UInt8] { Base64.decode(text.utf8)! }
 
 /// In chunks of `size`, as it comes from a disk or a network.
-private func open(_ sealed: [UInt8], _ identities: [AgeIdentity], chunks size: Int = 1000) throws -> [UInt8] {
-    let unsealer = AgeDecryptor(identities)
+private func open(_ ciphertext: [UInt8], _ identities: [AgeIdentity], chunks size: Int = 1000) throws -> [UInt8] {
+    let decryptor = AgeDecryptor(identities)
     var output: [UInt8] = []
-    for start in stride(from: 0, to: sealed.count, by: size) {
-        try unsealer.decrypt(Array(sealed[start..<min(start + size, sealed.count)]).rawSpan, into: &output)
+    for start in stride(from: 0, to: ciphertext.count, by: size) {
+        try decryptor.decrypt(Array(ciphertext[start..<min(start + size, ciphertext.count)]).rawSpan, into: &output)
     }
-    try unsealer.finish(into: &output)
+    try decryptor.finish(into: &output)
     return output
 }
 
-private func seal(_ bytes: [UInt8], _ recipients: [AgeRecipient]) -> [UInt8] {
-    let sealer = AgeEncryptor(to: recipients)
+private func encrypted(_ bytes: [UInt8], _ recipients: [AgeRecipient]) -> [UInt8] {
+    let encryptor = AgeEncryptor(to: recipients)
     var output: [UInt8] = []
-    sealer.encrypt(bytes.rawSpan, into: &output)
-    sealer.finish(into: &output)
+    encryptor.encrypt(bytes.rawSpan, into: &output)
+    encryptor.finish(into: &output)
     return output
 }
 
@@ -62,21 +62,21 @@ private func seal(_ bytes: [UInt8], _ recipients: [AgeRecipient]) -> [UInt8] {
     @Test(arguments: [0, 1, 65_535, 65_536, 65_537, 131_072, 200_000]) func `every length round-trips`(_ count: Int) throws {
         var random = SeededRandom(seed: 5)
         let bytes = (0..<count).map { _ in UInt8.random(in: 0...255, using: &random) }
-        let sealed = seal(bytes, [first.recipient, second.recipient])
-        #expect(try open(sealed, [second], chunks: 70_000) == bytes)
+        let ciphertext = encrypted(bytes, [first.recipient, second.recipient])
+        #expect(try open(ciphertext, [second], chunks: 70_000) == bytes)
     }
 
     @Test func `modified, truncated or extended files are rejected`() {
-        let sealed = seal([UInt8](repeating: 7, count: 131_072), [first.recipient])
-        let body = sealed.count - 2 * 65_552
-        for at in [30, 100, body - 20, body + 5, sealed.count - 1] {
-            var changed = sealed
+        let ciphertext = encrypted([UInt8](repeating: 7, count: 131_072), [first.recipient])
+        let body = ciphertext.count - 2 * 65_552
+        for at in [30, 100, body - 20, body + 5, ciphertext.count - 1] {
+            var changed = ciphertext
             changed[at] ^= 1
             #expect(throws: AgeError.self, "byte \(at)") { try open(changed, [first]) }
         }
-        #expect(throws: AgeError.truncated) { try open(Array(sealed.dropLast(65_552)), [first]) }
-        #expect(throws: AgeError.truncated) { try open(Array(sealed.prefix(50)), [first]) }
-        #expect(throws: AgeError.self) { try open(sealed + [0], [first]) }
+        #expect(throws: AgeError.truncated) { try open(Array(ciphertext.dropLast(65_552)), [first]) }
+        #expect(throws: AgeError.truncated) { try open(Array(ciphertext.prefix(50)), [first]) }
+        #expect(throws: AgeError.self) { try open(ciphertext + [0], [first]) }
         #expect(throws: AgeError.notEncrypted) { try open(Array("SQLite format 3".utf8), [first]) }
         #expect(throws: AgeError.armored) { try open(Array("-----BEGIN AGE ENCRYPTED FILE-----\n".utf8), [first]) }
     }

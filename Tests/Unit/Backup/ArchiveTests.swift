@@ -112,7 +112,7 @@ private func bucket(_ name: String, _ path: String) throws -> [[UInt8]: [UInt8]]
     private let start = Moment.parse("2026-12-18T14:00:00Z")!
 
     /// A backup at revision 40 and changes up to 120, in a directory.
-    private func filled(_ directory: ArchiveTestDirectory, sealed: Bool = true) throws -> DirectoryTarget {
+    private func filled(_ directory: ArchiveTestDirectory, encrypted: Bool = true) throws -> DirectoryTarget {
         mkdir(directory("target"), 0o700)
         let target = DirectoryTarget(directory("target"))
         try story.snapshot(40, directory("taken.db"))
@@ -120,7 +120,7 @@ private func bucket(_ name: String, _ path: String) throws -> [[UInt8]: [UInt8]]
         let facts = try FileDigest.of(directory("taken.db"))
         let staged = StagedSnapshot(
             path: directory("taken.db"), file: .init(bytes: Int64(facts.size), sha256: facts.sha256), facts: try file.facts(), taken: start)
-        let backup = FullBackup(to: sealed ? [owner.recipient] : [], rateBytesMax: 1 << 30)
+        let backup = FullBackup(to: encrypted ? [owner.recipient] : [], rateBytesMax: 1 << 30)
         var manifest = try backup.take(
             staged, in: history, into: target, host: "kv1", operatorFiles: [BundledFile("inventory.yaml", [65])]
         ) { _ in }
@@ -135,8 +135,8 @@ private func bucket(_ name: String, _ path: String) throws -> [[UInt8]: [UInt8]]
             }
             writer.add(LeaseRecord(id: 49, grantedSeconds: 300))
             let name = ChangeSegmentName(
-                history, revisions, complete: Moment(seconds: start.seconds + revisions.upperBound), isEncrypted: sealed)
-            let packed = try PackedWriter(target, "\(name)", to: sealed ? [owner.recipient] : [])
+                history, revisions, complete: Moment(seconds: start.seconds + revisions.upperBound), isEncrypted: encrypted)
+            let packed = try PackedWriter(target, "\(name)", to: encrypted ? [owner.recipient] : [])
             try packed.append(writer.finish())
             _ = try packed.finish()
         }
@@ -166,7 +166,7 @@ private func bucket(_ name: String, _ path: String) throws -> [[UInt8]: [UInt8]]
 
     @Test func `a point-in-time restore ends at the last change before that time`() throws {
         let directory = ArchiveTestDirectory()
-        let archive = BackupArchive(try filled(directory, sealed: false))
+        let archive = BackupArchive(try filled(directory, encrypted: false))
         let moment = Moment(nanoseconds: start.nanoseconds + 77_500_000_000)
         let restored = try archive.restore(try archive.contents().chain(.moment(moment)), with: [], to: directory("restored.db"))
         #expect(restored.revision == 77 && restored.moment == Moment(seconds: start.seconds + 77))
@@ -256,7 +256,7 @@ private func bucket(_ name: String, _ path: String) throws -> [[UInt8]: [UInt8]]
         for revision in 5...60 as ClosedRange<Int64> {
             watched.add(changes.filter { $0.revision == revision }, told: moment(revision).moment)
         }
-        var (told, leases) = (SegmentWriter(history, host: "kv1", programVersion: "1"), Set<Int64>())
+        var (imported, leases) = (SegmentWriter(history, host: "kv1", programVersion: "1"), Set<Int64>())
         for part in [5...17, 18...18, 19...60] as [ClosedRange<Int64>] {
             var records: [UInt8] = []
             for change in changes where part.contains(change.revision) {
@@ -264,9 +264,9 @@ private func bucket(_ name: String, _ path: String) throws -> [[UInt8]: [UInt8]]
                 records.appendVarint(UInt64(change.pair.count))
                 records += change.pair
             }
-            try told.add(records: records, leases: &leases, told: moment)
+            try imported.add(records: records, leases: &leases, told: moment)
         }
-        #expect(told.finish() == watched.finish())
+        #expect(imported.finish() == watched.finish())
         #expect(leases == [7, 14, 21, 28, 42, 49, 56])
         let damaged: [[UInt8]] = [[0x50], [0x50, 5, 0x0a], [0x51, 0], [0x50, 2, 0x18, 9], [0x50, 0xff, 0xff, 0xff, 0xff, 0xff]]
         for damaged in damaged {

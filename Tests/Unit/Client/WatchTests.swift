@@ -124,9 +124,9 @@ private func values(_ watch: Watch, upTo last: String) async throws -> [String] 
         let watch = try await client.watch(.key("quiet"), options: .init(progress: true))
         var written: Int64 = 0
         for _ in 0..<10 { written = try await client.put("loud", "x").revision }
-        var told: Int64 = 0
-        while told < written, case .progress(let revision)? = try await watch.next() { told = revision }
-        #expect(told >= written)
+        var notified: Int64 = 0
+        while notified < written, case .progress(let revision)? = try await watch.next() { notified = revision }
+        #expect(notified >= written)
         try await client.compact(before: written, physical: true)
         await server.kill()
         await server.start()
@@ -158,7 +158,7 @@ private func values(_ watch: Watch, upTo last: String) async throws -> [String] 
         }
         try await write("seen")
         #expect(try await values(watch, upTo: "seen").last == "seen")
-        let told = last
+        let notified = last
         await members[0].kill()
         for i in 0..<5 { try await write("\(i)") }
         try await writer.compact(before: last, physical: true)
@@ -168,7 +168,7 @@ private func values(_ watch: Watch, upTo last: String) async throws -> [String] 
         guard case .gap(let lost) = events[0], case .changes(let changes) = events[1] else {
             return #expect(Bool(false), "\(events)")
         }
-        #expect(lost == told + 1...last - 1)
+        #expect(lost == notified + 1...last - 1)
         #expect(changes.map(\.pair.value.text) == ["4"])
     }
 

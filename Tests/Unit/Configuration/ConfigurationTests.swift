@@ -298,14 +298,14 @@ private func notices(_ outcome: ServerCommandLine.Outcome) -> [ServerCommandLine
     }
 
     @Test func `secrets in variables are not shown`() {
-        let said = notices(read([], ["ETCD_DISCOVERY_PASSWORD=geheim"]))
-        #expect(!"\(said)".contains("geheim"))
+        let logged = notices(read([], ["ETCD_DISCOVERY_PASSWORD=geheim"]))
+        #expect(!"\(logged)".contains("geheim"))
     }
 
     @Test func `setting both a flag and its variable is fatal`() {
-        let said = notices(read(["--name=a"], ["ETCD_NAME=a"]))
-        #expect(said.last?.level == .fatal)
-        #expect(said.last?.fields.first?.value == "ETCD_NAME")
+        let logged = notices(read(["--name=a"], ["ETCD_NAME=a"]))
+        #expect(logged.last?.level == .fatal)
+        #expect(logged.last?.fields.first?.value == "ETCD_NAME")
     }
 
     @Test func `a bad variable is refused`() {

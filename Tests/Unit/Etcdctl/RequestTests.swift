@@ -140,7 +140,7 @@ private func bytes(_ text: String) -> Bytes { Bytes(text.utf8) }
     }
 
     @Test func `are parsed as watch or progress requests`() {
-        guard case .progress = read("progress") else { return record("no question") }
+        guard case .progress = read("progress") else { return record("not a progress request") }
         guard case .watch(let arguments) = read("watch a --rev 3") else { return record("no watch") }
         #expect(arguments.range == RequestedRange(key: bytes("a"), end: []) && arguments.revision == 3)
     }

@@ -133,7 +133,7 @@ import Testing
         set(kv, quotas, "/a/", "2000")
         let onItsWay = try growth("/a/2", 900)
         quotas.reserve(onItsWay)
-        #expect(try quotas.refusal(growth("/a/3", 900)) != nil, "others have been promised the room")
+        #expect(try quotas.refusal(growth("/a/3", 900)) != nil, "the space is reserved for other writes")
         quotas.release(onItsWay)
         #expect(try quotas.refusal(growth("/a/3", 900)) == nil)
         set(kv, quotas, "/a/", "many")

@@ -146,8 +146,8 @@ import Testing
                 if watcher % 3 != 0 && (isOwn || watcher % 4 == 0) { wanted.insert(watcher) }
             }
         }
-        let told = Set(sink.taken.map(\.watchID))
-        #expect(told == wanted)
+        let notified = Set(sink.taken.map(\.watchID))
+        #expect(notified == wanted)
         hub.close(stream)
         #expect(hub.watcherCount == 0 && hub.synced.count == 0 && hub.synced.groupCount == 0)
     }

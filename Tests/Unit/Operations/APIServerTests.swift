@@ -67,8 +67,8 @@ import Testing
         try FileSystem.write(
             CertificateAuthority.create(name: "kubernetes", now: 1_800_000_000, validitySeconds: 86_400).certificate.pem,
             to: keeper.directories.kubernetes + "/pki/ca.crt", mode: 0o644)
-        let sight = try #require(places.probe())
-        #expect(sight.isSetAside && !sight.isListening && !sight.isReady, "\(sight.details)")
-        #expect(APIServerState(sight.json) == sight)
+        let state = try #require(places.probe())
+        #expect(state.isSetAside && !state.isListening && !state.isReady, "\(state.details)")
+        #expect(APIServerState(state.json) == state)
     }
 }

@@ -30,7 +30,7 @@ import Testing
     }
 
     /// kv3 is down, kv2 is behind; an operation is open.
-    private func sight(at: UInt64 = 0) throws -> ClusterObservation {
+    private func observation(at: UInt64 = 0) throws -> ClusterObservation {
         let inventory = try inventory(Self.hosts)
         var ledger = Ledger.pending(inventory, token: "t")
         ledger.state = .active
@@ -53,7 +53,7 @@ import Testing
 
     @Test func `cluster metrics report health, failure tolerance and observation age`() throws {
         let metrics = AgentMetrics(host: "kv1") { (monotonic: 9_000_000_000, wall: 1_060) }
-        metrics.record(try sight(at: 4_000_000_000))
+        metrics.record(try observation(at: 4_000_000_000))
         metrics.recordAgentCertificate(secondsLeft: 77)
         let lines = lines(metrics)
         for line in [
@@ -69,10 +69,10 @@ import Testing
             "covey_backup_age_seconds{cluster=\"main\"} 30", "covey_backup_interval_seconds{cluster=\"main\"} 3600",
             "covey_member_sync_seconds{cluster=\"main\"} 0.0125", "covey_agent_certificate_seconds_left 77",
         ] { #expect(lines.contains { $0 == line }, "\(line)\nin\n\(lines.joined(separator: "\n"))") }
-        #expect(try sight().text == "cluster AT-RISK 2/3 can lose 0")
+        #expect(try observation().text == "cluster AT-RISK 2/3 can lose 0")
     }
 
-    /// Of half a minute ago.
+    /// A backup that is 30 seconds old.
     private func backup() throws -> BackupAge {
         let start = try #require(Moment.parse("2026-12-18T12:00:00Z")).seconds
         var report = BackupReport(cluster: "main", since: Moment(seconds: start), written: Moment(seconds: start))
@@ -86,7 +86,7 @@ import Testing
 
     @Test func `an unobserved cluster is unknown, and a removed cluster has no metrics`() throws {
         let metrics = AgentMetrics(host: "kv1")
-        var blind = try sight()
+        var blind = try observation()
         blind.report = nil
         metrics.record(blind)
         #expect(lines(metrics).contains("covey_cluster_level{cluster=\"main\"} 4"))
@@ -97,16 +97,16 @@ import Testing
 
     @Test func `every metric used by alerts and dashboards is exported by an agent or a member`() throws {
         let metrics = AgentMetrics(host: "kv1")
-        metrics.record(try sight())
+        metrics.record(try observation())
         let server = ServerMetrics()
-        // What has labels is told once there is something to tell.
+        // A metric with labels is exposed only once it has a child.
         _ = server.own.refusedWritesTotal.child(["log"])
         _ = server.network.peerReceivedBytesTotal.child(["a"])
         _ = server.network.peerSentBytesTotal.child(["a"])
         _ = server.network.peerRoundTripTimeSeconds.child(["a"])
         for family in [server.own.prefixGrowthBytes, server.own.prefixWrittenBytes] { _ = family.child(["/a/"]) }
-        let told = metrics.text + String(decoding: server.registry.exposition(), as: UTF8.self)
-        let families = Set(told.split(separator: "\n").filter { $0.hasPrefix("# TYPE ") }.map { $0.split(separator: " ")[2] })
+        let exposition = metrics.text + String(decoding: server.registry.exposition(), as: UTF8.self)
+        let families = Set(exposition.split(separator: "\n").filter { $0.hasPrefix("# TYPE ") }.map { $0.split(separator: " ")[2] })
         var expressions: [Substring] = []
         for name in ["covey-alerts.yaml", "grafana/covey-members.json", "grafana/covey-cluster.json"] {
             let text = String(decoding: try FileSystem.read("\(ExternalTools.root)/Templates/\(name)"), as: UTF8.self)
@@ -127,12 +127,12 @@ import Testing
 
     @Test func `disk metrics can be parsed back from the public metrics endpoint`() throws {
         let metrics = AgentMetrics(host: "kv1")
-        metrics.record(try sight())
+        metrics.record(try observation())
         #expect(HostMetrics(metrics.text, of: "main").syncTime == 12_500_000)
         #expect(HostMetrics(metrics.text, of: "other").syncTime == nil)
-        var sight = try sight()
-        sight.syncTime = nil
-        metrics.record(sight)
+        var unmeasured = try observation()
+        unmeasured.syncTime = nil
+        metrics.record(unmeasured)
         #expect(HostMetrics(metrics.text, of: "main").syncTime == nil, "\(metrics.text)")
     }
 }

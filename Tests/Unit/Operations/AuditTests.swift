@@ -47,7 +47,7 @@ import Testing
         let first0 = try #require(chain.first)
         #expect(first0 > 0 && AuditLogReader.segments(directory).count <= 3)
         #expect(chain.remarks.contains { $0.contains("records 0 to") || $0.contains("are removed") }, "\(chain.remarks)")
-        // What is removed by hand says nothing of itself.
+        // A file that is removed by hand leaves no record of its removal.
         unlink(file(first0))
         #expect(try check().broken?.what.contains("older records are missing") == true)
     }
@@ -68,7 +68,7 @@ import Testing
             #expect(chain.broken == nil && chain.tornBytes == 0 && chain.count == 4, "cut at \(length)")
             #expect(chain.remarks.first?.contains("\(length - keep) bytes") == true, "\(chain.remarks)")
         }
-        // As a file system may leave it: the length is there, the bytes are not.
+        // After a crash, a file may have its full length but zeros instead of the data.
         try FileSystem.write(Array(whole.prefix(keep)) + [UInt8](repeating: 0, count: 90), to: file(), mode: 0o600)
         _ = try self.log()
         #expect(try check().broken == nil)
@@ -89,12 +89,12 @@ import Testing
         #expect(try broken([lines[0], lines[2], lines[3]]) == 1)
         #expect(try broken([lines[0], lines[1], lines[1], lines[2]]) == 2)
         #expect(try broken([lines[0], lines[2], lines[1], lines[3]]) == 1)
-        // Whoever changes a record and makes its hash anew is found out by the next one.
+        // A changed record with a recomputed hash is detected by the next record.
         var text = String(decoding: lines[1].dropFirst(65).dropLast(), as: UTF8.self)
         text = text.replacing("\"b\"", with: "\"x\"")
         let forged = Array("\(hexadecimal(SHA256Digest.hash(Array(text.utf8)))) \(text)\n".utf8)
         #expect(try broken([lines[0], forged, lines[2], lines[3]]) == 2)
-        // Whoever makes all anew is found out by those who remember.
+        // A chain that was rewritten entirely is detected only by comparing it with a saved anchor.
         try FileSystem.write(Array((lines.prefix(1) + [forged]).joined()), to: file(), mode: 0o600)
         #expect(try check().broken == nil)
         let anchor = AuditChain.Anchor(record: 1, hash: String(decoding: lines[1].prefix(64), as: UTF8.self))
@@ -113,7 +113,7 @@ import Testing
                 broken?.record == 0 && broken?.what.contains("the record is from kv2 in cluster main") == true,
                 "\(String(describing: broken))")
         }
-        // The agent that finds it keeps it as it is, and goes on in a file of its own.
+        // The agent leaves the damaged file unchanged, and continues in a new one.
         var own = try self.log()
         #expect(own.damage?.contains("the record is from kv2") == true)
         try write(["c"], &own)
@@ -182,7 +182,7 @@ import Testing
         }
     }
 
-    private func told(_ name: String) throws -> [String] { try records().map { $0[name]?.string ?? "-" } }
+    private func column(_ name: String) throws -> [String] { try records().map { $0[name]?.string ?? "-" } }
 
     private func claim(_ keeper: HostState, _ epoch: UInt64) throws -> Bool {
         let operation = AgentPB.Operation(
@@ -202,8 +202,8 @@ import Testing
         try pause(keeper, 1)
         #expect(try !claim(keeper, 2))
         #expect(throws: GRPCStatus.self) { try pause(keeper, 9) }
-        #expect(try told("step") == ["claim", "claim", "pause", "pause", "claim", "pause"])
-        #expect(try told("phase") == ["intent", "done", "intent", "done", "refused", "refused"])
+        #expect(try column("step") == ["claim", "claim", "pause", "pause", "claim", "pause"])
+        #expect(try column("phase") == ["intent", "done", "intent", "done", "refused", "refused"])
         let claimed = try records()[1]
         #expect(claimed["who"]?.string == "ann@bastion" && claimed["identity"]?.string == "operator")
         #expect(claimed["from"]?.string == "10.0.0.9:4000" && claimed["plan"]?.string == "7d2e")
@@ -223,10 +223,10 @@ import Testing
         try journal.append(.init(operation: "op-1", epoch: 1, step: "render", phase: .intent), at: 5)
         let second = keeper()
         try pause(second, 1)
-        #expect(try told("step") == ["claim", "claim", "render", "pause", "pause"])
+        #expect(try column("step") == ["claim", "claim", "render", "pause", "pause"])
         #expect(try records()[2]["late"]?.int64 == 5)
         try pause(keeper(), 1)
-        #expect(try told("step").count == 7)
+        #expect(try column("step").count == 7)
     }
 
     @Test func `a step does not run if it cannot be recorded`() throws {

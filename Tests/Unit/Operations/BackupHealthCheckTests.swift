@@ -1,5 +1,5 @@
-// One missed backup degrades the cluster and two put it at risk, even when the backup process is gone. Hosts that do not take the
-// backups say nothing, because the files may lie in another host's local folder.
+// One missed backup degrades the cluster and two put it at risk, even when the backup process is gone. Hosts that do not take the backups
+// report nothing, because the files may be in another host's local directory.
 
 import BackupModel
 import Crypto
@@ -25,9 +25,9 @@ import Testing
 
     private struct Case: Sendable {
         var minutes: Int64
-        /// Of this host, and when it said so.
+        /// Whether this host takes the backups, and the age of its last report.
         var isTaking = true
-        var silentMinutes: Int64 = 0
+        var reportAgeMinutes: Int64 = 0
         var trouble: HealthProblem?
     }
 
@@ -35,19 +35,19 @@ import Testing
     private static let cases = [
         Case(minutes: 20, trouble: .backupsAreGood), Case(minutes: 95, trouble: .backup), Case(minutes: 155, trouble: .backups),
         Case(minutes: 20, isTaking: false), Case(minutes: 165, isTaking: false),
-        Case(minutes: 165, isTaking: false, silentMinutes: 5, trouble: .backup),
-        Case(minutes: 20, silentMinutes: 5, trouble: .backup), Case(minutes: 155, silentMinutes: 150, trouble: .backups),
+        Case(minutes: 165, isTaking: false, reportAgeMinutes: 5, trouble: .backup),
+        Case(minutes: 20, reportAgeMinutes: 5, trouble: .backup), Case(minutes: 155, reportAgeMinutes: 150, trouble: .backups),
     ]
 
     @Test func `one missed backup degrades the cluster, two put it at risk`() throws {
-        let directory = temporaryDirectory("backup-look")
+        let directory = temporaryDirectory("backup-check")
         let start = try #require(Moment.parse("2026-12-18T12:00:00Z")).seconds
         for one in Self.cases {
             let now = start + one.minutes * 60
             let keeper = HostState(
                 AgentPaths(root: directory), HostRecord(name: "kv1", address: "10.0.0.1", port: 2378), RecordingBackend(), time: { now })
             var report = BackupReport(
-                cluster: "main", since: Moment(seconds: start - 86_400), written: Moment(seconds: now - one.silentMinutes * 60))
+                cluster: "main", since: Moment(seconds: start - 86_400), written: Moment(seconds: now - one.reportAgeMinutes * 60))
             report.isTaking = one.isTaking
             var target = BackupReport.Target(name: "near")
             target.verified = BackupName(BackupTimeline(cluster: "main", id: 1), revision: 7, taken: Moment(seconds: start))

@@ -11,7 +11,7 @@ import Testing
 
 @testable import CoveyCLI
 
-/// The authorities of one machine are sealed, and read on another one.
+/// The CAs of one machine are exported in an encrypted archive, and imported on another one.
 @Suite struct CAArchiveTests {
     private let base = temporaryDirectory("authorities")
     private let key = AgeIdentity.generate()
@@ -25,12 +25,12 @@ import Testing
         let made = try ClusterCAs.creatingIfMissing(directory("one"), inventory)
         var shelf = try CAStore(directory("one").pki, .peer)
         try shelf.createNext(now: made.now, seconds: 86_400)
-        let sealed = CAArchive.encrypted(try CAArchive.files(of: directory("one")), to: [key.recipient])
+        let encrypted = CAArchive.encrypted(try CAArchive.files(of: directory("one")), to: [key.recipient])
 
         let other = AgeIdentity.generate()
-        let refused = #expect(throws: PKIError.self) { try CAArchive(sealed: sealed, [other], source: "x.age") }
+        let refused = #expect(throws: PKIError.self) { try CAArchive(sealed: encrypted, [other], source: "x.age") }
         #expect(refused?.description.contains("no key can decrypt the file") == true)
-        let archive = try CAArchive(sealed: sealed, [key], source: "x.age")
+        let archive = try CAArchive(sealed: encrypted, [key], source: "x.age")
         let foreign = #expect(throws: PKIError.self) { try archive.install(in: directory("two", "other"), of: "other") }
         #expect(foreign?.description.contains("does not belong to cluster other") == true)
         #expect(FileSystem.namesIfReadable(in: directory("two", "other").root).isEmpty, "nothing is left of what was refused")

@@ -9,7 +9,7 @@ import Primitives
 import TestSupport
 import Testing
 
-/// The authorities on the operator's machine while one replaces another, and the clients that still need the old one.
+/// The CA files on the operator's machine during a rotation, and the clients that still need the old CA.
 @Suite struct CAStoreTests {
     private let directory = temporaryDirectory("shelf")
     private let now = Int64(time(nil))
@@ -21,7 +21,7 @@ import Testing
         return try CAStore(directory, role)
     }
 
-    /// The one that certifies, with the key that is there.
+    /// The CA that currently issues, with its key.
     private func ca(_ role: IntermediateCAKind) throws -> CertificateAuthority {
         try CertificateAuthority(
             certificate: Certificate.load("\(directory)/\(role)-ca.crt")[0],
@@ -43,12 +43,12 @@ import Testing
         func problem(_ chain: [Certificate], _ trusted: [Certificate]) -> String? {
             CertificateChain.verificationError(chain, trusted: trusted, usages: [.server, .client], at: now)
         }
-        #expect(problem([leaf] + bridge, [old]) == nil, "a client that was never told")
+        #expect(problem([leaf] + bridge, [old]) == nil, "a client that trusts only the old CA")
         #expect(problem([leaf] + bridge, [shelf.current]) == nil && problem([leaf], [old]) != nil)
         try shelf.retireFormer()
         #expect(shelf.names == .init(current: "main client CA G2") && shelf.formerOperatorSerials.isEmpty)
         #expect(FileSystem.namesIfReadable(in: directory + "/retired").count == 2)
-        // Once more, and nothing vouches for what may be in other hands.
+        // A second rotation, without a cross-certificate, as for a key that may have been stolen.
         try shelf.createNext(now: now, seconds: 86_400)
         try shelf.promoteNext(isBridged: false, operators: [], now: now)
         #expect(shelf.current.commonName == "main client CA G3" && shelf.crossCertificate.isEmpty)
@@ -57,7 +57,7 @@ import Testing
     @Test func `a crash between two renames leaves one CA with its matching key`() throws {
         var shelf = try begin(.peer)
         try shelf.createNext(now: now, seconds: 86_400)
-        // As `promoteNext` leaves it before its first rename, and between the two.
+        // The files as `promoteNext` leaves them before its first rename, and between the two renames.
         for name in ["key", "crt"] {
             try FileSystem.write(FileSystem.read("\(directory)/peer-ca.\(name)"), to: "\(directory)/peer-ca.former.\(name)", mode: 0o600)
         }
@@ -81,7 +81,7 @@ import Testing
                 .init("open", .number(open)), .init("last", .number(last)),
             ])
         }
-        let sight = try #require(
+        let usage = try #require(
             ClientCertificateUsage(
                 .object([
                     .init("now", .number(5_000)), .init("completeSince", .number(1_000)), .init("asker", .string("10.0.0.5")),
@@ -96,7 +96,7 @@ import Testing
                         ])),
                 ])))
         func needing(_ quiet: Int64, _ waived: Set<String> = []) -> [String] {
-            sight.clientsDependingOn("CA", of: "kv1", quiet: quiet, waived: waived).map(\.name)
+            usage.clientsDependingOn("CA", of: "kv1", quiet: quiet, waived: waived).map(\.name)
         }
         #expect(needing(600) == ["app", "idle", "root"])
         #expect(needing(3_600) == ["app", "idle", "gone", "root"])

@@ -11,7 +11,7 @@ import Testing
 @testable import Host
 @testable import Operations
 
-/// What holds for all commands of the operator and of hosts, whatever they do.
+/// Rules that hold for all operator and host commands.
 @Suite struct CommandTests {
     struct Case: Sendable {
         var words: [String]
@@ -65,12 +65,12 @@ import Testing
         }
     }
 
-    /// Whose words no program reads: with the reason.
-    private static let speakForThemselves = [
-        "agent": "a daemon, which speaks to the journal", "schema": "prints a JSON Schema, and nothing else",
+    /// The commands without JSON output, each with the reason.
+    private static let withoutJSONOutput = [
+        "agent": "a daemon, which logs to the journal", "schema": "prints a JSON Schema, and nothing else",
     ]
 
-    /// All that do something, hidden ones aside.
+    /// All commands that can be run, except hidden ones.
     private static func all(below command: Command, _ path: [String] = []) -> [(path: [String], command: Command)] {
         command.commands.filter { !$0.hidden }.flatMap { next in
             let path = path + [next.name]
@@ -85,17 +85,17 @@ import Testing
         #expect(commands.count > 60)
         for (path, command) in commands {
             let name = path.joined(separator: " ")
-            guard Self.speakForThemselves[name] == nil else { continue }
+            guard Self.withoutJSONOutput[name] == nil else { continue }
             let options = command.options.filter { $0.name == "output" || $0.shorthand == "o" }
             #expect(options.map(\.choices) == [["table", "json"]], "covey \(name): -o is for what it prints")
-            // Without an inventory hardly any of them can do anything; each says so.
+            // Most commands fail without an inventory, and must report that as JSON.
             let done = Subprocess.run(
                 "/bin/sh", ["-c", "cd $0; exec \"$@\" -o json 2>/dev/null </dev/null", directory, ExternalTools.covey] + path)
             guard let response = try? JSONValue(parsing: done.output) else {
-                Issue.record("covey \(name) -o json says, with exit code \(done.status): \(done.output)")
+                Issue.record("covey \(name) -o json printed, with exit code \(done.status): \(done.output)")
                 continue
             }
-            // An inventory is in a format of its own.
+            // `init` prints an inventory, which has its own format.
             if name != "init" { #expect(response["schemaVersion"]?.int64 == 1, "covey \(name)") }
             guard done.status != 0 else { continue }
             #expect(

@@ -1,4 +1,4 @@
-// Authorities that others manage: their files are read and checked, but never written.
+// Externally managed CAs: their files are read and checked, but never written.
 
 import Crypto
 import Inventory

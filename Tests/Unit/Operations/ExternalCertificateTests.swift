@@ -1,5 +1,5 @@
-// Certificates that somebody else issues: they are taken from a folder on the host when they are valid, replaced when the files are
-// replaced, and never renewed here.
+// Externally issued certificates are taken from a directory on the host when they are valid, and replaced when the files change. Covey
+// never renews them.
 
 import Crypto
 import GRPC
@@ -19,7 +19,7 @@ import Testing
 @testable import Operations
 @testable import Planner
 
-/// An authority of which the cluster knows only the certificate.
+/// A CA whose certificate the cluster knows, but not its key.
 private struct CorporateCA {
     static let day: Int64 = 86_400
     let ca: CertificateAuthority
@@ -30,7 +30,7 @@ private struct CorporateCA {
         ca = try CertificateAuthority.create(name: "Corp CA", now: now, validitySeconds: 900 * Self.day)
     }
 
-    /// As their tools put it on a host.
+    /// Writes a certificate to a host, as an external tool would.
     func put(
         _ kind: CertificateKind, _ host: Inventory.Host, _ inventory: Inventory, in directory: String, days: Int64 = 90,
         change: (inout CertificateProfile) -> Void = { _ in }
@@ -84,7 +84,7 @@ private struct CorporateCA {
         try ExternalCertificate(kind, inventory.hosts[1], inventory, root: base + "/kv2", now: time.now)
     }
 
-    /// As `apply` does it; the peers' certificates are the cluster's own.
+    /// Installs certificates as `apply` does. The cluster's own CA issues the peer certificates.
     private func certify(_ epoch: UInt64 = 1) throws {
         let operation = AgentPB.Operation(id: "a", kind: "apply", epoch: epoch, inventory: Self.text)
         _ = try keeper.acquireLock(AgentPB.ClaimRequest(cluster: "main", operation: operation))
@@ -125,7 +125,7 @@ private struct CorporateCA {
             try generations.activate(generations.newGenerationName(serial), from: next)
             #expect(try FileSystem.read(link + "/which") == [UInt8(number)])
             used.append(keeper.linkTarget(link))
-            // As after a failed proof: the newest is there and not in use.
+            // The state after a failed verification: the newest certificate is installed, but not in use.
             try keeper.pointLink(link, to: used[0])
         }
         #expect(Set(used).count == 4 && used.dropFirst().allSatisfy { $0.hasSuffix("-00112233") }, "\(used)")
@@ -198,7 +198,7 @@ private struct CorporateCA {
             ("no certificate", { try FileSystem.write([0x78], to: path + ".crt", mode: 0o644) }, "server.crt holds no certificate"),
             ("not there", { _ = unlink(path + ".key") }, "spec.tls.clientCA has mode external, so you must provide this file"),
             (
-                "of strangers",
+                "issued by another CA",
                 {
                     try put(.server)
                     let other = try CorporateCA(now: time.now).ca
@@ -206,15 +206,15 @@ private struct CorporateCA {
                 }, "by a CA in "
             ),
         ]
-        for (name, spoil, said) in cases {
+        for (name, spoil, expected) in cases {
             for kind in [CertificateKind.server, .client] { try put(kind) }
             try spoil()
             let text = refusal { try load(.server) }
-            #expect(text.contains(said) && text.contains(directory), "\(name): \(text)")
+            #expect(text.contains(expected) && text.contains(directory), "\(name): \(text)")
             #expect(keeper.cluster("main").certificates.dueRenewal() == nil, "\(name): half of it is not taken, either")
             #expect(keeper.cluster("main").certificates.expiryStatus()?.text.contains("were rejected") == true, "\(name)")
             #expect(try keeper.observe("main").renewal.hasPrefix("failed: "), "\(name)")
-            #expect(refusal { try certify(9) }.contains(said), "\(name): nor by an operator")
+            #expect(refusal { try certify(9) }.contains(expected), "\(name): nor by an operator")
             _ = try? keeper.releaseLock(
                 AgentPB.ReleaseRequest(header: AgentPB.StepHeader(cluster: "main", operation: "a", epoch: 9), state: "failed"))
             try? FileSystem.write([], to: keeper.directories.operation("main"), mode: 0o600)
@@ -262,7 +262,7 @@ private struct CorporateCA {
         try FileSystem.write(Array(fleet.inventory(modes).utf8), to: fleet.directory + "/cluster.yaml", mode: 0o600)
         let inventory = try InventoryFile.read(fleet.directory + "/cluster.yaml").inventory
         let corp = try CorporateCA(now: Int64(Clock.wall() / 1_000_000_000))
-        // Agents of this test have roots of their own.
+        // Each agent of this test has its own root directory.
         func put(_ kind: CertificateKind, _ host: Inventory.Host) throws {
             try corp.put(kind, host, inventory, in: "\(fleet.directory)/\(host.name)\(pki)")
         }

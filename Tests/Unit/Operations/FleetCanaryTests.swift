@@ -1,4 +1,4 @@
-// Members that do worse with a new program get their old one back. The new programs are the tested one with something wrong.
+// A member that performs worse with a new release is rolled back. Each new release is the binary under test with an injected fault.
 
 import Crypto
 import Glibc
@@ -9,7 +9,7 @@ import TestSupport
 import Testing
 
 extension FleetTests {
-    /// A program that says it is newer, and does `first` before it serves.
+    /// Creates a binary that reports a newer version, and runs `first` before it serves.
     private func name(_ program: String, _ first: String, in fleet: Fleet) throws {
         let path = "\(fleet.directory)/\(program)"
         let script = """
@@ -30,7 +30,7 @@ extension FleetTests {
             Array(fleet.inventory("").replacing("  hosts:\n", with: server).utf8), to: fleet.directory + "/cluster.yaml", mode: 0o600)
     }
 
-    /// Changes a value in the store of a member to which nobody writes, as a program with a defect would.
+    /// Changes a value in the store of an idle member, as a defective release would.
     private func change(_ old: String, to new: String, inStoreAt path: String) throws {
         let store = try LMDBStore.open(path)
         var batch = StoreBatch(number: 1)
@@ -46,7 +46,7 @@ extension FleetTests {
         #expect(store.failure == nil)
     }
 
-    /// Half a minute, for rules that seldom change, so it runs only when asked for (CONTRIBUTING.md).
+    /// Takes half a minute and covers rules that seldom change, so it is opt-in (CONTRIBUTING.md).
     @Test(
         .enabled(
             if: ExternalTools.environment("CANARIES") == "true" && ExternalTools.required(ExternalTools.etcd35), "opt-in: CANARIES=true"))
@@ -57,7 +57,7 @@ extension FleetTests {
         for host in fleet.hosts { fleet.start(host) }
         let made = fleet.covey("apply")
         try #require(made.status == 0, "\(made.output)")
-        // The first of the followers is the canary, and the only member whose address the fleet tells.
+        // The first follower is the canary, and the only member whose address the test fleet exposes.
         #expect(fleet.covey("member", "move-leader", "--to", "n3").status == 0)
         #expect(try fleet.etcdctl("put", "greeting", "hello").status == 0)
         #expect(Subprocess.run(ExternalTools.covey, ["artifact", "key", "release", "--output-dir", directory]).status == 0)
@@ -83,14 +83,14 @@ extension FleetTests {
             name: "upgrade", logs: directory)
         try #require(upgrade.waitForOutput("n1  healthy; observing it as a canary for 300 s"), "\(upgrade.events)")
         try change("hello", to: "jello", inStoreAt: directory + "/n1/var/lib/covey/main/member/store")
-        // Members do not start on such data, whatever their program.
+        // A member refuses to start on such data with any release.
         #expect(
             upgrade.waitForOutput("n1 has its previous release again, but refuses to start because its data differs"), "\(upgrade.events)")
-        // It has ended, and is only waited for.
+        // The process has already exited. This only collects its exit code.
         #expect(upgrade.end("0") == 1)
         #expect(upgrade.events.contains("data hash mismatch: n1 has "), "\(upgrade.events)")
 
-        // As it says, with the program that the others run.
+        // Replace the member as the message advises, with the release that the others run.
         try FileSystem.write(Array(fleet.inventory("").utf8), to: directory + "/cluster.yaml", mode: 0o600)
         let replaced = fleet.covey("member", "replace", "n1", "n4")
         #expect(replaced.status == 0, "\(replaced.output)")

@@ -18,7 +18,7 @@ import Testing
 @Suite(.serialized) struct FleetCertificatesTests {
     private static let day: Int64 = 86_400
 
-    /// A certificate as it would be had it been made so many days ago, for the key that is there.
+    /// Reissues a certificate for its existing key, backdated by `days`.
     private func age(_ fleet: FleetTests.Fleet, _ host: String, _ name: String, days: Int64) throws {
         let directory = "\(fleet.directory)/\(host)/etc/covey/main/tls"
         let role = name == "peer" ? "peer" : "client"
@@ -57,7 +57,7 @@ import Testing
         #expect(try serial(fleet, "n3", "server") != aged)
         let leaf = try Certificate.load("\(fleet.directory)/n3/etc/covey/main/tls/server.crt")
         #expect(leaf.count == 2 && leaf[0].issuer.contains("CN=main client CA of n2"), "\(leaf[0].issuer)")
-        // The agent's own, too; it is this host's turn still.
+        // The agent's certificate is renewed too, because this host still holds the renewal reservation.
         try ageIdentity(fleet, "n3", days: 300)
         #expect(eventually { fleet.log("n3").contains("agent certificate renewed: now serving serial") }, "\(fleet.log("n3"))")
         let own = try Certificate.load("\(fleet.directory)/n3/etc/covey/agent/agent.crt")
@@ -69,7 +69,7 @@ import Testing
         let verified = fleet.covey("certs", "verify")
         #expect(verified.status == 0 && verified.output.contains("21 of 21 handshakes succeed"), "\(verified.output)")
 
-        // Without holders nothing renews by itself, and their keys are gone.
+        // Without intermediate issuers, nothing is renewed automatically, and their keys are removed.
         #expect(FileSystem.exists("\(fleet.directory)/n2/etc/covey/agent/authorities/main/client.key"))
         try FileSystem.write(Array(fleet.inventory("").utf8), to: fleet.directory + "/cluster.yaml", mode: 0o600)
         let taken = fleet.covey("apply")
@@ -96,7 +96,7 @@ import Testing
         #expect(ended.status == 0, "\(ended.output)")
     }
 
-    /// Of the agents' authority, or of one a holder could have.
+    /// Returns the agents' root CA, or an intermediate CA below it.
     private func agentCA(_ fleet: FleetTests.Fleet, ofHolder: Bool) throws -> CertificateAuthority {
         let root = try CertificateAuthority(
             certificate: try #require(try Certificate.load("\(fleet.directory)/state/main/pki/agent-ca.crt").first),
@@ -110,7 +110,7 @@ import Testing
         return try CertificateAuthority(certificate: try root.issue(profile, for: key), key: key)
     }
 
-    /// An agent's, as it would be had it been made so many days ago, for the key that is there.
+    /// Reissues an agent's certificate for its existing key, backdated by `days`.
     private func ageIdentity(_ fleet: FleetTests.Fleet, _ host: String, days: Int64) throws {
         let directory = "\(fleet.directory)/\(host)/etc/covey/agent"
         let old = try #require(try Certificate.load("\(directory)/agent.crt").first)

@@ -12,7 +12,7 @@ extension FleetTests {
         ["n1", "n2", "n3"].map { DataDirectoryFormat.engine("\(fleet.directory)/\($0)/var/lib/covey/main") }
     }
 
-    /// Without TLS, as most small clusters are; drills walk those that have it.
+    /// Runs without TLS, like most small clusters. The drills cover migration with TLS.
     @Test(.enabled(if: ExternalTools.required(ExternalTools.etcd35)), arguments: ["3.5"] + ExternalTools.laterEtcd)
     func `an etcd cluster migrates to Covey and back without losing data`(_ which: String) throws {
         let program = try which == "3.5" ? #require(ExternalTools.etcd35) + "/etcd" : which
@@ -28,10 +28,10 @@ extension FleetTests {
 
         let shown = fleet.covey("migrate", "--to", "covey", "--dry-run")
         #expect(shown.status == 0 && ["etcd \(version)", "so you can migrate back"].allSatisfy(shown.output.contains), "\(shown.output)")
-        #expect(fleet.covey("migrate").status == 2, "nobody says where to")
+        #expect(fleet.covey("migrate").status == 2, "--to is required")
         #expect(engines(fleet) == ["etcd", "etcd", "etcd"])
 
-        // Followers first: n2 is one.
+        // Followers are migrated first, so make sure that n2 is one.
         #expect(fleet.covey("member", "move-leader", "--to", "n1").status == 0)
         let stopped = fleet.covey("migrate", "--to", "covey", "--soak", "0s")
         try #require(stopped.status == 4 && stopped.output.contains("covey op resume"), "\(stopped.output)")
@@ -57,6 +57,6 @@ extension FleetTests {
         #expect(status.status == 0 && status.output.contains(version), "\(status.output)")
         #expect(status.output.contains("- traffic is not encrypted") && status.output.contains(" http://127."), "\(status.output)")
         #expect(fleet.covey("certs", "verify").status == 3 && fleet.covey("certs", "rotate-ca", "peer").status == 3, "there are none")
-        #expect(fleet.covey("rollback").status == 3, "no program of the other engine is gone back to")
+        #expect(fleet.covey("rollback").status == 3, "a rollback does not change the engine")
     }
 }

@@ -36,7 +36,7 @@ extension FleetTests {
         let status = fleet.covey("status")
         #expect(status.status == 0 && status.output.contains(packaged), "\(status.output)")
 
-        // The same program with another digest.
+        // The same binary with another digest.
         let program = directory + "/covey-next"
         let bytes = Subprocess.run("/bin/sh", ["-c", "cat \(ExternalTools.covey) > \(program); echo >> \(program); chmod 755 \(program)"])
         #expect(bytes.status == 0)

@@ -1,5 +1,5 @@
-// A cluster is created, interrupted, and has living and dead members replaced. The agents are real, each with its own root folder
-// and loopback address, without systemd.
+// Creates a cluster, interrupts operations, and replaces running and dead members. The agents are real processes without systemd, each with
+// its own root directory and loopback address.
 
 import Crypto
 import Glibc
@@ -16,19 +16,19 @@ import Testing
         let directory = temporaryDirectory("fleet")
         private var agents: [String: UpProcess] = [:]
         let hosts = ["n1", "n2", "n3", "n4"]
-        /// Of the first host, for clients.
+        /// The client endpoint of the first host.
         private(set) var endpoint = ""
 
-        /// Without settings.
+        /// The inventory without additional settings.
         private let plain: String
 
         func inventory(_ settings: String) -> String { plain + settings }
 
-        /// `server`: of the inventory, when it is not the bundled one; `settings`: more lines of the inventory's `spec`.
+        /// `server`: the inventory's `spec.server`, if it is not the default. `settings`: more lines of the inventory's `spec`.
         init(_ settings: String = "", server: String = "") throws {
-            // Addresses of this test alone: all agents listen on the same port.
+            // Each test uses its own addresses, because all agents listen on the same port.
             let net = "127.\(Int.random(in: 60..<250)).\(Int.random(in: 1..<250))"
-            // Test machines have slow disks, little room, and not the time to wait for quiet.
+            // Test machines have slow disks and little free space, and tests cannot wait for the default quiet time.
             var text =
                 "metadata: {name: main}\nspec:\n  supervisor: processes\n  storage: {maxFsyncP99: 1s, quota: 64MiB}\n"
                 + "  policy: {quietTime: 1s}\n"
@@ -70,7 +70,7 @@ import Testing
 
         func kill(_ host: String) { agents[host] = nil }
 
-        /// Its member ends with the agent, a moment later.
+        /// Kills an agent. Its member exits shortly afterwards.
         func killWithMember(_ host: String) {
             kill(host)
             #expect(
@@ -87,7 +87,7 @@ import Testing
                     + [tools + "/etcdctl", "--command-timeout=20s"] + words)
         }
 
-        /// Through a pipe: what is said first, and that an interrupt ends it.
+        /// Checks the first output of a watch through a pipe, and that an interrupt ends it.
         func isWatched() throws {
             let watch = UpProcess(
                 ["-f", directory + "/cluster.yaml", "--state-dir", directory + "/state"],
@@ -101,7 +101,7 @@ import Testing
             return lines.first { $0.contains("\"token\"") }.map(String.init)
         }
 
-        /// As after a month in which nobody did more than look.
+        /// Lets the operator's certificate expire, as after a month with only read-only commands.
         func operatorExpires() throws {
             let pki = directory + "/state/main/pki", client = directory + "/state/main/client"
             let ca = try CertificateAuthority(
@@ -115,7 +115,8 @@ import Testing
             try FileSystem.write(ca.issue(profile, for: key).pem, to: client + "/client.crt", mode: 0o644)
         }
 
-        /// Ctrl-C between two members: it stops with what to type, nothing else begins, and the rest is done then.
+        /// Ctrl-C between two members stops the operation and prints how to resume it. No other operation starts until it has been
+        /// finished.
         func isInterrupted() {
             let restart = UpProcess(
                 ["--soak", "10m", "-f", directory + "/cluster.yaml", "--state-dir", directory + "/state"],
@@ -133,7 +134,7 @@ import Testing
                 String.init) ?? ""
         }
 
-        /// An alarm and a member that somebody added by hand: nothing is begun, whatever is asked for.
+        /// An alarm, or a member that was added by hand, makes commands refuse to start an operation.
         func refusesAlarmsAndUnknownMembers() throws {
             let before = generation()
             let credentials = ["ca.crt", "client.crt", "client.key"].map { "\(directory)/state/main/client/\($0)" }
@@ -159,7 +160,7 @@ import Testing
             #expect(text("n1/var/lib/covey-agent/main/journal").contains("move-leader \(record)"))
             #expect(try etcdctl("alarm", "disarm").status == 0)
 
-            // Servers want their connections to be five seconds old before members change.
+            // Servers refuse membership changes until their peer connections are five seconds old.
             var added = try etcdctl("member", "add", "ghost", "--learner", "--peer-urls", "https://127.0.0.9:9")
             _ = try eventually(seconds: 1) {
                 guard added.status != 0, added.output.contains("unhealthy cluster") else { return true }
@@ -186,7 +187,7 @@ import Testing
             #expect(covey("member", "move-leader", "--to", "n4").status == 2, "no member")
         }
 
-        /// Empty without such a file.
+        /// Returns a file's text, or an empty string if it does not exist.
         func text(_ path: String) -> String {
             (try? FileSystem.read("\(directory)/\(path)")).map { String(decoding: $0, as: UTF8.self) } ?? ""
         }
@@ -219,7 +220,7 @@ import Testing
         let accepted = fleet.covey("kubeadm")
         #expect(accepted.status == 0 && accepted.output.contains("kubeadm.k8s.io/v1beta4"), "\(accepted.output)")
         #expect(try fleet.etcdctl("put", "greeting", "hello").output == "OK\n")
-        // Whichever member took it, its agent knows: a moment later.
+        // The write appears shortly in the access log of whichever member received it.
         #expect(eventually { fleet.covey("who", "greeting").output.contains("written by certificate root, from 127.") })
         let nobody = fleet.covey("who", "greetings")
         #expect(nobody.status == 1 && nobody.output.contains("The key does not exist."), "\(nobody.output)")
@@ -236,7 +237,7 @@ import Testing
         let living = fleet.covey("op", "resume")
         try #require(living.status == 0, "\(living.output)")
         fleet.killWithMember("n3")
-        #expect(fleet.covey("member", "replace", "n3", "n2").status == 3, "nobody says that it is off")
+        #expect(fleet.covey("member", "replace", "n3", "n2").status == 3, "the operator has not attested that it is dead")
         let dead = fleet.covey("member", "replace", "n3", "n2", "--attest-dead", "n3")
         try #require(dead.status == 0, "\(dead.output)")
         let list = fleet.covey("member", "ls").output
@@ -264,7 +265,7 @@ import Testing
         #expect(fleet.covey("kubeadm", "--skip-check").status == 0)
     }
 
-    /// As `etcd --version` has it.
+    /// Returns the version that `etcd --version` prints.
     func version(_ program: String) -> String {
         Subprocess.run(program, ["--version"]).output.split(separator: "\n").first.map { String($0.dropFirst(14)) } ?? ""
     }
@@ -274,7 +275,7 @@ import Testing
         let known = which == "3.5" ? ExternalTools.etcd35.map { $0 + "/etcd" } : ExternalTools.etcd34Server
         let program = try #require(which.hasPrefix("/") ? which : known)
         let version = version(program)
-        // One of them lets clients in without TLS.
+        // One case runs without client TLS.
         let isOpen = which == "3.4"
         let fleet = try Fleet(isOpen ? "  tls: {clientCA: {mode: none}}\n" : "", server: "{engine: etcd, binary: \(program)}")
         try #require(fleet.covey("enroll", "--remote-shell", "env COVEY_AGENT_ROOT=\(fleet.directory)/HOST").status == 0)
@@ -311,7 +312,7 @@ import Testing
         #expect(fleet.covey("decommission", "--cluster", "--confirm", "main").status == 0)
     }
 
-    /// The hosts keep the inventory with which an operation began, so beginning one with another file plants it there.
+    /// Hosts store the inventory with which an operation began, so an attacker can plant a file by starting an operation with it.
     @Test func `op resume runs no hook and no binary that only the hosts name`() throws {
         let fleet = try Fleet()
         try #require(fleet.covey("enroll", "--remote-shell", "env COVEY_AGENT_ROOT=\(fleet.directory)/HOST").status == 0)
@@ -350,7 +351,7 @@ import Testing
         try #require(fleet.covey("enroll", "--remote-shell", "env COVEY_AGENT_ROOT=\(fleet.directory)/HOST").status == 0)
         for host in fleet.hosts { fleet.start(host) }
         try #require(fleet.covey("apply").status == 0)
-        // The spare forges, so that the three members keep running.
+        // The spare forges the records, so that the three members keep running.
         let records = fleet.directory + "/n4/var/lib/covey-agent/main"
         let live = try #require(Ledger(text: fleet.text("n1/var/lib/covey-agent/main/ledger.json")))
         func forge(_ ledger: Ledger, operation: AgentPB.Operation? = nil) throws {
@@ -405,7 +406,7 @@ import Testing
         let aborted = fleet.covey("op", "abort")
         #expect(aborted.status == 0, "\(aborted.output)")
         #expect(fleet.text("n1/var/lib/covey-agent/main/ledger.json").isEmpty)
-        // Away when it was given up, this one comes back with what nobody else has any more.
+        // This host was down when the cluster was abandoned, and returns with a ledger that no other host has any more.
         fleet.start("n3")
         #expect(fleet.text("n3/var/lib/covey-agent/main/ledger.json").contains("\"pending\""))
         // That the others have recorded its cluster as ended does not suffice to quarantine its data.

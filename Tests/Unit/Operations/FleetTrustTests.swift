@@ -31,7 +31,7 @@ import Testing
             let command = "PATH=$0/bin:$PATH; cd $0; exec covey \"$@\" -f cluster.yaml --state-dir \(machine)"
             return Subprocess.run("/bin/sh", ["-c", command + " 2>&1", fleet.directory] + words)
         }
-        /// On a machine that has the inventory and nothing else.
+        /// Runs a command on a machine that has only the inventory.
         func colleague(_ words: String...) -> Subprocess { covey(on: "colleague", words) }
         let before = fleet.text("n1/etc/covey/agent/ca.crt")
         let taken = colleague("enroll", "--remote-shell", through)
@@ -43,7 +43,7 @@ import Testing
         let outsider = colleague("env")
         #expect(outsider.status == 3 && outsider.output.contains("covey operator request"), "\(outsider.output)")
 
-        // Another name for a host is no order it takes: refused before anything is claimed.
+        // Renaming a host is refused before the operation lock is taken.
         let right = fleet.text("cluster.yaml")
         let renamed = right.replacing("    n2:", with: "    m2:")
         try FileSystem.write(Array(renamed.utf8), to: fleet.directory + "/cluster.yaml", mode: 0o600)
@@ -53,7 +53,7 @@ import Testing
         let again = fleet.covey("apply", "-o", "json")
         #expect(again.status == 0 && again.output.contains("\"kind\": \"nothing\""), "\(again.output)")
 
-        // Half a copy of the folder: an enrolment makes what is missing, and what that certifies no member would take.
+        // With an incomplete copy of the state directory, enrollment creates the missing CA, whose certificates no member would accept.
         let copied = Subprocess.run("/bin/sh", ["-c", "cd $0; cp -a state half; rm half/main/pki/peer-ca.*", fleet.directory])
         try #require(copied.status == 0)
         #expect(covey(on: "half", ["enroll", "n4", "--remote-shell", through]).status == 0)
@@ -98,7 +98,7 @@ import Testing
         #expect(fleet.covey("operator", "ls").output.contains("revoked"))
         #expect(fleet.covey("operator", "ls", "-o", "json").output.contains("\"operators\""))
 
-        // What a host that is taken away had.
+        // Keep the credentials of the host that is about to be removed.
         let old = fleet.directory + "/old-peer"
         for end in [".crt", ".key"] {
             try FileSystem.write(Array(fleet.text("n2/etc/covey/main/tls/peer\(end)").utf8), to: old + end, mode: 0o600)

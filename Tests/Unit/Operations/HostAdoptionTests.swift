@@ -1,4 +1,4 @@
-// A member that somebody else has set up: what the agent writes for it, and when it becomes one of ours and goes back.
+// A member that was set up without Covey: which files the agent writes for it, and how it moves to Covey's unit and back.
 
 import Crypto
 import GRPC
@@ -47,7 +47,7 @@ import Testing
         for index in ledger.members.indices { ledger.members[index].wasStarted = true }
         _ = try keeper.writeLedger(AgentPB.WriteLedgerRequest(header: header, ledger: ledger.json.text()))
         try FileSystem.makeDirectories(directory + "/var/lib/etcd/default/member/wal")
-        // Our own unit, which does not run; etcd's is looked at from the first rendering on.
+        // Covey's own unit is not running. The agent observes etcd's unit once the files have been rendered.
         try render(Self.text)
         backend.process = 4711
     }
@@ -83,7 +83,7 @@ import Testing
         #expect(FileSystem.exists(tmpfiles))
         try render(Self.text)
         #expect(units.name("main") == "etcd.service")
-        // It would give the data to our user at the next boot.
+        // A tmpfiles.d entry would change the data's owner to Covey's user at the next boot.
         #expect(!FileSystem.exists(tmpfiles))
     }
 

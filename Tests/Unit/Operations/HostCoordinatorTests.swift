@@ -66,7 +66,7 @@ import Testing
         try keeper.control(AgentPB.ControlRequest(header: header(), verbs: verbs), by: caller)
     }
 
-    /// Nil: it was allowed.
+    /// Returns nil if the step was allowed.
     private func refusal(_ body: () throws -> some Any) -> GRPCCode? {
         do {
             _ = try body()
@@ -228,7 +228,7 @@ import Testing
         #expect(refusal { try keeper.installSlot(request) } == .failedPrecondition, "an operator may, once it was sent")
     }
 
-    /// A slot of a program that says what it is. The path is new each time, the content is not.
+    /// Installs a binary that reports its version. Each call uses a new path with the same content.
     private func package(_ version: String) throws -> InstalledRelease {
         let path = "\(directory)/package-\(version)"
         try FileSystem.write(Array("#!/bin/sh\necho 'covey \(version) (etcd API 3.6.0)'\n".utf8), to: path, mode: 0o755)

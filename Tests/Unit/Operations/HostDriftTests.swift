@@ -115,18 +115,18 @@ import Testing
         let own = try keeper.observe("main").ownSettings
         #expect(own == ["/etc/covey/main/server.d/10-site.yaml (log-level, peer-transport-security.allowed-cn)"])
 
-        for (wrong, said) in [
+        for (wrong, expected) in [
             ("name: other\n", "10-site.yaml:1: name distinguishes members"), ("a: b: c\n", "10-site.yaml:1: "),
             ("- x\n", "settings are written as NAME: VALUE"),
         ] {
             try write(wrong, to: place)
             let found = try files()
             try #require(found.count == 1, "\(found)")
-            #expect(found[0].what.contains(said) && !found[0].remedy.isEmpty, "\(found)")
+            #expect(found[0].what.contains(expected) && !found[0].remedy.isEmpty, "\(found)")
             #expect(throws: GRPCStatus.self) { try render() }
             #expect(try read(configuration) == written, "nothing was changed")
         }
-        // What the server itself would refuse.
+        // A file that the server itself would reject.
         try write("no-such-setting: 1\n", to: place)
         keeper.validateConfiguration = {
             String(decoding: $0, as: UTF8.self).contains("no-such") ? "there is no setting no-such-setting" : nil
@@ -140,7 +140,7 @@ import Testing
         keeper.serverOwner = (4711, 4711)
         try render()
         #expect(try files() == [])
-        // Put back by root, as `cp -r` does it, and closed by `chmod -R`.
+        // Data restored by root with `cp -r`, and permissions restricted with `chmod -R`.
         try write("x", to: data + "/wal/0.wal")
         for path in [directory + "/etc/covey/main", configuration] { chmod(path, 0o700) }
         let found = try files().map(\.what)

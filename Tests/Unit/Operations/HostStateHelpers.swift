@@ -1,4 +1,4 @@
-// Orders single steps in one call, for tests of what a host does. The caller is an operator unless the test names another one.
+// Runs single steps in one call, for tests of a host's behaviour. The caller is an operator unless the test names another one.
 
 import GRPC
 import Operations
@@ -62,7 +62,7 @@ extension HostState {
         try runStep(InstallIntermediateCAStep.self, request, by: "operator")
     }
 
-    /// By a step that says nothing itself about who may have it done.
+    /// Authorizes a step that has no authorization rules of its own.
     func mayStep(_ header: AgentPB.StepHeader?, by caller: String) throws(GRPCStatus) {
         _ = try authorize(ObtainCertificatesStep.self, AgentPB.ObtainCertificatesRequest(header: header), by: caller)
     }

@@ -19,11 +19,11 @@ import Testing
 final class RecordingBackend: ServiceBackend {
     var name = "processes"
     var reloads = 0
-    /// Files of units are newer than what it has read; a reload that does not help leaves it so.
+    /// Whether the unit files are newer than what the supervisor has loaded. A reload clears it only if `reloadHelps`.
     var isStale = false
     var reloadHelps = true
     var active = "inactive"
-    /// Of the server that runs; 0: none.
+    /// The process ID of the running server, or 0.
     var process: Int32 = 0
     var calls: [String] = []
 
@@ -144,7 +144,7 @@ final class RecordingBackend: ServiceBackend {
         #expect(backend.calls == ["enable", "start", "start"])
     }
 
-    /// As a member of this id leaves it behind.
+    /// Writes the WAL that a member with this ID would leave behind.
     private func putLog(_ member: UInt64, _ cluster: UInt64) throws {
         var encoder = WALEncoder()
         var head: [UInt8] = []
@@ -177,7 +177,7 @@ final class RecordingBackend: ServiceBackend {
         #expect(code { try control([.start]) } == .failedPrecondition, "another incarnation")
         try putLog(0xa1, 0xc1)
         _ = try control([.start])
-        #expect(FileSystem.exists(directory + "/var/lib/covey/main.identity.json"), "what the data says itself is written down again")
+        #expect(FileSystem.exists(directory + "/var/lib/covey/main.identity.json"), "the identity file is restored from the data")
     }
 
     @Test func `data is reported in the directory that a bootstrap would use, and where it cannot be ruled out`() throws {
@@ -201,7 +201,7 @@ final class RecordingBackend: ServiceBackend {
         try forget(keeper.directories.state)
         #expect(keeper.clusters == ["main"])
         #expect(try keeper.ledger("main") == ledger)
-        // Without the copy as well, from what the server runs with: ids of others are not in it.
+        // If the copy is lost too, the ledger is rebuilt from the server's configuration, which lacks the other members' IDs.
         try forget(keeper.directories.records("main"))
         try forget(keeper.directories.ledgerCopy("main"))
         let found = try keeper.ledger("main")
@@ -344,7 +344,7 @@ final class RecordingBackend: ServiceBackend {
         _ = try write(ledger)
         #expect(FileSystem.exists(file), "an agent that is killed here")
         keeper.cluster("main").admission.open(try keeper.ledger("main"))
-        #expect(!FileSystem.exists(file), "opens it when it looks around")
+        #expect(!FileSystem.exists(file), "the agent lifts the restriction when it next observes the host")
         #expect(try !render().contains("client-admission-file"))
         #expect(try !keeper.observe("main").needsRestart, "a running server sees for itself that it may open")
     }

@@ -53,7 +53,7 @@ private struct RememberStep: JSONCommandStep, HostStep {
     var facts: JSONValue { .object([.init("length", .number(order.wanted().word.count))]) }
 }
 
-/// The same as a long step, beside the host's thread.
+/// The same as a long-running step, which runs off the host's thread.
 private struct LongRememberStep: JSONCommandStep, LongRunningStep {
     typealias Order = Remember
 
@@ -166,24 +166,24 @@ private enum RememberRequest: JSONCommandQuery {
     }
 
     @Test func `an operation's progress is available while it is open`() throws {
-        func news(_ number: Int64, _ waiting: String, of operation: String = "a") throws -> OperationStatus {
-            var news = OperationStatus()
-            (news.operation, news.number, news.waiting) = (operation, number, waiting)
-            news.record(.init("QUORUM", .waits, "there was an election 3 s ago"))
-            news.record(.init("QUORUM", .passed, String(repeating: "x", count: 9_000)))
-            return try #require(OperationStatus(news.json))
+        func progress(_ number: Int64, _ waiting: String, of operation: String = "a") throws -> OperationStatus {
+            var status = OperationStatus()
+            (status.operation, status.number, status.waiting) = (operation, number, waiting)
+            status.record(.init("QUORUM", .waits, "there was an election 3 s ago"))
+            status.record(.init("QUORUM", .passed, String(repeating: "x", count: 9_000)))
+            return try #require(OperationStatus(status.json))
         }
         func known() throws -> OperationStatus? { try keeper.observe("main").operation?.parsedStatus }
         let hosted = keeper.cluster("main")
-        #expect(throws: GRPCStatus.self) { try hosted.updateProgress(try news(1, "early"), from: "operator") }
+        #expect(throws: GRPCStatus.self) { try hosted.updateProgress(try progress(1, "early"), from: "operator") }
         try claim()
         #expect(try known() == nil)
-        try hosted.updateProgress(try news(2, "kv4 has not caught up yet"), from: "operator")
-        try hosted.updateProgress(try news(1, "overtaken"), from: "operator")
+        try hosted.updateProgress(try progress(2, "kv4 has not caught up yet"), from: "operator")
+        try hosted.updateProgress(try progress(1, "overtaken"), from: "operator")
         #expect(try known()?.waiting == "kv4 has not caught up yet")
         #expect(try known()?.checks.map(\.state) == [.passed] && known()?.checks.first?.details.count == 500)
-        #expect(throws: GRPCStatus.self) { try hosted.updateProgress(try news(3, "", of: "b"), from: "operator") }
-        #expect(throws: GRPCStatus.self) { try hosted.updateProgress(try news(3, "false"), from: "agent:kv2") }
+        #expect(throws: GRPCStatus.self) { try hosted.updateProgress(try progress(3, "", of: "b"), from: "operator") }
+        #expect(throws: GRPCStatus.self) { try hosted.updateProgress(try progress(3, "false"), from: "agent:kv2") }
         _ = try keeper.releaseLock(AgentPB.ReleaseRequest(header: header, state: "done"), by: "operator")
         #expect(try known() == nil)
     }

@@ -28,7 +28,7 @@ import Testing
             name: "main agent CA", organizations: ["main"], now: now - 86_400, validitySeconds: 365 * 86_400)
     }
 
-    /// `by`: the authority itself, when it is nobody below it.
+    /// `by`: the issuing CA. The default is the root CA.
     private func notice(_ name: String, by issuer: CertificateAuthority? = nil) throws -> Ledger.Predecessor {
         let key = try PrivateKey.generate()
         let profile = CertificateProfile(
@@ -82,7 +82,7 @@ import Testing
     )
     private let header = AgentPB.StepHeader(cluster: "main", operation: "r", epoch: 1)
 
-    /// A host whose log is in a folder of its own, or not.
+    /// Creates a host, optionally with a separate WAL directory.
     private func host(isLogElsewhere: Bool) throws -> (HostState, MemberDataPaths) {
         let keeper = HostState(
             AgentPaths(root: temporaryDirectory("place")), HostRecord(name: "kv1", address: "10.0.0.1", port: 2378), RecordingBackend())

@@ -1,4 +1,4 @@
-// What `covey status --watch` shows for members that no longer answer.
+// What `covey status --watch` shows for members that no longer respond.
 
 import InventorySupport
 import JSON

@@ -1,4 +1,4 @@
-// Renewal of certificates on two hosts without a network: one holds an authority, the other asks it. The test sets the time.
+// Certificate renewal on two hosts without a network: one has an intermediate CA, and the other sends it requests. The test sets the time.
 
 import Crypto
 import GRPC
@@ -194,7 +194,7 @@ import Testing
         again.cluster("main").certificates.renewalFailed(failure?.message ?? "", retrySeconds: 300, isWaiting: false)
         #expect(try server().serial == before && again.cluster("main").certificates.pendingRenewal() == nil)
         #expect(again.cluster("main").certificates.dueRenewal() == nil, "not at once again")
-        #expect(again.cluster("main").certificates.expiryStatus()?.level == .warn, "and people are told")
+        #expect(again.cluster("main").certificates.expiryStatus()?.level == .warn, "operators are warned")
         time.now += 301
         #expect(again.cluster("main").certificates.dueRenewal() != nil)
     }
@@ -255,7 +255,7 @@ import Testing
         let me = caSet.inventory.hosts[1]
         let forged: [(String, (CertificateKind, SigningRequest) throws -> Certificate)] = [
             (
-                "another authority",
+                "another CA",
                 { kind, request in
                     try outsider.issue(kind.profile(me, caSet.inventory, now: time.now), for: request)
                 }
@@ -313,7 +313,7 @@ import Testing
         #expect(try kv2.observe("main").certificates.first?.problem == "is not valid for kv.test")
     }
 
-    // MARK: The agent's own
+    // MARK: The agent's certificate
 
     private static let year: Int64 = 365 * day
 
@@ -404,7 +404,7 @@ import Testing
         #expect(kv2.identity.state().problem != nil)
         directories.recoverInterruptedRenewal()
         #expect(kv2.identity.state().problem == nil && kv2.identity.state().certificate.map { Hexadecimal.encode($0.serial) } == serial)
-        // While enrolling, the other way round.
+        // During enrollment the order is reversed.
         let own = try FileSystem.read(directories.key)
         try FileSystem.write(own, to: directories.pendingKey, mode: 0o600)
         try FileSystem.write(try PrivateKey.generate().pem, to: directories.key, mode: 0o600)
@@ -416,8 +416,8 @@ import Testing
         try enroll(kv2)
         time.now = start + Self.year + 1
         #expect(kv2.identity.dueRenewal() == nil)
-        let news = kv2.identity.expiryStatus()
-        #expect(news.level == .fail && news.text.contains("has expired") && news.text.contains("covey enroll --token kv2"))
+        let warning = kv2.identity.expiryStatus()
+        #expect(warning.level == .fail && warning.text.contains("has expired") && warning.text.contains("covey enroll --token kv2"))
         let lines = AgentCertificateWarnings.lines(caSet.inventory, ["kv2": try kv2.observe("main")], now: time.now)
         #expect(lines.first?.contains("covey enroll kv2") == true)
     }

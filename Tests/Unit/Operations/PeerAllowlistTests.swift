@@ -1,5 +1,5 @@
-// What one host can make another do. No host runs a program because another host's agent names it, and a program that is only asked
-// for its version never runs as root.
+// What one host can make another do. No host runs a binary only because another host's agent names it, and a version probe never runs as
+// root.
 
 import Crypto
 import GRPC
@@ -32,7 +32,7 @@ import Testing
         try FileSystem.write(Array(text.utf8), to: directory + "/inventory.yaml", mode: 0o644)
     }
 
-    /// A script that leaves a trace when it runs, and says that it is an etcd.
+    /// Creates a script that leaves a trace when it runs, and reports an etcd version.
     private func program(_ name: String, _ more: String = "") throws -> String {
         let path = "\(directory)/\(name)"
         let text = "#!/bin/sh\n\(more)\necho 'etcd Version: 3.5.1'\n"
@@ -61,14 +61,14 @@ import Testing
         #expect(refusal { try describe(strange, by: "agent:kv2") } == .permissionDenied)
         #expect(!FileSystem.exists(mark))
         #expect(try describe(known, by: "agent:kv2").engineVersion == "3.5.1")
-        #expect(refusal { try describe("", by: "agent:kv2", data: "/etc") } == .permissionDenied, "nor is a folder tried")
+        #expect(refusal { try describe("", by: "agent:kv2", data: "/etc") } == .permissionDenied, "a directory is not probed either")
         #expect(try describe(strange, by: "operator").engineVersion == "3.5.1" && FileSystem.exists(mark))
     }
 
     @Test func `agents of hosts that are in no local inventory are rejected`() throws {
         #expect(
             refusal { try keeper.peerAllowlist.authorize("agent:kv9") } == nil,
-            "a host that was told nothing yet knows nobody, and keeps nothing")
+            "a host without an inventory allows no peer, and stores nothing")
         try place("kv1: 10.0.0.1, kv2: 10.0.0.2, kv3: 10.0.0.3")
         #expect(refusal { try keeper.peerAllowlist.authorize("agent:kv3") } == nil)
         try place("kv1: 10.0.0.1, kv2: 10.0.0.2, kv4: 10.0.0.4")
@@ -88,7 +88,7 @@ import Testing
         let response = try #require(BinarySandbox.child.firstLine(curious))
         let words = response.split(separator: " ")
         #expect(words.count >= 3 && words[0] != "0" && words[0] == words[1] && words[2] == "0", "\(response)")
-        // It closes nothing, and has started another that holds the pipe.
+        // The script never closes its output, and starts a child that holds the pipe open.
         let slow = try program("slow", "sleep 1000 &\nsleep 1000")
         let result = try SandboxedProcess.run(slow, ["--version"], user: nil, seconds: 1)
         #expect(result.outcome == .killed(signal: SIGKILL) && result.output.isEmpty)

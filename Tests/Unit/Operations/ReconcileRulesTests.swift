@@ -35,7 +35,7 @@ import Testing
         return ledger
     }
 
-    /// All have the file; `inEffect`: what the cluster they are was made by.
+    /// Returns agents that all have `file`. `inEffect`: the inventory that was last applied to their cluster.
     private func agents(_ file: Inventory, inEffect: Inventory? = nil) -> [String: Agent] {
         var all: [String: Agent] = [:]
         for host in file.hosts {
@@ -192,13 +192,13 @@ import Testing
         #expect(all(file, seen) == ["conducts op-1", "follows kv1", "follows kv1"])
         seen["kv1"]?.isCoordinating = true
         #expect(text(decide("kv2", file, seen)) == "follows kv1")
-        // One that another agent carries out is left to it, whoever would be chosen.
+        // An operation stays with the agent that coordinates it, even if another would be chosen now.
         seen["kv1"]?.isCoordinating = false
         seen["kv2"]?.isCoordinating = true
         #expect(text(decide("kv1", file, seen)) == "follows kv2")
         seen["kv2"] = nil
         #expect(text(decide("kv1", file, seen)).hasPrefix("waiting"), "not by a part of the hosts")
-        // A host that was away when it ended does not keep the others.
+        // A host that missed the end of the operation does not block the others.
         seen = agents(file, inEffect: file)
         seen["kv3"]?.operation = operation("agent:kv1", epoch: 3)
         seen["kv1"]?.operation = operation("agent:kv1", state: "done", epoch: 4)

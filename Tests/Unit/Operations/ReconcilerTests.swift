@@ -10,7 +10,7 @@ import Testing
 @Suite(.serialized) struct ReconcilerTests {
     private static let names = ["n1", "n2", "n3"]
 
-    /// Three hosts that are enrolled, with the authorities held by one of them.
+    /// Three enrolled hosts, one of which is the intermediate issuer.
     private final class Hosts {
         let fleet: FleetTests.Fleet
 
@@ -27,7 +27,7 @@ import Testing
                 .replacing("64MiB", with: quota) + "\n  tls: {peerCA: {key: {issuers: [n2]}}, clientCA: {key: {issuers: [n2]}}}\n"
         }
 
-        /// The operator's own copy, for looking.
+        /// Writes the operator's own copy of the inventory, for read-only commands.
         func write(_ generation: Int) throws {
             try FileSystem.write(Array(text(generation).utf8), to: fleet.directory + "/cluster.yaml", mode: 0o600)
         }
@@ -38,10 +38,10 @@ import Testing
 
         func start(_ host: String, crashAt point: String = "") { fleet.start(host, crashAt: point, more: ["--soak", "0s"]) }
 
-        func tells(_ host: String, _ text: String) -> Bool { eventually { fleet.log(host).contains(text) } }
+        func hasLogged(_ host: String, _ text: String) -> Bool { eventually { fleet.log(host).contains(text) } }
 
         func settled(_ generation: Int) -> Bool {
-            names.allSatisfy { tells($0, "inventory.yaml: in effect, generation \(generation)") }
+            names.allSatisfy { hasLogged($0, "inventory.yaml: in effect, generation \(generation)") }
         }
 
         func process(_ host: String) -> String {
@@ -54,17 +54,17 @@ import Testing
     func `the same inventory on three hosts creates a cluster, and a new one updates it member by member`() throws {
         let hosts = try Hosts()
         let fleet = hosts.fleet
-        // The one that conducts is killed while it makes the cluster.
+        // The coordinator is killed during the bootstrap.
         for host in Self.names { hosts.start(host, crashAt: host == "n1" ? "render/intent" : "") }
         for host in Self.names.dropLast() { try hosts.place(hosts.text(1), on: host) }
-        #expect(hosts.tells("n1", "waiting: n3 has no inventory file"), "\(fleet.log("n1"))")
+        #expect(hosts.hasLogged("n1", "waiting: n3 has no inventory file"), "\(fleet.log("n1"))")
         try hosts.place(hosts.text(1), on: "n3")
         #expect(
-            hosts.tells("n1", "waiting for an operator: no host can issue certificates for clients: n2 should have an intermediate CA"),
+            hosts.hasLogged("n1", "waiting for an operator: no host can issue certificates for clients: n2 should have an intermediate CA"),
             "\(fleet.log("n1"))")
         #expect(fleet.covey("ca", "distribute").status == 0)
         #expect(
-            hosts.tells("n2", "ledger: done, pending") && hosts.tells("n2", "waiting: the agent on n1 is unreachable"),
+            hosts.hasLogged("n2", "ledger: done, pending") && hosts.hasLogged("n2", "waiting: the agent on n1 is unreachable"),
             "\(fleet.log("n2"))")
         let early = fleet.covey("status")
         #expect(early.output.contains("waiting: the agent on n1 is unreachable"), "\(early.output)")
@@ -77,32 +77,32 @@ import Testing
         #expect(status.status == 0 && status.output.hasPrefix("main  HEALTHY  voters 3"), "\(status.output)")
         #expect(fleet.covey("apply").output.contains("Nothing to do"), "the operator's way finds the same")
 
-        // Two of three have the next file: nothing happens, and everybody knows why.
+        // Only two of three hosts have the next file: nothing changes, and the agents log why.
         let before = Dictionary(uniqueKeysWithValues: Self.names.map { ($0, hosts.process($0)) })
         #expect(before.values.allSatisfy { !$0.isEmpty }, "\(before)")
         for host in ["n1", "n3"] { try hosts.place(hosts.text(2, quota: "96MiB"), on: host) }
-        #expect(hosts.tells("n1", "waiting: inventory mismatch on n2: digest"), "\(fleet.log("n1"))")
+        #expect(hosts.hasLogged("n1", "waiting: inventory mismatch on n2: digest"), "\(fleet.log("n1"))")
         #expect(eventually { fleet.covey("status").output.contains("waiting: inventory mismatch on n2") })
         let onHost = Subprocess.run(ExternalTools.covey, ["status", fleet.directory + "/n1/etc/covey/inventory.yaml"])
         #expect(onHost.output.contains("waiting: inventory mismatch on n2"), "\(onHost.output)")
         #expect(Dictionary(uniqueKeysWithValues: Self.names.map { ($0, hosts.process($0)) }) == before)
 
-        // A file with an error, then a paused cluster: nothing either.
+        // Nothing changes with an invalid file either, or while the cluster is paused.
         try hosts.place(hosts.text(2, quota: "96MiB").replacing("quota:", with: "qouta:"), on: "n2")
-        #expect(hosts.tells("n2", "inventory.yaml:4:30: error:"), "\(fleet.log("n2"))")
-        #expect(hosts.tells("n1", "invalid inventory on n2: "), "\(fleet.log("n1"))")
+        #expect(hosts.hasLogged("n2", "inventory.yaml:4:30: error:"), "\(fleet.log("n2"))")
+        #expect(hosts.hasLogged("n1", "invalid inventory on n2: "), "\(fleet.log("n1"))")
         let doctor = fleet.covey("doctor").output
         #expect(doctor.contains("FAIL inventory.file n2: ") && doctor.contains(":4:30: error:"), "\(doctor)")
         #expect(fleet.covey("pause", "--reason", "looking").status == 0)
         try hosts.place(hosts.text(2, quota: "96MiB"), on: "n2")
-        #expect(hosts.tells("n1", "waiting: paused on n1: looking"), "\(fleet.log("n1"))")
+        #expect(hosts.hasLogged("n1", "waiting: paused on n1: looking"), "\(fleet.log("n1"))")
         #expect(Dictionary(uniqueKeysWithValues: Self.names.map { ($0, hosts.process($0)) }) == before)
         fleet.kill("n1")
         hosts.start("n1", crashAt: "restart/intent")
         #expect(fleet.covey("resume").status == 0)
 
-        // Killed when it is its own member's turn; the next start of the agent goes on.
-        #expect(hosts.tells("n1", "op converge-"), "\(fleet.log("n1"))")
+        // The coordinator is killed when it reaches its own member, and resumes after its restart.
+        #expect(hosts.hasLogged("n1", "op converge-"), "\(fleet.log("n1"))")
         #expect(
             eventually {
                 fleet.covey("member", "ls").output.split(separator: "\n").contains { $0.hasPrefix("n1 ") && $0.contains(" down ") }
@@ -119,13 +119,13 @@ import Testing
         let shown = fleet.covey("op", "show").output
         #expect(shown.contains("converge") && shown.contains("agent:n1"), "\(shown)")
 
-        // What has no way back waits for an operator, who is told what to type.
+        // An irreversible change waits for an operator, and the log names the command.
         for host in Self.names {
             let two = hosts.text(3, quota: "96MiB").replacing("n3: {", with: "n3: {role: spare, ")
             try hosts.place(two.replacing("quietTime: 1s", with: "quietTime: 1s, evenVoters: true"), on: host)
         }
         #expect(
-            hosts.tells("n1", "waiting for an operator: the inventory removes n3, which cannot be undone: covey apply"),
+            hosts.hasLogged("n1", "waiting for an operator: the inventory removes n3, which cannot be undone: covey apply"),
             "\(fleet.log("n1"))")
         #expect(fleet.covey("member", "ls").output.contains("n3 "))
     }
@@ -134,11 +134,11 @@ import Testing
     func `a new inventory grows a cluster from one member to three, although an agent is killed`() throws {
         let hosts = try Hosts()
         let fleet = hosts.fleet
-        // Where it is made to be a member it ends, after its server was started.
+        // The agent on n3 crashes while that host is added as a member, after its server was started.
         for host in Self.names { hosts.start(host, crashAt: host == "n3" ? "unmask+enable+start/acted" : "") }
         var first = hosts.text(1)
         for host in ["n2", "n3"] { first = first.replacing("\(host): {", with: "\(host): {role: spare, ") }
-        // Who issues is no member yet.
+        // The intermediate issuer is not a member yet.
         try FileSystem.write(Array(first.utf8), to: fleet.directory + "/cluster.yaml", mode: 0o600)
         #expect(fleet.covey("ca", "distribute").status == 0)
         for host in Self.names { try hosts.place(first, on: host) }
@@ -147,9 +147,9 @@ import Testing
 
         try hosts.write(2)
         for host in Self.names { try hosts.place(hosts.text(2), on: host) }
-        #expect(hosts.tells("n1", "failed, will retry: STOPPED") || hosts.tells("n1", "the agent on n3 is unreachable"))
+        #expect(hosts.hasLogged("n1", "failed, will retry: STOPPED") || hosts.hasLogged("n1", "the agent on n3 is unreachable"))
         fleet.kill("n3")
-        #expect(hosts.tells("n1", "waiting: the agent on n3 is unreachable"), "\(fleet.log("n1"))")
+        #expect(hosts.hasLogged("n1", "waiting: the agent on n3 is unreachable"), "\(fleet.log("n1"))")
         hosts.start("n3")
         try #require(hosts.settled(2), "\(fleet.log("n1"))\n\(fleet.log("n3"))")
         #expect(fleet.log("n1").contains("this host is resuming converge-"))

@@ -1,4 +1,4 @@
-// Version slots: manifests and signatures, which programs are accepted, and the state after a crash at every point.
+// Version slots: manifests and signatures, which binaries are accepted, and the state after a crash at every point.
 
 import Crypto
 import GRPC
@@ -16,7 +16,7 @@ import Testing
 @testable import Operations
 @testable import Planner
 
-/// A program that reports its version.
+/// Creates a binary that reports its version.
 private func program(_ directory: String, _ version: String = "1.2.3", padding: String = "") throws -> String {
     let path = "\(directory)/covey-\(version)-\(padding.count)"
     try FileSystem.makeDirectories(directory)
@@ -36,7 +36,7 @@ private func program(_ directory: String, _ version: String = "1.2.3", padding: 
             ("more", text + "x\n"), ("another order", text.replacing("engine covey\nversion 1.2.3", with: "version 1.2.3\nengine covey")),
             ("a path as version", text.replacing("1.2.3", with: "../1")), ("no size", text.replacing("size 7", with: "size 0")),
             ("too large", text.replacing("size 7", with: "size 99999999999")), ("zeros", text.replacing("size 7", with: "size 07")),
-            ("upper case", text.replacing("a1a1", with: "A1A1")), ("another program", text.replacing("engine covey", with: "engine x")),
+            ("upper case", text.replacing("a1a1", with: "A1A1")), ("another binary", text.replacing("engine covey", with: "engine x")),
             ("nothing", ""), ("carriage returns", text.replacing("\n", with: "\r\n")),
         ] {
             #expect(ArtifactManifest(Array(changed.utf8)) == nil, "\(what)")
@@ -100,7 +100,7 @@ private func program(_ directory: String, _ version: String = "1.2.3", padding: 
         let store = store
         let manifest = try send(path, store)
         #expect(store.all().isEmpty, "not before it has been checked")
-        #expect(try store.append(manifest.sha256, at: 3, [1]) == manifest.size, "a piece out of its place is left out")
+        #expect(try store.append(manifest.sha256, at: 3, [1]) == manifest.size, "a chunk at the wrong offset is ignored")
         #expect(throws: ReleaseError.self) { try store.append(manifest.sha256, at: manifest.size, [1]) }
         #expect(throws: ReleaseError.self) { try store.append("../" + manifest.sha256.dropFirst(3), at: 0, [1]) }
         let slot = try store.install(manifest.sha256, signer: "me", now: 5) { _ in }
@@ -198,7 +198,7 @@ private func program(_ directory: String, _ version: String = "1.2.3", padding: 
         AgentPB.StepHeader(cluster: "main", operation: "op-\(epoch)", epoch: epoch)
     }
 
-    /// Claims with an inventory that says this of the artifact.
+    /// Takes the operation lock with an inventory that has these artifact settings.
     private func claim(_ epoch: UInt64, _ artifact: String) throws {
         let server = artifact.isEmpty ? "" : "  server: {artifact: {file: /x, \(artifact)}}\n"
         let text = "metadata: {name: main}\nspec:\n\(server)  hosts: {kv1: 10.0.0.1, kv2: 10.0.0.2, kv3: 10.0.0.3}\n"
@@ -236,7 +236,7 @@ private func program(_ directory: String, _ version: String = "1.2.3", padding: 
             ("another key", "keys: {you: \"\(other)\"}", try sign(manifest), "does not match any trusted key (you)"),
             ("unsigned is allowed, a wrong signature is not", "allowUnsigned: true", try sign(manifest), "does not match any trusted key"),
             ("another signer", "signer: you, keys: {me: \"\(mine)\", you: \"\(other)\"}", try sign(manifest), "wants you"),
-            ("another program", "sha256: \(String(repeating: "0", count: 64)), allowUnsigned: true", [], "artifact.sha256 is 000000000000"),
+            ("another binary", "sha256: \(String(repeating: "0", count: 64)), allowUnsigned: true", [], "artifact.sha256 is 000000000000"),
         ]
         var epoch: UInt64 = 0
         for (what, artifact, signature, text) in cases {

@@ -54,7 +54,7 @@ import Testing
         #expect(Golden.difference("\(Self.data)/local/m1.words", words.joined(separator: "\n") + "\n") == nil)
     }
 
-    /// What the server makes of the words or the file.
+    /// Returns the configuration that the server parses from the arguments or the file.
     private func configuration(_ words: [String], file: String = "") throws -> ServerConfiguration {
         let outcome = ServerCommandLine.read(words, program: "covey server", environment: EnvironmentVariables([])) { _ in
             .success(Array(file.utf8))
@@ -97,7 +97,7 @@ import Testing
         let more = "  tuning: {corruptionCheck: 1h, watchProgress: 5s, ioThreads: 2}\n  storage: {walDir: /srv/wal}\n"
         let inventory = try upstream(more).inventory
         let settings = ServerSettings(inventory, inventory.hosts[0], identity(inventory), HostFiles.directories(inventory))
-        // It reads all words before it tells its version.
+        // etcd parses all arguments before it prints its version.
         let read = Subprocess.run(program, settings.commandLine + ["--version"])
         #expect(read.status == 0 && read.output.hasPrefix("etcd Version: \(version)"), "\(read.output)")
         #expect(Subprocess.run(program, ["--log-format=json", "--version"]).status != 0)
@@ -143,7 +143,7 @@ import Testing
         #expect(!HostFiles.all(bundled, bundled.hosts[0], identity(bundled)).contains { $0.text.contains("ExecStart") })
     }
 
-    /// Names of 3.7's own, which no longer reads the earlier ones.
+    /// etcd 3.7 has renamed some settings, and no longer reads the old names.
     @Test func `later etcd releases get their own setting names`() throws {
         let text = "metadata: {name: main}\nspec: {server: {engine: etcd}, tuning: {watchProgress: 5s}, hosts: {kv1: 10.0.0.1}}\n"
         let inventory = try InventoryFile.parse(Array(text.utf8), "test").inventory
@@ -203,7 +203,7 @@ import Testing
         .enabled(if: ExternalTools.required(systemdAnalyze)),
         arguments: ["covey-server@.service", "covey-agent.service", "covey-health@.service", "covey-backup@.service"])
     func `systemd reports few complaints about the units`(_ name: String) throws {
-        // The agent is root with three capabilities: it starts units and gives files away.
+        // The agent is root with three capabilities, because it starts units and changes the owners of files.
         let most = name == "covey-agent.service" ? 25 : 15
         let result = Subprocess.run(
             try #require(systemdAnalyze),

@@ -1,4 +1,4 @@
-// The status page: who may see it, what a browser receives, and that it is told of each change.
+// The status page: who may see it, what a browser receives, and that the browser is notified of each change.
 
 import Crypto
 import Digest
@@ -16,7 +16,7 @@ import Transport
 @testable import Planner
 
 @Suite struct StatusPageTests {
-    // MARK: Who may look
+    // MARK: Access control
 
     private func request(_ path: String = "/", host: String = "127.0.0.1:2374", cookie: String? = nil) -> HTTPRequest {
         var request = HTTPRequest(method: "GET", target: path, headers: [(name: "host", value: host)])
@@ -29,7 +29,7 @@ import Transport
         #expect(StatusPageAccess(.thisMachine, port: 2374, now: 0).authorize(request(host: host), PeerIdentity(), now: 0) == .allowed)
     }
 
-    /// A web page whose name was made to lead here is not to read it.
+    /// Protects against DNS rebinding.
     @Test(arguments: ["evil.example", "evil.example:2374", "127.0.0.1.evil.example", "10.0.0.1:2374", "[::2]:1", "[::1", ""])
     func `requests for other host names are rejected`(host: String) {
         guard
@@ -212,7 +212,7 @@ import Transport
         #expect(watch.record(["a": more], at: 3_000_000_000)["a"]?.writes == 3)
     }
 
-    /// As a member writes them: quotes and backslashes have a backslash before them.
+    /// As in a member's output, quotes and backslashes are escaped with a backslash.
     @Test func `prefixes are sorted by growth, using the member that has seen the most`() throws {
         func counts(_ lines: String) throws -> MemberCounters {
             try #require(MemberCounters(Self.page(puts: 1, syncs: 1) + Array(lines.utf8)))

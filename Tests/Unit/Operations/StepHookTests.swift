@@ -9,11 +9,11 @@ import Operations
 import TestSupport
 import Testing
 
-/// `spec.hooks`: what programs learn about each step, and what happens to the step when one refuses or never answers.
+/// `spec.hooks`: what hooks receive about each step, and what happens to the step when a hook fails or hangs.
 @Suite struct StepHookTests {
     private let base = temporaryDirectory("hooks")
 
-    /// Of an operation with two steps.
+    /// Returns the progress of an operation with two steps.
     private func progress(_ hooks: String) throws -> StepProgress {
         let file = InventoryFile(
             path: "cluster.yaml", inventory: try inventory(threeHosts("hooks: {\(hooks)}")),
@@ -30,15 +30,15 @@ import Testing
     }
 
     @Test func `each hook receives the step as JSON`() async throws {
-        let hook = try script("cat >> \(base)/told")
+        let hook = try script("cat >> \(base)/inputs")
         let progress = try progress("beforeStep: [\(hook)], afterStep: [\(hook)], onFailure: [\(hook)]")
         try await progress.run("restart kv1", "follower") { () async throws(OperationError) in }
         await #expect(throws: OperationError.self) {
             try await progress.run("restart kv2", "follower") { () async throws(OperationError) in throw OperationError(text: "no \"luck\"")
             }
         }
-        let told = try FileSystem.read(base + "/told").split(separator: 0x0a).map { try JSONValue(parsing: Array($0)) }
-        let words = told.map { one in
+        let inputs = try FileSystem.read(base + "/inputs").split(separator: 0x0a).map { try JSONValue(parsing: Array($0)) }
+        let words = inputs.map { one in
             [one["hook"], one["cluster"], one["operation"], one["step"]].map { $0?.string ?? "-" }
                 + [one["number"], one["count"]].map { $0?.int64.map(String.init) ?? "-" } + [one["failure"]?.string ?? "-"]
         }
@@ -51,7 +51,7 @@ import Testing
             ])
     }
 
-    /// Nobody would wait for an hour: that each of these ends at all is what is tested.
+    /// The hanging hooks would run for an hour or longer, so finishing at all proves that they are killed.
     @Test(
         arguments: [
             ("exit 3", "exited with code 3"), ("kill -9 $$", "killed by signal 9"),
@@ -79,7 +79,7 @@ import Testing
     }
 
     @Test func `a hook's background processes are not waited for`() async throws {
-        let progress = try progress("beforeStep: ['sleep 10 & echo told'], shell: true, timeout: 2s")
+        let progress = try progress("beforeStep: ['sleep 10 & echo started'], shell: true, timeout: 2s")
         var isBegun = false
         try await progress.run("restart kv1", "follower") { () async throws(OperationError) in isBegun = true }
         #expect(isBegun)

@@ -1,4 +1,4 @@
-// Which authority a host belongs to: who may enroll it again, and what a list of revoked certificates remembers.
+// Which CA a host trusts: who may enroll it again, and what the index of revoked certificates keeps.
 
 import Crypto
 import GRPC
@@ -30,7 +30,7 @@ import Testing
 
     private func machine(_ name: String) -> StateDirectory { StateDirectory("\(base)/\(name)", cluster: "main") }
 
-    /// Nil: the host is this machine's now.
+    /// Returns nil if the host was enrolled with these CAs.
     private func enroll(_ caSet: ClusterCAs, release: String = "") throws -> String? {
         let command = JoinCommand(directories: directories)
         do {
@@ -49,7 +49,7 @@ import Testing
             try ClusterCAs.creatingIfMissing(machine("a"), inventory), try ClusterCAs.creatingIfMissing(machine("b"), inventory)
         )
         #expect(try enroll(first) == nil)
-        #expect(try enroll(first) == nil, "its own authority may do so again")
+        #expect(try enroll(first) == nil, "its own CA may do so again")
         let before = try FileSystem.read(directories.certificate)
         #expect(try enroll(second)?.contains("this host is already enrolled with the CA \"main agent CA\"") == true)
         let tokens = EnrollmentTokens(directory: directories.identity + "/releases")
@@ -85,10 +85,10 @@ import Testing
         #expect(HostState.isOperator(leaf.commonName) && !HostState.isOperator("operators") && !HostState.isOperator("agent:operator"))
         #expect(try Certificate.load(identity.toMembers.certificate)[0].commonName == "root")
         #expect(root.issuedIndex.all(now: root.now).filter { $0.owner == "operator alice" }.count == 2)
-        // The name in the text is not the one that was asked for.
+        // The name in the request differs from the one in its CSR.
         request.name = "bob"
         #expect(throws: PKIError.self) { try OperatorGrant(request, by: root, seconds: 3600) }
-        #expect(throws: PKIError.self) { try grant.accept(machine("stranger")) }
+        #expect(throws: PKIError.self) { try grant.accept(machine("outsider")) }
     }
 
     @Test func `revocations persist, are listed once, and reach the servers' CRL files`() throws {
@@ -111,7 +111,7 @@ import Testing
         #expect(try RevocationList.load(keeper.directories.revokedList("main", .client)).isEmpty)
         #expect(try RevocationList.load(keeper.directories.revokedIdentities).contains([0x42, 0xbb]))
         #expect(try keeper.observe("main").revoked.map(\.serial) == ["41aa", "42bb"])
-        // A line that a crash cut short spoils no other.
+        // A line that a crash has truncated does not affect the others.
         let book = IssuedCertificateIndex(keeper.directories.revoked("main"))
         try FileSystem.write(try FileSystem.read(book.path) + Array("{\"authority\":\"pe".utf8), to: book.path, mode: 0o600)
         #expect(try revoke("client", "43cc", ends: now + 1000).isChanged)

@@ -11,7 +11,7 @@ final class UpProcess: @unchecked Sendable {
     private let errors: String
     private let output: String
 
-    /// `command`: what runs instead of `covey up`; `name`: of its logs.
+    /// `command`: what runs instead of `covey up`. `name`: the base name of its log files.
     init(_ arguments: [String], command: [String] = [ExternalTools.covey, "up"], name: String = "up", logs directory: String) {
         errors = directory + "/\(name).err"
         output = directory + "/\(name).out"
@@ -42,7 +42,7 @@ final class UpProcess: @unchecked Sendable {
 
     deinit { if shell != 0 { _ = end("KILL") } }
 
-    /// Signals it and waits; its exit code.
+    /// Sends a signal, waits, and returns the exit code.
     func end(_ signal: String) -> Int32 {
         _ = (signal + "\n").withCString { write(leash, $0, strlen($0)) }
         close(leash)
@@ -58,7 +58,7 @@ final class UpProcess: @unchecked Sendable {
     /// Waits for a line of the events; false when it does not come.
     func waitForOutput(_ text: String, seconds: Int = 60) -> Bool { eventually(seconds: seconds) { events.contains(text) } }
 
-    /// Of the last start of this member.
+    /// Returns the process ID from this member's last start.
     func processID(_ member: String) -> pid_t? {
         let line = events.split(separator: "\n").last { $0.contains("  \(member)  started (pid ") }
         return line?.split(separator: " ").last.flatMap { pid_t($0.dropLast()) }

@@ -8,7 +8,7 @@ import TestSupport
 import Testing
 
 @Suite(.serialized) struct UpTests {
-    /// An inventory with ports nobody uses, in a folder of its own.
+    /// An inventory with unused ports, in its own directory.
     private final class Workplace {
         let directory = temporaryDirectory("up")
         var file: String { directory + "/cluster.yaml" }
@@ -33,7 +33,7 @@ import Testing
 
         func status() -> Subprocess { covey("status", file, "--state-dir", state) }
 
-        /// Through the file that is offered for sourcing.
+        /// Runs etcdctl with the environment file that `covey up` writes.
         func etcdctl(_ words: String...) throws -> Subprocess {
             let tools = try #require(ExternalTools.etcd35, "run: make deps")
             return Subprocess.run(
@@ -47,7 +47,7 @@ import Testing
         #expect(place.status().status == 3)
         let first = place.up()
         try #require(first.waitForOutput("ready after"), "\(first.events)")
-        // They follow the event, on another stream.
+        // The instructions follow the event, on another stream.
         try #require(eventually { first.instructions.contains("the same command starts it again") }, "\(first.instructions)")
         #expect(first.instructions.contains("https://127.0.0.1:\(place.clientPorts[0]),"))
         #expect(try place.etcdctl("put", "greeting", "hello").output == "OK\n")
@@ -58,24 +58,24 @@ import Testing
         let healthy = place.status()
         #expect(healthy.status == 0 && healthy.output.hasPrefix("t  HEALTHY  voters 3 quorum 2 can lose 1"), "\(healthy.output)")
 
-        // The page says what the command says.
+        // The status page shows the same as `covey status`.
         let page = try #require(first.instructions.split(separator: "\n").first { $0.contains("dashboard") }?.split(separator: " ").last)
         func shown() -> JSONValue? {
-            let told = Subprocess.run("/usr/bin/curl", ["-s", "--max-time", "5", "\(page)status.json"]).output
-            return (try? JSONValue(parsing: told))?["clusters"]?.array?.first?["status"]
+            let served = Subprocess.run("/usr/bin/curl", ["-s", "--max-time", "5", "\(page)status.json"]).output
+            return (try? JSONValue(parsing: served))?["clusters"]?.array?.first?["status"]
         }
         #expect(eventually { shown() != nil })
         let seen = try #require(shown())
-        let asked = place.covey("status", place.file, "--state-dir", place.state, "-o", "json")
-        let said = try JSONValue(parsing: asked.output)
+        let command = place.covey("status", place.file, "--state-dir", place.state, "-o", "json")
+        let printed = try JSONValue(parsing: command.output)
         for field in ["clusterID", "level", "summary", "reasons", "notes", "voters", "tolerance", "leader"] {
-            #expect(seen[field] != nil && seen[field] == said[field], "\(field)")
+            #expect(seen[field] != nil && seen[field] == printed[field], "\(field)")
         }
 
         let kubeadm = place.covey("kubeadm", "-f", place.file, "--state-dir", place.state, "--output-dir", place.directory + "/kubeadm")
         #expect(kubeadm.status == 0 && kubeadm.output.contains("- https://127.0.0.1:\(place.clientPorts[2])"), "\(kubeadm.output)")
 
-        // Without a certificate nobody gets in.
+        // A client without a certificate is refused.
         let outsider = Subprocess.run(
             "/usr/bin/curl", ["-sk", "--max-time", "5", "https://127.0.0.1:\(place.clientPorts[0])/health"])
         #expect(outsider.status != 0, "\(outsider.output)")

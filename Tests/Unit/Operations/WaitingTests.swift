@@ -15,7 +15,7 @@ import Testing
         var waiting = WaitReporter(since: seconds(0))
         #expect(waiting.line("a", at: seconds(2)) == nil)
         #expect(waiting.line("a", at: seconds(3)) == "waiting (3 s): a")
-        #expect(waiting.line("b", at: seconds(4)) == nil, "what changes all the time is not told all the time")
+        #expect(waiting.line("b", at: seconds(4)) == nil, "a reason that keeps changing is rate-limited")
         #expect(waiting.line("b", at: seconds(13)) == "waiting (13 s): b")
         #expect(waiting.line("b", at: seconds(30)) == nil)
         #expect(waiting.line("b", at: seconds(43)) == "waiting (43 s): b")
@@ -31,8 +31,8 @@ import Testing
         #expect(starting.failureReason(unit(2)) == nil)
         #expect(starting.failureReason(unit(3)) == "its server exited 3 times since it was started; last log message: no space left")
         var stopped = StartupMonitor()
-        let looks = (0..<6).map { _ in stopped.failureReason(unit(0, "failed")) }
-        #expect(looks.prefix(4).allSatisfy { $0 == nil } && looks[4]?.hasPrefix("its server is failed") == true, "\(looks)")
+        let reasons = (0..<6).map { _ in stopped.failureReason(unit(0, "failed")) }
+        #expect(reasons.prefix(4).allSatisfy { $0 == nil } && reasons[4]?.hasPrefix("its server is failed") == true, "\(reasons)")
     }
 
     @Test func `only recent restarts are counted`() {

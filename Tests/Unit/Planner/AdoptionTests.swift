@@ -150,8 +150,8 @@ private func parsed(_ text: String) throws -> Inventory { try inventory(text) }
         var mixed = Self.three
         mixed[1].clientURLs = ["http://10.0.0.2:2379"]
         #expect(AdoptionDraft("main", mixed).refusals.first?.hasPrefix("TLS for clients is off on kv2 and on for kv1") == true)
-        let silent = AdoptionDraft("main", [Self.member("kv1", "10.0.0.1", nil, problem: "ssh: no route to host")])
-        #expect(silent.unknown.first?.hasPrefix("kv1: ssh: no route to host.") == true)
+        let unreachable = AdoptionDraft("main", [Self.member("kv1", "10.0.0.1", nil, problem: "ssh: no route to host")])
+        #expect(unreachable.unknown.first?.hasPrefix("kv1: ssh: no route to host.") == true)
     }
 
     @Test func `a flag that an inventory cannot express is reported`() {

@@ -10,13 +10,13 @@ import Testing
     private static let second: UInt64 = 1_000_000_000
 
     /// Polls every 15 seconds with the given terms and operations, and returns the report ten seconds after the last poll.
-    private func report(_ looks: [(term: UInt64, operation: AgentPB.Operation?)]) -> AgentPB.Elections? {
+    private func report(_ polls: [(term: UInt64, operation: AgentPB.Operation?)]) -> AgentPB.Elections? {
         var watch = ElectionMonitor()
-        for (number, look) in looks.enumerated() {
+        for (number, poll) in polls.enumerated() {
             watch.record(
-                term: look.term, operation: look.operation, at: UInt64(100 + 15 * number) * Self.second, wall: Int64(1_000 + 15 * number))
+                term: poll.term, operation: poll.operation, at: UInt64(100 + 15 * number) * Self.second, wall: Int64(1_000 + 15 * number))
         }
-        return watch.report(at: UInt64(100 + 15 * (looks.count - 1) + 10) * Self.second)
+        return watch.report(at: UInt64(100 + 15 * (polls.count - 1) + 10) * Self.second)
     }
 
     @Test func `a higher term is an election, except at the first poll`() throws {

@@ -69,27 +69,27 @@ import Testing
     }
 
     @Test func `few but slow syncs give a lower bound of the median`() throws {
-        func told(_ counts: [UInt64], seconds: UInt64) -> UInt64? {
+        func reported(_ counts: [UInt64], seconds: UInt64) -> UInt64? {
             var times = FsyncLatencyMonitor()
             times.record(page([500, 0, 0, 0, 0]), at: 0)
             times.record(page([500 + counts[0]] + counts.dropFirst()), at: seconds * Self.second)
             return times.slowest(at: seconds * Self.second)
         }
         // 90 of 32 ms and longer in ten seconds: at least 2.88 s of them.
-        #expect(told([0, 0, 0, 0, 90], seconds: 10) == 32_000_000)
-        #expect(told([0, 0, 0, 0, 90], seconds: 20) == nil, "they may have been a seventh of it")
-        #expect(told([0, 0, 0, 40, 50], seconds: 5) == 32_000_000)
-        #expect(told([0, 0, 0, 50, 40], seconds: 5) == 16_000_000)
-        #expect(told([0, 0, 0, 0, 0], seconds: 5) == nil)
+        #expect(reported([0, 0, 0, 0, 90], seconds: 10) == 32_000_000)
+        #expect(reported([0, 0, 0, 0, 90], seconds: 20) == nil, "they may have been a seventh of it")
+        #expect(reported([0, 0, 0, 40, 50], seconds: 5) == 32_000_000)
+        #expect(reported([0, 0, 0, 50, 40], seconds: 5) == 16_000_000)
+        #expect(reported([0, 0, 0, 0, 0], seconds: 5) == nil)
     }
 
     @Test func `slow syncs expire after a minute`() throws {
         var times = FsyncLatencyMonitor()
         times.record(page([0, 0, 0, 0, 0]), at: 0)
-        for look in 1...20 {
-            times.record(page([UInt64(look) * 200, 0, 0, 100, 0]), at: UInt64(look) * 5 * Self.second)
-            let slowest = try #require(times.slowest(at: UInt64(look) * 5 * Self.second))
-            #expect((slowest > 16_000_000) == (look <= 14), "after \(look * 5) s: \(slowest)")
+        for poll in 1...20 {
+            times.record(page([UInt64(poll) * 200, 0, 0, 100, 0]), at: UInt64(poll) * 5 * Self.second)
+            let slowest = try #require(times.slowest(at: UInt64(poll) * 5 * Self.second))
+            #expect((slowest > 16_000_000) == (poll <= 14), "after \(poll * 5) s: \(slowest)")
         }
     }
 
@@ -104,10 +104,10 @@ import Testing
 
     @Test(arguments: ["nan", "1e300", "-5", "0", "+Inf", "", "x"]) func `malformed metrics are harmless`(bound: String) {
         var times = FsyncLatencyMonitor()
-        for (look, count) in ["0", "1000", "1e300", "-3", "nan", "7"].enumerated() {
+        for (poll, count) in ["0", "1000", "1e300", "-3", "nan", "7"].enumerated() {
             let lines = [bound, bound, "+Inf"].map { "etcd_disk_wal_fsync_duration_seconds_bucket{le=\"\($0)\"} \(count)" }
-            times.record(lines.joined(separator: "\n"), at: UInt64(look) * Self.second)
-            #expect(times.slowest(at: UInt64(look) * Self.second) ?? 0 <= 3_000_000_000 * Self.second)
+            times.record(lines.joined(separator: "\n"), at: UInt64(poll) * Self.second)
+            #expect(times.slowest(at: UInt64(poll) * Self.second) ?? 0 <= 3_000_000_000 * Self.second)
         }
     }
 

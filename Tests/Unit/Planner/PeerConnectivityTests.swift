@@ -5,12 +5,13 @@ import Testing
 /// Failure tolerance depends on which members reach each other, not on which respond to the operator.
 @Suite struct PeerConnectivityTests {
     /// A full mesh, except for the `blind` pairs, in which the first member is not connected to the second.
-    private static func connectivity(_ members: [UInt64], blind: [(UInt64, UInt64)] = [], silent: Set<UInt64> = []) -> PeerConnectivity {
-        var sight = PeerConnectivity()
-        for member in members where !silent.contains(member) {
-            sight.seen[member] = Set(members.filter { other in other != member && !blind.contains { $0 == (member, other) } })
+    private static func connectivity(_ members: [UInt64], blind: [(UInt64, UInt64)] = [], unreachable: Set<UInt64> = []) -> PeerConnectivity
+    {
+        var result = PeerConnectivity()
+        for member in members where !unreachable.contains(member) {
+            result.seen[member] = Set(members.filter { other in other != member && !blind.contains { $0 == (member, other) } })
         }
-        return sight
+        return result
     }
 
     @Test func `a partitioned voter does not count, in either direction`() {
@@ -22,8 +23,8 @@ import Testing
     }
 
     @Test func `an unreachable member is assessed from its peers' reports`() {
-        #expect(Self.connectivity([1, 2, 3], silent: [3]).tolerance(of: [1, 2, 3]) == 1)
-        #expect(Self.connectivity([1, 2, 3], silent: [2, 3]).tolerance(of: [1, 2, 3]) == 0, "the link between 2 and 3 is unknown")
+        #expect(Self.connectivity([1, 2, 3], unreachable: [3]).tolerance(of: [1, 2, 3]) == 1)
+        #expect(Self.connectivity([1, 2, 3], unreachable: [2, 3]).tolerance(of: [1, 2, 3]) == 0, "the link between 2 and 3 is unknown")
     }
 
     @Test func `active peers are parsed from etcd's metric`() {

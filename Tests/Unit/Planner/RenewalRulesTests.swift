@@ -44,13 +44,13 @@ import Testing
     }
 
     @Test func `hosts renew one at a time, a minute apart`() {
-        var turns = RenewalThrottle()
-        #expect(turns.begin("kv1", now: 1000) == nil)
-        #expect(turns.begin("kv2", now: 1059) == "kv1")
-        #expect(turns.begin("kv1", now: 1030) == nil, "a repeated request extends the reservation")
-        #expect(turns.begin("kv2", now: 1089) == "kv1")
-        #expect(turns.begin("kv2", now: 1090) == nil)
-        #expect(turns.begin("kv3", now: 500) == nil, "a clock that was set back does not block renewal")
+        var throttle = RenewalThrottle()
+        #expect(throttle.begin("kv1", now: 1000) == nil)
+        #expect(throttle.begin("kv2", now: 1059) == "kv1")
+        #expect(throttle.begin("kv1", now: 1030) == nil, "a repeated request extends the reservation")
+        #expect(throttle.begin("kv2", now: 1089) == "kv1")
+        #expect(throttle.begin("kv2", now: 1090) == nil)
+        #expect(throttle.begin("kv3", now: 500) == nil, "a clock that was set back does not block renewal")
     }
 
     @Test func `generations are kept for a day after the next one was made`() {
@@ -63,19 +63,19 @@ import Testing
     }
 
     @Test func `a due certificate causes a warning, unless it renews automatically`() {
-        func news(_ days: Int64, itself: Bool, _ failure: String? = nil) -> CertificateExpiryWarning {
+        func warning(_ days: Int64, itself: Bool, _ failure: String? = nil) -> CertificateExpiryWarning {
             let left = (30 - days) * Self.day
             let age = rules.age(0, 30 * Self.day, now: days * Self.day)
             return CertificateExpiryWarning(
                 [("server", .fresh, 25 * Self.day), ("peer", age, left)], renewsItself: itself, failure: failure, "kv1")
         }
-        #expect(news(6, itself: false).level == .good)
-        #expect(news(21, itself: false).level == .warn)
-        #expect(news(21, itself: false).text == "certificate peer expires in 9d, run: covey certs renew kv1")
-        #expect(news(21, itself: true).level == .good)
-        #expect(news(21, itself: true, "kv2 is unreachable").text.contains("renewal failed (kv2 is unreachable)"))
-        #expect(news(28, itself: true).level == .fail)
-        #expect(news(31, itself: false).text == "certificate peer expired, run: covey certs repair kv1")
+        #expect(warning(6, itself: false).level == .good)
+        #expect(warning(21, itself: false).level == .warn)
+        #expect(warning(21, itself: false).text == "certificate peer expires in 9d, run: covey certs renew kv1")
+        #expect(warning(21, itself: true).level == .good)
+        #expect(warning(21, itself: true, "kv2 is unreachable").text.contains("renewal failed (kv2 is unreachable)"))
+        #expect(warning(28, itself: true).level == .fail)
+        #expect(warning(31, itself: false).text == "certificate peer expired, run: covey certs repair kv1")
     }
 
     @Test func `times as people read them`() {

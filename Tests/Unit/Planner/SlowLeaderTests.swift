@@ -14,22 +14,22 @@ import Testing
     private static func observation(at: UInt64, _ change: (inout SlowLeaderDetector.Observation) -> Void = { _ in })
         -> SlowLeaderDetector.Observation
     {
-        var sight = SlowLeaderDetector.Observation(
+        var sample = SlowLeaderDetector.Observation(
             at: at, syncTime: 80 * millisecond, syncTimeMost: 25 * millisecond,
             others: [
                 .init(name: "kv2", id: 2, lag: 0, syncTime: 9 * millisecond), .init(name: "kv3", id: 3, lag: 0, syncTime: 3 * millisecond),
             ])
-        change(&sight)
-        return sight
+        change(&sample)
+        return sample
     }
 
     /// Polls ten seconds apart, and returns the transfer target by poll number.
-    private static func moves(_ looks: Int, _ change: (Int, inout SlowLeaderDetector.Observation) -> Void = { _, _ in }) -> [Int: String] {
+    private static func moves(_ polls: Int, _ change: (Int, inout SlowLeaderDetector.Observation) -> Void = { _, _ in }) -> [Int: String] {
         var rule = SlowLeaderDetector()
         var moves: [Int: String] = [:]
-        for look in 0..<looks {
-            let seen = observation(at: UInt64(look * 10) * second) { change(look, &$0) }
-            moves[look] = rule.transferTarget(seen)?.name
+        for poll in 0..<polls {
+            let seen = observation(at: UInt64(poll * 10) * second) { change(poll, &$0) }
+            moves[poll] = rule.transferTarget(seen)?.name
         }
         return moves
     }
@@ -37,8 +37,8 @@ import Testing
     @Test func `leadership moves to the fastest voter after four slow polls, at most every ten minutes`() {
         #expect(Self.moves(60) == [3: "kv3"])
         #expect(Self.moves(64) == [3: "kv3", 63: "kv3"], "it leads again, and is as slow")
-        #expect(Self.moves(5) { look, sight in if look == 1 { sight.syncTime = 25 * Self.millisecond } } == [:])
-        #expect(Self.moves(6) { look, sight in if look == 1 { sight.syncTime = nil } } == [5: "kv3"])
+        #expect(Self.moves(5) { poll, sample in if poll == 1 { sample.syncTime = 25 * Self.millisecond } } == [:])
+        #expect(Self.moves(6) { poll, sample in if poll == 1 { sample.syncTime = nil } } == [5: "kv3"])
     }
 
     struct Case: Sendable, CustomTestStringConvertible {
@@ -68,6 +68,6 @@ import Testing
     ]
 
     @Test(arguments: cases) func `the choice of the new leader`(_ example: Case) {
-        #expect(Self.moves(6) { _, sight in example.change(&sight) } == example.moves)
+        #expect(Self.moves(6) { _, sample in example.change(&sample) } == example.moves)
     }
 }

@@ -22,7 +22,7 @@ import Testing
                 text += try json.convert(bytes.rawSpan.extracting(start..<min(bytes.count, start + size)), isLast: false)
             }
             text += try json.convert(RawSpan(), isLast: true)
-            try #require(String(decoding: text, as: UTF8.self) == String(decoding: whole.bytes, as: UTF8.self), "pieces of \(size)")
+            try #require(String(decoding: text, as: UTF8.self) == String(decoding: whole.bytes, as: UTF8.self), "chunks of \(size)")
         }
     }
 

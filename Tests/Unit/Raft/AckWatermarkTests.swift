@@ -1,4 +1,4 @@
-// A member returns with less data than it has acknowledged: see Promise.
+// A member returns with less data than it has acknowledged: see `AckWatermark`.
 
 import Primitives
 import Raft
@@ -21,27 +21,27 @@ struct AckWatermarkTests {
         RaftNode(settings: Settings(id: two), seed: 1, restart: restart)
     }
 
-    private static func promise(_ term: Term = 2, _ vote: MemberID = one, _ index: LogIndex = 3) -> AckWatermark {
+    private static func watermark(_ term: Term = 2, _ vote: MemberID = one, _ index: LogIndex = 3) -> AckWatermark {
         AckWatermark(term: term, vote: vote, index: index, logTerm: 1)
     }
 
     @Test(arguments: [
-        ("what it has", promise(), false), ("less than it has", promise(2, one, 2), false),
-        ("an earlier term", promise(1, three, 9), false), ("an entry that is gone", promise(2, one, 4), true),
-        ("a later term", promise(3, .none, 3), true),
+        ("what it has", watermark(), false), ("less than it has", watermark(2, one, 2), false),
+        ("an earlier term", watermark(1, three, 9), false), ("an entry that is gone", watermark(2, one, 4), true),
+        ("a later term", watermark(3, .none, 3), true),
         ("an entry of another term", AckWatermark(term: 2, vote: one, index: 3, logTerm: 2), true),
     ])
-    func `a member is fenced exactly when its log is behind its ack watermark`(_ what: String, _ promise: AckWatermark, _ isLost: Bool) {
+    func `a member is fenced exactly when its log is behind its ack watermark`(_ what: String, _ watermark: AckWatermark, _ isLost: Bool) {
         var restart = Self.restart()
-        restart.ackWatermark = promise
+        restart.ackWatermark = watermark
         let node = Self.node(restart)
         #expect((node.fencedAfter != nil) == isLost, "\(what)")
-        #expect(node.term == (isLost ? promise.term + 1 : 2), "\(what): it skips the terms up to its ack watermark")
+        #expect(node.term == (isLost ? watermark.term + 1 : 2), "\(what): it skips the terms up to its ack watermark")
     }
 
     @Test func `a lost vote is not cast again`() {
         var restart = Self.restart(vote: .none)
-        restart.ackWatermark = Self.promise()
+        restart.ackWatermark = Self.watermark()
         var node = Self.node(restart)
         node.step(Message(.vote, to: Self.two, from: Self.three, term: 9, logTerm: 8, index: 99))
         let responses = sent(by: &node).filter { $0.kind == .voteResponse }
@@ -50,7 +50,7 @@ struct AckWatermarkTests {
 
     @Test func `a fenced member does not campaign, catches up, and is unfenced by the first entry of a later term`() {
         var restart = Self.restart()
-        restart.ackWatermark = Self.promise(2, Self.one, 7)
+        restart.ackWatermark = Self.watermark(2, Self.one, 7)
         var node = Self.node(restart)
         for _ in 0..<100 { node.tick() }
         #expect(node.role == .follower && !sent(by: &node).contains { $0.kind == .preVote })

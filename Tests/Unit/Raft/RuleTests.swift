@@ -21,10 +21,10 @@ struct RuleTests {
     private static let learners = [MemberID(4), MemberID(5)]
 
     /// Member 1 of three, with these entries in its log.
-    private static func member(_ sabotage: InjectedBugs, entries: [Term] = [], promise: AckWatermark? = nil) -> RaftNode {
+    private static func member(_ sabotage: InjectedBugs, entries: [Term] = [], watermark: AckWatermark? = nil) -> RaftNode {
         var restart = RaftNode.Restart()
         restart.hardState = HardState(term: 2, vote: .none, commit: 0)
-        restart.ackWatermark = promise
+        restart.ackWatermark = watermark
         restart.entries = entries.enumerated().map { Entry(term: $0.element, index: LogIndex($0.offset) + 1, data: [1]) }
         restart.confState = ConfState(voters: [one, two, three], learners: learners)
         var settings = Settings(id: one)
@@ -118,7 +118,7 @@ struct RuleTests {
             return sent(by: &node).allSatisfy { $0.kind != .heartbeat || $0.to != three || $0.commit == 0 }
         },
         Rule(testDescription: "a member that is behind its ack watermark does not vote", broken: .trustsOldCopies) {
-            let node = member($0, entries: [1], promise: AckWatermark(term: 2, vote: two, index: 5, logTerm: 1))
+            let node = member($0, entries: [1], watermark: AckWatermark(term: 2, vote: two, index: 5, logTerm: 1))
             return node.fencedAfter != nil
         },
     ]

@@ -82,10 +82,10 @@ private func pair(
         let certificates = try Certificates(test.directory)
         try certificates.issue("member", hosts: ["127.0.0.1"])
         let others = try Certificates(test.directory, "other")
-        try others.issue("stranger", hosts: ["127.0.0.1"])
+        try others.issue("outsider", hosts: ["127.0.0.1"])
         let (server, client) = (try certificates.server("member"), try certificates.client("member"))
         // Trusts the listener, and is not trusted itself.
-        let outsider = try certificates.client("stranger")
+        let outsider = try certificates.client("outsider")
         let (a, b) = try pair(test, dials: outsider, listens: server, goodServer: server, goodClient: client)
         b.transport.setPeer(a.id, urls: [a.url])
         #expect(test.run { a.reports.contains { $0.contains("TLS") || $0.contains("closed") } }, "\(a.reports)")

@@ -85,7 +85,7 @@ func chunks(_ bytes: Bytes, seed: UInt64, max: Int) -> [Bytes] {
             for chunk in chunks(stream.bytes, seed: UInt64(seed), max: max) {
                 try decoder.feed(chunk.rawSpan) { found.append(describe($0)) }
             }
-            #expect(found == stream.frames.map(\.content).filter { $0 != "link" }, "pieces of up to \(max)")
+            #expect(found == stream.frames.map(\.content).filter { $0 != "link" }, "chunks of up to \(max)")
         }
         for frame in stream.frames where stream.isWrittenAsOurs {
             var ours: Bytes = []

@@ -23,7 +23,7 @@ private func remains(
         acknowledged: acknowledged, isSilent: isSilent, changed: 1_797_616_000, bytes: 4096)
 }
 
-private func told(_ number: Int, _ term: Term, _ index: LogIndex, vote: Int = 0) -> OfflineMemberState.Acknowledged {
+private func watermark(_ number: Int, _ term: Term, _ index: LogIndex, vote: Int = 0) -> OfflineMemberState.Acknowledged {
     .init(member: MemberID(UInt64(number)), term: term, vote: MemberID(UInt64(vote)), end: .init(term: term, index: index))
 }
 
@@ -97,19 +97,20 @@ private func bare(_ name: String) -> VoterReport { VoterReport(name: name, troub
 
 @Suite struct `Recovery: data loss` {
     @Test func `entries on a majority are certainly lost, and those on a minority possibly`() {
-        let best = remains(1, 7, 1041, applied: 1040, vote: 2, acknowledged: [told(2, 7, 1043, vote: 2), told(3, 7, 1042, vote: 2)])
+        let best = remains(
+            1, 7, 1041, applied: 1040, vote: 2, acknowledged: [watermark(2, 7, 1043, vote: 2), watermark(3, 7, 1042, vote: 2)])
         let loss = DataLossEstimate(of: best, among: [best])
         #expect(loss.certain == .init(term: 7, index: 1042))
         #expect(loss.possible == .init(term: 7, index: 1043))
         #expect(!loss.wasLeader && loss.uncommitted == 1)
-        let said = loss.messages("h1", lost: ["h2", "h3"], changed: "14:03")
-        #expect(said[0].hasPrefix("CERTAIN DATA LOSS: 1 change that a majority had acknowledged, up to entry 1042 of term 7"))
-        #expect(said[1].hasPrefix("Possible data loss: 1 change that only a minority"))
-        #expect(said.last?.hasPrefix("1 entry at the end of its log") == true)
+        let messages = loss.messages("h1", lost: ["h2", "h3"], changed: "14:03")
+        #expect(messages[0].hasPrefix("CERTAIN DATA LOSS: 1 change that a majority had acknowledged, up to entry 1042 of term 7"))
+        #expect(messages[1].hasPrefix("Possible data loss: 1 change that only a minority"))
+        #expect(messages.last?.hasPrefix("1 entry at the end of its log") == true)
     }
 
     @Test func `a leader has everything that was acknowledged`() {
-        let followers = [told(2, 7, 1040, vote: 1), told(3, 7, 1039, vote: 1)]
+        let followers = [watermark(2, 7, 1040, vote: 1), watermark(3, 7, 1039, vote: 1)]
         let best = remains(1, 7, 1041, applied: 1041, vote: 1, acknowledged: followers)
         let loss = DataLossEstimate(of: best, among: [best])
         #expect(loss.certain == nil && loss.possible == nil && loss.wasLeader && loss.uncommitted == 0)
@@ -117,12 +118,12 @@ private func bare(_ name: String) -> VoterReport { VoterReport(name: name, troub
         // A member's own vote does not prove that it was leader, and a later term means that it was replaced.
         let alone = remains(1, 7, 1041, vote: 1)
         #expect(!DataLossEstimate(of: alone, among: [alone]).wasLeader)
-        let deposed = remains(1, 7, 1041, vote: 1, acknowledged: followers + [told(2, 8, 1042, vote: 2)])
+        let deposed = remains(1, 7, 1041, vote: 1, acknowledged: followers + [watermark(2, 8, 1042, vote: 2)])
         #expect(!DataLossEstimate(of: deposed, among: [deposed]).wasLeader)
     }
 
     @Test func `a leader is recognized by its own record when its followers joined after the election`() {
-        var best = remains(1, 7, 1041, applied: 1041, vote: 1, acknowledged: [told(2, 7, 1041), told(3, 7, 1040)])
+        var best = remains(1, 7, 1041, applied: 1041, vote: 1, acknowledged: [watermark(2, 7, 1041), watermark(3, 7, 1040)])
         #expect(!DataLossEstimate(of: best, among: [best]).wasLeader)
         best.lastLeaderTerm = 7
         #expect(DataLossEstimate(of: best, among: [best]).wasLeader)
@@ -131,14 +132,14 @@ private func bare(_ name: String) -> VoterReport { VoterReport(name: name, troub
     }
 
     @Test func `entries of another term cannot be counted`() {
-        let best = remains(1, 7, 1041, acknowledged: [told(2, 9, 1020), told(3, 9, 1020)])
+        let best = remains(1, 7, 1041, acknowledged: [watermark(2, 9, 1020), watermark(3, 9, 1020)])
         let loss = DataLossEstimate(of: best, among: [best])
         #expect(loss.certain == .init(term: 9, index: 1020))
         #expect(loss.messages("h1", lost: [], changed: "14:03")[0].hasPrefix("CERTAIN DATA LOSS: changes that a majority"))
     }
 
     @Test func `a survivor with a shorter log implies no loss`() {
-        let (first, second) = (remains(1, 7, 50, of: 5), remains(2, 7, 48, of: 5, acknowledged: [told(1, 7, 50)]))
+        let (first, second) = (remains(1, 7, 50, of: 5), remains(2, 7, 48, of: 5, acknowledged: [watermark(1, 7, 50)]))
         let loss = DataLossEstimate(of: first, among: [first, second])
         #expect(loss.certain == nil && loss.possible == nil)
     }
@@ -162,7 +163,7 @@ private func bare(_ name: String) -> VoterReport { VoterReport(name: name, troub
     @Test func `plans and member states round-trip`() throws {
         #expect(RecoveryPlan(try JSONValue(parsing: plan.json.text())) == plan)
         #expect(RecoveryPlan(try JSONValue(parsing: plan.json.text().replacing("RecoveryPlan", with: "Other"))) == nil)
-        var whole = remains(1, 7, 1041, vote: 1, acknowledged: [told(2, 7, 1040, vote: 1)], isSilent: true)
+        var whole = remains(1, 7, 1041, vote: 1, acknowledged: [watermark(2, 7, 1040, vote: 1)], isSilent: true)
         #expect(OfflineMemberState(try JSONValue(parsing: whole.json.text())) == whole)
         whole.revision = nil
         #expect(OfflineMemberState(try JSONValue(parsing: whole.json.text())) == whole)

@@ -198,10 +198,10 @@ import Transport
 
         let long = String(repeating: "\u{1b}", count: 5_000)
         let many = TxnRequest(success: (0..<3_000).map { _ in RequestOp(request: .requestPut(put(long))) }).encoded()
-        let told = text(many.rawSpan)
-        let shown = told.split(separator: #"{"put""#).count
+        let formatted = text(many.rawSpan)
+        let shown = formatted.split(separator: #"{"put""#).count
         #expect(
-            told.utf8.count <= AccessLogFormatter.keysBytesMax && shown > 1 && told.hasSuffix("{\"more\":\(3_000 - shown)}"),
+            formatted.utf8.count <= AccessLogFormatter.keysBytesMax && shown > 1 && formatted.hasSuffix("{\"more\":\(3_000 - shown)}"),
             "\(shown) shown")
         #expect(text(many.rawSpan.extracting(first: 20_000)) == "", "what does not decode names no key")
     }

@@ -120,11 +120,11 @@ import Testing
         (request.key, request.end) = ([1], [2])
         // On a stream that nobody reads.
         _ = try hub.create(request, on: hub.open(tag: 0), one.member.state.kv)
-        var (slicesAfter, told, applied, stored) = (0, Set<UInt64>(), LogIndex(0), LogIndex(0))
+        var (slicesAfter, deliveredCounts, applied, stored) = (0, Set<UInt64>(), LogIndex(0), LogIndex(0))
         loop.atEndOfIteration {
             let member = one.member
             guard member.incrementalApply != nil || hub.isNotifying else { return }
-            told.insert(hub.eventsDelivered)
+            deliveredCounts.insert(hub.eventsDelivered)
             guard count(member) == 0 else { return }
             slicesAfter += 1
             guard applied == 0 else { return }
@@ -138,7 +138,7 @@ import Testing
         }
         one.run(stopWhenStored)
         #expect(applied > 0 && stored >= applied)
-        #expect(told == [UInt64(Self.keys)] && slicesAfter > 0, "only of the puts")
+        #expect(deliveredCounts == [UInt64(Self.keys)] && slicesAfter > 0, "only of the puts")
         #expect(hub.eventsDelivered == UInt64(2 * Self.keys))
     }
 

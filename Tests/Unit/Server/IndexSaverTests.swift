@@ -21,15 +21,15 @@ import Testing
                 member.propose(try CheckedPut(message.rawSpan).checked, identity: .anonymous, .discard)
             }
         }
-        var told: [String] = []
+        var logged: [String] = []
         let saving = IndexSaver(one.member, revisionsMin: 1_000, bytesMin: 0) { what, _ in
-            told.append(what)
+            logged.append(what)
             loop.stop()
         }
         one.call(RPC.KV.range, RangeRequest(key: [1]))
         one.run {}
         withExtendedLifetime(saving) {}
-        #expect(told == ["saved the index for the next start"])
+        #expect(logged == ["saved the index for the next start"])
         let kv = one.member.state.kv
         #expect(kv.unsavedRevisions == 0 && kv.savedRevision == kv.currentRevision)
         #expect(one.member.store.savedIndex().flatMap { SavedIndex($0.reader) }?.currentRevision == kv.currentRevision)

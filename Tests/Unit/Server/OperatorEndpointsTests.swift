@@ -57,10 +57,10 @@ import Transport
         for (name, isHost) in [(nil, false), ("app", false), ("root", true)] as [(String?, Bool)] {
             #expect(ask(pages, name, isHost: isHost, "/covey/clients").status == 403)
         }
-        let told = try JSONValue(parsing: ask(pages, "root", "/covey/clients").body)
-        #expect(told["completeSince"]?.int64 == 500 && told["clients"]?.array?.count == 1)
-        #expect(told["asker"]?.string == "10.0.0.1")
-        let client = told["clients"]?.array?.first
+        let document = try JSONValue(parsing: ask(pages, "root", "/covey/clients").body)
+        #expect(document["completeSince"]?.int64 == 500 && document["clients"]?.array?.count == 1)
+        #expect(document["asker"]?.string == "10.0.0.1")
+        let client = document["clients"]?.array?.first
         #expect(client?["address"]?.string == "fd00::9" && client?["authority"]?.string == "CN=old" && client?["open"]?.int64 == 1)
         #expect(ask(pages, "root", "/covey/else").status == 404 && ask(pages, "root", method: "POST", "/covey/clients").status == 405)
     }
@@ -68,7 +68,7 @@ import Transport
     @Test func `client load from several members is merged, busiest first`() throws {
         let pages = OperatorEndpoints(now: { 500 })
         var busy = BusyClients()
-        func look(_ nanoseconds: UInt64, _ loads: [(String, calls: UInt64)]) throws {
+        func sample(_ nanoseconds: UInt64, _ loads: [(String, calls: UInt64)]) throws {
             let clients = loads.map { name, calls in
                 var client = ClientLoad(name: name, host: "10.0.0.9")
                 client.connections = 1
@@ -78,9 +78,9 @@ import Transport
             pages.load = { (nanoseconds, clients) }
             busy.add(try JSONValue(parsing: ask(pages, "root", BusyClients.path).body))
         }
-        try look(2_000_000_000, [("api", 100), ("", 60)])
-        try look(1_000_000_000, [("", 40)])
-        try look(0, [("first look", 9_000)])
+        try sample(2_000_000_000, [("api", 100), ("", 60)])
+        try sample(1_000_000_000, [("", 40)])
+        try sample(0, [("first sample", 9_000)])
         #expect(busy.busiest(9).map { "\($0.name) \($0.calls) \($0.connections)" } == [" 70.0 2", "api 50.0 1"])
         #expect(ask(pages, "app", BusyClients.path).status == 403)
     }

@@ -7,17 +7,17 @@ import Testing
         WeightedRoundRobin(targets.enumerated().map { .init(name: "m\($0):1", priority: $1.0, weight: $1.1) })
     }
 
-    private func turns(_ order: inout WeightedRoundRobin, _ count: Int) -> [Int?] { (0..<count).map { _ in order.next(without: []) } }
+    private func picks(_ order: inout WeightedRoundRobin, _ count: Int) -> [Int?] { (0..<count).map { _ in order.next(without: []) } }
 
     @Test func `equal targets are chosen round-robin`() {
         var it = order([(0, 0), (0, 0), (0, 0)])
-        let taken = turns(&it, 6)
+        let taken = picks(&it, 6)
         #expect(taken == [0, 1, 2, 0, 1, 2])
     }
 
     @Test func `priority selects the targets and weight their share`() {
         var it = order([(1, 3), (1, 1), (2, 100)])
-        let taken = turns(&it, 8)
+        let taken = picks(&it, 8)
         #expect(taken.filter { $0 == 0 }.count == 6)
         #expect(taken.filter { $0 == 1 }.count == 2)
         let last = it.next(without: [0, 1])
@@ -26,15 +26,15 @@ import Testing
 
     @Test func `a target that is down is tried only when all are down`() {
         var it = order([(0, 0), (0, 0)])
-        let news = [it.markDown(0), it.markDown(0)]
-        #expect(news == [true, false])
-        let others = turns(&it, 3)
+        let changes = [it.markDown(0), it.markDown(0)]
+        #expect(changes == [true, false])
+        let others = picks(&it, 3)
         #expect(others == [1, 1, 1])
-        let isNews = it.markDown(1)
+        let isChange = it.markDown(1)
         let only = it.next(without: [1])
         it.markUp(0)
         let better = it.next(without: [])
         let none = it.next(without: [0, 1])
-        #expect(isNews && only == 0 && better == 0 && none == nil)
+        #expect(isChange && only == 0 && better == 0 && none == nil)
     }
 }

@@ -97,7 +97,7 @@ import Testing
         #expect(form(nil, ["3.7.1", "3.4.23", nil]) == .legacy)
         #expect(form(nil, ["3.7.1", nil]) == nil, "it may be one of either")
         #expect(form("3.0.0", ["3.7.1", nil]) == nil)
-        #expect(form("3.4.0", ["3.7.1", nil]) == .legacy, "the silent one is of 3.4 in all likelihood")
+        #expect(form("3.4.0", ["3.7.1", nil]) == .legacy, "a member without a version probably runs 3.4")
         #expect(form("3.4.0", ["3.7.1", "3.5.1"]) == .requests, "the last of them is gone")
     }
 

@@ -71,11 +71,11 @@ import Testing
             let data = entry(kind, body.rawSpan, id: UInt64(number + 1))
             // Clients cannot propose member attributes or the cluster version.
             if kind == RequestKind.memberAttributesSet || kind == RequestKind.clusterVersionSet { continue }
-            let said = "seed \(seed), message \(number), kind \(kind): \(Hexadecimal.encode(message))"
+            let context = "seed \(seed), message \(number), kind \(kind): \(Hexadecimal.encode(message))"
             let canApply = proposer.state.canApply(data.rawSpan)
-            #expect(canApply, "\(said)")
+            #expect(canApply, "\(context)")
             for applied in [proposer.apply(data: data, awaited: true).0, other.apply(data: data, awaited: false).0] {
-                if case .halt(let reason) = applied.effect { Issue.record("\(reason) \(said)") }
+                if case .halt(let reason) = applied.effect { Issue.record("\(reason) \(context)") }
             }
         }
         #expect(count > 1_000)
@@ -99,14 +99,14 @@ import Testing
             world.submit()
             let (index, before) = (world.state.appliedIndex, StateMachineFixture.dump(world.store.view()).count)
             let (applied, _) = world.apply(data: data, awaited: false)
-            let said = "seed \(seed), entry \(number): \(Hexadecimal.encode(data))"
+            let context = "seed \(seed), entry \(number): \(Hexadecimal.encode(data))"
             guard case .halt = applied.effect else {
                 if !canApply { refusals += 1 }
                 continue
             }
             halts += 1
-            #expect(!canApply, "\(said)")
-            #expect(world.state.appliedIndex == index && !world.state.hasBatch, "\(said)")
+            #expect(!canApply, "\(context)")
+            #expect(world.state.appliedIndex == index && !world.state.hasBatch, "\(context)")
             #expect(StateMachineFixture.dump(world.store.view()).count == before)
         }
         // Both outcomes occur. An entry without an id is refused only because other implementations crash on it.

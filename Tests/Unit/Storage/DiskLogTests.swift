@@ -78,8 +78,9 @@ import WAL
                 try log.sync()
                 #expect(log.bufferedBytes == 0)
                 while done.withLock({ $0.last }) != tickets.last { sched_yield() }
-                let told = done.withLock { $0 }
-                #expect(told == told.sorted() && Set(told).count == told.count && told.allSatisfy(tickets.contains))
+                let completed = done.withLock { $0 }
+                #expect(
+                    completed == completed.sorted() && Set(completed).count == completed.count && completed.allSatisfy(tickets.contains))
             }
             state.term += 1
             let (log, _) = try DiskLog.open(place("wal"), from: LogSnapshot(), DiskLogTests.small)
@@ -144,10 +145,10 @@ import WAL
 
     @Test func `writes that share a sync are reported once`() throws {
         try DiskLog.create(place("wal"), identity: identity, DiskLogTests.small)
-        let told = Mutex<[UInt64]>([])
+        let completed = Mutex<[UInt64]>([])
         let goOn = Mutex(false)
         let log = try DiskLog.open(place("wal"), from: LogSnapshot(), DiskLogTests.small) { ticket, _ in
-            told.withLock { $0.append(ticket) }
+            completed.withLock { $0.append(ticket) }
             while !goOn.withLock({ $0 }) { sched_yield() }
         }.log
         func write(_ index: LogIndex) {
@@ -155,11 +156,11 @@ import WAL
             log.syncInBackground(ticket: index)
         }
         write(1)
-        while told.withLock({ $0.isEmpty }) { sched_yield() }
+        while completed.withLock({ $0.isEmpty }) { sched_yield() }
         for index in 2...30 { write(LogIndex(index)) }
         goOn.withLock { $0 = true }
-        while told.withLock({ $0.last }) != 30 { sched_yield() }
-        #expect(told.withLock { $0 } == [1, 30])
+        while completed.withLock({ $0.last }) != 30 { sched_yield() }
+        #expect(completed.withLock { $0 } == [1, 30])
     }
 
     @Test func `released segments are deleted, and the log opens from the snapshot record`() throws {

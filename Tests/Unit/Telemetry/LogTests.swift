@@ -135,7 +135,7 @@ private let sample = LogRecord(
 
     @Test func `an open error names the output`() {
         var settings = LogSettings()
-        settings.outputs = ["/nonexistent/folder/a.log"]
+        settings.outputs = ["/nonexistent/directory/a.log"]
         #expect(throws: (any Error).self) { try settings.open() }
     }
 
@@ -220,7 +220,7 @@ private let sample = LogRecord(
         }
         let lines = try text.split(separator: 0x0a).map { try JSONValue(parsing: String(decoding: $0, as: UTF8.self)) }
         #expect(lines[0]["msg"]?.string?.count == 2 << 20)
-        #expect(lines[1]["count"]?.int64 == 1, "the one after it had no room, which is told")
+        #expect(lines[1]["count"]?.int64 == 1, "the next line did not fit, which is reported")
     }
 
     @Test func `threads do not mix lines`() async throws {

@@ -267,7 +267,7 @@ private func hpackText(_ frame: Frame) -> String { String(decoding: frame.payloa
             _ = try first.next(.settings)
             // Client and server share the process: each connection takes two.
             while let more = try? RawHTTP2Connection(port: server.port), held.count < 100 { held.append(more) }
-            let told = server.probe.wait { !$0.reports.isEmpty }
+            let reported = server.probe.wait { !$0.reports.isEmpty }
             var usage = rusage()
             getrusage(0, &usage)
             let before = usage.ru_utime.tv_sec * 1000 + usage.ru_utime.tv_usec / 1000
@@ -285,9 +285,9 @@ private func hpackText(_ frame: Frame) -> String { String(decoding: frame.payloa
             first.send(Frame(.ping, [UInt8](repeating: 1, count: 8)))
             let stillThere = (try? first.next(.ping)) != nil
             let reports = server.probe.counts.withLock { $0.reports }
-            guard told, stillThere, recovered, spent < 300, reports.count == 1, reports[0].contains("file descriptors")
+            guard reported, stillThere, recovered, spent < 300, reports.count == 1, reports[0].contains("file descriptors")
             else {
-                print("told \(told), first \(stillThere), recovered \(recovered), spent \(spent) ms, \(reports)")
+                print("reported \(reported), first \(stillThere), recovered \(recovered), spent \(spent) ms, \(reports)")
                 exit(1)
             }
             server.stop()

@@ -38,12 +38,12 @@ import Transport
         let busy = try openBusy(1)
         let idle = try open(server)
         try echo(idle, 1)
-        let silent = [try open(server), try open(server)]
+        let unused = [try open(server), try open(server)]
         let newcomer = try open(server)
-        #expect(try silent[0].next(.goAway).be32(4) == 0, "GOAWAY precedes the close")
+        #expect(try unused[0].next(.goAway).be32(4) == 0, "GOAWAY precedes the close")
         try echo(newcomer, 1)
         let others = [try openBusy(2), try openBusy(3), try openBusy(4)]
-        _ = try silent[1].next(.goAway)
+        _ = try unused[1].next(.goAway)
         _ = try idle.next(.goAway)
         _ = try newcomer.next(.goAway)
         #expect(throws: RawHTTP2Connection.Ending.self, "everybody has a call") { try open(server) }

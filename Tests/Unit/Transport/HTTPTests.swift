@@ -24,7 +24,7 @@ import Transport
             Subprocess.run(curl, ["-s", "-m", "20", version] + arguments).output
         }
         #expect(get(base + "/health") == "fine\n")
-        #expect(get(base + "/pieces") == "piece 0\npiece 1\npiece 2\npiece 3\npiece 4\n")
+        #expect(get(base + "/chunks") == "chunk 0\nchunk 1\nchunk 2\nchunk 3\nchunk 4\n")
         #expect(get(base + "/later") == "later\n")
         #expect(get("-d", "hello", base + "/echo") == "POST hello")
         #expect(get("-d", "hello", "-H", "Transfer-Encoding: chunked", base + "/echo") == "POST hello")
@@ -52,9 +52,9 @@ import Transport
         defer { server.stop() }
         let response = try exchange(
             server.port,
-            ["/later", "/health", "/pieces", "/later", "/health"]
+            ["/later", "/health", "/chunks", "/later", "/health"]
                 .map { "GET \($0) HTTP/1.1\r\nHost: a\r\n\r\n" }.joined())
-        let bodies = ["later", "fine", "piece 4", "later", "fine"]
+        let bodies = ["later", "fine", "chunk 4", "later", "fine"]
         let lines = response.split(whereSeparator: \.isNewline).map(String.init)
         #expect(lines.filter(bodies.contains) == bodies, "\(response)")
     }

@@ -55,16 +55,16 @@ import Transport
         defer { server.stop() }
         defer { gate.open() }
         // These occupy all handshake threads.
-        var patient: [RawHTTP2Connection] = []
+        var stalled: [RawHTTP2Connection] = []
         for _ in 0..<8 {
-            patient.append(try RawHTTP2Connection(port: server.port))
-            patient.last?.send([0x16])
+            stalled.append(try RawHTTP2Connection(port: server.port))
+            stalled.last?.send([0x16])
         }
         #expect(gate.waitForArrivals(min(8, sysconf(Int32(_SC_NPROCESSORS_ONLN)) - 1)))
         try RawHTTP2Connection(port: server.port).send([0x16])
         gate.open()
         #expect(gate.waitForArrivals(8))
-        patient = []
+        stalled = []
         #expect(eventually { server.connections == 0 })
         #expect(gate.arrivals == 8)
     }

@@ -14,9 +14,9 @@ extension TestService {
         case "/headers":
             let lines = request.headers.map { "\($0.name): \($0.value)\n" }.sorted().joined()
             server.respond(call, status: 200, headers: text, body: Array(lines.utf8))
-        case "/pieces":
+        case "/chunks":
             server.startChunks(call, status: 200, headers: text)
-            for i in 0..<5 { server.sendChunk(call, Array("piece \(i)\n".utf8)) }
+            for i in 0..<5 { server.sendChunk(call, Array("chunk \(i)\n".utf8)) }
             server.endChunks(call)
         case "/later":
             server.loop.schedule(after: 20_000_000) { [server] in

@@ -130,9 +130,9 @@ package final class AgeDecryptor {
     }
 
     func encrypt(_ bytes: [UInt8], _ nonce: [UInt8], into output: inout [UInt8]) {
-        var sealed = [UInt8](repeating: 0, count: bytes.count + Self.tagBytes)
+        var ciphertext = [UInt8](repeating: 0, count: bytes.count + Self.tagBytes)
         var (count, last): (Int32, Int32) = (0, 0)
-        let isDone = unsafe sealed.withUnsafeMutableBufferPointer { target in
+        let isDone = unsafe ciphertext.withUnsafeMutableBufferPointer { target in
             guard let place = target.baseAddress else { return false }
             return unsafe EVP_EncryptInit_ex(context, EVP_chacha20_poly1305(), nil, key, nonce) == 1
                 && EVP_EncryptUpdate(context, place, &count, bytes, Int32(bytes.count)) == 1
@@ -140,18 +140,18 @@ package final class AgeDecryptor {
                 && EVP_CIPHER_CTX_ctrl(context, EVP_CTRL_AEAD_GET_TAG, Int32(Self.tagBytes), place + bytes.count) == 1
         }
         invariant(isDone && Int(count + last) == bytes.count, "encrypting bytes in memory cannot fail: \(OpenSSLErrors.take())")
-        output += sealed
+        output += ciphertext
     }
 
     /// Returns false and appends nothing if authentication fails.
-    func decrypt(_ sealed: ArraySlice<UInt8>, _ nonce: [UInt8], into output: inout [UInt8]) -> Bool {
-        guard sealed.count >= Self.tagBytes else { return false }
-        let size = sealed.count - Self.tagBytes
-        var code = Array(sealed.suffix(Self.tagBytes))
+    func decrypt(_ ciphertext: ArraySlice<UInt8>, _ nonce: [UInt8], into output: inout [UInt8]) -> Bool {
+        guard ciphertext.count >= Self.tagBytes else { return false }
+        let size = ciphertext.count - Self.tagBytes
+        var code = Array(ciphertext.suffix(Self.tagBytes))
         // One extra byte, because an empty buffer has no address.
         var plain = [UInt8](repeating: 0, count: size + 1)
         var (count, last): (Int32, Int32) = (0, 0)
-        let isRight = unsafe sealed.withUnsafeBufferPointer { source in
+        let isRight = unsafe ciphertext.withUnsafeBufferPointer { source in
             unsafe plain.withUnsafeMutableBufferPointer { target in
                 guard let place = target.baseAddress else { return false }
                 return unsafe EVP_DecryptInit_ex(context, EVP_chacha20_poly1305(), nil, key, nonce) == 1

@@ -1,4 +1,4 @@
-// Computes the SHA-256 of a file of any size, piece by piece.
+// Computes the SHA-256 of a file of any size, in chunks.
 
 import Digest
 import Glibc

@@ -137,7 +137,7 @@ final class AgentDaemon {
                     + "machine: covey enroll HOST")
         }
         try serveMetrics(host)
-        if let news = try page?.listen(pageAddress) { Output.error("covey agent: \(news)\n") }
+        if let notice = try page?.listen(pageAddress) { Output.error("covey agent: \(notice)\n") }
         service.begin()
         service.onHost { keeper in for name in keeper.clusters { keeper.cluster(name).recover() } }
         watch.begin()
@@ -218,9 +218,9 @@ final class AgentDaemon {
                     unit: (try? keeper.backend.state(name)) ?? AgentPB.UnitState(active: "unknown"),
                     operation: hosted.records.lastOperation(), certificates: hosted.certificates.expiryStatus())
             }
-            let news = keeper.identity.expiryStatus()
+            let expiry = keeper.identity.expiryStatus()
             mailbox.post {
-                box.value?.identity = news.level > .good ? news.text : ""
+                box.value?.identity = expiry.level > .good ? expiry.text : ""
                 box.value?.updateStatus(members)
             }
         }
@@ -253,12 +253,12 @@ final class AgentDaemon {
             if let operation = member.operation, operation.state == "open" {
                 text += ", operation \(operation.kind) in progress"
             }
-            if let news = member.certificates, news.level > .good { text += ", \(news.text)" }
+            if let expiry = member.certificates, expiry.level > .good { text += ", \(expiry.text)" }
             parts.append(text)
         }
         if parts.isEmpty { parts.append("\(hostState.host.name) ready, no member") }
-        if let news = reconciler?.currentStatus, !news.message.isEmpty, !news.isSettled {
-            parts.append("inventory file: \(news.message.split(separator: "\n").joined(separator: " ").prefix(300))")
+        if let reconcileStatus = reconciler?.currentStatus, !reconcileStatus.message.isEmpty, !reconcileStatus.isSettled {
+            parts.append("inventory file: \(reconcileStatus.message.split(separator: "\n").joined(separator: " ").prefix(300))")
         }
         if !identity.isEmpty { parts.append(identity) }
         let text = parts.joined(separator: " · ")

@@ -72,7 +72,7 @@ final class AgentMetrics: Sendable {
         declareOperation()
     }
 
-    func record(_ sight: ClusterObservation) { observations.withLock { $0[sight.cluster] = sight } }
+    func record(_ observed: ClusterObservation) { observations.withLock { $0[observed.cluster] = observed } }
     func recordAgentCertificate(secondsLeft: Int64) { agentCertificateLeft.withLock { $0 = secondsLeft } }
     /// Removes clusters without a member on this host.
     func retainClusters(_ clusters: [String]) { observations.withLock { all in all = all.filter { clusters.contains($0.key) } } }
@@ -86,8 +86,8 @@ final class AgentMetrics: Sendable {
         _ name: String, _ help: String, type: String = "gauge", _ value: @escaping @Sendable (ClusterObservation) -> Double?
     ) {
         registry.read(name, help, type: type) { [unowned self] in
-            observations.withLock { $0 }.values.sorted { $0.cluster < $1.cluster }.compactMap { sight in
-                value(sight).map { .init($0, [("cluster", sight.cluster)]) }
+            observations.withLock { $0 }.values.sorted { $0.cluster < $1.cluster }.compactMap { observed in
+                value(observed).map { .init($0, [("cluster", observed.cluster)]) }
             }
         }
     }
@@ -129,9 +129,9 @@ final class AgentMetrics: Sendable {
         ) { $0.syncTime.map { Double($0) / 1e9 } }
         each(HostMetrics.differenceFamily, "Number of differences between this host and the inventory.") { Double($0.differences) }
         registry.read(HostMetrics.troubleFamily, "1 while the labeled problem affects this host's member.") { [unowned self] in
-            observations.withLock { $0 }.values.sorted { $0.cluster < $1.cluster }.flatMap { sight in
+            observations.withLock { $0 }.values.sorted { $0.cluster < $1.cluster }.flatMap { observed in
                 HealthProblem.allCases.map {
-                    .init(sight.findings.contains($0) ? 1 : 0, [("cluster", sight.cluster), ("trouble", $0.rawValue)])
+                    .init(observed.findings.contains($0) ? 1 : 0, [("cluster", observed.cluster), ("trouble", $0.rawValue)])
                 }
             }
         }
@@ -144,18 +144,18 @@ final class AgentMetrics: Sendable {
         registry.read(
             HostMetrics.certificateFamily, "Remaining validity of the certificates of this host's member."
         ) { [unowned self] in
-            observations.withLock { $0 }.values.sorted { $0.cluster < $1.cluster }.flatMap { sight in
-                sight.certificates.sorted { $0.key < $1.key }.map {
-                    .init(Double($0.value), [("cluster", sight.cluster), ("certificate", $0.key)])
+            observations.withLock { $0 }.values.sorted { $0.cluster < $1.cluster }.flatMap { observed in
+                observed.certificates.sorted { $0.key < $1.key }.map {
+                    .init(Double($0.value), [("cluster", observed.cluster), ("certificate", $0.key)])
                 }
             }
         }
         registry.read("covey_member_lag_entries", "Number of Raft entries by which each member lags behind the most advanced one.") {
             [unowned self] in
-            observations.withLock { $0 }.values.sorted { $0.cluster < $1.cluster }.flatMap { sight in
-                (sight.report?.rows ?? []).compactMap { row in
+            observations.withLock { $0 }.values.sorted { $0.cluster < $1.cluster }.flatMap { observed in
+                (observed.report?.rows ?? []).compactMap { row in
                     row.isMember
-                        ? row.lag.map { .init(Double($0), [("cluster", sight.cluster), ("member", row.host.name)]) }
+                        ? row.lag.map { .init(Double($0), [("cluster", observed.cluster), ("member", row.host.name)]) }
                         : nil
                 }
             }
@@ -174,8 +174,8 @@ final class AgentMetrics: Sendable {
     private func declareOperation() {
         let clock = clock
         each("covey_operation_open", "1 while an operation is in progress or interrupted.") { $0.operation?.state == "open" ? 1 : 0 }
-        each("covey_operation_open_seconds", "Time since the open operation was started or resumed.") { sight in
-            guard let operation = sight.operation, operation.state == "open" else { return 0 }
+        each("covey_operation_open_seconds", "Time since the open operation was started or resumed.") { observed in
+            guard let operation = observed.operation, operation.state == "open" else { return 0 }
             return Double(max(0, clock().wall - operation.changed))
         }
         each("covey_operation_failed", "1 if the last operation failed or was aborted.") {

@@ -74,10 +74,11 @@ final class AgentStatusPage: @unchecked Sendable {
     }
 
     func update(
-        _ sight: ClusterObservation, _ counts: [String: MemberCounters], _ words: HostFindingMessages, audit: [JSONValue], at now: UInt64
+        _ observation: ClusterObservation, _ counts: [String: MemberCounters], _ words: HostFindingMessages, audit: [JSONValue],
+        at now: UInt64
     ) {
-        guard let report = sight.report else { return }
-        let (cluster, time) = (sight.cluster, Int64(Clock.wall() / 1_000_000_000))
+        guard let report = observation.report else { return }
+        let (cluster, time) = (observation.cluster, Int64(Clock.wall() / 1_000_000_000))
         if samplers[cluster] == nil {
             let file = PlotHistoryFile(directories.records(cluster) + "/pace")
             samplers[cluster] = MetricsSampler(file)
@@ -89,10 +90,10 @@ final class AgentStatusPage: @unchecked Sendable {
             if let point { server.add(point, to: cluster) }
         }
         document.setPrefixes(from: counts, isAnonymous: true)
-        document.operation = sight.operation
+        document.operation = observation.operation
         document.audit = audit
         document.hostFindings = words
-        document.backupAge = sight.backup?.seconds
+        document.backupAge = observation.backup?.seconds
         documents[cluster] = document
         server.show(documents.sorted { $0.key < $1.key }.map(\.value))
     }

@@ -113,9 +113,9 @@ final class ClusterMonitor: @unchecked Sendable {
         let mailbox = loop.mailbox
         let metrics = metrics
         let slowest = service.syncs[local.observation.cluster]?.slowest(at: loop.now)
-        var sight = local.observation
-        sight.syncTime = slowest
-        let known = sight
+        var observed = local.observation
+        observed.syncTime = slowest
+        let known = observed
         let service = service
         let wantsCounts = local.ledger.state == .active && page?.needsMetrics(of: known.cluster, at: loop.now) == true
         Task {
@@ -130,14 +130,14 @@ final class ClusterMonitor: @unchecked Sendable {
             evidence.disks[local.host] = known.disk
             evidence.publishedCertificates[local.host] = known.certificates.values.min()
             evidence.observed = Clock.wall()
-            var sight = known
+            var observed = known
             let report = ClusterReport(local.inventory, evidence, views)
-            sight.report = report
-            let (whole, told) = (sight, await counts)
+            observed.report = report
+            let (complete, counters) = (observed, await counts)
             mailbox.post {
                 gateway.stop()
-                metrics.record(whole)
-                self.page?.update(whole, told, HostFindingMessages(local.host, local.seen), audit: local.audit, at: self.loop.now)
+                metrics.record(complete)
+                self.page?.update(complete, counters, HostFindingMessages(local.host, local.seen), audit: local.audit, at: self.loop.now)
                 self.isPolling = false
             }
             if isForPage { return }
@@ -157,7 +157,7 @@ final class ClusterMonitor: @unchecked Sendable {
                 report.rows.compactMap { row in row.isMember ? row.lag.map { (row.host.name, $0) } : nil },
                 uniquingKeysWith: { first, _ in first }),
             at: loop.now)
-        let sight = SlowLeaderDetector.Observation(
+        let sample = SlowLeaderDetector.Observation(
             at: loop.now,
             mayMove: local.inventory.movesLeaderOffSlowDisk && !local.observation.isPaused && operation?.state != "open",
             leads: report.leader == local.host,
@@ -168,8 +168,8 @@ final class ClusterMonitor: @unchecked Sendable {
                 else { return nil }
                 return SlowLeaderDetector.Voter(name: row.host.name, id: facts.memberID, lag: row.lag ?? .max, syncTime: row.syncTime)
             })
-        if let target = slowLeaders[cluster, default: SlowLeaderDetector()].transferTarget(sight) {
-            transferLeadership(local, to: target, sight.syncTime ?? 0)
+        if let target = slowLeaders[cluster, default: SlowLeaderDetector()].transferTarget(sample) {
+            transferLeadership(local, to: target, sample.syncTime ?? 0)
         }
     }
 
@@ -193,11 +193,11 @@ final class ClusterMonitor: @unchecked Sendable {
                 .object([.init("targetID", .string(String(target.id)))]), timeoutSeconds: 10)
             let (phase, outcome) =
                 switch response {
-                case .success(let said) where said.status == 200: ("done", "transferred leadership to \(target.name)")
-                case .success(let said):
+                case .success(let reply) where reply.status == 200: ("done", "transferred leadership to \(target.name)")
+                case .success(let reply):
                     (
                         "failed",
-                        "refused to transfer leadership to \(target.name): \(String(decoding: said.body.prefix(200), as: UTF8.self))"
+                        "refused to transfer leadership to \(target.name): \(String(decoding: reply.body.prefix(200), as: UTF8.self))"
                     )
                 case .failure(let error): ("failed", "did not respond to the request to transfer leadership to \(target.name): \(error)")
                 }

@@ -52,10 +52,10 @@ final class SupersededMemberCheck: PeriodicTask {
     }
 
     private func isDue(_ cluster: String, _ now: Int64) -> Bool {
-        lastQueries.withLock { asked in
-            let last = asked[cluster] ?? (count: 0, at: 0)
+        lastQueries.withLock { queries in
+            let last = queries[cluster] ?? (count: 0, at: 0)
             guard now >= last.at + Self.pause(after: last.count) else { return false }
-            asked[cluster] = (last.count + 1, now)
+            queries[cluster] = (last.count + 1, now)
             return true
         }
     }
@@ -72,8 +72,8 @@ final class SupersededMemberCheck: PeriodicTask {
                 host, CommandRequest<PredecessorsRequest>.method, request, seconds: 15, isStep: false)
             return response?.facts
         }
-        let told = responses.flatMap { $0?.array ?? [] }.compactMap { Ledger.Predecessor($0) }
-        guard let successor = told.first(where: { $0.token == order.token }) else { return }
+        let predecessors = responses.flatMap { $0?.array ?? [] }.compactMap { Ledger.Predecessor($0) }
+        guard let successor = predecessors.first(where: { $0.token == order.token }) else { return }
         await service.host { keeper in keeper.stopIfSuperseded(order.cluster, order.token, successor) }
     }
 }

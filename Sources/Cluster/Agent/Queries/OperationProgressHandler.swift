@@ -22,11 +22,11 @@ enum OperationProgressHandler: JSONCommandQuery {
 
 extension HostedCluster {
     /// From whoever may carry out the operation.
-    func updateProgress(_ told: OperationStatus, from caller: String) throws(GRPCStatus) {
-        guard let operation = records.lastOperation(), operation.id == told.operation, operation.state == "open",
+    func updateProgress(_ update: OperationStatus, from caller: String) throws(GRPCStatus) {
+        guard let operation = records.lastOperation(), operation.id == update.operation, operation.state == "open",
             HostState.isOperator(caller) || operation.owner == caller
-        else { throw keeper.denied("\(told.operation) is not an open operation of \(caller) on this host") }
-        if let operationProgress, operationProgress.operation == told.operation, operationProgress.number >= told.number { return }
-        operationProgress = told
+        else { throw keeper.denied("\(update.operation) is not an open operation of \(caller) on this host") }
+        if let operationProgress, operationProgress.operation == update.operation, operationProgress.number >= update.number { return }
+        operationProgress = update
     }
 }

@@ -49,19 +49,19 @@ struct APIServerPaths: Sendable {
         let pod = StaticPod(String(decoding: file.bytes, as: UTF8.self))
         let address = [pod.flags["bind-address"], pod.flags["advertise-address"]].compactMap(\.self).first { !AddressText.isWildcard($0) }
         let origin = HTTPOrigin(isTLS: true, host: address ?? "127.0.0.1", port: pod.flags["secure-port"] ?? "6443")
-        var sight = APIServerState(isSetAside: !isManifestActive, isListening: true, isReady: false, words: "")
+        var state = APIServerState(isSetAside: !isManifestActive, isListening: true, isReady: false, words: "")
         do throws(TLSError) {
-            let door = try BlockingHTTPClient(origin, trustedCA: ca, timeoutSeconds: 3)
-            switch door.send("GET", "/readyz", HTTPFields(), []) {
+            let httpClient = try BlockingHTTPClient(origin, trustedCA: ca, timeoutSeconds: 3)
+            switch httpClient.send("GET", "/readyz", HTTPFields(), []) {
             case .success(let response):
                 // 401 means that it admits no anonymous callers. It answers 403 until it has read its own rules.
-                sight.isReady = response.status == 200 || response.status == 401
-                sight.details = "HTTP status \(response.status)"
-            case .failure(.refused(let reason)): (sight.isListening, sight.details) = (false, reason)
-            case .failure(let error): sight.details = "\(error)"
+                state.isReady = response.status == 200 || response.status == 401
+                state.details = "HTTP status \(response.status)"
+            case .failure(.refused(let reason)): (state.isListening, state.details) = (false, reason)
+            case .failure(let error): state.details = "\(error)"
             }
-        } catch { sight.details = "\(error)" }
-        return sight
+        } catch { state.details = "\(error)" }
+        return state
     }
 }
 

@@ -40,9 +40,9 @@ struct ReceiveBackupStep: JSONCommandStep, HostStep {
         try host.makeDataDirectory(places.data)
         let file = places.received(backup.sha256)
         received = try host.size(of: file) ?? 0
-        var room = statvfs()
-        if unsafe statvfs(places.data, &room) == 0 {
-            let free = UInt64(room.f_bavail) * UInt64(room.f_frsize)
+        var volume = statvfs()
+        if unsafe statvfs(places.data, &volume) == 0 {
+            let free = UInt64(volume.f_bavail) * UInt64(volume.f_frsize)
             // Space for the file, the store made from it, and a log.
             let needed = 2 * backup.bytes + Self.logBytes - min(received, backup.bytes)
             guard free >= needed else {

@@ -165,11 +165,11 @@ package final class BackupArchive {
         do throws(SegmentDamage) { return try reader.next() } catch { throw .segment(name: "\(segment)", error) }
     }
 
-    private static func opened(_ sealed: [UInt8], _ identities: [AgeIdentity]) throws(AgeError) -> [BundledFile]? {
-        let unsealer = AgeDecryptor(identities)
+    private static func opened(_ encrypted: [UInt8], _ identities: [AgeIdentity]) throws(AgeError) -> [BundledFile]? {
+        let decryptor = AgeDecryptor(identities)
         var bytes: [UInt8] = []
-        try unsealer.decrypt(sealed.rawSpan, into: &bytes)
-        try unsealer.finish(into: &bytes)
+        try decryptor.decrypt(encrypted.rawSpan, into: &bytes)
+        try decryptor.finish(into: &bytes)
         return BundledFile.read(bytes)
     }
 
@@ -187,9 +187,9 @@ package final class BackupArchive {
         }
         try compare(reader.stored, stored, manifest.operatorName)
         guard let files = BundledFile.read(bytes) else { throw .differs(name: manifest.operatorName, what: "it is not an archive") }
-        guard let sealed = files.first(where: { $0.name == BundledFile.encryptedCAs }) else { return files }
+        guard let encrypted = files.first(where: { $0.name == BundledFile.encryptedCAs }) else { return files }
         // The key used for verification decrypts everything except the CAs.
-        guard let caSet = try? Self.opened(sealed.bytes, identities) else { return files }
-        return files.filter { $0.name != sealed.name } + caSet
+        guard let caSet = try? Self.opened(encrypted.bytes, identities) else { return files }
+        return files.filter { $0.name != encrypted.name } + caSet
     }
 }

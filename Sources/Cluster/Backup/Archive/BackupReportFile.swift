@@ -39,7 +39,7 @@ final class BackupReportFile: Sendable {
         write()
     }
 
-    func isTaking(_ isOurTurn: Bool) { report.withLock { $0.isTaking = isOurTurn } }
+    func isTaking(_ isElected: Bool) { report.withLock { $0.isTaking = isElected } }
 
     func write() {
         var current = report.withLock { $0 }

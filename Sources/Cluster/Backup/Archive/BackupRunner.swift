@@ -143,16 +143,16 @@ package final class BackupRunner: Sendable {
             for recorder in recorders { recorder.cancel() }
             for place in targets { place.recorder.withLock { $0 = nil } }
         }
-        var turn = 0
+        var tick = 0
         while !Task.isCancelled && poller.isBackupHost {
-            if turn % 60 == 0 { await pollAuthRevision() }
+            if tick % 60 == 0 { await pollAuthRevision() }
             let free = targets.filter(\.isFree)
             if !free.isEmpty && !FileSystem.exists(settings.directory + "/" + Self.holdName) {
                 let due = consumeRequest() ? free : free.filter(isDue)
                 if !due.isEmpty { await backUp(due, &group) }
             }
-            if turn % 10 == 9 { await poller.poll() }
-            turn += 1
+            if tick % 10 == 9 { await poller.poll() }
+            tick += 1
             // Cancellation ends the loop through its condition.
             try? await Task.sleep(nanoseconds: 1_000_000_000)
         }

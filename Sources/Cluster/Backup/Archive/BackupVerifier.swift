@@ -45,29 +45,29 @@ package struct BackupVerifier: Equatable, Sendable {
     package static func collect(_ client: Client, _ endpoints: [String], revision: Int64) async throws(Failure) -> BackupVerifier {
         var last = ""
         for _ in 0..<5 {
-            var said: [(endpoint: String, response: HashKVResponse)] = []
+            var hashes: [(endpoint: String, response: HashKVResponse)] = []
             for endpoint in endpoints {
                 do throws(ClientError) {
                     let options = CallOptions(deadline: .after(.seconds(120)), endpoint: endpoint)
-                    said.append((endpoint, try await client.maintenance.hashKV(HashKVRequest(revision: revision), options)))
+                    hashes.append((endpoint, try await client.maintenance.hashKV(HashKVRequest(revision: revision), options)))
                 } catch {
                     if error.message.contains("has been compacted") { throw .compacted }
                     last = "\(error)"
                 }
             }
-            guard let first = said.first else { throw .unavailable(last) }
+            guard let first = hashes.first else { throw .unavailable(last) }
             // During a compaction the members are at different revisions for a moment.
-            guard said.allSatisfy({ $0.response.compactRevision == first.response.compactRevision }) else {
+            guard hashes.allSatisfy({ $0.response.compactRevision == first.response.compactRevision }) else {
                 try? await Task.sleep(nanoseconds: 1_000_000_000)
                 continue
             }
-            guard said.allSatisfy({ $0.response.hash == first.response.hash }) else {
-                throw .differ(said.map { "\($0.endpoint) has \(String($0.response.hash, radix: 16))" })
+            guard hashes.allSatisfy({ $0.response.hash == first.response.hash }) else {
+                throw .differ(hashes.map { "\($0.endpoint) has \(String($0.response.hash, radix: 16))" })
             }
             let keys = try await count(client, revision)
             return BackupVerifier(
                 revision: revision, compactRevision: max(0, first.response.compactRevision), hash: first.response.hash, keys: keys,
-                endpoints: said.map(\.endpoint))
+                endpoints: hashes.map(\.endpoint))
         }
         throw .unavailable("the members have compacted up to different revisions")
     }

@@ -158,7 +158,7 @@ package final class ChangeRecorder: Sendable {
         // Once this revision was read, everything up to this time was read as well.
         var wanted: (revision: Int64, moment: Moment)?
         while !Task.isCancelled {
-            let asked = ClusterClock.now
+            let requestedAt = ClusterClock.now
             let response: CoveyPB.ChangesResponse
             do throws(ClientError) {
                 response = try await client.changes.read(.init(firstRevision: next), CallOptions(endpoint: settings.endpoint))
@@ -175,9 +175,9 @@ package final class ChangeRecorder: Sendable {
             }
             try buffer(response.records, number)
             next = max(next, response.lastRevision + 1)
-            if wanted == nil { wanted = (response.currentRevision, asked) }
-            if let told = wanted, told.revision < next {
-                state.withLock { if $0.reader == number { $0.readUntil = told.moment } }
+            if wanted == nil { wanted = (response.currentRevision, requestedAt) }
+            if let checkpoint = wanted, checkpoint.revision < next {
+                state.withLock { if $0.reader == number { $0.readUntil = checkpoint.moment } }
                 wanted = nil
             }
             await waitForBufferSpace(number)

@@ -34,8 +34,8 @@ final class ReplayedChanges {
     func add(_ record: SegmentReader.Record) throws(ArchiveError) {
         switch record {
         case .lease(let lease): leases[lease.id] = lease.grantedSeconds
-        case .change(let change, let told):
-            if isComplete || isBeyond(change, told) {
+        case .change(let change, let timestamp):
+            if isComplete || isBeyond(change, timestamp) {
                 isComplete = true
                 return
             }
@@ -49,7 +49,7 @@ final class ReplayedChanges {
             try pairs.append(key, change.kind == .delete ? Self.tombstone(change.pair) : change.pair)
             sub += 1
             count += 1
-            moment = told
+            moment = timestamp
         }
     }
 
@@ -64,10 +64,10 @@ final class ReplayedChanges {
 
     private static let unknownLifeSeconds: Int64 = 60
 
-    private func isBeyond(_ change: ChangeRecord, _ told: Moment) -> Bool {
+    private func isBeyond(_ change: ChangeRecord, _ timestamp: Moment) -> Bool {
         switch restorePoint {
         case .revision(let wanted): change.revision > wanted
-        case .moment(let wanted): told > wanted
+        case .moment(let wanted): timestamp > wanted
         case .newest, .backup: false
         }
     }

@@ -179,9 +179,9 @@ package final class S3Target: BackupTarget {
     }
 
     private func refusal(_ response: BlockingHTTPClient.Response, _ what: String) -> TargetError {
-        let said = S3Response(response.body)
-        let code = said.first("Code") ?? "status \(response.status)"
-        let text = "\(what): \(code)" + (said.first("Message").map { ": \($0)" } ?? "")
+        let parsed = S3Response(response.body)
+        let code = parsed.first("Code") ?? "status \(response.status)"
+        let text = "\(what): \(code)" + (parsed.first("Message").map { ": \($0)" } ?? "")
         switch code {
         case "NoSuchBucket": return error(.setup, "\(text); create the bucket \(bucket), or correct its name")
         case "RequestTimeTooSkewed": return error(.setup, "\(text); set this host's clock")

@@ -138,11 +138,11 @@ package final class SFTPTarget: BackupTarget {
 
     /// Adds advice for host key errors. A new machine knows no host keys, and ssh runs in batch mode, so it cannot prompt.
     private func text(_ failure: SFTPFailure) -> String {
-        guard case .hostKey(let isKnown, let said) = failure else { return "\(failure)" }
+        guard case .hostKey(let isKnown, let sshOutput) = failure else { return "\(failure)" }
         if isKnown {
             return
                 "the host key of \(host) has changed: the host was reinstalled, or is being impersonated. Check with its "
-                + "administrator before you remove the old key. ssh reported: \(said)"
+                + "administrator before you remove the old key. ssh reported: \(sshOutput)"
         }
         return """
             the host key of \(host) is unknown. Add it, as root:

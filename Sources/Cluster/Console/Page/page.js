@@ -149,18 +149,18 @@ const kinds = {
 };
 const operation = ({ operation: one }) => {
   if (!one || one.state !== "open") return [];
-  const news = one.news || { gates: [], step: "", waiting: "" };
-  const waits = [...news.gates.filter(gate => gate.state === "waits").map(gate => gate.seen), news.waiting].filter(Boolean);
+  const status = one.news || { gates: [], step: "", waiting: "" };
+  const waits = [...status.gates.filter(gate => gate.state === "waits").map(gate => gate.seen), status.waiting].filter(Boolean);
   return [node("h2", {}, "Operation in progress"), node("section", { class: "card operation" },
     node("p", {}, node("strong", {}, kinds[one.kind] || one.kind), node("span", { class: "quiet" }, " by " + one.owner + ", for " + age(Date.now() / 1000 - one.began))),
-    news.step ? node("p", { class: "step" }, "Step " + news.step) : null,
+    status.step ? node("p", { class: "step" }, "Step " + status.step) : null,
     waits.map(why => node("p", { class: "waits" }, "Waiting: " + why)),
     one.overrides.length ? node("p", { class: "quiet" }, "Overridden checks: " + one.overrides.join(", ")) : null,
     node("div", { class: "halves" },
       node("div", {}, node("h3", {}, "Steps on the hosts"),
         node("ol", { class: "steps" }, one.steps.map(step => item(step.phase, [node("strong", {}, step.host + " "), words(step.step)], step.result)))),
-      news.gates.length ? node("div", {}, node("h3", {}, "Safety checks"),
-        node("ul", { class: "steps" }, news.gates.map(gate =>
+      status.gates.length ? node("div", {}, node("h3", {}, "Safety checks"),
+        node("ul", { class: "steps" }, status.gates.map(gate =>
         item(gate.state, (checks[gate.name] || gate.name) + (gate.state === "overridden" ? " (overridden)" : "") + ":", gate.seen)))) : null))];
 };
 

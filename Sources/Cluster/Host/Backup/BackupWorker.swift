@@ -119,8 +119,8 @@ package struct BackupWorker: Sendable {
     private var operatorFiles: [BundledFile] {
         let files = [(BundledFile.inventory, directories.inventory(cluster)), (BundledFile.ledger, directories.ledgerCopy(cluster))]
         let caSet = CARole.allCases.map { ($0.bundle, directories.tls(cluster) + "/" + $0.bundle) }
-        let sealed = [(BundledFile.encryptedCAs, directories.encryptedCAs(cluster))]
-        return (files + caSet + sealed).compactMap { name, path in
+        let encryptedCAs = [(BundledFile.encryptedCAs, directories.encryptedCAs(cluster))]
+        return (files + caSet + encryptedCAs).compactMap { name, path in
             let bytes = text(path)
             return bytes.isEmpty ? nil : BundledFile(name, bytes)
         }

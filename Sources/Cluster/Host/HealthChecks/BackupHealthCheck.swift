@@ -19,22 +19,22 @@ enum BackupHealthCheck: HostHealthCheck {
         guard let order = member.inventory?.backup, let report = host.backupReport(member.cluster) else { return nil }
         let now = Moment(seconds: host.now)
         let journal = "journalctl -u covey-backup@\(member.cluster)"
-        let silence = now.seconds - report.written.seconds
-        let isSilent = silence > staleReportSeconds
-        guard isSilent || report.isTaking else { return nil }
+        let reportAge = now.seconds - report.written.seconds
+        let isStale = reportAge > staleReportSeconds
+        guard isStale || report.isTaking else { return nil }
         let level =
             report.isTaking ? BackupHealth(order.schedule, verified: report.verified?.taken, since: report.since, now: now).level : .good
         let last = report.verified.map { "the last verified backup was taken at \($0.taken)" } ?? "no backup has been verified yet"
         let trouble =
-            isSilent
-            ? "the backup process on \(host.host.name) has not reported for \(silence / 60) min"
+            isStale
+            ? "the backup process on \(host.host.name) has not reported for \(reportAge / 60) min"
             : report.targets.lazy.compactMap { $0.failure ?? $0.changesFailure }.first
         switch level {
         case .missedTwo: return HealthFinding(trouble: .backups, evidence: last + (trouble.map { "; \($0)" } ?? ""), remedy: journal)
         case .missedOne: return HealthFinding(trouble: .backup, evidence: last + (trouble.map { "; \($0)" } ?? ""), remedy: journal)
         case .good: break
         }
-        if isSilent { return HealthFinding(trouble: .backup, evidence: trouble ?? last, remedy: "on \(host.host.name): \(journal)") }
+        if isStale { return HealthFinding(trouble: .backup, evidence: trouble ?? last, remedy: "on \(host.host.name): \(journal)") }
         if let trouble { return HealthFinding(trouble: .backupTarget, evidence: trouble, remedy: "") }
         if order.changesSeconds > 0, let late = laggingTarget(report, now) {
             return HealthFinding(trouble: .backupTarget, evidence: late, remedy: journal)

@@ -103,9 +103,9 @@ package enum HostEvent {
         case .fileRefused(let line): return Message(MessageID.inventoryFileRefused, .warning, line)
         case .reconcileStatus(let text, let isFailure): return Message(MessageID.convergenceNews, isFailure ? .warning : .notice, text)
         case .fileNeedsOperator(let text): return Message(MessageID.convergenceNeedsOperator, .warning, text)
-        case .certificatesAge(let news):
-            let text = news.level == .good ? "certificates of \(cluster) are valid" : "\(cluster): \(news.text)"
-            return Message(MessageID.certificatesAge, Level(news.level), text, line: line(text))
+        case .certificatesAge(let expiry):
+            let text = expiry.level == .good ? "certificates of \(cluster) are valid" : "\(cluster): \(expiry.text)"
+            return Message(MessageID.certificatesAge, Level(expiry.level), text, line: line(text))
         case .certificatesRenewed(let evidence):
             return Message(
                 MessageID.certificatesRenewed, .notice, "certificates of \(cluster) renewed: \(evidence)",
@@ -116,9 +116,9 @@ package enum HostEvent {
                 line: line("certificates were not renewed: \(reason)"), [("COVEY_RESULT", "failed")])
         case .certificatesIssued(let what):
             return Message(MessageID.certificatesIssued, .information, "issued certificates of \(host) for \(cluster): \(what)")
-        case .identityAge(let news):
-            let text = news.level == .good ? "the agent certificate is valid" : news.text
-            return Message(MessageID.identityAge, Level(news.level), text, line: line(text))
+        case .identityAge(let expiry):
+            let text = expiry.level == .good ? "the agent certificate is valid" : expiry.text
+            return Message(MessageID.identityAge, Level(expiry.level), text, line: line(text))
         case .identityRenewed(let serial):
             return Message(
                 MessageID.identityRenewed, .notice, "agent certificate of \(host) renewed: now serving serial \(serial)",

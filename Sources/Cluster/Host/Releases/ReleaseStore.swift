@@ -107,10 +107,10 @@ package struct ReleaseStore: Sendable {
         }
         // An agent may have ended after the slot got its name.
         if !FileSystem.exists(place + "/program") { unsafe rename("\(place)/\(manifest.engine)", place + "/program") }
-        var room = statvfs()
+        var volume = statvfs()
         let received = size(place + "/program")
-        if unsafe statvfs(place, &room) == 0 {
-            let free = UInt64(room.f_bavail) * UInt64(room.f_frsize)
+        if unsafe statvfs(place, &volume) == 0 {
+            let free = UInt64(volume.f_bavail) * UInt64(volume.f_frsize)
             let needed = manifest.size - min(manifest.size, received) + Self.spareBytes
             guard free >= needed else { throw ReleaseError("\(directory) has \(free >> 20) MiB free, \(needed >> 20) MiB are needed") }
         }
@@ -164,12 +164,12 @@ package struct ReleaseStore: Sendable {
         }
         reach("slot/checked")
         guard unsafe chmod(path, 0o755) == 0 else { throw ReleaseError("\(SystemError("chmod", path))") }
-        let said = BinaryInfo.of(path, sandbox)
-        guard said?.version == manifest.version, said?.engine == manifest.engine else {
+        let info = BinaryInfo.of(path, sandbox)
+        guard info?.version == manifest.version, info?.engine == manifest.engine else {
             throw ReleaseError(
                 "the binary does not run on this host, or does not match its manifest (\(manifest.engine) "
                     + "\(manifest.version)): it reports "
-                    + (said.map { "\($0.engine) \($0.version)" } ?? "nothing"))
+                    + (info.map { "\($0.engine) \($0.version)" } ?? "nothing"))
         }
         guard unsafe rename(path, "\(directory)/\(manifest.engine)") == 0 else {
             throw ReleaseError("\(SystemError("rename", path))")
@@ -183,9 +183,9 @@ package struct ReleaseStore: Sendable {
         let facts: FileDigest.Summary
         do throws(PKIError) { facts = try FileDigest.of(path) } catch { throw ReleaseError("\(error)") }
         if let there = slot(sha256: facts.sha256) { return there }
-        guard let said = BinaryInfo.of(path, sandbox) else { throw ReleaseError("\(path) does not report its version (--version)") }
+        guard let info = BinaryInfo.of(path, sandbox) else { throw ReleaseError("\(path) does not report its version (--version)") }
         let manifest = ArtifactManifest(
-            engine: said.engine, version: said.version, platform: BinaryInfo.platform, size: facts.size, sha256: facts.sha256)
+            engine: info.engine, version: info.version, platform: BinaryInfo.platform, size: facts.size, sha256: facts.sha256)
         let place = incoming(facts.sha256)
         try write { () throws(SystemError) in
             try FileSystem.makeDirectories(directory, mode: 0o755)

@@ -104,12 +104,12 @@ package struct AgentCertificateManager: HostComponent {
     package func expiryStatus() -> CertificateExpiryWarning {
         let own = state()
         removeOldIdentity()
-        let news = CertificateExpiryWarning(identity: own, failure: keeper.identityRenewal.failure, host.name)
-        if news.level != keeper.identityRenewal.loggedLevel {
-            keeper.identityRenewal.loggedLevel = news.level
-            HostEvent.identityAge(news).emit(on: host.name, of: own.cluster)
+        let warning = CertificateExpiryWarning(identity: own, failure: keeper.identityRenewal.failure, host.name)
+        if warning.level != keeper.identityRenewal.loggedLevel {
+            keeper.identityRenewal.loggedLevel = warning.level
+            HostEvent.identityAge(warning).emit(on: host.name, of: own.cluster)
         }
-        return news
+        return warning
     }
 
     /// The renewal that is due now; nil when there is none. With an expired certificate nobody would answer, so nobody is asked.

@@ -81,7 +81,7 @@ package final class HostedCluster {
             directories.append(paths.data(name, file.inventory))
         }
         seen.hasData = directories.contains(where: MemberDataGuard.mayExist)
-        if let room = DiskSpace.usage(paths.data(name, inventory)) { (seen.diskFree, seen.diskSize) = (room.free, room.size) }
+        if let usage = DiskSpace.usage(paths.data(name, inventory)) { (seen.diskFree, seen.diskSize) = (usage.free, usage.size) }
         seen.engine = DataDirectoryFormat.engine(paths.data(name, inventory))
         let unit = health.withLastError(try keeper.perform { () throws(SupervisorError) in try keeper.backend.state(name) })
         seen.unit = unit

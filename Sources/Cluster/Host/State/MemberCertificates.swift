@@ -153,17 +153,17 @@ package struct MemberCertificates: ClusterComponent {
             leaf.certificate.map { (name: leaf.kind.rawValue, age: leaf.age, left: $0.secondsLeft(now: now)) }
         }
         let state = hosted.renewal
-        var news = CertificateExpiryWarning(
+        var warning = CertificateExpiryWarning(
             ages, renewsItself: leaves.allSatisfy { !$0.holders.isEmpty }, failure: state.failure, host.name,
             given: Dictionary(uniqueKeysWithValues: leaves.compactMap { leaf in leaf.directory.map { (leaf.kind.rawValue, $0) } }))
-        if news.level == .good, let refusal = leaves.compactMap(\.refusal).first {
-            (news.level, news.text) = (.warn, "externally issued certificates were rejected: \(refusal)")
+        if warning.level == .good, let refusal = leaves.compactMap(\.refusal).first {
+            (warning.level, warning.text) = (.warn, "externally issued certificates were rejected: \(refusal)")
         }
-        if news.level != state.loggedLevel {
-            hosted.renewal.loggedLevel = news.level
-            emit(.certificatesAge(news))
+        if warning.level != state.loggedLevel {
+            hosted.renewal.loggedLevel = warning.level
+            emit(.certificatesAge(warning))
         }
-        return news
+        return warning
     }
 
     func describe(_ seen: inout AgentPB.ObserveResponse) {

@@ -85,8 +85,8 @@ package struct MemberFiles: ClusterComponent {
     package func createDataDirectories(_ inventory: Inventory) throws(GRPCStatus) {
         let data = directories.data(inventory.name, inventory)
         let isOwn = inventory.dataDirectory != "/var/lib/covey/\(inventory.name)" || backend.name == "processes"
-        let promises = backend.name == "processes" ? [directories.ackWatermarkDirectory(inventory.name)] : []
-        let all = (isOwn ? [data] : []) + promises + (inventory.walDirectory.map { [directories.root + $0] } ?? [])
+        let watermarkDirectories = backend.name == "processes" ? [directories.ackWatermarkDirectory(inventory.name)] : []
+        let all = (isOwn ? [data] : []) + watermarkDirectories + (inventory.walDirectory.map { [directories.root + $0] } ?? [])
         for directory in all where !FileSystem.exists(directory) {
             try perform { () throws(SystemError) in try FileSystem.makeDirectories(directory, mode: 0o755) }
             try keeper.check(unsafe chmod(directory, 0o700), "chmod", directory)
@@ -96,12 +96,12 @@ package struct MemberFiles: ClusterComponent {
     }
 
     /// Written beside the rendered files, for `covey status` on the host.
-    package func writeReconcileStatus(_ inventory: Inventory, _ path: String, _ news: ReconcileStatus) {
+    package func writeReconcileStatus(_ inventory: Inventory, _ path: String, _ status: ReconcileStatus) {
         guard inventory.hosts.contains(where: { $0.name == host.name }) else { return }
         let json = JSONValue.object([
-            .init("file", .string(path)), .init("news", .string(news.message)),
-            .init("needsOperator", .bool(news.needsOperator)), .init("isConducting", .bool(news.isCoordinating)),
-            .init("isSettled", .bool(news.isSettled)),
+            .init("file", .string(path)), .init("news", .string(status.message)),
+            .init("needsOperator", .bool(status.needsOperator)), .init("isConducting", .bool(status.isCoordinating)),
+            .init("isSettled", .bool(status.isSettled)),
         ])
         // Nothing depends on this file: the journal and STATUS= say the same.
         try? makeDirectory()

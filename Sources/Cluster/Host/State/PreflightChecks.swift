@@ -44,10 +44,10 @@ package struct PreflightChecks: HostComponent {
             response.syncTime = time
             checks.append(check)
         }
-        var room = statvfs()
-        if unsafe statvfs(parent, &room) == 0 {
-            response.diskFree = UInt64(room.f_bavail) * UInt64(room.f_frsize)
-            response.diskSize = UInt64(room.f_blocks) * UInt64(room.f_frsize)
+        var volume = statvfs()
+        if unsafe statvfs(parent, &volume) == 0 {
+            response.diskFree = UInt64(volume.f_bavail) * UInt64(volume.f_frsize)
+            response.diskSize = UInt64(volume.f_blocks) * UInt64(volume.f_frsize)
         }
         if backend.name == "systemd" { checks.append(units) }
         checks.append(executableMountCheck(parent))

@@ -50,7 +50,7 @@ package struct UnusedOptionCheck: Sendable {
         let wanted = command.command.arguments
         let most = wanted.split(separator: " ").count
         guard command.arguments.count > most, !wanted.contains("...") else { return nil }
-        let said = command.arguments.dropFirst(most).joined(separator: " ")
-        return most == 0 ? "this command takes no arguments: \(said)" : "this command takes only \(wanted): \(said)"
+        let surplus = command.arguments.dropFirst(most).joined(separator: " ")
+        return most == 0 ? "this command takes no arguments: \(surplus)" : "this command takes only \(wanted): \(surplus)"
     }
 }

@@ -141,13 +141,13 @@ package struct ConnectivityProber: FleetComponent {
             ] {
                 let own = results.filter { $0.from == from && $0.edge.role == role }
                 let failed = own.filter { !$0.handshake.failure.isEmpty }
-                let told = failed.map { "\($0.edge.host) port \($0.edge.port): \($0.handshake.failure)" }
+                let descriptions = failed.map { "\($0.edge.host) port \($0.edge.port): \($0.handshake.failure)" }
                 checks.append(
                     (
                         from,
                         AgentPB.Check(
                             name: name, verdict: failed.isEmpty ? .pass : .fail,
-                            evidence: failed.isEmpty ? "\(own.count) of \(own.count)" : told.joined(separator: "; "),
+                            evidence: failed.isEmpty ? "\(own.count) of \(own.count)" : descriptions.joined(separator: "; "),
                             remedy: failed.isEmpty ? "" : remedy)
                     ))
             }

@@ -28,7 +28,7 @@ extension Fleet {
             let waits = context.waits(facts).filter { !overrides.checks.contains($0.check.rawValue) }
             guard let seconds = waits.map(\.seconds).max() else { break }
             for wait in waits { events.log(wait.text) }
-            progressPublisher.publish { news in for wait in waits { news.record(.init(wait.check.rawValue, .waits, wait.text)) } }
+            progressPublisher.publish { status in for wait in waits { status.record(.init(wait.check.rawValue, .waits, wait.text)) } }
             waited += seconds
             try await sleep(.seconds(seconds), before: "making any change")
             let before = facts

@@ -16,13 +16,13 @@ extension Fleet {
         let end = began + UInt64(seconds) * 1_000_000_000
         var waiting = WaitReporter(since: began)
         var starting = StartupMonitor(endsMax: endsMax)
-        var nextLook = began + 1_000_000_000
+        var nextPoll = began + 1_000_000_000
         defer { progressPublisher.publish { $0.waiting = "" } }
         while !(await isTrue()) {
             let now = Clock.monotonic()
             var unit: AgentPB.UnitState?
-            if let host, now >= nextLook || now >= end {
-                nextLook = now + 1_000_000_000
+            if let host, now >= nextPoll || now >= end {
+                nextPoll = now + 1_000_000_000
                 unit = await agents.observe([host], cluster, retriesWhenBusy: false)[host]?.unit
                 if let unit, let why = starting.failureReason(unit) {
                     throw OperationError(code: 4, text: "\(what): \(why)", isCrashLooping: true)

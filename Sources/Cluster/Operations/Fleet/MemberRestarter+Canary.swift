@@ -63,16 +63,16 @@ extension MemberRestarter {
         events.log(name, "healthy; observing it as a canary for \(Int64(soak / .seconds(1))) s")
         while true {
             let now = Int64((Clock.monotonic() - began) / 1_000_000_000)
-            var looks = await canarySamples(at: hosts)
+            var samples = await canarySamples(at: hosts)
             // The supervisor's count starts anew when somebody restarts the unit by hand.
             let unit = await agents.observe([name], cluster, retriesWhenBusy: false)[name]?.unit
-            looks[name]?.exits = unit.map { $0.restarts - min(first, $0.restarts) } ?? 0
+            samples[name]?.exits = unit.map { $0.restarts - min(first, $0.restarts) } ?? 0
             var hashes: [String: String] = [:]
-            if now >= nextHash, hosts.count > 1, looks.values.allSatisfy(\.isHealthy) {
+            if now >= nextHash, hosts.count > 1, samples.values.allSatisfy(\.isHealthy) {
                 hashes = await dataHashes()
                 nextHash = now + Self.hashSeconds
             }
-            switch watch.record(looks, hashes: hashes, at: now) {
+            switch watch.record(samples, hashes: hashes, at: now) {
             case .passed(let evidence): return events.log(name, "canary passed: \(evidence)")
             case .rollBack(let reason):
                 let differs = Set(hashes.values).count > 1
@@ -124,30 +124,30 @@ extension MemberRestarter {
 
     private func canarySamples(at hosts: [Inventory.Host]) async -> [String: CanaryMonitor.Sample] {
         let views = await fleet.members(hosts)
-        let looks = await hosts.concurrentMap { [self] host -> CanaryMonitor.Sample in
+        let samples = await hosts.concurrentMap { [self] host -> CanaryMonitor.Sample in
             let view = views[host.name]
-            var look = CanaryMonitor.Sample(isHealthy: view?.isHealthy == true && (views.lag(of: host.name) ?? .max) <= MemberView.lagMax)
-            look.alarms = Set(view?.facts?.errors ?? [])
-            guard look.isHealthy else { return look }
+            var sample = CanaryMonitor.Sample(isHealthy: view?.isHealthy == true && (views.lag(of: host.name) ?? .max) <= MemberView.lagMax)
+            sample.alarms = Set(view?.facts?.errors ?? [])
+            guard sample.isHealthy else { return sample }
             // These reads need a majority, like those of clients.
             let request = JSONValue.object([.init("key", .string(Base64.encode([0]))), .init("count_only", .bool(true))])
             for _ in 0..<Self.requests {
-                let asked = Clock.monotonic()
+                let sentAt = Clock.monotonic()
                 guard case .success(let response) = await gateway.send(host.address, host.clientPort, "/v3/kv/range", request),
                     response.status == 200
                 else {
-                    look.lost += 1
+                    sample.lost += 1
                     continue
                 }
-                look.delays.append(Clock.monotonic() - asked)
+                sample.delays.append(Clock.monotonic() - sentAt)
             }
             if case .success(let page) = await gateway.send(host.address, host.clientPort, "/metrics"), page.status == 200 {
                 let counts = CallCounts(page: String(decoding: page.body, as: UTF8.self))
-                (look.calls, look.failures) = (counts.calls, counts.failures)
+                (sample.calls, sample.failures) = (counts.calls, counts.failures)
             }
-            return look
+            return sample
         }
-        return Dictionary(uniqueKeysWithValues: zip(hosts.map(\.name), looks))
+        return Dictionary(uniqueKeysWithValues: zip(hosts.map(\.name), samples))
     }
 
     /// The hashes of healthy members at one revision.

@@ -161,7 +161,7 @@ package struct MembershipChanger: FleetComponent {
         var timesLevel = 0
         var waiting = WaitReporter(since: Clock.monotonic())
         var starting = StartupMonitor()
-        var nextLook: UInt64 = 0
+        var nextPoll: UInt64 = 0
         while true {
             let all = try await list(client)
             guard let member = all.first(where: { $0.id == id }) else {
@@ -194,8 +194,8 @@ package struct MembershipChanger: FleetComponent {
                 }
             }
             // This is checked even when the server answers, because it may crash each time at the same point.
-            if now >= nextLook, let unit = await agents.observe([name], cluster, retriesWhenBusy: false)[name]?.unit {
-                nextLook = now + 1_000_000_000
+            if now >= nextPoll, let unit = await agents.observe([name], cluster, retriesWhenBusy: false)[name]?.unit {
+                nextPoll = now + 1_000_000_000
                 if !isThere { reason = "the server is \(unit.summary)\(unit.lastLogSuffix)" }
                 if let why = starting.failureReason(unit) {
                     throw OperationError(code: 4, text: "\(name) failed to join: \(why)", isCatchUpFailure: true)

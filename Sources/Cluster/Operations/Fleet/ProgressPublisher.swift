@@ -9,8 +9,8 @@ package struct ProgressPublisher: FleetComponent {
 
     /// Gates are judged before there is an operation; they are told as soon as there is one.
     func publish(_ change: (inout OperationStatus) -> Void) {
-        guard let (news, held) = fleet.progressState.change(change) else { return }
-        let (fleet, request) = (fleet, CommandRequest(news, header: held.header(cluster, OperationStatus.name)))
+        guard let (status, held) = fleet.progressState.change(change) else { return }
+        let (fleet, request) = (fleet, CommandRequest(status, header: held.header(cluster, OperationStatus.name)))
         for host in held.hosts {
             Task {
                 let _: CommandResponse? = try? await fleet.agents.call(
@@ -30,7 +30,7 @@ package struct ProgressPublisher: FleetComponent {
 /// What was told last, and of which operation.
 final class ProgressState: Sendable {
     private struct State: Sendable {
-        var news = OperationStatus()
+        var status = OperationStatus()
         var held: Fleet.LockToken?
     }
 
@@ -39,19 +39,19 @@ final class ProgressState: Sendable {
     func attach(to held: Fleet.LockToken?) {
         state.withLock { state in
             state.held = held
-            if held == nil { state.news = OperationStatus() }
+            if held == nil { state.status = OperationStatus() }
         }
     }
 
     /// Nil when nobody is to be told.
-    func change(_ body: (inout OperationStatus) -> Void) -> (news: OperationStatus, held: Fleet.LockToken)? {
+    func change(_ body: (inout OperationStatus) -> Void) -> (status: OperationStatus, held: Fleet.LockToken)? {
         state.withLock { state in
-            let before = state.news
-            body(&state.news)
-            guard let held = state.held, state.news != before else { return nil }
+            let before = state.status
+            body(&state.status)
+            guard let held = state.held, state.status != before else { return nil }
             // Whoever resumes the operation on another machine goes on from here.
-            state.news.number = max(state.news.number + 1, Int64(Clock.wall() / 1_000_000))
-            return (state.news, held)
+            state.status.number = max(state.status.number + 1, Int64(Clock.wall() / 1_000_000))
+            return (state.status, held)
         }
     }
 }

@@ -11,18 +11,18 @@ package struct QuorumProbe: FleetComponent {
 
     /// `views`: the answers of the members, which also contain their ids.
     package func peerConnectivity(_ views: [String: MemberView]) async -> PeerConnectivity {
-        let asked = inventory.hosts.compactMap { host in views[host.name]?.facts.map { (host, $0.memberID) } }
+        let reachable = inventory.hosts.compactMap { host in views[host.name]?.facts.map { (host, $0.memberID) } }
         return await withTaskGroup(of: (UInt64, Set<UInt64>?).self) { [gateway] group in
-            for (host, id) in asked {
+            for (host, id) in reachable {
                 group.addTask {
                     guard case .success(let page) = await gateway.send(host.address, host.clientPort, "/metrics"), page.status == 200
                     else { return (id, nil) }
                     return (id, PeerConnectivity.peers(String(decoding: page.body, as: UTF8.self)))
                 }
             }
-            var sight = PeerConnectivity()
-            for await (id, peers) in group { sight.seen[id] = peers }
-            return sight
+            var connectivity = PeerConnectivity()
+            for await (id, peers) in group { connectivity.seen[id] = peers }
+            return connectivity
         }
     }
 
@@ -32,15 +32,15 @@ package struct QuorumProbe: FleetComponent {
         before step: String, leaving voters: [Member], tolerance wanted: Int, isChanged: Bool
     ) async throws(OperationError) {
         let ids = voters.map(\.id)
-        var sight = PeerConnectivity()
+        var connectivity = PeerConnectivity()
         for attempt in 0..<Self.attemptsMax {
             if attempt > 0 { try await fleet.sleep(.milliseconds(500), before: step) }
-            sight = await self.peerConnectivity(await fleet.members(inventory.hosts))
-            if sight.tolerance(of: ids) >= wanted { return }
+            connectivity = await self.peerConnectivity(await fleet.members(inventory.hosts))
+            if connectivity.tolerance(of: ids) >= wanted { return }
         }
-        let group = sight.group(among: ids)
+        let group = connectivity.group(among: ids)
         let cut = voters.filter { !group.contains($0.id) }.map { $0.name.isEmpty ? hex16($0.id) : $0.name }.sorted()
-        let can = sight.tolerance(of: ids)
+        let can = connectivity.tolerance(of: ids)
         throw OperationError(
             code: isChanged ? 4 : 3,
             text: "QUORUM: refusing to \(step). \(cut.joined(separator: ", ")) and the other voters cannot reach each other, so "

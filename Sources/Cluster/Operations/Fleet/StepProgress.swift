@@ -28,7 +28,7 @@ package final class StepProgress: @unchecked Sendable {
     ) async throws(OperationError) {
         number += 1
         try fleet.checkInterruption(before: "\(number)/\(count) \(name)")
-        fleet.progressPublisher.publish { news in (news.step, news.waiting) = ("\(number) of \(count): \(name)", "") }
+        fleet.progressPublisher.publish { status in (status.step, status.waiting) = ("\(number) of \(count): \(name)", "") }
         var step = StepHooks.Step(operation: operation, name: name, number: number, count: count)
         try await fleet.hooks.run(.beforeStep, step)
         let start = Clock.monotonic()

@@ -60,12 +60,12 @@ package struct CARotationProcedure: Procedure {
         guard fleet.identity.caSet != nil else { throw OperatorGrant.missingCAKeysFailure }
         let view = await fleet.observe()
         let ledger = try view.activeLedger()
-        let silent = fleet.inventory.hosts.map(\.name).filter { view.agents[$0] == nil }
-        guard silent.isEmpty else {
+        let unreachable = fleet.inventory.hosts.map(\.name).filter { view.agents[$0] == nil }
+        guard unreachable.isEmpty else {
             throw OperationError(
                 code: 3,
                 text:
-                    "the agents on \(silent.joined(separator: ", ")) are unreachable, but every host must receive the new "
+                    "the agents on \(unreachable.joined(separator: ", ")) are unreachable, but every host must receive the new "
                     + "CA. Nothing was changed. Start the agents, or remove retired hosts from \(fleet.file.path)")
         }
         let context = SafetyCheckContext(
@@ -180,9 +180,9 @@ extension Fleet {
         case .client: break
         }
         var all: [CARotation.Client] = []
-        for (member, sight) in await clientCertificateUsage().sorted(by: { $0.key < $1.key }) {
-            if let sight {
-                all += sight.clientsDependingOn(former, of: member, quiet: wish.quietPeriod, waived: wish.waived)
+        for (member, usage) in await clientCertificateUsage().sorted(by: { $0.key < $1.key }) {
+            if let usage {
+                all += usage.clientsDependingOn(former, of: member, quiet: wish.quietPeriod, waived: wish.waived)
             } else if !wish.waived.contains(member) {
                 all.append(CARotation.Client(name: "(\(member) does not report its clients)", address: member, age: 0))
             }

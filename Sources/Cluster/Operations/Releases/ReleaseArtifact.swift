@@ -76,11 +76,11 @@ package struct ReleaseArtifact: Sendable {
 
     /// Runs the program to learn its engine and version.
     package static func describe(_ path: String, _ facts: FileDigest.Summary) throws(ReleaseError) -> ArtifactManifest {
-        guard let said = BinaryInfo.of(path, .child) else {
+        guard let info = BinaryInfo.of(path, .child) else {
             throw ReleaseError("the binary does not run on this machine, or its --version output is not that of covey or etcd")
         }
         return ArtifactManifest(
-            engine: said.engine, version: said.version, platform: BinaryInfo.platform, size: facts.size, sha256: facts.sha256)
+            engine: info.engine, version: info.version, platform: BinaryInfo.platform, size: facts.size, sha256: facts.sha256)
     }
 
     private func check(_ inventory: Inventory) throws(ReleaseError) {

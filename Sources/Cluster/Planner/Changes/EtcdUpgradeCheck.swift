@@ -18,10 +18,11 @@ package struct EtcdUpgradeCheck: Sendable, Equatable {
 
     /// `3.5.1` for `etcd Version: 3.5.1`; empty for anything but a supported etcd.
     package static func version(saying line: String) -> String {
-        guard let said = ArtifactManifest.engine(saying: line[...]), said.engine == "etcd", let version = ClusterVersion(said.version),
+        guard let reported = ArtifactManifest.engine(saying: line[...]), reported.engine == "etcd",
+            let version = ClusterVersion(reported.version),
             releases.contains(version.release)
         else { return "" }
-        return said.version
+        return reported.version
     }
 
     /// Until 3.5 the newer settings begin with `experimental-`, and from 3.7 on those names are gone.

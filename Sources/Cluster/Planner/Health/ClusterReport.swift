@@ -297,7 +297,7 @@ package struct ClusterReport: Sendable, Equatable {
 
     private mutating func assess(_ inventory: Inventory) {
         let voting = rows.filter { $0.isMember && $0.view?.facts?.isLearner != true }
-        let silent = rows.filter { if $0.isMember, case .unreachable? = $0.view?.health { true } else { false } }
+        let unreachable = rows.filter { if $0.isMember, case .unreachable? = $0.view?.health { true } else { false } }
         if votersHealthy < quorum, isQuorumUnknown(voting) {
             worsen(
                 .unknown,
@@ -305,12 +305,12 @@ package struct ClusterReport: Sendable, Equatable {
         } else if votersHealthy < quorum {
             worsen(.noQuorum, "\(votersHealthy) of \(voters) voters are healthy, \(quorum) are needed")
             // A member that responds but has no leader is only waiting for the others.
-            let silent = voting.filter { $0.view?.facts == nil }.map(\.host.name)
-            let needed = quorum - (voters - silent.count)
+            let unreachable = voting.filter { $0.view?.facts == nil }.map(\.host.name)
+            let needed = quorum - (voters - unreachable.count)
             reasons.append(
                 needed > 0
-                    ? "to restore quorum, bring back \(needed) of: \(silent.joined(separator: ", "))"
-                    : "\(voters - silent.count) of \(voters) are reachable but cannot elect a leader. Check the connections between "
+                    ? "to restore quorum, bring back \(needed) of: \(unreachable.joined(separator: ", "))"
+                    : "\(voters - unreachable.count) of \(voters) are reachable but cannot elect a leader. Check the connections between "
                         + "them: covey certs verify"
             )
         } else if leader == nil {
@@ -321,7 +321,7 @@ package struct ClusterReport: Sendable, Equatable {
         } else if tolerance < min(inventory.minimumTolerance, voters - quorum) {
             worsen(.degraded, "\(tolerance) voters may fail, the policy requires \(inventory.minimumTolerance)")
         }
-        for row in silent {
+        for row in unreachable {
             guard case .unreachable(let reason)? = row.view?.health else { continue }
             let unit = row.unit.map { "; its unit is \($0)" } ?? ""
             reasons.append("\(row.host.name) is unreachable: \(reason)\(unit)")

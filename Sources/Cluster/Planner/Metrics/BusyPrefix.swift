@@ -17,8 +17,8 @@ package struct BusyPrefix: Sendable, Equatable {
 
     /// Those that grew most come first, then those with most written.
     package static func busiest(_ counts: [String: MemberCounters]) -> [BusyPrefix] {
-        let told = counts.sorted { $0.key < $1.key }.map(\.value.prefixes.values)
-        let most = told.max { $0.reduce(0) { $0 + $1.writtenBytes } < $1.reduce(0) { $0 + $1.writtenBytes } }
+        let perMember = counts.sorted { $0.key < $1.key }.map(\.value.prefixes.values)
+        let most = perMember.max { $0.reduce(0) { $0 + $1.writtenBytes } < $1.reduce(0) { $0 + $1.writtenBytes } }
         return (most.map { Array($0) } ?? []).sorted {
             ($1.growthBytes, $1.writtenBytes, $0.prefix) < ($0.growthBytes, $0.writtenBytes, $1.prefix)
         }

@@ -43,11 +43,11 @@ package struct ElectionMonitor: Sendable {
     /// higher than the agents know, there was an election after their last poll.
     package static func secondsSince(term: UInt64, _ agents: [AgentPB.ObserveResponse], now: Int64) -> Int64? {
         // Clamp negative ages, which would lie in the future.
-        let told = agents.compactMap(\.elections).map { one in
+        let reports = agents.compactMap(\.elections).map { one in
             AgentPB.Elections(term: one.term, looked: max(0, one.looked), hasElected: one.hasElected, elected: max(0, one.elected))
         }
-        let known = told.filter(\.hasElected).map(\.elected).min()
-        guard let newest = told.max(by: { ($0.term, -$0.looked) < ($1.term, -$1.looked) }), term > newest.term else { return known }
+        let known = reports.filter(\.hasElected).map(\.elected).min()
+        guard let newest = reports.max(by: { ($0.term, -$0.looked) < ($1.term, -$1.looked) }), term > newest.term else { return known }
         // Both times are rounded down to whole seconds, so the poll may have been a second earlier.
         let wasHeld = agents.contains { held($0.operation, since: now - newest.looked - 1) }
         return wasHeld ? known : 0

@@ -54,21 +54,21 @@ package struct SlowLeaderDetector: Sendable {
     package init() {}
 
     /// The member that should lead now; nil when the leader should stay.
-    package mutating func transferTarget(_ sight: Observation) -> Voter? {
-        guard sight.mayMove, sight.leads, let own = sight.syncTime, own > sight.syncTimeLimit else {
+    package mutating func transferTarget(_ observation: Observation) -> Voter? {
+        guard observation.mayMove, observation.leads, let own = observation.syncTime, own > observation.syncTimeLimit else {
             slowSamples = 0
             return nil
         }
         slowSamples += 1
         guard slowSamples >= Self.samplesMin else { return nil }
-        if let movedAt, sight.at &- movedAt < Self.pause { return nil }
+        if let movedAt, observation.at &- movedAt < Self.pause { return nil }
         // The other disk must be known to be much better; an unknown one may be worse.
-        let better = sight.others.filter { other in
+        let better = observation.others.filter { other in
             guard let time = other.syncTime else { return false }
-            return other.lag <= MemberView.lagMax && time <= sight.syncTimeLimit && time <= own / 2
+            return other.lag <= MemberView.lagMax && time <= observation.syncTimeLimit && time <= own / 2
         }
         guard let best = better.min(by: { ($0.syncTime ?? 0, $0.name) < ($1.syncTime ?? 0, $1.name) }) else { return nil }
-        movedAt = sight.at
+        movedAt = observation.at
         slowSamples = 0
         return best
     }

@@ -327,10 +327,10 @@ package struct SafetyCheckContext: Sendable, Equatable {
         let most = all.values.map { abs($0) }.max() ?? 0
         // Only informational: hypervisors adjust clocks without the kernel's knowledge, and the measured offset is what matters.
         let loose = facts.hosts.filter { !$0.value.isClockSynchronized }.keys.sorted()
-        let told = loose.isEmpty ? "" : "; clock is not NTP-synchronized on \(loose.joined(separator: ", "))"
+        let syncNote = loose.isEmpty ? "" : "; clock is not NTP-synchronized on \(loose.joined(separator: ", "))"
         return verdict(
             .clock, wrong.map { "the clock of \($0.key) differs by \($0.value / 1_000_000) ms" },
-            good: "within \(most / 1_000_000) ms\(told)", "Enable time synchronization on those hosts (systemd-timesyncd, chrony).")
+            good: "within \(most / 1_000_000) ms\(syncNote)", "Enable time synchronization on those hosts (systemd-timesyncd, chrony).")
     }
 
     private func version(_ facts: SafetyFacts) -> SafetyCheckResult {

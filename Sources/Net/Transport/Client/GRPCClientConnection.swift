@@ -134,10 +134,10 @@ package final class GRPCClientConnection: EventHandler {
         if writable { dialler.markDirty(self) }
         guard readable else { return }
         dialler.markDirty(self)
-        var turns = 0
+        var reads = 0
         // Polling is level-triggered: unread data is reported again after other connections have been served.
-        while turns < 4 && closing == nil {
-            turns += 1
+        while reads < 4 && closing == nil {
+            reads += 1
             let count = unsafe dialler.input.withUnsafeMutableBytes {
                 unsafe Glibc.read(descriptor, $0.baseAddress, $0.count)
             }

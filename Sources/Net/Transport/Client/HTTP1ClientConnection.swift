@@ -219,16 +219,16 @@ final class HTTP1ClientConnection: EventHandler {
             updateInterest()
         }
         guard readable else { return }
-        var turns = 0
-        while turns < 4 && state != .closed {
-            turns += 1
-            let room = client.input.count
+        var reads = 0
+        while reads < 4 && state != .closed {
+            reads += 1
+            let capacity = client.input.count
             let count = unsafe client.input.withUnsafeMutableBytes { unsafe Glibc.read(descriptor, $0.baseAddress, $0.count) }
             if count > 0 {
                 // The loop's cached time may be stale here.
                 lastActivity = Clock.monotonic()
                 received(count)
-                if count < room { return }
+                if count < capacity { return }
             } else if count == 0 {
                 return endOfInput()
             } else if errno == EINTR {
@@ -399,8 +399,8 @@ final class HTTP1ClientConnection: EventHandler {
             if now > lastActivity + client.limits.idleTimeout { close() }
         case .busy:
             guard let call else { return }
-            let silence = call.request.inactivityTimeout
-            if silence > 0 && now > lastActivity + silence { return fail(.timeout("no data from \(origin)")) }
+            let inactivityTimeout = call.request.inactivityTimeout
+            if inactivityTimeout > 0 && now > lastActivity + inactivityTimeout { return fail(.timeout("no data from \(origin)")) }
             if now > call.deadline { fail(.timeout("no response from \(origin)")) }
         }
     }

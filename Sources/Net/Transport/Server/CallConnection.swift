@@ -59,6 +59,6 @@ extension HTTPServer {
             ConnectionSnapshot(
                 index: $0.index, firstSerial: $0.firstSerial, peer: $0.peer, use: $0.use, lastRead: $0.lastRead, load: $0.load)
         }
-        return Array(near) + (loops?.handles ?? []).flatMap { door in door.query { $0.connectionSnapshots() } ?? [] }
+        return Array(near) + (loops?.handles ?? []).flatMap { handle in handle.query { $0.connectionSnapshots() } ?? [] }
     }
 }

@@ -28,18 +28,18 @@ final class ConnectionProxy {
     var certificateNumber: Int?
     var transferred: (now: UInt64, before: UInt64) = (0, 0)
 
-    private var inbox = Deque<(letter: IOEventBatch, run: IOEventBatch.Run)>()
+    private var inbox = Deque<(batch: IOEventBatch, run: IOEventBatch.Run)>()
     /// The number of items of the first run in `inbox` that have been processed.
     private var done = 0
     /// Bytes of processed events not yet acknowledged to the I/O thread.
     private var taken = 0
-    private var share: (turn: UInt64, used: UInt64) = (0, 0)
+    private var share: (iteration: UInt64, used: UInt64) = (0, 0)
     private var lastRoute: Int32 = -1
     private var isClosed = false
 
-    init(_ server: HTTPServer, _ door: IOLoopHandle, index: Int32, peer: PeerIdentity) {
+    init(_ server: HTTPServer, _ handle: IOLoopHandle, index: Int32, peer: PeerIdentity) {
         self.server = server
-        self.ioLoop = door
+        self.ioLoop = handle
         self.index = index
         self.peer = peer
     }
@@ -62,8 +62,8 @@ final class ConnectionProxy {
 
     // MARK: Events from the I/O thread
 
-    func receive(_ letter: IOEventBatch, _ run: IOEventBatch.Run) {
-        inbox.append((letter, run))
+    func receive(_ batch: IOEventBatch, _ run: IOEventBatch.Run) {
+        inbox.append((batch, run))
         // If the inbox was not empty, the connection is already waiting for a time slice.
         guard inbox.count == 1 else { return }
         let isLate = Clock.monotonic() &- server.loop.now > FairScheduler.iterationMax
@@ -72,7 +72,7 @@ final class ConnectionProxy {
 
     /// Processes events for one time slice. Returns true if it needs another.
     func processEvents() -> Bool {
-        if share.turn != server.loop.iterations { share = (server.loop.iterations, 0) }
+        if share.iteration != server.loop.iterations { share = (server.loop.iterations, 0) }
         let began = Clock.monotonic() - share.used
         defer {
             share.used = Clock.monotonic() - began
@@ -80,9 +80,9 @@ final class ConnectionProxy {
         }
         if share.used > FairScheduler.timeSlice { return !inbox.isEmpty }
         var count = 0
-        while let (letter, run) = inbox.first {
+        while let (batch, run) = inbox.first {
             transferred.now = max(transferred.now, run.transferred)
-            let (items, bytes) = (letter.items, letter.bytes)
+            let (items, bytes) = (batch.items, batch.bytes)
             while done < run.items.count {
                 if ioLoop.isBehind {
                     ioLoop.stalled.append(index)
@@ -92,7 +92,7 @@ final class ConnectionProxy {
                 if count % FairScheduler.callsPerClockRead == 0, Clock.monotonic() - began > FairScheduler.timeSlice { return true }
                 let (call, what) = items[run.items.lowerBound + done]
                 done += 1
-                if !isClosed { dispatch(call, what, bytes.rawSpan, letter) }
+                if !isClosed { dispatch(call, what, bytes.rawSpan, batch) }
             }
             inbox.removeFirst()
             done = 0
@@ -109,7 +109,7 @@ final class ConnectionProxy {
         taken = 0
     }
 
-    private func dispatch(_ call: Call, _ what: IOEventBatch.Kind, _ bytes: RawSpan, _ letter: IOEventBatch) {
+    private func dispatch(_ call: Call, _ what: IOEventBatch.Kind, _ bytes: RawSpan, _ batch: IOEventBatch) {
         switch what {
         case .unary(let route, let deadline, let head, let message):
             guard case .unary(let serve) = server.router.handlers[Int(route)].handler else { unreachable("loops have the same routes") }
@@ -122,8 +122,8 @@ final class ConnectionProxy {
         case .halfClosed: objects(call)?.handler?.halfClosed()
         case .http(let number, isWhole: false):
             open(call)
-            _ = server.router.httpBodies?(letter.requests[number], call, peer)
-        case .http(let number, isWhole: true): if lacksResponse(call) { server.router.http?(letter.requests[number], call, peer) }
+            _ = server.router.httpBodies?(batch.requests[number], call, peer)
+        case .http(let number, isWhole: true): if lacksResponse(call) { server.router.http?(batch.requests[number], call, peer) }
         case .sent(let count, let hasRoom): if lacksResponse(call) { sent(call, count, hasRoom: hasRoom) }
         case .ended: cancel(call)
         case .closed: closed()

@@ -87,9 +87,9 @@ package final class IOLoop: @unchecked Sendable {
     }
 
     private func appendHead(_ context: CallContext) -> Range<Int> {
-        let (news, start) = (events, events.bytes.count)
-        _ = context.withMetadata { $0.appendRecords(to: &news.bytes) }
-        return start..<news.bytes.count
+        let (batch, start) = (events, events.bytes.count)
+        _ = context.withMetadata { $0.appendRecords(to: &batch.bytes) }
+        return start..<batch.bytes.count
     }
 
     fileprivate func append(_ bytes: RawSpan) -> Range<Int> {
@@ -104,16 +104,16 @@ package final class IOLoop: @unchecked Sendable {
     }
 
     fileprivate func emit(_ call: Call, _ what: IOEventBatch.Kind, bytes: Int = 0) {
-        let (news, weight) = (events, bytes + IOLoopChannel.itemBytes)
-        if news.runs.last?.connection != call.connection {
+        let (batch, weight) = (events, bytes + IOLoopChannel.itemBytes)
+        if batch.runs.last?.connection != call.connection {
             let transferred = server.connections[Int(call.connection)]?.transferred ?? 0
-            news.runs.append(
-                IOEventBatch.Run(connection: call.connection, items: news.items.count..<news.items.count, transferred: transferred))
+            batch.runs.append(
+                IOEventBatch.Run(connection: call.connection, items: batch.items.count..<batch.items.count, transferred: transferred))
         }
-        news.items.append((call, what))
-        let last = news.runs.count - 1
-        news.runs[last].items = news.runs[last].items.lowerBound..<news.items.count
-        news.runs[last].bytes += weight
+        batch.items.append((call, what))
+        let last = batch.runs.count - 1
+        batch.runs[last].items = batch.runs[last].items.lowerBound..<batch.items.count
+        batch.runs[last].bytes += weight
         server.connections[Int(call.connection)]?.pendingEventBytes += weight
         pendingEventBytes += weight
     }
@@ -153,17 +153,17 @@ package final class IOLoop: @unchecked Sendable {
     }
 
     private func send() {
-        let (letter, remarks, totals) = (events.items.isEmpty ? nil : events, remarks, server.ownTotals)
-        if letter != nil { events = IOEventBatch() }
+        let (outgoing, remarks, totals) = (events.items.isEmpty ? nil : events, remarks, server.ownTotals)
+        if outgoing != nil { events = IOEventBatch() }
         self.remarks = []
         let wasEmpty = post.content.withLock { content in
             let wasEmpty = content.events.isEmpty && content.remarks.isEmpty
-            if let letter { content.events.append(letter) }
+            if let outgoing { content.events.append(outgoing) }
             content.remarks += remarks
             content.totals = totals
             return wasEmpty
         }
-        if wasEmpty, letter != nil || !remarks.isEmpty { wake() }
+        if wasEmpty, outgoing != nil || !remarks.isEmpty { wake() }
     }
 
     // MARK: Commands from the main server

@@ -28,12 +28,12 @@ final class IOLoopGroup {
         var limits = server.limits
         limits.unfinishedBytesMax = min(limits.unfinishedBytesMax, max(limits.unfinishedBytesMax / count, 2 * limits.share))
         limits.unsentBytesMax /= min(count, 4)
-        var doors: [IOLoopHandle] = []
-        for _ in 0..<count { doors.append(try IOLoopHandle(server, limits)) }
-        self.handles = doors
+        var created: [IOLoopHandle] = []
+        for _ in 0..<count { created.append(try IOLoopHandle(server, limits)) }
+        self.handles = created
     }
 
-    func send() { for door in handles { door.send() } }
+    func send() { for handle in handles { handle.send() } }
 
     /// Called after the last flush of a loop iteration.
     func endIteration() {
@@ -43,10 +43,10 @@ final class IOLoopGroup {
     }
 
     /// Blocks until all commands have been executed, so that the descriptors of closed connections are free.
-    func waitForCommands() { for door in handles { _ = door.query { _ in } } }
+    func waitForCommands() { for handle in handles { _ = handle.query { _ in } } }
 
     func stop() {
-        for door in handles { door.stop() }
+        for handle in handles { handle.stop() }
         for connection in connections { connection?.closed() }
     }
 
@@ -71,16 +71,16 @@ final class IOLoopGroup {
     /// The handover command is sent after this returns, when this thread no longer references the connection.
     private func move(_ index: Int32) -> Bool {
         guard !server.isDraining, let connection = server.connections[Int(index)],
-            let door = handles.min(by: { $0.connectionCount < $1.connectionCount })
+            let handle = handles.min(by: { $0.connectionCount < $1.connectionCount })
         else { return false }
-        let distant = ConnectionProxy(server, door, index: index, peer: connection.peer)
+        let distant = ConnectionProxy(server, handle, index: index, peer: connection.peer)
         guard let moving = ConnectionMigration(connection, leaving: distant) else { return false }
         server.connections[Int(index)] = nil
         if connections.count <= Int(index) { connections += repeatElement(nil, count: Int(index) + 1 - connections.count) }
         connections[Int(index)] = distant
-        door.connectionCount += 1
-        door.start()
-        door.enqueueTask { [handover = OwnershipTransfer(moving)] in handover.take()?.arrive(at: $0) }
+        handle.connectionCount += 1
+        handle.start()
+        handle.enqueueTask { [handover = OwnershipTransfer(moving)] in handover.take()?.arrive(at: $0) }
         for call in moving.awaitingWritable { distant.notifyWritable(call) }
         return true
     }

@@ -69,15 +69,15 @@ final class IOLoopHandle {
 
     func send() {
         guard !commands.items.isEmpty else { return }
-        let (letter, weight) = (commands, commands.weight)
+        let (batch, weight) = (commands, commands.weight)
         commands = IOCommandBatch()
-        commands.items.reserveCapacity(min(letter.items.count, 1024))
-        commands.bytes.reserveCapacity(min(letter.bytes.count, 64 << 10))
+        commands.items.reserveCapacity(min(batch.items.count, 1024))
+        commands.bytes.reserveCapacity(min(batch.bytes.count, 64 << 10))
         isBehind = post.content.withLock { content in
             content.pendingCommandBytes += weight
             return content.pendingCommandBytes > IOLoopChannel.pendingCommandBytesMax
         }
-        mailbox.post { [loop] in loop.execute(letter) }
+        mailbox.post { [loop] in loop.execute(batch) }
     }
 
     /// Runs a query on the I/O thread after all queued commands, and blocks for the result. This may take a loop iteration, so use it
@@ -94,7 +94,7 @@ final class IOLoopHandle {
 
     private func receiveEvents() {
         // Take events and observations together, because the I/O thread wakes this one only if both were empty.
-        let (letters, remarks, pendingCommandBytes) = post.content.withLock { content in
+        let (batches, remarks, pendingCommandBytes) = post.content.withLock { content in
             defer { (content.events, content.remarks) = ([], []) }
             return (content.events, content.remarks, content.pendingCommandBytes)
         }
@@ -104,8 +104,8 @@ final class IOLoopHandle {
             for index in stalled { server.scheduler.add(index) }
             stalled = []
         }
-        for letter in letters {
-            for run in letter.runs { server.connectionProxy(run.connection)?.receive(letter, run) }
+        for batch in batches {
+            for run in batch.runs { server.connectionProxy(run.connection)?.receive(batch, run) }
         }
     }
 

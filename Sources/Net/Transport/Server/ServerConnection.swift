@@ -45,7 +45,7 @@ final class ServerConnection: SocketOwner, CallConnection {
     private var heldBytes: [UInt8] = []
     /// Requests that were read but deferred, because the connection has used up its time slice (`FairScheduler`).
     private var postponed: (bytes: [UInt8], start: Int) = ([], 0)
-    private var share: (turn: UInt64, began: UInt64) = (0, 0)
+    private var share: (iteration: UInt64, began: UInt64) = (0, 0)
     private var waitsForSlice = false
     /// On an I/O thread: the bytes of this connection's events that the main server has not processed yet.
     var pendingEventBytes = 0
@@ -205,7 +205,7 @@ final class ServerConnection: SocketOwner, CallConnection {
     /// Feeds requests to the session. Large responses are flushed before the next request is read, while they are still in the CPU cache
     /// and so that their memory can be reused. Returns the offset at which to resume in a later iteration; nil if nothing is left.
     private func deliver(_ bytes: RawSpan, from start: Int, to session: ServerSession) -> Int? {
-        if share.turn != server.loop.iterations { share = (server.loop.iterations, Clock.monotonic()) }
+        if share.iteration != server.loop.iterations { share = (server.loop.iterations, Clock.monotonic()) }
         var at = start
         while !isClosed && !isEnding {
             // The socket is full, so everything has to wait anyway.

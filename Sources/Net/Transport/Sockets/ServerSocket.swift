@@ -65,12 +65,12 @@ final class ServerSocket: EventHandler {
         if readable, readsPaused || inputEnded, !isClosed, Socket.hasHungUp(descriptor) { return notifyOwner(.gone) }
         if writable { owner?.canSendMore() }
         guard readable else { return }
-        var turns = 0
+        var reads = 0
         // Polling is level-triggered: unread data is reported again after other connections have been served.
-        while turns < 4 && !isClosed && !readsPaused && !inputEnded && !isHandshakeOffloaded {
+        while reads < 4 && !isClosed && !readsPaused && !inputEnded && !isHandshakeOffloaded {
             // While the socket lingers, input is read and discarded.
             if lingersUntil == 0, owner?.mayRead() != true { break }
-            turns += 1
+            reads += 1
             let count = unsafe input.bytes.withUnsafeMutableBytes { unsafe Glibc.read(descriptor, $0.baseAddress, $0.count) }
             if count > 0 {
                 receivedBytes &+= UInt64(count)

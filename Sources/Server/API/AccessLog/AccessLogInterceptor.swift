@@ -110,9 +110,9 @@ private final class AccessLoggedStream: ServiceStream {
     private let stream: any ServiceStream
     private let record: (RawSpan) -> Void
 
-    init(_ stream: any ServiceStream, _ tell: @escaping (RawSpan) -> Void) {
+    init(_ stream: any ServiceStream, _ onMessage: @escaping (RawSpan) -> Void) {
         self.stream = stream
-        self.record = tell
+        self.record = onMessage
     }
 
     func message(_ message: RawSpan) {

@@ -69,7 +69,7 @@ package final class LongReadScheduler {
     /// The number of chunks queued for each reader.
     private lazy var tasks = [Int](repeating: 0, count: readers.count)
     /// The ranges served synchronously in the current loop iteration.
-    private var served = (turn: UInt64(0), since: UInt64(0), bytes: 0)
+    private var served = (iteration: UInt64(0), since: UInt64(0), bytes: 0)
     /// The responses to which these chunks belong. Without them, a compaction could delete what is still to be read.
     private var beingRead: [ObjectIdentifier: (rest: ResponseCursor, chunks: Int)] = [:]
 
@@ -90,14 +90,14 @@ package final class LongReadScheduler {
     private static let servedBytesMax = 512 << 10
 
     func countServed(_ bytes: Int) {
-        if served.turn != member.loop.iterations { served = (member.loop.iterations, Linux.Clock.monotonic(), 0) }
+        if served.iteration != member.loop.iterations { served = (member.loop.iterations, Linux.Clock.monotonic(), 0) }
         served.bytes += bytes
     }
 
     /// Whether a large range must be deferred. It must not overtake work that is already queued.
     var isBudgetExhausted: Bool {
         if isDue { return true }
-        guard served.turn == member.loop.iterations else { return false }
+        guard served.iteration == member.loop.iterations else { return false }
         // A small response can be much work: a count in the past, or the first of a sorted list.
         return served.bytes >= LongReadScheduler.servedBytesMax
             || Linux.Clock.monotonic() &- served.since > LongReadScheduler.sliceNanoseconds
@@ -141,7 +141,7 @@ package final class LongReadScheduler {
             if isWanted { begin(ChunkedResponse(self, call, rest)) }
         case .chunks(let taker): taker.remainder(beginning, rest)
         case .body: begin(BufferedResponse(self, reply, beginning, rest))
-        case .intercepted(let told): send(told.target, beginning, rest)
+        case .intercepted(let intercepted): send(intercepted.target, beginning, rest)
         case .discard: break
         }
     }

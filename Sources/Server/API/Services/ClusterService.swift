@@ -164,12 +164,12 @@ package final class ClusterService {
         guard member.leader == id, let successor = member.successor(of: id) else { return then() }
         member.transferLeadership(to: successor)
         let deadline = member.loop.now + member.settings.electionTimeout
-        func look() {
+        func poll() {
             let isHandedOver = member.leader != id && member.leadershipIsSettled
             guard !isHandedOver, member.loop.now < deadline, !member.isStopped else { return then() }
-            member.loop.schedule(after: 5_000_000, look)
+            member.loop.schedule(after: 5_000_000, poll)
         }
-        look()
+        poll()
     }
 
     private func propose(

@@ -76,7 +76,7 @@ package final class KVService {
     }
 
     func serveRangeNow(_ caller: Caller, _ message: RawSpan, _ reply: Reply) {
-        if case .intercepted(let told) = reply { told.notifyAll { $0.willRead() } }
+        if case .intercepted(let intercepted) = reply { intercepted.notifyAll { $0.willRead() } }
         read(caller, reply, isLarge: hasRangeEnd(message)) { (output) throws(GRPCStatus) in
             try responseRange(caller, message, weightMax: longReads.beginningWeight, &output)
         }
@@ -160,8 +160,8 @@ package final class KVService {
             let identity = try state.identify(caller)
             try state.auth.check(identity, .write, key: put.request.key, rangeEnd: message.extracting(first: 0))
             try member.checkSpace(QuotaCost.put(keyBytes: put.request.key.byteCount, valueBytes: put.request.value.byteCount))
-            if !member.quotas.isEmpty, let promised = try quotas.reserve(member.quotas.growth(ofPut: put.request, state.kv), reply) {
-                return member.propose(put.checked, identity: identity, promised)
+            if !member.quotas.isEmpty, let reservedReply = try quotas.reserve(member.quotas.growth(ofPut: put.request, state.kv), reply) {
+                return member.propose(put.checked, identity: identity, reservedReply)
             }
             member.propose(put.checked, identity: identity, reply)
         } catch {
@@ -218,8 +218,8 @@ package final class KVService {
                 // The alarm may have been disarmed at another member.
                 return waiters.afterReadIndex(message, reply) { [unowned self] in txn(caller, $0, reply, isSettled: true) }
             }
-            if !member.quotas.isEmpty, let promised = try quotas.reserve(member.quotas.growth(ofTxn: message, state.kv), reply) {
-                return member.propose(read.checked, identity: identity, promised)
+            if !member.quotas.isEmpty, let reservedReply = try quotas.reserve(member.quotas.growth(ofTxn: message, state.kv), reply) {
+                return member.propose(read.checked, identity: identity, reservedReply)
             }
             member.propose(read.checked, identity: identity, reply)
         } catch {

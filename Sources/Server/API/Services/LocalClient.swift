@@ -48,7 +48,7 @@ final class LocalClient {
                 switch result {
                 case .failure(let status): done(.failure(status))
                 case .success(let reply):
-                    guard let response = try? Response(decoding: reply) else { unreachable("\(method) answers as declared") }
+                    guard let response = try? Response(decoding: reply) else { unreachable("the response of \(method) cannot be decoded") }
                     done(.success(response))
                 }
             })
@@ -173,7 +173,7 @@ final class LocalWatch: StreamOutlet {
     func send(_ encode: (inout Bytes) -> Void) -> Int? {
         var bytes: Bytes = []
         encode(&bytes)
-        guard let response = try? WatchResponse(decoding: bytes) else { unreachable("a watch answers as declared") }
+        guard let response = try? WatchResponse(decoding: bytes) else { unreachable("a watch response cannot be decoded") }
         // Deferred to the next loop iteration, because the watch hub is not reentrant.
         client.member.loop.schedule(after: 0) { [weak self] in
             if let self, !isClosed { onResponse(response) }

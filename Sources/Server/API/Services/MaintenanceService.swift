@@ -117,12 +117,12 @@ package final class MaintenanceService {
         guard target != member.identity.member else { return done(.success(())) }
         let deadline = member.loop.now + member.settings.requestTimeout
         member.transferLeadership(to: target)
-        func look() {
+        func poll() {
             if member.leader == target { return done(.success(())) }
             guard member.loop.now < deadline, !member.isStopped else { return done(.failure(EtcdError.timeoutLeaderTransfer)) }
-            member.loop.schedule(after: member.settings.heartbeat / 2, look)
+            member.loop.schedule(after: member.settings.heartbeat / 2, poll)
         }
-        look()
+        poll()
     }
 
     /// Hashes the store incrementally, so that a large store does not block other calls.

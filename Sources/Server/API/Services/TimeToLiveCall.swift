@@ -26,13 +26,13 @@ struct TimeToLiveCall {
     }
 
     private func queryLeader() {
-        var asked = LeasePB.LeaseInternalRequest()
-        asked.leaseTimeToLiveRequest = LeaseTimeToLiveRequest(id: request.id)
+        var forwarded = LeasePB.LeaseInternalRequest()
+        forwarded.leaseTimeToLiveRequest = LeaseTimeToLiveRequest(id: request.id)
         // A member that has just been elected knows the time only once it has applied the first entry of its term.
         let restart = {
             _ = service.member.loop.schedule(after: 1_000_000) { start() }
         }
-        service.forwarder.forward("/leases/internal", body: asked.encoded(), ifElected: restart) { result in
+        service.forwarder.forward("/leases/internal", body: forwarded.encoded(), ifElected: restart) { result in
             service.member.failing(reply) { () throws(GRPCStatus) in finish(try response(in: try result.get())) }
         }
     }

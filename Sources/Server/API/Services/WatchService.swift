@@ -24,7 +24,7 @@ package final class WatchService: WatchSink {
     private var times = DurationSampler()
 
     /// The event bytes copied to streams in the current loop iteration.
-    private var copied = (turn: UInt64(0), bytes: 0)
+    private var copied = (iteration: UInt64(0), bytes: 0)
 
     init(member: ReplicaServer, longReads: LongReadScheduler) {
         self.member = member
@@ -49,7 +49,7 @@ package final class WatchService: WatchSink {
     /// Whether this loop iteration has budget left to copy `bytes` of events. Small events are cheaper to copy than to defer.
     func mayCopy(_ bytes: Int) -> Bool {
         if bytes < 4 << 10 { return true }
-        if copied.turn != member.loop.iterations { copied = (member.loop.iterations, 0) }
+        if copied.iteration != member.loop.iterations { copied = (member.loop.iterations, 0) }
         copied.bytes += bytes
         return copied.bytes <= 1 << 20
     }

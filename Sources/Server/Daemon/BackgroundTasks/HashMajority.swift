@@ -39,7 +39,7 @@ package struct HashMajority {
     /// Every hash that was found with the members that have it: the leader's first, then in the order of the responses.
     package var holders: [(hash: UInt32, members: [MemberID])]
 
-    /// `responses` must contain every other member of the cluster, including learners and those that did not answer.
+    /// `responses` must contain every other member of the cluster, including learners and those that did not respond.
     package init(leader: MemberID, _ own: StoreHash, _ responses: [(member: MemberID, response: PeerHashResult)]) {
         var holders = [(hash: own.hash, members: [leader])]
         var skipped: [(member: MemberID, reason: String)] = []

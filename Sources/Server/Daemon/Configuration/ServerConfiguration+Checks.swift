@@ -1,5 +1,5 @@
-// Checks that the settings fit together. `verify` finds what etcd reports as "failed to verify flags"; `verifyStart` finds
-// what etcd reports when its start fails. The texts are etcd's.
+// Checks that the settings fit together. `verify` finds what etcd reports as "failed to verify flags"; `verifyStart` and
+// `bootstrapCluster` find what etcd reports when its start fails. The texts are etcd's.
 
 import CLI
 

@@ -133,14 +133,14 @@ final class ClusterDiscovery: Sendable {
     /// Logs what to do about a failure, in etcd's words where they fit.
     private func advise(_ failure: Failure) {
         let token = ("discovery-token", settings.token)
-        func say(_ message: String, _ fields: [(String, String)] = []) { report(message, fields, true) }
+        func warn(_ message: String, _ fields: [(String, String)] = []) { report(message, fields, true) }
         switch failure {
         case .duplicateName:
-            say("member with duplicated name has already been registered", [token])
-            say("do not reuse discovery token; generate a new one to bootstrap a cluster")
+            warn("member with duplicated name has already been registered", [token])
+            warn("do not reuse discovery token; generate a new one to bootstrap a cluster")
         case .full:
-            say("failed to bootstrap; discovery token was already used", [token])
-            say("do not reuse discovery token; generate a new one to bootstrap a cluster")
+            warn("failed to bootstrap; discovery token was already used", [token])
+            warn("do not reuse discovery token; generate a new one to bootstrap a cluster")
         default: break
         }
     }

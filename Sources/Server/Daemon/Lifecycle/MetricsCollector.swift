@@ -77,13 +77,13 @@ final class MetricsCollector {
     /// This reads the clock twice for each call, so it is only done on request: at log level debug, or for extensive metrics.
     private func observeDurations(_ logger: Logger) {
         let children = metrics.grpc.handlingSeconds.map { durations in labels.map { durations.child($0) } }
-        let isTold = logger.isOn(.debug)
-        guard children != nil || isTold else { return }
+        let isLogged = logger.isOn(.debug)
+        guard children != nil || isLogged else { return }
         let (paths, isStream) = (server.router.paths, isStream)
         server.observeDuration = { method, nanoseconds in
             guard method >= 0, Int(method) < paths.count else { return }
             if let children { children[Int(method)].observe(nanoseconds: nanoseconds) }
-            guard isTold, !isStream[Int(method)] else { return }
+            guard isLogged, !isStream[Int(method)] else { return }
             logger.debug(
                 "request stats",
                 ["time spent": .text(RequestLogFormat.duration(nanoseconds)), "response type": .text(paths[Int(method)])])

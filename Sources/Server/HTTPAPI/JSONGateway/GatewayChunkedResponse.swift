@@ -109,6 +109,6 @@ final class GatewayChunkedResponse: LongRead, CallObserver {
 
 extension StreamingJSONConverter {
     mutating func text(_ chunk: RawSpan, isLast: Bool) -> Bytes {
-        do throws(WireError) { return try convert(chunk, isLast: isLast) } catch { unreachable("a service's answer can be read: \(error)") }
+        do throws(WireError) { return try convert(chunk, isLast: isLast) } catch { unreachable("a response cannot be decoded: \(error)") }
     }
 }

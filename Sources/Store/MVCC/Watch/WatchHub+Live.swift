@@ -29,7 +29,7 @@ extension WatchHub {
         }
         var blocks = LiveBlocks()
         var (i, left) = (0, notifiedAtOnceMax)
-        var untold: [(watcher: Number, block: WatchEventBlock?)] = []
+        var unnotified: [(watcher: Number, block: WatchEventBlock?)] = []
         while i < hits.count {
             let number = hits[i].watcher
             var j = i + 1
@@ -38,30 +38,30 @@ extension WatchHub {
             if left > 0 {
                 recordDelivery(number, main, deliver(block, to: number, revision: main, sink))
             } else {
-                untold.append((number, block))
+                unnotified.append((number, block))
             }
             (i, left) = (j, left - 1)
         }
-        if !untold.isEmpty { pendingNotifications = PendingNotifications(revision: main, remaining: untold) }
+        if !unnotified.isEmpty { pendingNotifications = PendingNotifications(revision: main, remaining: unnotified) }
     }
 
     /// Continues the pending notifications for a fraction of a slice.
     package func continueNotifying(_ store: KeyValueStore, _ sink: some WatchSink) {
-        guard var news = pendingNotifications.take() else { return }
-        defer { if news.isSurveying || !news.remaining.isEmpty { self.pendingNotifications = news } }
-        if news.isSurveying {
-            guard news.survey?.step(store, synced, watchers, weightMax: sliceWeight / 4) == true else { return }
-            news.isSurveying = false
-            news.remaining = news.survey?.shares.keys.sorted(by: >).map { ($0, nil) } ?? []
+        guard var pending = pendingNotifications.take() else { return }
+        defer { if pending.isSurveying || !pending.remaining.isEmpty { self.pendingNotifications = pending } }
+        if pending.isSurveying {
+            guard pending.survey?.step(store, synced, watchers, weightMax: sliceWeight / 4) == true else { return }
+            pending.isSurveying = false
+            pending.remaining = pending.survey?.shares.keys.sorted(by: >).map { ($0, nil) } ?? []
         }
         for _ in 0...notifiedAtOnceMax / 4 {
-            guard let (number, block) = news.remaining.popLast() else { return }
+            guard let (number, block) = pending.remaining.popLast() else { return }
             // The watcher may have ended meanwhile, and its number may have been reused.
-            guard watchers[Int(number)].state == .synced, watchers[Int(number)].next <= news.revision else { continue }
+            guard watchers[Int(number)].state == .synced, watchers[Int(number)].next <= pending.revision else { continue }
             if let block {
-                recordDelivery(number, news.revision, deliver(block, to: number, revision: news.revision, sink))
-            } else if let survey = news.survey, let share = survey.shares[number] {
-                recordDelivery(number, news.revision, deliver(share, survey.hold, to: number, store, sink))
+                recordDelivery(number, pending.revision, deliver(block, to: number, revision: pending.revision, sink))
+            } else if let survey = pending.survey, let share = survey.shares[number] {
+                recordDelivery(number, pending.revision, deliver(share, survey.hold, to: number, store, sink))
             }
         }
     }

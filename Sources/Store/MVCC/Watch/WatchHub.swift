@@ -369,12 +369,12 @@ package final class WatchHub {
 
     /// Removes the next lagging watcher from the queue. It stays parked until it is added again.
     func takeLagging() -> Number? {
-        while let turn = laggingQueue.first {
+        while let queued = laggingQueue.first {
             laggingQueue.removeFirst()
-            let watcher = watchers[Int(turn.watcher)]
-            guard watcher.state == .lagging, watcher.place == turn.ticket else { continue }
-            removeLagging(turn.watcher)
-            return turn.watcher
+            let watcher = watchers[Int(queued.watcher)]
+            guard watcher.state == .lagging, watcher.place == queued.ticket else { continue }
+            removeLagging(queued.watcher)
+            return queued.watcher
         }
         return nil
     }

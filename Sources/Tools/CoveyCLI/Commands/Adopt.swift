@@ -110,13 +110,13 @@ private struct AdoptCommand {
         }
         let found = try responses.takeAll()?.first?.get() ?? []
         client.close()
-        let door = SSHTransport(remoteShell: values.text("remote-shell"))
+        let ssh = SSHTransport(remoteShell: values.text("remote-shell"))
         return found.map { member in
             var seen = AdoptionDraft.Member(
                 name: member.name, peerURLs: member.peerURLs, clientURLs: member.clientURLs, isLearner: member.isLearner)
             do {
                 let host = Inventory.Host(name: member.name, address: seen.address, clientPort: 0, peerPort: 0)
-                let response = try door.run(host, ["adopt", "inspect"], .object([]))
+                let response = try ssh.run(host, ["adopt", "inspect"], .object([]))
                 let processes = (response["processes"]?.array ?? []).compactMap { EtcdProcess($0) }
                 // Several may share a host; without a name etcd is called default.
                 seen.process = processes.first { ($0.settings["name"] ?? "default") == member.name }
@@ -185,11 +185,11 @@ private struct AdoptCommand {
         }
         let command = FleetCommand(name: "adopt", words: [], values: values, file: file)
         if !inventory.clientCA.isNone { try saveCredentials(command.directory) }
-        let door = SSHTransport(remoteShell: values.text("remote-shell"))
+        let ssh = SSHTransport(remoteShell: values.text("remote-shell"))
         let data = [inventory.dataDirectory] + (inventory.walDirectory.map { [$0] } ?? [])
         for host in inventory.voters {
             let files = (draft.certificates[host.name] ?? [:]).sorted { $0.key < $1.key }
-            _ = try door.run(
+            _ = try ssh.run(
                 host, ["adopt", "prepare"],
                 .object([
                     .init("cluster", .string(inventory.name)), .init("folder", .string(AdoptionDraft.directory(inventory.name))),

@@ -31,15 +31,15 @@ extension Subcommand {
             }
         }
         fleet.events.log(taker, "taking a backup")
-        let news = BackupProgressTracker(before)
+        let tracker = BackupProgressTracker(before)
         try await fleet.wait(
             seconds: Int(command.values.duration("timeout") / GoDuration.second), "the backup is not verified", every: .milliseconds(500)
         ) {
             // An agent may briefly not answer; it is asked again.
             guard let json = try? await fleet.query(BackupStatusQuery(), of: taker), let report = BackupReport(json) else { return false }
-            return news.update(report) { fleet.events.log(taker, $0) }
+            return tracker.update(report) { fleet.events.log(taker, $0) }
         }
-        let failures = news.failures
+        let failures = tracker.failures
         guard failures.isEmpty else { throw OperationError(text: failures.joined(separator: "\n")) }
         return 0
     }

@@ -20,8 +20,8 @@ extension FleetCommand {
             if !leaf.problem.isEmpty || age == .ending || age == .expired {
                 verdict = .fail
             } else {
-                let isTold = leaf.isExternal ? age == .due || failed : age == .due && (!renewsItself || failed)
-                verdict = isTold ? .warn : .pass
+                let needsWarning = leaf.isExternal ? age == .due || failed : age == .due && (!renewsItself || failed)
+                verdict = needsWarning ? .warn : .pass
             }
             let evidence = leaf.problem.isEmpty ? "valid for \(CertificateExpiryWarning.span(leaf.notAfter - now))" : leaf.problem
             let isRepair = !leaf.problem.isEmpty || age == .expired

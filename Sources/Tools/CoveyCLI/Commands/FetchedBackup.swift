@@ -130,9 +130,9 @@ struct BackupDownloader {
         }
         // The agents have only just been started.
         let end = Clock.monotonic() + Self.agentNanoseconds
-        while let silent = outsiders.first(where: { !isEnrolled($0) }) {
+        while let unreachable = outsiders.first(where: { !isEnrolled($0) }) {
             guard Clock.monotonic() < end else {
-                throw OperationError(text: "the agent on \(silent.name) is unreachable; on that host, run: journalctl -u covey-agent")
+                throw OperationError(text: "the agent on \(unreachable.name) is unreachable; on that host, run: journalctl -u covey-agent")
             }
             usleep(100_000)
         }

@@ -71,9 +71,10 @@ extension FleetCommand {
             Output.data(
                 "\(operation.id)  \(operation.kind) \(operation.arguments.joined(separator: " "))  \(operation.state)  "
                     + "epoch \(operation.epoch)  \(operation.owner)\n")
-            if let news = operation.parsedStatus {
-                let waits = news.checks.filter { $0.state == .waits }.map(\.details) + (news.waiting.isEmpty ? [] : [news.waiting])
-                if !news.step.isEmpty { Output.data("step \(news.step)\n") }
+            if let progress = operation.parsedStatus {
+                let waits =
+                    progress.checks.filter { $0.state == .waits }.map(\.details) + (progress.waiting.isEmpty ? [] : [progress.waiting])
+                if !progress.step.isEmpty { Output.data("step \(progress.step)\n") }
                 for why in waits { Output.data("waiting: \(why)\n") }
             }
         }

@@ -66,8 +66,8 @@ private struct MigrationPlan {
             let now = "\(view.agents[host.name]?.engine ?? "not known") \(version)"
             let size = ByteSize.format(UInt64(clamping: view.members[host.name]?.facts?.storeBytes ?? 0))
             let what = "stop, convert \(size) of data in \(fleet.inventory.dataDirectory), start as the same member"
-            let turn = host.name == leader && hosts.count > 1 ? "transfer leadership, " : ""
-            list.add([host.name, now, engine, behind.contains(host.name) ? turn + what : "nothing"], nil)
+            let transfer = host.name == leader && hosts.count > 1 ? "transfer leadership, " : ""
+            list.add([host.name, now, engine, behind.contains(host.name) ? transfer + what : "nothing"], nil)
         }
         text = list.text
         if hosts.count == 1 { text += "The cluster has only one member, so it is unavailable while the data is converted.\n" }
@@ -95,8 +95,8 @@ private struct MigrationPlan {
         let cluster = await fleet.engines.clusterVersion()
         guard fleet.inventory.engine.binary != nil else { return .toCovey(cluster) }
         guard let path = fleet.inventory.installedBinary else { return EngineMigrationCheck() }
-        var programs: [String: String] = [:]
-        for member in ledger.members { programs[member.name] = try await fleet.describe(member.name).facts.engineVersion }
-        return .toEtcd(cluster, programs, path: path)
+        var etcdVersions: [String: String] = [:]
+        for member in ledger.members { etcdVersions[member.name] = try await fleet.describe(member.name).facts.engineVersion }
+        return .toEtcd(cluster, etcdVersions, path: path)
     }
 }

@@ -24,8 +24,8 @@ extension Subcommand {
 extension FleetCommand {
     /// `seen`: the hosts whose agents have just answered. The others are not waited for again.
     func checks(_ fleet: Fleet, _ seen: [String: AgentPB.ObserveResponse]) async -> [(host: String, check: AgentPB.Check)] {
-        let silent = inventory.hosts.map(\.name).filter { seen[$0] == nil }
-        async let ended = fleet.agents.expiredAgentCertificates(silent)
+        let unreachable = inventory.hosts.map(\.name).filter { seen[$0] == nil }
+        async let ended = fleet.agents.expiredAgentCertificates(unreachable)
         let inventory = inventory
         let responses = await inventory.hosts.concurrentMap { host -> Result<AgentPB.DescribeResponse, OperationError> in
             guard seen[host.name] != nil else { return .failure(OperationError(text: "the agent on \(host.name) is unreachable")) }

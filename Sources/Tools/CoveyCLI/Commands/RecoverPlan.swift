@@ -176,8 +176,8 @@ extension Fleet {
     /// The ledger of the lost cluster, from any host that answers.
     func ledgerToRecover(_ view: Observation) throws(OperationError) -> Ledger {
         if let ledger = view.ledger, ledger.state == .active { return ledger }
-        let silent = inventory.hosts.map(\.name).filter { view.agents[$0] == nil }
-        let others = silent.isEmpty ? "" : "; \(silent.joined(separator: ", ")) did not respond"
+        let unreachable = inventory.hosts.map(\.name).filter { view.agents[$0] == nil }
+        let others = unreachable.isEmpty ? "" : "; \(unreachable.joined(separator: ", ")) did not respond"
         throw OperationError(
             code: 3,
             text:

@@ -17,9 +17,10 @@ extension Subcommand {
         let members = ledger.members.map(\.name)
         for name in command.words { _ = try fleet.host(name) }
         let names = command.words.isEmpty ? members : command.words
-        let silent = names.filter { view.agents[$0] == nil }
-        if let name = silent.first {
-            let why = await fleet.agents.expiredAgentCertificates(silent)[name].map { "; " + AgentIdentity.expiredMessage(name, $0) } ?? ""
+        let unreachable = names.filter { view.agents[$0] == nil }
+        if let name = unreachable.first {
+            let why =
+                await fleet.agents.expiredAgentCertificates(unreachable)[name].map { "; " + AgentIdentity.expiredMessage(name, $0) } ?? ""
             throw OperationError(code: 3, text: "the agent on \(name) is unreachable; nothing was renewed\(why)")
         }
         // Spare hosts have no member's certificates, but their agents have their own.

@@ -217,8 +217,8 @@ private struct RestoreBackupCommand {
 
     /// The highest revision that any remaining host knows.
     private func lastRevision(_ view: Fleet.Observation, _ survey: RecoveryAssessment?) async -> Int64? {
-        let told = view.members.values.compactMap(\.facts?.revision)
-        return (told + (survey?.ranked.compactMap { $0.offlineState?.revisionMax } ?? [])).max()
+        let revisions = view.members.values.compactMap(\.facts?.revision)
+        return (revisions + (survey?.ranked.compactMap { $0.offlineState?.revisionMax } ?? [])).max()
     }
 
     private func lossSummary(_ backup: SnapshotFileInfo, _ path: String, _ seen: Int64?, _ view: Fleet.Observation, _ host: String)

@@ -85,20 +85,20 @@ extension FleetCommand {
     }
 
     fileprivate func listClients(_ fleet: Fleet) async -> Int32 {
-        let sights = await fleet.clientCertificateUsage().sorted { $0.key < $1.key }
+        let usages = await fleet.clientCertificateUsage().sorted { $0.key < $1.key }
         var list = TableOutput(["MEMBER", "CLIENT", "ADDRESS", "CA", "EXPIRES", "LAST SEEN"])
-        for (member, sight) in sights {
-            guard let sight else {
+        for (member, usage) in usages {
+            guard let usage else {
                 list.add([member, "(does not report its clients)", "-", "-", "-", "-"], nil)
                 continue
             }
-            for client in sight.clients {
+            for client in usage.clients {
                 let ca = DistinguishedName.common(client.ca)
                 guard values.text("ca").isEmpty || values.text("ca") == ca else { continue }
                 list.add(
                     [
                         member, DistinguishedName.common(client.subject), client.address, ca, UTCTime.text(client.notAfter),
-                        client.open > 0 ? "\(client.open) connected" : "\(sight.age(client)) s ago",
+                        client.open > 0 ? "\(client.open) connected" : "\(usage.age(client)) s ago",
                     ],
                     [
                         "member": .string(member), "subject": .string(client.subject), "address": .string(client.address),
@@ -107,12 +107,12 @@ extension FleetCommand {
                     ])
             }
         }
-        let silent = sights.filter { $0.value == nil }.map(\.key)
+        let unreachable = usages.filter { $0.value == nil }.map(\.key)
         if values.asJSON {
-            Output.json(["clients": list.json, "silent": .array(silent.map { .string($0) })])
+            Output.json(["clients": list.json, "silent": .array(unreachable.map { .string($0) })])
         } else {
             Output.data(list.text)
         }
-        return silent.isEmpty && !sights.isEmpty ? 0 : 1
+        return unreachable.isEmpty && !usages.isEmpty ? 0 : 1
     }
 }

@@ -31,8 +31,8 @@ extension Subcommand {
             Output.problem("specify one key, such as /registry/secrets/default/token", of: "who")
             return 2
         }
-        let look = ClusterObserver(command.file, stateDirectory: command.values.text("state-dir"))
-        return WhoCommand(observer: look, key: Array(key.utf8), asJSON: command.values.asJSON).run()
+        let clusterObserver = ClusterObserver(command.file, stateDirectory: command.values.text("state-dir"))
+        return WhoCommand(observer: clusterObserver, key: Array(key.utf8), asJSON: command.values.asJSON).run()
     }
 }
 
@@ -67,21 +67,21 @@ private struct WhoCommand: Sendable {
     }
 
     private func lookUp(_ agents: AgentClient?) async -> LastChangeReport {
-        var silence: String?
+        var readFailure: String?
         var current: LastChangeReport.Current?
         do throws(ClientError) {
             var configuration = ClientConfiguration(endpoints: observer.file.inventory.voters.map(\.clientURL), timeout: .seconds(5))
             configuration.tls = observer.credentials.tls
             let pair = try await Client(configuration).kv.range(RangeRequest(key: key)).kvs.first
             current = pair.map { .init(revision: $0.modRevision, created: $0.createRevision, version: $0.version, lease: $0.lease) }
-        } catch { silence = "\(error)" }
+        } catch { readFailure = "\(error)" }
         let order = LastChangeQuery(revision: current?.revision ?? 0, key: key)
         let hosts = observer.file.inventory.hosts.map(\.name)
         let findings = await hosts.concurrentMap { host in
             if let agents { await queryAgent(agents, order, host) } else { await runBlocking { readLocalLog(order, host) } }
         }
         return LastChangeReport(
-            name: String(decoding: key, as: UTF8.self), current: current, silence: silence,
+            name: String(decoding: key, as: UTF8.self), current: current, silence: readFailure,
             findings: zip(hosts, findings).map { (host: $0, finding: $1) })
     }
 

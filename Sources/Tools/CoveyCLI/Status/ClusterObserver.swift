@@ -22,7 +22,7 @@ struct ClusterObserver: Sendable {
         /// On a host. Its agent leaves a copy of the ledger beside the inventory.
         case host(directory: String)
         /// On a host with an inventory file but no cluster yet.
-        case waiting(news: String)
+        case waiting(note: String)
         /// Anywhere else. Only the inventory is known.
         case outside
     }
@@ -48,8 +48,8 @@ struct ClusterObserver: Sendable {
         }) {
             vantagePoint = .host(directory: own)
             usual = own + "/client"
-        } else if let news = InventoryFileStatus.readLocal(in: "\(beside)/\(file.inventory.name)") {
-            vantagePoint = .waiting(news: news)
+        } else if let note = InventoryFileStatus.readLocal(in: "\(beside)/\(file.inventory.name)") {
+            vantagePoint = .waiting(note: note)
         } else if isProcesses {
             vantagePoint = .local
         } else {
@@ -73,7 +73,7 @@ struct ClusterObserver: Sendable {
         switch vantagePoint {
         case .local: _ = try localLedger()
         case .fleet: ClusterCAs.renewOperator(directory, inventory)
-        case .waiting(let news): throw CommandFailure(code: 3, text: "there is no cluster \(inventory.name) yet. \(news)")
+        case .waiting(let note): throw CommandFailure(code: 3, text: "there is no cluster \(inventory.name) yet. \(note)")
         case .outside where !credentials.isPlaintext && !FileSystem.exists(credentials.certificate):
             throw CommandFailure(
                 code: ClusterReport.Level.unknown.exitCode,
@@ -119,16 +119,16 @@ struct ClusterObserver: Sendable {
             evidence = await collectEvidence(seen, agents)
             evidence.applyCommand = "covey apply -f \(file.path)"
             if evidence.ledger == nil && !evidence.allAgentsUnreachable && evidence.unreachableAgents.isEmpty {
-                let news = evidence.notes.map { "\n  - \($0)" }.joined()
+                let note = evidence.notes.map { "\n  - \($0)" }.joined()
                 throw CommandFailure(
-                    code: 3, text: "no agent has a record of cluster \(inventory.name); create it: \(evidence.applyCommand)\(news)")
+                    code: 3, text: "no agent has a record of cluster \(inventory.name); create it: \(evidence.applyCommand)\(note)")
             }
             evidence.ledger = evidence.ledger ?? memory.ledger
         case .host(let directory):
             let path = directory + "/ledger.json"
             evidence.ledger = try Ledger.load(path)
             evidence.source = path
-            if let news = InventoryFileStatus.readLocal(in: directory) { evidence.notes.append(news) }
+            if let note = InventoryFileStatus.readLocal(in: directory) { evidence.notes.append(note) }
             evidence.applyCommand = "covey apply"
         case .waiting, .outside: break
         }

@@ -23,9 +23,9 @@ enum InventoryFileStatus {
     /// Reads what the agent left on its host; nil when there is nothing new.
     static func readLocal(in directory: String) -> String? {
         guard let bytes = try? FileSystem.read(directory + "/convergence.json"), let json = try? JSONValue(parsing: bytes),
-            let file = json["file"]?.string, let news = json["news"]?.string,
-            !news.isEmpty && json["isSettled"]?.bool != true
+            let file = json["file"]?.string, let message = json["news"]?.string,
+            !message.isEmpty && json["isSettled"]?.bool != true
         else { return nil }
-        return "\(file): \(news)"
+        return "\(file): \(message)"
     }
 }

@@ -23,13 +23,13 @@ extension Subcommand {
             ]), printsWarnings: false
     ) { file, values in
         do {
-            let look = ClusterObserver(file, stateDirectory: values.text("state-dir"))
-            try look.prepare()
+            let observer = ClusterObserver(file, stateDirectory: values.text("state-dir"))
+            try observer.prepare()
             let loop = try EventLoop()
             // Must come before any thread is created, because threads inherit the blocked signals.
             let signals = try SignalWatch(loop) { _ in loop.stop() }
-            let gateway = try MemberHTTPClient(loop, look.credentials)
-            let feed = StatusPageFeed(loop, gateway, look, agents: try look.agents(), source: "this machine")
+            let gateway = try MemberHTTPClient(loop, observer.credentials)
+            let feed = StatusPageFeed(loop, gateway, observer, agents: try observer.agents(), source: "this machine")
             try feed.listen(values.isSet("listen") ? values.text("listen") : "127.0.0.1:0", .link)
             if Output.isJSONMode.isSet { Output.json(["page": .string(feed.address)]) } else { Output.data("\(feed.address)\n") }
             Output.error("the link works once, in one browser; press Ctrl-C to stop\n")

@@ -28,8 +28,8 @@ extension Subcommand {
     ) { file, values in
         let credentials = TLSCredentials(
             trustedCA: values.text("cacert"), certificate: values.text("cert"), key: values.text("key"))
-        let look = ClusterObserver(file, stateDirectory: values.text("state-dir"), credentials: credentials)
-        return StatusCommand(observer: look, asJSON: values.asJSON).run(
+        let clusterObserver = ClusterObserver(file, stateDirectory: values.text("state-dir"), credentials: credentials)
+        return StatusCommand(observer: clusterObserver, asJSON: values.asJSON).run(
             watching: values.bool("watch"), isDetailed: values.bool("detailed-exitcode"))
     }
 }
@@ -49,14 +49,14 @@ private struct StatusCommand {
             let signals = watching ? try SignalWatch(loop) { _ in screen.end() } : nil
             let gateway = try MemberHTTPClient(loop, observer.credentials)
             let agents = try observer.agents()
-            let look = observer
+            let clusterObserver = observer
             let mailbox = loop.mailbox
             Task {
                 var memory = LastKnownStatus()
                 while true {
                     let report: Result<ClusterReport, CommandFailure>
                     do throws(CommandFailure) {
-                        report = .success(try await look.observe(gateway, agents, &memory))
+                        report = .success(try await clusterObserver.observe(gateway, agents, &memory))
                     } catch { report = .failure(error) }
                     mailbox.post { screen.show(report) }
                     guard watching else { return }

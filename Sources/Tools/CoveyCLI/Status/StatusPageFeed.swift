@@ -43,14 +43,14 @@ final class StatusPageFeed: @unchecked Sendable {
     }
 
     /// `agents`: nil when the operator's identity is not on this machine.
-    init(_ loop: EventLoop, _ gateway: MemberHTTPClient, _ look: ClusterObserver, agents: AgentClient? = nil, source: String) {
+    init(_ loop: EventLoop, _ gateway: MemberHTTPClient, _ clusterObserver: ClusterObserver, agents: AgentClient? = nil, source: String) {
         self.loop = loop
         self.gateway = gateway
-        self.observer = look
+        self.observer = clusterObserver
         self.agents = agents
         self.source = source
         page = StatusPageServer(loop)
-        file = PlotHistoryFile(look.directory.root + "/pace")
+        file = PlotHistoryFile(clusterObserver.directory.root + "/pace")
         sampler = MetricsSampler(file)
     }
 
@@ -76,19 +76,19 @@ final class StatusPageFeed: @unchecked Sendable {
         guard let agents else { return }
         let (hosts, mailbox) = (observer.file.inventory.hosts.map(\.name), loop.mailbox)
         Task {
-            let told = await OperationActivity.metricsHistory(agents, hosts, cluster)
-            mailbox.post { if !told.isEmpty { self.page.show(plots: told, of: cluster) } }
+            let plots = await OperationActivity.metricsHistory(agents, hosts, cluster)
+            mailbox.post { if !plots.isEmpty { self.page.show(plots: plots, of: cluster) } }
         }
     }
 
     private func refresh() {
         guard page.isWatched || sampler.isDue(at: loop.now) else { return scheduleRefresh() }
-        let (look, gateway, agents, mailbox, memory) = (observer, gateway, agents, loop.mailbox, memory)
+        let (clusterObserver, gateway, agents, mailbox, memory) = (observer, gateway, agents, loop.mailbox, memory)
         Task {
-            async let counts = MetricsSampler.scrape(look.file.inventory.hosts, gateway)
-            async let more = OperationActivity.fetch(agents, look.file.inventory)
+            async let counts = MetricsSampler.scrape(clusterObserver.file.inventory.hosts, gateway)
+            async let more = OperationActivity.fetch(agents, clusterObserver.file.inventory)
             var memory = memory
-            let report = try? await look.observe(gateway, agents, &memory)
+            let report = try? await clusterObserver.observe(gateway, agents, &memory)
             let seen = Sample(report: report, counts: await counts, memory: memory, more: await more)
             mailbox.post { self.publish(seen) }
         }

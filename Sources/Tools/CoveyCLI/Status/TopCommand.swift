@@ -95,11 +95,11 @@ private struct TopCommand {
             async let counts = MetricsSampler.scrape(observer.file.inventory.hosts, gateway)
             async let clients = Self.clients(observer.file.inventory.hosts, gateway)
             let report = try await observer.observe(gateway, agents, &memory)
-            let told = await counts
-            let paces = watch.record(told, at: Clock.monotonic())
+            let counters = await counts
+            let paces = watch.record(counters, at: Clock.monotonic())
             var table = TopTable(report: report, paces: paces, prefixes: changes?.takeRates(at: Clock.monotonic()), clients: await clients)
-            table.busy = BusyPrefix.busiest(told)
-            table.busyNotice = BusyPrefix.notice(told)
+            table.busy = BusyPrefix.busiest(counters)
+            table.busyNotice = BusyPrefix.notice(counters)
             if asJSON {
                 Output.document(table.json)
             } else {
@@ -146,9 +146,9 @@ private final class ChangeCounter: Sendable {
     private let client: Client
     private let counts = Mutex(Counts())
 
-    init(_ look: ClusterObserver) throws(ClientError) {
-        var configuration = ClientConfiguration(endpoints: look.file.inventory.voters.map(\.clientURL))
-        configuration.tls = look.credentials.tls
+    init(_ clusterObserver: ClusterObserver) throws(ClientError) {
+        var configuration = ClientConfiguration(endpoints: clusterObserver.file.inventory.voters.map(\.clientURL))
+        configuration.tls = clusterObserver.credentials.tls
         client = try Client(configuration)
     }
 

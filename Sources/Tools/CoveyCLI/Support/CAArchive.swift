@@ -32,21 +32,21 @@ struct CAArchive {
 
     static func encrypted(_ files: [BundledFile], to recipients: [AgeRecipient]) -> [UInt8] {
         let archive = BundledFile.write(files, at: Moment(nanoseconds: Int64(Clock.wall())))
-        let sealer = AgeEncryptor(to: recipients)
-        var sealed: [UInt8] = []
-        sealer.encrypt(archive.rawSpan, into: &sealed)
-        sealer.finish(into: &sealed)
-        return sealed
+        let encryptor = AgeEncryptor(to: recipients)
+        var ciphertext: [UInt8] = []
+        encryptor.encrypt(archive.rawSpan, into: &ciphertext)
+        encryptor.finish(into: &ciphertext)
+        return ciphertext
     }
 
     // MARK: Reading
 
-    init(sealed: [UInt8], _ identities: [AgeIdentity], source: String) throws(PKIError) {
+    init(sealed ciphertext: [UInt8], _ identities: [AgeIdentity], source: String) throws(PKIError) {
         var archive: [UInt8] = []
         do throws(AgeError) {
-            let unsealer = AgeDecryptor(identities)
-            try unsealer.decrypt(sealed.rawSpan, into: &archive)
-            try unsealer.finish(into: &archive)
+            let decryptor = AgeDecryptor(identities)
+            try decryptor.decrypt(ciphertext.rawSpan, into: &archive)
+            try decryptor.finish(into: &archive)
         } catch { throw .library(what: source, reason: error.description) }
         guard let files = BundledFile.read(archive), let read = CAArchive(files) else {
             throw .library(what: source, reason: "contains no CAs")

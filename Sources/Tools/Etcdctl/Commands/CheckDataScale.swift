@@ -56,8 +56,8 @@ enum CheckDataScale {
             for client in 0..<load.clients {
                 group.addTask {
                     var random = SeededRandom(seed: Clock.wall() ^ UInt64(client) << 32)
-                    while case let turn = next.nextTicket(), turn < load.count {
-                        if turn % 100 == 0 { ground.session.console.progress("check datascale: \(turn) of \(load.count) pairs") }
+                    while case let ticket = next.nextTicket(), ticket < load.count {
+                        if ticket % 100 == 0 { ground.session.console.progress("check datascale: \(ticket) of \(load.count) pairs") }
                         let key = ground.range.key + CheckKeyspace.randomCharacters(keyBytes, using: &random)
                         do {
                             _ = try await ground.session.client.kv.put(PutRequest(key: key, value: value))

@@ -73,10 +73,10 @@ final class RequestPacer: Sendable {
 
     /// False when all puts are done.
     func wait() async -> Bool {
-        let turn = next.wrappingAdd(1, ordering: .relaxed).oldValue
-        guard turn < total else { return false }
+        let ticket = next.wrappingAdd(1, ordering: .relaxed).oldValue
+        guard ticket < total else { return false }
         // These tasks are never cancelled.
-        try? await Task.sleep(until: start + .seconds(interval * Double(turn)), clock: .continuous)
+        try? await Task.sleep(until: start + .seconds(interval * Double(ticket)), clock: .continuous)
         return true
     }
 }

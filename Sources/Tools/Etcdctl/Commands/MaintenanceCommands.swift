@@ -77,14 +77,14 @@ enum MaintenanceCommands {
                 _ = try await session.client.maintenance.defragment(
                     DefragmentRequest(), session.options(to: endpoint))
                 let took = GoDuration.format(Int64(Clock.monotonic() - start))
-                let tellsTimes = await session.form(session.options(to: endpoint)).showsDurations
-                session.console.line("Finished defragmenting etcd member[\(endpoint)]" + (tellsTimes ? ". took \(took)" : ""))
+                let showsDurations = await session.form(session.options(to: endpoint)).showsDurations
+                session.console.line("Finished defragmenting etcd member[\(endpoint)]" + (showsDurations ? ". took \(took)" : ""))
             } catch {
                 failed = true
                 let took = GoDuration.format(Int64(Clock.monotonic() - start))
                 // The member did not respond, so do not request its version.
-                let tellsTimes = OutputConventions.of(await session.member.known ?? .standard).showsDurations
-                session.console.failed("defragment etcd member[\(endpoint)]" + (tellsTimes ? ". took \(took)." : ""), error)
+                let showsDurations = OutputConventions.of(await session.member.known ?? .standard).showsDurations
+                session.console.failed("defragment etcd member[\(endpoint)]" + (showsDurations ? ". took \(took)." : ""), error)
             }
         }
         if failed { throw ToolError(code: ToolError.ExitCode.error.rawValue) }

@@ -118,8 +118,8 @@ private final class FirstMessageSink: CallSink {
     func ended(_ result: CallResult) { complete(false) }
 
     private func complete(_ came: Bool) {
-        let told = done
+        let completion = done
         done = nil
-        told?(came)
+        completion?(came)
     }
 }

@@ -103,14 +103,14 @@ struct WeightedRoundRobin {
         let up = left.filter { !down.contains($0) }
         let candidates = up.isEmpty ? left : up
         guard let best = candidates.map({ targets[$0].priority }).min() else { return nil }
-        let turn = candidates.filter { targets[$0].priority == best }
+        let preferred = candidates.filter { targets[$0].priority == best }
         var total = 0
-        for i in turn {
+        for i in preferred {
             let weight = max(1, targets[i].weight)
             credit[i] += weight
             total += weight
         }
-        guard let chosen = turn.max(by: { (credit[$0], -$0) < (credit[$1], -$1) }) else { return nil }
+        guard let chosen = preferred.max(by: { (credit[$0], -$0) < (credit[$1], -$1) }) else { return nil }
         credit[chosen] -= total
         return chosen
     }

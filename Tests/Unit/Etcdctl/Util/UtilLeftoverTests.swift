@@ -52,19 +52,19 @@ private let segment = "member/wal/0000000000000000-0000000000000000.wal"
         workshop.unpack("3.5.1", as: "old")
         let last = try inspected("old")
         let (term, index) = (last["lastTerm"]!.uint64!, last["lastIndex"]!.uint64!)
-        func promise(_ index: UInt64) -> String {
+        func watermark(_ index: UInt64) -> String {
             let line =
                 "1c45a069f3a1d796 b71f75320dc06a6c \(String(term, radix: 16)) 0 \(String(index, radix: 16)) \(String(term, radix: 16))\n"
             var crc = CRC32C()
             crc.update(Bytes(line.utf8).rawSpan)
             return line + "crc \(String(crc.value, radix: 16))\n"
         }
-        workshop.write("kept", Bytes(promise(index).utf8))
-        workshop.write("broken", Bytes(promise(index + 3).utf8))
+        workshop.write("kept", Bytes(watermark(index).utf8))
+        workshop.write("broken", Bytes(watermark(index + 3).utf8))
         #expect(!workshop.util("inspect", "old", "--ack-watermark-file", "kept").output.contains("does not vote"))
-        let said = workshop.util("inspect", "old", "--ack-watermark-file", "broken").output
-        #expect(said.contains("had acknowledged entry \(index + 3) of term \(term), which this data lacks"))
-        #expect(said.contains("it does not vote"))
+        let printed = workshop.util("inspect", "old", "--ack-watermark-file", "broken").output
+        #expect(printed.contains("had acknowledged entry \(index + 3) of term \(term), which this data lacks"))
+        #expect(printed.contains("it does not vote"))
     }
 
     @Test(arguments: [true, false])
