@@ -23,9 +23,9 @@ private let retiredWords: [(forms: String, replacement: String)] = [
 
 /// Texts that may contain a retired word, in files whose path starts with one of `paths`. Case matters.
 private let allowedTexts: [(texts: [String], paths: [String])] = [
-    // Standard terms of X.509, and Go's error message.
+    // Standard terms of X.509, names in OpenSSL and kubeconfig files, and Go's error message.
     (["certificate authorit", "Certificate authorit", "CertificateAuthority", "CERTIFICATE AUTHORITY"], [""]),
-    (["NID_authority_key_identifier", "signed by unknown authority"], [""]),
+    (["NID_authority_key_identifier", "authorityKeyIdentifier", "certificate-authority", "signed by unknown authority"], [""]),
     // The host and port of a URL, as HTTP names them.
     ([":authority", "origin.authority", "settings.authority"], [""]),
     (["authority"], ["Sources/Net/", "Sources/Client/Transport/", "Tests/Unit/Transport/"]),
