@@ -154,8 +154,8 @@ private struct RetiredWordScanner {
         ("Sources/A.swift", #"log("one\npiece")"#, ["1: replace \"piece\" with chunk"]),
         ("Sources/Store+Mending.swift", "", ["0: replace \"mending\" with repair"]),
         ("Tests/a.py", "MAX_PATIENCE = 3", ["1: replace \"patience\" with timeout"]),
-        ("docs/a.md", "We recommend an indoor certificate authority.", []),
-        ("docs/a.md", "The certificate authority's folder", ["1: replace \"folder\" with directory"]),
+        ("README.md", "We recommend an indoor certificate authority.", []),
+        ("README.md", "The certificate authority's folder", ["1: replace \"folder\" with directory"]),
         ("Sources/Cluster/Host/A.swift", "// a folder\nmend()  // a folder", ["2: replace \"mend\" with repair"]),
     ])
     func `retired words are found in identifiers, text and file names`(path: String, content: String, expected: [String]) {
