@@ -37,13 +37,15 @@ extension SimulatedHost {
         settings.lease.electionTimeout = Nanoseconds(10 * world.plan.tick) * 1_000
         settings.learnersMax = 2
         // Report disk waits now and then, because reads then yield at additional points.
-        let breather = YieldPoint()
+        let yieldPoint = YieldPoint()
         var polls = 0
-        breather.diskStallCheck = {
+        yieldPoint.diskStallCheck = {
             polls += 1
             return polls % 3 == 0
         }
-        do throws(RestoreError) { return try StateMachine(store, settings: settings, hasher: PlainPasswords(), breather: breather) } catch {
+        do throws(RestoreError) {
+            return try StateMachine(store, settings: settings, hasher: PlainPasswords(), yieldPoint: yieldPoint)
+        } catch {
             world.fail("\(id) cannot open its store: \(error)")
         }
     }

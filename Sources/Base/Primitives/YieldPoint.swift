@@ -3,7 +3,7 @@
 //
 //     for key in keys {
 //         delete(key)
-//         breather.step()
+//         yieldPoint.step()
 //     }
 //
 // Each item costs one subtraction. `onYield` runs in the middle of the work, so it must not access the data that the work is changing.

@@ -24,7 +24,7 @@ package struct StoreCAArchiveCommand: AgentCommand {
     /// The archive holds a few small files and two indexes of issued certificates, which are compacted at 256 KiB.
     private static let bytesMax = 1 << 20
 
-    package init(sealed encrypted: [UInt8]) { self.encrypted = encrypted }
+    package init(encrypted: [UInt8]) { self.encrypted = encrypted }
 
     package init?(_ json: JSONValue) {
         guard let text = json["sealed"]?.string, let bytes = Base64.decode(text.utf8), !bytes.isEmpty, bytes.count <= Self.bytesMax else {

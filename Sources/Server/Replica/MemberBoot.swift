@@ -223,9 +223,9 @@ package enum MemberBoot {
         var ownSettings = StateMachine.Settings(member: recovered.identity.member, cluster: recovered.identity.cluster)
         parts.settings(&ownSettings)
         let stateSettings = ownSettings
-        let breather = YieldPoint()
+        let yieldPoint = YieldPoint()
         let makeState = { (store: LMDBStore) throws(RestoreError) -> StateMachine in
-            try StateMachine(store, settings: stateSettings, hasher: parts.hasher, signer: parts.signer, breather: breather)
+            try StateMachine(store, settings: stateSettings, hasher: parts.hasher, signer: parts.signer, yieldPoint: yieldPoint)
         }
         do throws(StoreError) { try LMDBStore.removeUnfinishedCopy(directory.store) } catch { throw .store(error) }
         addSums(directory, &notes)
@@ -265,7 +265,7 @@ package enum MemberBoot {
         return OpenedMember(
             identity: recovered.identity, directory: directory, lock: boot.lock, log: log, store: store, state: state,
             restart: restart, fencedAfter: fencedAfter, snapshotIndex: mark.index, snapshotIndexes: snapshotIndexes, makeState: makeState,
-            openStore: openStore, yieldPoint: breather, notes: notes)
+            openStore: openStore, yieldPoint: yieldPoint, notes: notes)
     }
 
     /// After `covey finalize` has raised the format of an older directory, its store is copied once to add checksums. The store stays

@@ -67,7 +67,7 @@ extension KeyValueStore {
                 crc.update(key)
                 crc.update(stored)
             }
-            if breather.hasWaitedForDisk() { left = 0 }
+            if yieldPoint.hasWaitedForDisk() { left = 0 }
             return true
         }
         job.crc = crc

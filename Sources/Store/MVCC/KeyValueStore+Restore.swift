@@ -65,7 +65,7 @@ extension KeyValueStore {
 
         var failure: RestoreError?
         var leases: [[UInt8]: Int64]?
-        store.read(reader, waiting: breather.onYield) { run in
+        store.read(reader, waiting: yieldPoint.onYield) { run in
             if run.count > 0 {
                 var known = leases ?? Dictionary(saved?.leases.map { ($0.key, $0.lease) } ?? []) { $1 }
                 leases = nil
@@ -102,7 +102,7 @@ extension KeyValueStore {
         compactedRevision = finished
         while let (garbage, isTombstone) = nextGarbage(limit: finished) {
             _ = drop(garbage, isTombstone)
-            breather.step()
+            yieldPoint.step()
         }
         orphans.removeAll { $0.revision.main <= finished }
     }
@@ -130,7 +130,7 @@ extension KeyValueStore {
             } else if !leases.isEmpty && change.before != nil {
                 leases.removeValue(forKey: [UInt8](key))
             }
-            breather.step()
+            yieldPoint.step()
         }
         garbage.move(to: &superseded, &tombstones)
     }

@@ -23,7 +23,7 @@ extension KeyValueStore {
     /// Returns the next key that exists at a revision, with its version at that time.
     @inline(__always)
     func next(_ scan: inout KeyIndex.Scan, at main: Int64) -> (ref: KeyIndex.Ref, version: KeyVersion)? {
-        breather.step()
+        yieldPoint.step()
         if main == .max {
             let ref = index.nextAlive(&scan)
             return ref == 0 ? nil : (ref, index.entries.latest(ref))
@@ -31,7 +31,7 @@ extension KeyValueStore {
         while true {
             let ref = index.next(&scan)
             if ref == 0 { return nil }
-            breather.step()
+            yieldPoint.step()
             if let version = index.entries.version(ref, at: main), !version.isTombstone { return (ref, version) }
         }
     }

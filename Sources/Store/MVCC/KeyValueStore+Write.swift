@@ -1,6 +1,6 @@
 // Write transactions. All changes between `beginWrite` and `endWrite` share one new revision, and reads see them at once.
 //
-// A transaction that changes very many keys may yield (`breather`), so that the owner can serve other requests. The owner sets
+// A transaction that changes very many keys may yield (`yieldPoint`), so that the owner can serve other requests. The owner sets
 // `hidesUncommitted` meanwhile: all reads then run at `currentRevision` and do not see the unfinished changes.
 //
 // One put costs: an index descent, the stored bytes (the one copy of key and value), three small appends.
@@ -41,7 +41,7 @@ extension KeyValueStore {
     /// Writes a new version of a key.
     package func put(_ key: RawSpan, _ value: RawSpan, lease: Int64) {
         invariant(isWriting, "puts are inside a transaction")
-        breather.step()
+        yieldPoint.step()
         noteOwn(key)
         operations.puts += 1
         operations.putBytes += UInt64(key.byteCount + value.byteCount)
@@ -105,7 +105,7 @@ extension KeyValueStore {
 
     /// This comes before the change of the index, because the key may be borrowed from it.
     private func writeTombstone(_ key: RawSpan) -> (Revision, place: (key: Range<Int>, stored: Range<Int>)) {
-        breather.step()
+        yieldPoint.step()
         noteOwn(key)
         let revision = Revision(main: currentRevision + 1, sub: Int64(changes.count))
         return (revision, batch.putTombstone(revision, key: key))

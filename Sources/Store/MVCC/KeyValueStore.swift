@@ -103,7 +103,7 @@ package final class KeyValueStore {
 
     let store: any OrderedStore
     /// The yield point. Operations on many keys call it once per key.
-    package let breather: YieldPoint
+    package let yieldPoint: YieldPoint
     /// The number of operations since the start, for metrics.
     package var operations = OperationCounts()
     /// Write statistics by key prefix.
@@ -142,21 +142,21 @@ package final class KeyValueStore {
     /// Opens the content of `store` and rebuilds the index. `attach` is called for each existing key with a lease, in the order of
     /// keys.
     package convenience init(
-        _ store: any OrderedStore, breather: YieldPoint = YieldPoint(), attach: (_ key: [UInt8], _ lease: Int64) -> Void = { _, _ in }
+        _ store: any OrderedStore, yieldPoint: YieldPoint = YieldPoint(), attach: (_ key: [UInt8], _ lease: Int64) -> Void = { _, _ in }
     ) throws(RestoreError) {
-        try self.init(store, breather: breather, runsOf: RevisionRunReader.revisionsMost, attach: attach)
+        try self.init(store, yieldPoint: yieldPoint, runsOf: RevisionRunReader.revisionsMost, attach: attach)
     }
 
     /// `runsOf`: see `restore`.
     init(
-        _ store: any OrderedStore, breather: YieldPoint = YieldPoint(), runsOf: Int,
+        _ store: any OrderedStore, yieldPoint: YieldPoint = YieldPoint(), runsOf: Int,
         attach: (_ key: [UInt8], _ lease: Int64) -> Void = { _, _ in }
     ) throws(RestoreError) {
         self.store = store
-        self.breather = breather
+        self.yieldPoint = yieldPoint
         batch = StoreBatch(number: store.committedBatch + 1)
         let file = store.savedIndex()
-        let saved = file.flatMap { SavedIndex($0.reader, breather) }
+        let saved = file.flatMap { SavedIndex($0.reader, yieldPoint) }
         hasReadAll = saved == nil
         index = saved?.index ?? KeyIndex()
         try restore(saved, forgotten: file?.compactedTombstones ?? [], runsOf: runsOf, attach)
@@ -245,7 +245,7 @@ package final class KeyValueStore {
             if let stored = $0 { FieldWriter.bytes(tag, stored, &bytes) } else { missing += 1 }
         }
         if missing > 0 { view.failMissing("\(missing) revisions") }
-        breather.noteLookup()
+        yieldPoint.noteLookup()
     }
 
     private func fetch(_ revision: Revision, _ body: (RawSpan) -> Void) {
@@ -253,7 +253,7 @@ package final class KeyValueStore {
         // A local copy avoids overlapping access to the property during the call.
         let key = revisionKey
         var isFound = false
-        breather.noteLookup()
+        yieldPoint.noteLookup()
         view.get(.key, key.rawSpan) {
             if let stored = $0 {
                 isFound = true
@@ -274,7 +274,7 @@ package final class KeyValueStore {
         var shouldContinue = true
         if from.compare(limit.rawSpan) < 0 {
             view.scan(.key, from: from, to: limit) { key, stored in
-                breather.noteNextRecord()
+                yieldPoint.noteNextRecord()
                 shouldContinue = body(key, stored)
                 return shouldContinue
             }

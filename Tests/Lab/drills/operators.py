@@ -120,7 +120,7 @@ def a_change_is_interrupted_at_every_point(stage):
 
 @drill()
 def two_operators_at_once(stage):
-    """Two replacements compete for the spare. One succeeds, the other is told who holds the lock, and only one change happens."""
+    """Two replacements compete for the spare. One succeeds, the other is notified who holds the lock, and only one change happens."""
     fleet, begun, since = stage.cluster, time.monotonic(), time.time()
     first, second = fleet.followers()
     spare = fleet.spare

@@ -131,7 +131,7 @@ private func bucket(_ name: String, _ path: String) throws -> [[UInt8]: [UInt8]]
         for revisions in [39...70, 66...100, 101...120] as [ClosedRange<Int64>] {
             var writer = SegmentWriter(history, host: "kv1", programVersion: "1")
             for revision in revisions {
-                writer.add(story.changes.filter { $0.revision == revision }, told: Moment(seconds: start.seconds + revision))
+                writer.add(story.changes.filter { $0.revision == revision }, timestamp: Moment(seconds: start.seconds + revision))
             }
             writer.add(LeaseRecord(id: 49, grantedSeconds: 300))
             let name = ChangeSegmentName(
@@ -223,7 +223,7 @@ private func bucket(_ name: String, _ path: String) throws -> [[UInt8]: [UInt8]]
 
     @Test func `truncated or mismatched segments are rejected`() throws {
         var writer = SegmentWriter(history, host: "kv1", programVersion: "1")
-        for revision in 5...9 as ClosedRange<Int64> { writer.add(story.changes.filter { $0.revision == revision }, told: start) }
+        for revision in 5...9 as ClosedRange<Int64> { writer.add(story.changes.filter { $0.revision == revision }, timestamp: start) }
         let bytes = writer.finish()
         let name = ChangeSegmentName(history, 5...9, complete: start, isEncrypted: true)
         func read(_ bytes: [UInt8], _ name: ChangeSegmentName) throws -> Int {
@@ -254,7 +254,7 @@ private func bucket(_ name: String, _ path: String) throws -> [[UInt8]: [UInt8]]
         }
         var watched = SegmentWriter(history, host: "kv1", programVersion: "1")
         for revision in 5...60 as ClosedRange<Int64> {
-            watched.add(changes.filter { $0.revision == revision }, told: moment(revision).moment)
+            watched.add(changes.filter { $0.revision == revision }, timestamp: moment(revision).moment)
         }
         var (imported, leases) = (SegmentWriter(history, host: "kv1", programVersion: "1"), Set<Int64>())
         for part in [5...17, 18...18, 19...60] as [ClosedRange<Int64>] {
@@ -264,14 +264,14 @@ private func bucket(_ name: String, _ path: String) throws -> [[UInt8]: [UInt8]]
                 records.appendVarint(UInt64(change.pair.count))
                 records += change.pair
             }
-            try imported.add(records: records, leases: &leases, told: moment)
+            try imported.add(records: records, leases: &leases, timestamp: moment)
         }
         #expect(imported.finish() == watched.finish())
         #expect(leases == [7, 14, 21, 28, 42, 49, 56])
         let damaged: [[UInt8]] = [[0x50], [0x50, 5, 0x0a], [0x51, 0], [0x50, 2, 0x18, 9], [0x50, 0xff, 0xff, 0xff, 0xff, 0xff]]
         for damaged in damaged {
             var writer = SegmentWriter(history, host: "kv1", programVersion: "1")
-            #expect(throws: SegmentDamage.self) { try writer.add(records: damaged, leases: &leases, told: moment) }
+            #expect(throws: SegmentDamage.self) { try writer.add(records: damaged, leases: &leases, timestamp: moment) }
         }
     }
 

@@ -39,8 +39,6 @@ private let allowedTexts: [(texts: [String], paths: [String])] = [
     ([".news", "news:", "news.isEmpty", "parsing: news"], agentProtocolUsers),
     // The plaintext of a file that the age tool encrypted.
     (["sealed by age itself"], ["Tests/Unit/Backup/"]),
-    // Declarations and argument labels that are yet to be renamed.
-    (["breather", "(sealed", "told:", "told moment:", "`told`", "= news", "convergenceNews"], ["Sources/", "Tests/"]),
 ]
 
 private let agentProtocolUsers = ["Sources/Cluster/", "Sources/Tools/CoveyCLI/", "Tests/Unit/Operations/"]

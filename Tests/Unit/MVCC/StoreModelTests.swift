@@ -30,7 +30,7 @@ struct StoreRun {
         self.seed = seed
         random = SeededRandom(seed: seed)
         disk.holdsCommits = true
-        store = try KeyValueStore(disk, breather: Self.breather(seed))
+        store = try KeyValueStore(disk, yieldPoint: Self.yieldPoint(seed))
         // Few keys so that operations often collide; many so that tree nodes split and merge.
         let count = seed % 3 == 0 ? 400 : 12
         var random = random.fork()
@@ -43,11 +43,11 @@ struct StoreRun {
     }
 
     /// For some seeds reads stop early, as they do when records come from the disk.
-    private static func breather(_ seed: UInt64) -> YieldPoint {
-        let breather = YieldPoint()
+    private static func yieldPoint(_ seed: UInt64) -> YieldPoint {
+        let yieldPoint = YieldPoint()
         var random = SeededRandom(seed: seed)
-        if seed % 4 == 2 { breather.diskStallCheck = { random.chance(1, in: 2) } }
-        return breather
+        if seed % 4 == 2 { yieldPoint.diskStallCheck = { random.chance(1, in: 2) } }
+        return yieldPoint
     }
 
     mutating func key() -> [UInt8] { keys.randomElement(using: &random)! }
@@ -92,15 +92,15 @@ struct StoreRun {
     private mutating func letOthersRead() {
         var others = self
         others.random = random.fork()
-        let (store, breather) = (store, store.breather)
-        breather.left = 1
-        breather.onYield = {
+        let (store, yieldPoint) = (store, store.yieldPoint)
+        yieldPoint.left = 1
+        yieldPoint.onYield = {
             // The concurrent reads also visit many keys.
             if store.hidesUncommitted { return }
             store.hidesUncommitted = true
             others.readFromOutside()
             store.hidesUncommitted = false
-            breather.left = Int.random(in: 1...5, using: &others.random)
+            yieldPoint.left = Int.random(in: 1...5, using: &others.random)
         }
     }
 
@@ -117,7 +117,7 @@ struct StoreRun {
     mutating func write() {
         let isWatched = random.chance(1, in: 4)
         if isWatched { letOthersRead() }
-        defer { if isWatched { store.breather.onYield = {} } }
+        defer { if isWatched { store.yieldPoint.onYield = {} } }
         store.beginWrite()
         var sub: Int64 = 0
         for _ in 0..<Int.random(in: 1...4, using: &random) {
@@ -398,7 +398,7 @@ struct StoreRun {
         disk.holdsCommits = true
         var attached: [[UInt8]: Int64] = [:]
         let runsOf = [1, 3, 20, RevisionRunReader.revisionsMost].randomElement(using: &random)!
-        store = try KeyValueStore(disk, breather: Self.breather(seed), runsOf: runsOf) { attached[$0] = $1 }
+        store = try KeyValueStore(disk, yieldPoint: Self.yieldPoint(seed), runsOf: runsOf) { attached[$0] = $1 }
         if !store.isCompacting { try compareWithAllRevisions() }
         if clean {
             #expect(store.currentRevision == model.current, "seed \(seed)")

@@ -28,9 +28,9 @@ import Testing
         let encrypted = CAArchive.encrypted(try CAArchive.files(of: directory("one")), to: [key.recipient])
 
         let other = AgeIdentity.generate()
-        let refused = #expect(throws: PKIError.self) { try CAArchive(sealed: encrypted, [other], source: "x.age") }
+        let refused = #expect(throws: PKIError.self) { try CAArchive(encrypted: encrypted, [other], source: "x.age") }
         #expect(refused?.description.contains("no key can decrypt the file") == true)
-        let archive = try CAArchive(sealed: encrypted, [key], source: "x.age")
+        let archive = try CAArchive(encrypted: encrypted, [key], source: "x.age")
         let foreign = #expect(throws: PKIError.self) { try archive.install(in: directory("two", "other"), of: "other") }
         #expect(foreign?.description.contains("does not belong to cluster other") == true)
         #expect(FileSystem.namesIfReadable(in: directory("two", "other").root).isEmpty, "nothing is left of what was refused")

@@ -58,10 +58,10 @@ import Testing
     }
 
     @Test func `long work reaches the yield point at regular intervals`() {
-        let breather = YieldPoint()
+        let yieldPoint = YieldPoint()
         var asked = 0
-        breather.onYield = { asked += 1 }
-        for _ in 0..<10 * YieldPoint.itemsPerYield { breather.step() }
+        yieldPoint.onYield = { asked += 1 }
+        for _ in 0..<10 * YieldPoint.itemsPerYield { yieldPoint.step() }
         #expect(asked == 10)
     }
 }

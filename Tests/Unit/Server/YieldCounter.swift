@@ -10,9 +10,9 @@ final class YieldCounter {
     private var offers = 0
 
     init(_ member: ReplicaServer) {
-        let breather = member.state.kv.breather
-        let pause = breather.onYield
-        breather.onYield = { [self, unowned member] in
+        let yieldPoint = member.state.kv.yieldPoint
+        let pause = yieldPoint.onYield
+        yieldPoint.onYield = { [self, unowned member] in
             if member.incrementalApply != nil, member.state.kv.isWriting, !member.state.kv.hidesUncommitted { offers += 1 }
             pause()
         }

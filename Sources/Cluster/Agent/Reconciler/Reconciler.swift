@@ -67,7 +67,7 @@ final class Reconciler: @unchecked Sendable {
         case .broken(let lines):
             resetIfChanged(lines.joined())
             let text = lines.joined(separator: "; ")
-            publishStatus(ReconcileStatus(news: "ignored: \(text)", isConducting: isCoordinating), nil, broken: lines)
+            publishStatus(ReconcileStatus(message: "ignored: \(text)", isConducting: isCoordinating), nil, broken: lines)
         case .good(let content):
             resetIfChanged(content.digest + " \(content.generation)")
             poll(content)
@@ -95,7 +95,7 @@ final class Reconciler: @unchecked Sendable {
                 agents?.all.client.close()
                 agents = (content.digest, try AgentClient(inventory, CallerIdentity.toAgents(directories)))
             }
-        } catch { return publishStatus(ReconcileStatus(news: "waiting: \(error.text)"), inventory) }
+        } catch { return publishStatus(ReconcileStatus(message: "waiting: \(error.text)"), inventory) }
         guard let all = agents?.all else { return }
         isPolling = true
         let (host, path, mailbox) = (host, path, loop.mailbox)
@@ -119,17 +119,17 @@ final class Reconciler: @unchecked Sendable {
         case .settled(let text):
             nextPoll = now + Self.longPollInterval
             clearFailure()
-            publishStatus(ReconcileStatus(news: text, isSettled: true), content.inventory)
+            publishStatus(ReconcileStatus(message: text, isSettled: true), content.inventory)
         case .waiting(let text):
-            publishStatus(ReconcileStatus(news: "waiting: \(text)"), content.inventory)
+            publishStatus(ReconcileStatus(message: "waiting: \(text)"), content.inventory)
         case .needsOperator(let text):
             clearFailure()
-            publishStatus(ReconcileStatus(news: "waiting for an operator: \(text)", needsOperator: true), content.inventory)
+            publishStatus(ReconcileStatus(message: "waiting for an operator: \(text)", needsOperator: true), content.inventory)
         case .follows(let other):
-            publishStatus(ReconcileStatus(news: "\(other) is coordinating the change"), content.inventory)
+            publishStatus(ReconcileStatus(message: "\(other) is coordinating the change"), content.inventory)
         case .coordinates(let resuming):
             if now >= nextTry { return coordinate(content, resuming) }
-            if let failure { publishStatus(ReconcileStatus(news: "failed, will retry: \(failure)"), content.inventory) }
+            if let failure { publishStatus(ReconcileStatus(message: "failed, will retry: \(failure)"), content.inventory) }
         }
     }
 
@@ -143,7 +143,7 @@ final class Reconciler: @unchecked Sendable {
     private func coordinate(_ content: InventoryWatcher.Content, _ resuming: AgentPB.Operation?) {
         isCoordinating = true
         let what = resuming.map { "is resuming \($0.id)" } ?? "is coordinating the change"
-        publishStatus(ReconcileStatus(news: "this host \(what)", isConducting: true), content.inventory)
+        publishStatus(ReconcileStatus(message: "this host \(what)", isConducting: true), content.inventory)
         let work = Coordinator(
             content: content, path: path, directories: directories, host: host, resuming: resuming, soak: soak)
         let mailbox = loop.mailbox
@@ -160,11 +160,11 @@ final class Reconciler: @unchecked Sendable {
             clearFailure()
             // Keeps the agent from running in circles if the next look wants the same change again.
             nextTry = Clock.monotonic() + Self.shortPollInterval
-            return publishStatus(ReconcileStatus(news: "done, checking again"), content.inventory)
+            return publishStatus(ReconcileStatus(message: "done, checking again"), content.inventory)
         }
         self.failure = failure.text
         nextTry = Clock.monotonic() + backoff.failed(chance: Double.random(in: 0..<1))
-        publishStatus(ReconcileStatus(news: "failed, will retry: \(failure.text)"), content.inventory)
+        publishStatus(ReconcileStatus(message: "failed, will retry: \(failure.text)"), content.inventory)
     }
 
     // MARK: Telling

@@ -253,7 +253,7 @@ package final class ChangeRecorder: Sendable {
             var start = 0
             while start < all.count {
                 let end = all[start...].firstIndex { $0.revision != all[start].revision } ?? all.count
-                state.segment.add(Array(all[start..<end]), told: settings.clock.moment(of: all[start].revision).moment)
+                state.segment.add(Array(all[start..<end]), timestamp: settings.clock.moment(of: all[start].revision).moment)
                 start = end
             }
             state.leases.formUnion(referred)

@@ -84,7 +84,7 @@ package struct SegmentWriter: Sendable {
     }
 
     /// Adds the changes of one revision.
-    package mutating func add(_ changes: [ChangeRecord], told moment: Moment) {
+    package mutating func add(_ changes: [ChangeRecord], timestamp moment: Moment) {
         guard let revision = changes.first?.revision else { return }
         invariant(revision > revisions?.upperBound ?? 0, "revision \(revision) follows \(revisions?.upperBound ?? 0)")
         if moment != timestamp {
@@ -100,9 +100,9 @@ package struct SegmentWriter: Sendable {
     }
 
     /// Adds whole revisions as a member sends them, which is also the file format (`P` and `D`). They are copied unchanged, in runs between
-    /// timestamps. `told`: returns a revision's timestamp, and the last revision with the same timestamp.
+    /// timestamps. `timestamp`: returns a revision's timestamp, and the last revision with the same timestamp.
     package mutating func add(
-        records: [UInt8], leases: inout Set<Int64>, told moment: (Int64) -> (moment: Moment, through: Int64)
+        records: [UInt8], leases: inout Set<Int64>, timestamp moment: (Int64) -> (moment: Moment, through: Int64)
     ) throws(SegmentDamage) {
         let all = records.rawSpan
         // The records from `start` to `at` are not copied yet.
@@ -168,7 +168,7 @@ package struct SegmentDamage: Error, Equatable, Sendable, CustomStringConvertibl
 package struct SegmentReader: Sendable {
     package enum Record: Equatable, Sendable {
         case lease(LeaseRecord)
-        case change(ChangeRecord, told: Moment)
+        case change(ChangeRecord, timestamp: Moment)
     }
 
     private let name: ChangeSegmentName
@@ -252,7 +252,7 @@ package struct SegmentReader: Sendable {
             let values = try numbers(payload, 2)
             return .lease(LeaseRecord(id: values[0], grantedSeconds: values[1]))
         case 0x50, 0x44:  // P, D
-            return .change(try change(kind == 0x50 ? .put : .delete, payload), told: timestamp)
+            return .change(try change(kind == 0x50 ? .put : .delete, payload), timestamp: timestamp)
         case 0x45:  // E
             let values = try numbers(payload, 3)
             guard values == [name.first, name.last, count], last == name.last else {

@@ -101,7 +101,7 @@ package enum HostEvent {
         case .driftResolved(let text): return here(MessageID.hostDiffers, .notice, "resolved: " + text)
         // The code that reads the file has already told people on the host.
         case .fileRefused(let line): return Message(MessageID.inventoryFileRefused, .warning, line)
-        case .reconcileStatus(let text, let isFailure): return Message(MessageID.convergenceNews, isFailure ? .warning : .notice, text)
+        case .reconcileStatus(let text, let isFailure): return Message(MessageID.reconcileStatus, isFailure ? .warning : .notice, text)
         case .fileNeedsOperator(let text): return Message(MessageID.convergenceNeedsOperator, .warning, text)
         case .certificatesAge(let expiry):
             let text = expiry.level == .good ? "certificates of \(cluster) are valid" : "\(cluster): \(expiry.text)"
@@ -159,7 +159,7 @@ enum MessageID {
     static let succeeded = "6f0c2f4f1d5b4f0e9a7c3b8d2e1f4a61"
     static let hostDiffers = "7d3c0b5a2f8e4c0f9a5d1e6b4c2f7a18"
     static let inventoryFileRefused = "5e1d70c94b3a4d1f8c26a0f7e9b31c01"
-    static let convergenceNews = "5e1d70c94b3a4d1f8c26a0f7e9b31c02"
+    static let reconcileStatus = "5e1d70c94b3a4d1f8c26a0f7e9b31c02"
     static let convergenceNeedsOperator = "5e1d70c94b3a4d1f8c26a0f7e9b31c03"
     static let certificatesAge = "b1f4d6a07c3e4f52a9c81e0d35f7a201"
     static let certificatesRenewed = "b1f4d6a07c3e4f52a9c81e0d35f7a202"

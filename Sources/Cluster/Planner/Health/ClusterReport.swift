@@ -147,7 +147,7 @@ package struct ClusterReport: Sendable, Equatable {
         package init(
             ledger: Ledger? = nil, source: String = "ledger", certificates: [String: Int64]? = nil, identities: [String: Int64] = [:],
             silentAgents: Set<String> = [], units: [String: String] = [:], slots: [String: Slots] = [:], syncTimes: [String: UInt64] = [:],
-            ages: [String: Int64] = [:], isBlind: Bool = false, applyCommand: String = "covey up", news: [String] = [],
+            ages: [String: Int64] = [:], isBlind: Bool = false, applyCommand: String = "covey up", notes: [String] = [],
             troubles: [String: [String]] = [:], warnings: [String: [String]] = [:], differences: [String: [String]] = [:],
             ownSettings: [String: [String]] = [:],
             observed: UInt64? = nil
@@ -163,7 +163,7 @@ package struct ClusterReport: Sendable, Equatable {
             self.ages = ages
             self.allAgentsUnreachable = isBlind
             self.applyCommand = applyCommand
-            self.notes = news
+            self.notes = notes
             self.findings = troubles
             self.warnings = warnings
             self.differences = differences

@@ -21,8 +21,8 @@ package struct ReconcileStatus: Sendable, Equatable {
     /// The cluster matches the file, so the status needs no attention.
     package var isSettled = false
 
-    package init(news: String = "", needsOperator: Bool = false, isConducting: Bool = false, isSettled: Bool = false) {
-        self.message = news
+    package init(message: String = "", needsOperator: Bool = false, isConducting: Bool = false, isSettled: Bool = false) {
+        self.message = message
         self.needsOperator = needsOperator
         self.isCoordinating = isConducting
         self.isSettled = isSettled

@@ -141,7 +141,7 @@ package final class AccessLog: AccessRecorder {
         if notes.hasKeys(note) { return }
         for change in kv.changes {
             kv.withChange(change) { key, _ in notes.add(note, change.isDelete ? .delete : .put, key) }
-            kv.breather.step()
+            kv.yieldPoint.step()
         }
     }
 

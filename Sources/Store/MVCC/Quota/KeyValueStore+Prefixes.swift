@@ -12,7 +12,7 @@ extension KeyValueStore {
             let ref = index.nextAlive(&scan)
             if ref == 0 || !PrefixQuotas.isBelow(index.key(ref), prefix) { return sum }
             sum += bytesStored(index.entries.latest(ref))
-            breather.step()
+            yieldPoint.step()
         }
     }
 

@@ -69,7 +69,7 @@ package final class PrefixQuotas {
 
     private func changesRule(_ kv: KeyValueStore) -> Bool {
         kv.changes.contains { change in
-            kv.breather.step()
+            kv.yieldPoint.step()
             var isRule = false
             kv.withChange(change) { key, _ in isRule = Self.isRule(key) }
             return isRule
@@ -94,7 +94,7 @@ package final class PrefixQuotas {
                 let growth = size - (earlier ?? kv.bytesStored(key, at: change.revision.main - 1))
                 for place in quotas.indices where Self.isBelow(key, quotas[place].prefix) { quotas[place].used += growth }
             }
-            kv.breather.step()
+            kv.yieldPoint.step()
         }
     }
 

@@ -194,7 +194,7 @@ extension KeyValueStore {
                 cutAt = ref
                 break
             }
-            breather.step(by: weight >> 12)
+            yieldPoint.step(by: weight >> 12)
         }
         pairs.finish(self, &bytes)
         result.pairs = given
@@ -269,14 +269,14 @@ extension KeyValueStore {
             if options.keysOnly || version.revision >= firstPending {
                 read(store, &bytes)
                 store.append(version, options, tag, &bytes)
-                return store.breather.hasWaitedForDisk()
+                return store.yieldPoint.hasWaitedForDisk()
             }
             RevisionKey.write(version.revision, over: &keys, at: gatheredBytes)
             gatheredBytes += RevisionKey.putCount
             if gatheredBytes < groupBytes { return false }
             read(store, &bytes)
             groupBytes = min(2 * groupBytes, PairFetcher.keysMax * RevisionKey.putCount)
-            return store.breather.checkDiskStall()
+            return store.yieldPoint.checkDiskStall()
         }
 
         mutating func finish(_ store: KeyValueStore, _ bytes: inout [UInt8]) {
@@ -345,7 +345,7 @@ extension KeyValueStore {
                 weightLeft -= options.weight(version)
                 return weightLeft > 0 && !hasWaited
             }
-            if !cursor.isFinished { breather.step(by: steps) }
+            if !cursor.isFinished { yieldPoint.step(by: steps) }
         } while !cursor.isFinished && weightMax == .max
         pairs.finish(self, &bytes)
         if cursor.isFinished {

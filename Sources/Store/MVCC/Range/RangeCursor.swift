@@ -126,7 +126,7 @@ package struct RangeCursor {
                     more = true
                 }
             }
-            if !shouldContinue || steps >= stepsMax || filters && store.breather.hasWaitedForDisk() { return ref }
+            if !shouldContinue || steps >= stepsMax || filters && store.yieldPoint.hasWaitedForDisk() { return ref }
         }
     }
 
@@ -206,7 +206,7 @@ extension KeyValueStore {
             sum += fieldBytes(version, keysOnly: keysOnly)
             // Reading from the store costs as much as visiting many keys.
             left -= keysOnly || version.storedBytes == 0 ? 16 : 1
-            return left > 0 && !breather.hasWaitedForDisk()
+            return left > 0 && !yieldPoint.hasWaitedForDisk()
         }
         bytes += sum
     }

@@ -62,7 +62,7 @@ package final class IncrementalCompareEvaluator {
                 hasKeys = true
                 left -= RangeOptions().weight(version) >> 12
             }
-            if left > 0, !store.breather.hasWaitedForDisk() { continue }
+            if left > 0, !store.yieldPoint.hasWaitedForDisk() { continue }
             walk = ([UInt8](index.key(ref)) + [0], hasKeys)
             return nil
         }

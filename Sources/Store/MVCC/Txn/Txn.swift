@@ -202,7 +202,7 @@ private struct TxnRun {
     }
 
     private mutating func spend(_ weight: Int, _ store: KeyValueStore) {
-        if weightLeft != .max { weightLeft = store.breather.hasWaitedForDisk() ? 0 : max(0, weightLeft - weight) }
+        if weightLeft != .max { weightLeft = store.yieldPoint.hasWaitedForDisk() ? 0 : max(0, weightLeft - weight) }
     }
 
     private mutating func range(_ request: RawSpan, _ store: KeyValueStore, _ response: inout [UInt8]) -> ResponseCursor? {

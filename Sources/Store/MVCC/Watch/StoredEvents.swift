@@ -91,7 +91,7 @@ package final class StoredEvents {
                 if let previous { weight += RangeOptions().weight(previous) / 2 }
                 if !take(isDelete, stored, previous) { return false }
             }
-            return weight < Self.stepWeight && !store.breather.hasWaitedForDisk()
+            return weight < Self.stepWeight && !store.yieldPoint.hasWaitedForDisk()
         }
     }
 }

@@ -122,7 +122,7 @@ extension WatchHub {
                 // per byte, so their limit is lower; a thousand of the smallest still fit.
                 let weightMax = budget - left < 8 ? 2 * sliceWeight : sliceWeight / 3
                 let isFull = left <= 0 || wantedMains >= WatchHub.messageRevisionsMax || weight >= weightMax
-                if main != 0 && (isFull || store.breather.hasWaitedForDisk()) {
+                if main != 0 && (isFull || store.yieldPoint.hasWaitedForDisk()) {
                     slice.through = main
                     return false
                 }
@@ -211,7 +211,7 @@ extension WatchHub {
     ) -> WatchEventBlock {
         var encoder = WatchEventEncoder()
         for i in changes {
-            store.breather.step()
+            store.yieldPoint.step()
             let change = slice.changes[Int(i)]
             let bytes = slice.bytes
             encoder.append(

@@ -184,7 +184,7 @@ extension StateMachine {
     func attachLeases() {
         for change in kv.changes {
             // Yield even for changes without a lease: iterating over half a million takes 10 ms.
-            kv.breather.step()
+            kv.yieldPoint.step()
             guard change.lease != 0 || lessor.hasKeys else { continue }
             kv.withChange(change) { key, _ in lessor.setLease(of: key, to: LeaseID(change.lease)) }
         }

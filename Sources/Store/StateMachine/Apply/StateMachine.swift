@@ -67,7 +67,7 @@ package final class StateMachine {
     /// Opens the state in a store. An empty store becomes that of a new member.
     package init(
         _ store: any OrderedStore, settings: Settings, hasher: any PasswordHasher, signer: (any TokenSigner)? = nil,
-        breather: YieldPoint = YieldPoint()
+        yieldPoint: YieldPoint = YieldPoint()
     ) throws(RestoreError) {
         self.settings = settings
         header = ResponseHeaderEncoder(cluster: settings.cluster, member: settings.member)
@@ -75,7 +75,7 @@ package final class StateMachine {
         try RecordCheck.checkAllButRevisions(view)
         var lessor = Lessor(settings.lease)
         try lessor.restore(view)
-        kv = try KeyValueStore(store, breather: breather) { key, lease in lessor.setLease(of: key.rawSpan, to: LeaseID(lease)) }
+        kv = try KeyValueStore(store, yieldPoint: yieldPoint) { key, lease in lessor.setLease(of: key.rawSpan, to: LeaseID(lease)) }
         kv.remembersCompactionHashes = settings.remembersCompactionHashes
         self.lessor = lessor
         auth = AuthStore(

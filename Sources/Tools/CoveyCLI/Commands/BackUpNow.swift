@@ -52,7 +52,7 @@ extension FleetCommand {
         let recipients = (inventory.backup?.recipients ?? []).compactMap { AgeRecipient($0) }
         guard !recipients.isEmpty, ClusterCAs.areOnThisMachine(directory) else { return nil }
         do throws(PKIError) {
-            return StoreCAArchiveCommand(sealed: CAArchive.encrypted(try CAArchive.files(of: directory), to: recipients))
+            return StoreCAArchiveCommand(encrypted: CAArchive.encrypted(try CAArchive.files(of: directory), to: recipients))
         } catch { throw OperationError(text: "\(error)") }
     }
 }

@@ -98,7 +98,7 @@ extension FleetCommand {
             throw OperationError(code: 2, text: "\(error)")
         }
         do throws(PKIError) {
-            let archive = try CAArchive(sealed: try PKIFile.read(path), identities, source: path)
+            let archive = try CAArchive(encrypted: try PKIFile.read(path), identities, source: path)
             try archive.install(in: directory, of: inventory.name)
         } catch { throw OperationError(code: 3, text: "\(error). Nothing was changed") }
         Output.error(

@@ -41,7 +41,7 @@ struct CAArchive {
 
     // MARK: Reading
 
-    init(sealed ciphertext: [UInt8], _ identities: [AgeIdentity], source: String) throws(PKIError) {
+    init(encrypted ciphertext: [UInt8], _ identities: [AgeIdentity], source: String) throws(PKIError) {
         var archive: [UInt8] = []
         do throws(AgeError) {
             let decryptor = AgeDecryptor(identities)
