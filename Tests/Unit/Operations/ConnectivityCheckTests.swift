@@ -15,7 +15,7 @@ import Testing
 
     @Test func `a host name is reported with its addresses`() {
         let text = ConnectivityCheck.resolutionNote("localhost")
-        #expect(text.hasPrefix(" (localhost is ") && (text.contains("127.0.0.1") || text.contains("::1")), "\(text)")
+        #expect(text.hasPrefix(" (localhost resolves to ") && (text.contains("127.0.0.1") || text.contains("::1")), "\(text)")
     }
 
     @Test func `an unresolvable name is reported`() {

@@ -116,7 +116,7 @@ import Testing
         #expect(own == ["/etc/covey/main/server.d/10-site.yaml (log-level, peer-transport-security.allowed-cn)"])
 
         for (wrong, expected) in [
-            ("name: other\n", "10-site.yaml:1: name distinguishes members"), ("a: b: c\n", "10-site.yaml:1: "),
+            ("name: other\n", "10-site.yaml:1: name affects the member's identity"), ("a: b: c\n", "10-site.yaml:1: "),
             ("- x\n", "settings are written as NAME: VALUE"),
         ] {
             try write(wrong, to: place)

@@ -43,7 +43,7 @@ import Testing
     }
 
     @Test func `data without a ledger is refused`() throws {
-        #expect(try refusal(nil, found("m2"))?.contains("data of m2 but no ledger") == true)
+        #expect(try refusal(nil, found("m2"))?.contains("data for m2, but no ledger") == true)
     }
 
     @Test func `an active cluster starts with its data`() throws {
