@@ -48,7 +48,7 @@ package final class MemberCore {
     package private(set) var state: StateMachine
     package var proposals = WaitingProposals()
     package var reads = PendingReads()
-    package var batches: BatchTracker
+    package var batches: StoreCommitTracker
     /// Whether this leader has applied an entry of its own term. Only then does it know what is committed, and may it decide about
     /// leases.
     package private(set) var isEstablishedLeader = false
@@ -62,7 +62,7 @@ package final class MemberCore {
         self.raft = raft
         self.state = state
         self.fencedAfter = fencedAfter
-        batches = BatchTracker(storedIndex: state.appliedIndex)
+        batches = StoreCommitTracker(storedIndex: state.appliedIndex)
         state.raftTerm = self.raft.term
     }
 

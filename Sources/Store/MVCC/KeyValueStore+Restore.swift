@@ -31,7 +31,7 @@ package enum RestoreError: Error, Equatable, Sendable, CustomStringConvertible {
 }
 
 /// Collects the superseded revisions and tombstones found during a restore, and sorts them by revision for the compaction queues.
-struct RestoredGarbage {
+struct CompactionQueueBuilder {
     private var superseded: [KeyValueStore.Garbage] = []
     private var tombstones: [KeyValueStore.Garbage] = []
 
@@ -120,7 +120,7 @@ extension KeyValueStore {
     }
 
     private func load(_ run: RevisionRun, _ leases: inout [[UInt8]: Int64]) {
-        var garbage = RestoredGarbage()
+        var garbage = CompactionQueueBuilder()
         run.forEach { key, version, storedBytes, lease in
             let change = index.restore(key, version)
             if !version.isTombstone { index.entries.setStoredBytes(change.entry, storedBytes) }

@@ -55,7 +55,7 @@ struct SavedIndex {
     }
 
     private mutating func readKeys(_ file: any SavedIndexReader, _ yieldPoint: YieldPoint) -> Bool {
-        var garbage = RestoredGarbage()
+        var garbage = CompactionQueueBuilder()
         var leases: [(key: [UInt8], lease: Int64)] = []
         let index = index
         let isWhole = OnlineIndexFormat.read(file) { key, version, lease in

@@ -6,9 +6,9 @@ import Primitives
 
 extension DiskFile {
     /// Writes whole blocks at a multiple of the block size.
-    mutating func write(_ blocks: borrowing DiskBlocks, _ range: Range<Int>, at offset: Int) throws(SystemError) {
+    mutating func write(_ blocks: borrowing DirectIOBuffer, _ range: Range<Int>, at offset: Int) throws(SystemError) {
         invariant(
-            DiskBlocks.isBoundary(range.lowerBound) && DiskBlocks.isBoundary(range.upperBound) && DiskBlocks.isBoundary(offset),
+            DirectIOBuffer.isBoundary(range.lowerBound) && DirectIOBuffer.isBoundary(range.upperBound) && DirectIOBuffer.isBoundary(offset),
             "direct writes are aligned to blocks")
         var error = unsafe blocks.withBytes(range) { unsafe write($0, at: offset) }
         if error == EINVAL, bypassesCache {

@@ -108,7 +108,7 @@ package final class DiskLog {
     /// Creates the file of the first segment and allocates its space.
     private static func prepare(_ path: String, _ options: LogOptions) throws(SystemError) {
         var file = try DiskFile(opening: path, O_RDWR | O_CREAT | O_EXCL)
-        let bytes = DiskBlocks.roundedUp(options.segmentBytes)
+        let bytes = DirectIOBuffer.roundedUp(options.segmentBytes)
         try file.allocate(bytes)
         guard options.zeroFillsFirst else { return }
         if options.bypassesCache { file.bypassCache() }

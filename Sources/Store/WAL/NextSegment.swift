@@ -34,7 +34,7 @@ final class NextSegment: Sendable {
 
     init(_ directory: String, _ options: LogOptions) {
         self.directory = directory
-        segmentBytes = DiskBlocks.roundedUp(options.segmentBytes)
+        segmentBytes = DirectIOBuffer.roundedUp(options.segmentBytes)
         bypassesCache = options.bypassesCache
     }
 
@@ -112,7 +112,7 @@ final class NextSegment: Sendable {
 
 extension DiskFile {
     mutating func fillWithZeros(_ range: Range<Int>) throws(SystemError) {
-        let zeros = try DiskBlocks(count: min(range.count, NextSegment.chunkBytes))
+        let zeros = try DirectIOBuffer(count: min(range.count, NextSegment.chunkBytes))
         for start in stride(from: range.lowerBound, to: range.upperBound, by: zeros.count) {
             try write(zeros, 0..<min(zeros.count, range.upperBound - start), at: start)
         }

@@ -15,14 +15,14 @@ struct SegmentFile: ~Copyable {
     private static let bufferBytes = 256 << 10
 
     private var file: DiskFile
-    private var blocks: DiskBlocks
+    private var blocks: DirectIOBuffer
     /// Where the next byte goes.
     private(set) var position: Int
 
     /// Continues a segment whose log ends at `position`.
     init(_ file: consuming DiskFile, at position: Int, bypassingCache: Bool) throws(SystemError) {
-        var blocks = try DiskBlocks(count: SegmentFile.bufferBytes)
-        let begun = DiskBlocks.roundedDown(position)..<position
+        var blocks = try DirectIOBuffer(count: SegmentFile.bufferBytes)
+        let begun = DirectIOBuffer.roundedDown(position)..<position
         if !begun.isEmpty { blocks.copy(try file.read(begun), 0..<begun.count, to: 0) }
         if bypassingCache { file.bypassCache() }
         self.file = file
@@ -38,14 +38,14 @@ struct SegmentFile: ~Copyable {
         let end = injected.range.upperBound
         var next = injected.range.lowerBound
         while next < end {
-            let begun = position - DiskBlocks.roundedDown(position)
+            let begun = position - DirectIOBuffer.roundedDown(position)
             let count = min(end - next, blocks.count - begun)
             blocks.copy(bytes, next..<(next + count), to: begun)
             let filled = begun + count
-            let whole = DiskBlocks.roundedUp(filled)
+            let whole = DirectIOBuffer.roundedUp(filled)
             blocks.zero(filled..<whole)
             try file.write(blocks, 0..<whole, at: position - begun)
-            blocks.moveToStart(DiskBlocks.roundedDown(filled)..<filled)
+            blocks.moveToStart(DirectIOBuffer.roundedDown(filled)..<filled)
             position += count
             next += count
         }

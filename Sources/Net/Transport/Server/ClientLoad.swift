@@ -22,7 +22,7 @@ struct ConnectionLoad {
 }
 
 /// The counters at the previous sample, keyed by each connection's first serial number.
-struct LoadSample {
+struct ConnectionCounterSample {
     var at: UInt64 = 0
     var loads: [UInt64: ConnectionLoad] = [:]
 }
@@ -34,7 +34,7 @@ extension HTTPServer {
     /// baseline and returns 0. Connections that have closed in the meantime are not included.
     package func clientLoads() -> (nanoseconds: UInt64, clients: [ClientLoad]) {
         let before = seenLoads
-        seenLoads = LoadSample(at: loop.now)
+        seenLoads = ConnectionCounterSample(at: loop.now)
         var clients: [String: ClientLoad] = [:]
         for connection in connectionSnapshots() {
             let now = connection.load

@@ -102,7 +102,7 @@ package final class HTTPServer {
     private var ticker: TimerID?
     var unfinishedBytes = 0
     var unsentBytes = 0
-    var seenLoads = LoadSample()
+    var seenLoads = ConnectionCounterSample()
     private var connectionsSeen: UInt64 = 0
     private var dateSecond = -1
     private var dateText = ""

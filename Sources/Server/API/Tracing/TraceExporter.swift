@@ -67,7 +67,7 @@ package final class TraceExporter {
         var request = CallRequest(path: Self.path, message: framed)
         request.deadline = .after(.seconds(10))
         lastID += 1
-        pool.submit(lastID, request, ExportCallSink { [weak self] in self?.sent(batch, $0) })
+        pool.submit(lastID, request, TraceExportCompletion { [weak self] in self?.sent(batch, $0) })
     }
 
     private func sent(_ batch: [Bytes], _ status: GRPCStatus) {
@@ -111,7 +111,7 @@ package final class TraceExporter {
     func close() { pool.close() }
 }
 
-private final class ExportCallSink: CallSink {
+private final class TraceExportCompletion: CallSink {
     private let done: (GRPCStatus) -> Void
 
     init(_ done: @escaping (GRPCStatus) -> Void) { self.done = done }

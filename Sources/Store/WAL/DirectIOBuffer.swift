@@ -8,7 +8,7 @@ import Glibc
 import Linux
 import Primitives
 
-@safe struct DiskBlocks: ~Copyable, @unchecked Sendable {
+@safe struct DirectIOBuffer: ~Copyable, @unchecked Sendable {
     /// The size of a memory page. No file system here has larger blocks, and no disk has larger sectors.
     static let blockBytes = 4096
 

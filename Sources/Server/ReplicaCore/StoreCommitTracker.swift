@@ -10,7 +10,7 @@ import Primitives
 import Raft
 import StateMachine
 
-package struct BatchTracker {
+package struct StoreCommitTracker {
     /// The last entry that is durable in the store.
     package private(set) var storedIndex: LogIndex
     private var underWay: [(batch: UInt64, index: LogIndex)] = []
