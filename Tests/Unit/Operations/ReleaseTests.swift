@@ -235,7 +235,7 @@ private func program(_ directory: String, _ version: String = "1.2.3", padding: 
             ("no key is trusted", "sha256: \(manifest.sha256)", try sign(manifest), "there are none"),
             ("another key", "keys: {you: \"\(other)\"}", try sign(manifest), "does not match any trusted key (you)"),
             ("unsigned is allowed, a wrong signature is not", "allowUnsigned: true", try sign(manifest), "does not match any trusted key"),
-            ("another signer", "signer: you, keys: {me: \"\(mine)\", you: \"\(other)\"}", try sign(manifest), "wants you"),
+            ("another signer", "signer: you, keys: {me: \"\(mine)\", you: \"\(other)\"}", try sign(manifest), "requires you"),
             ("another binary", "sha256: \(String(repeating: "0", count: 64)), allowUnsigned: true", [], "artifact.sha256 is 000000000000"),
         ]
         var epoch: UInt64 = 0
