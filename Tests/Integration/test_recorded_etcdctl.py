@@ -265,13 +265,13 @@ class Replay:
         if "added-member-id" in record.get("nondeterministic", []):
             text = in_any_order(text)
         lines = text.split("\n")
+        # The width of a table depends on its contents. Padding is removed before sorting, or a shorter ID would change the order.
+        if set(record.get("nondeterministic", [])) & {"timing", "db-size", "raft-counters", "added-member-id", "hash", "kv-hash"}:
+            lines = [re.sub(r"[-+ ─┬┼┴]{2,}", " ", line) for line in lines]
         if {"order", "key-order", "member-order", "leader", "added-member-id"} & set(record.get("nondeterministic", [])):
             lines = sorted(lines)
         if "key-order" in record.get("nondeterministic", []):
             lines = ["".join(sorted(line)) for line in lines]
-        # The width of a table depends on its contents.
-        if set(record.get("nondeterministic", [])) & {"timing", "db-size", "raft-counters", "added-member-id", "hash", "kv-hash"}:
-            lines = [re.sub(r"[-+ ─┬┼┴]{2,}", " ", line) for line in lines]
         return "\n".join(lines)
 
     def recorded(self, record, stream):
