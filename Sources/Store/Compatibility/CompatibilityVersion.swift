@@ -18,11 +18,11 @@ package struct CompatibilityVersion: Hashable, Comparable, Sendable, CustomStrin
     package let initialVersionAPI: String
     /// Whether a downgrade response writes the version as 3.6 instead of 3.6.0.
     package let shortensVersions: Bool
-    /// Whether the JSON gateway is the second generation, which has its own errors and rules.
+    /// Whether the JSON gateway behaves like grpc-gateway v2, whose errors and rules differ from v1's.
     package let hasSecondGateway: Bool
     /// The default for the number of applied entries between two snapshots of raft.
     package let snapshotCount: UInt64
-    /// Whether the entries with which a cluster's log begins leave out their id, which is zero.
+    /// Whether the bootstrap entries of a new cluster's log omit their id field, which is zero.
     package var omitsBootstrapID: Bool { self >= .v3_7 }
 
     package static let v3_5 = CompatibilityVersion(
@@ -75,11 +75,11 @@ package struct CompatibilityVersion: Hashable, Comparable, Sendable, CustomStrin
 }
 
 extension ClusterVersion {
-    /// Whether all members of a cluster with this version, including future ones, know the requests that publish names and
-    /// versions. Older members crash on these requests, and those of 3.7 crash on the older form.
+    /// Whether every member of a cluster with this version, including any that joins later, supports the v3 requests that publish member
+    /// attributes and cluster versions. Older members crash on these requests, and 3.7 members crash on the v2 form.
     package var knowsMembershipRequests: Bool { self >= CompatibilityVersion.v3_5.version }
 
-    /// Whether all members of a cluster with this version check the ranges directly in a logged transaction before its writes.
+    /// Whether all members of a cluster with this version validate a logged transaction's top-level ranges before applying its writes.
     package var checksLoggedRanges: Bool { self >= CompatibilityVersion.v3_7.version }
 
     /// Whether a logged transaction with a nested put is refused under NOSPACE. Most releases before 3.7 apply and acknowledge it, so

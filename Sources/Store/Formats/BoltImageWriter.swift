@@ -43,7 +43,7 @@ package struct BoltImageWriter: Sendable {
     private var builder: BoltBuilder
     private let layout: BoltLayout
 
-    /// The bytes that can be sent. Take them as soon as there are enough.
+    /// Output that is ready to send. The caller should drain it regularly.
     package var output: Bytes {
         get { builder.output }
         _modify { yield &builder.output }
@@ -133,7 +133,7 @@ private struct BoltPageDraft: Sendable {
 }
 
 private struct BoltBuilder: Sendable {
-    /// A level of the tree. Its page before the last is kept back until the last one has two children.
+    /// A level of the tree. Its second-to-last page is not written until the last page has two children.
     struct Level: Sendable {
         var held: BoltPageDraft?
         var draft = BoltPageDraft()

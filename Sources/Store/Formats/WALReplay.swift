@@ -16,7 +16,8 @@ package struct WALReplay: Sendable {
     /// The index of the last entry, even if the snapshot contains it.
     package private(set) var lastIndex: LogIndex = 0
     package private(set) var checksum: UInt32?
-    /// The stamp in the flushes of Covey's own log; nil when there is none.
+    /// The random marker that Covey writes with each flush, so that recovery can distinguish real flush boundaries from records forged
+    /// inside a client's value (see `LogStamp`). Nil if the WAL has none, as with etcd's.
     package private(set) var stamp: LogStamp?
     /// How and where the last segment ended.
     package private(set) var end = WALSegmentReader.End.clean
@@ -27,7 +28,7 @@ package struct WALReplay: Sendable {
 
     package init(from start: LogSnapshot) { self.start = start }
 
-    /// Begins a segment with this many bytes. Then: `while let wanted = try advance() { supply(those bytes) }`.
+    /// Starts reading a segment of `count` bytes. Continue with `while let wanted = try advance() { supply(those bytes) }`.
     package mutating func begin(_ file: String, count: Int, isLast: Bool, windowBytes: Int = WALSegmentReader.windowBytes) {
         reader = WALSegmentReader(file, count: count, isLast: isLast, continuing: checksum, stamp: stamp, windowBytes: windowBytes)
     }
@@ -72,8 +73,8 @@ package struct WALReplay: Sendable {
             snapshots.append(snapshot)
             guard snapshot.index == start.index else { return }
             guard snapshot.term == start.term else { throw notFound(reader.file, record.offset) }
-            // A snapshot from another member invalidates earlier entries that do not lead up to it. One of our own follows its
-            // entry.
+            // A snapshot received from another member invalidates earlier entries that do not lead up to it. A local snapshot's record
+            // always follows the entry at its index.
             if start.index > 0, termAtStart != start.term { entries.removeAll() }
             startFound = true
         }

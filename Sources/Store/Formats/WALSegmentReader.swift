@@ -31,7 +31,7 @@ package struct WALRecord: Equatable, Sendable {
 
     package var end: Int { offset + WALFrame.wordBytes + recordBytes + padding }
 
-    /// The same record, in bytes that begin at `start`.
+    /// Returns this record with its offsets shifted by `start`.
     func moved(by start: Int) -> WALRecord {
         var moved = self
         moved.offset += start
@@ -54,7 +54,7 @@ package struct WALSegmentReader: Sendable {
     package let isLast: Bool
     /// The checksum so far; nil before the first record of the first segment.
     package private(set) var checksum: UInt32?
-    /// The stamp of this log; nil until a stamped flush has been read.
+    /// The WAL's random flush marker (see `LogStamp`); nil until a flush that has one has been read.
     package private(set) var stamp: LogStamp?
     /// End of the last good record.
     package private(set) var validEnd = 0
@@ -187,7 +187,7 @@ package struct WALSegmentReader: Sendable {
 
     private mutating func torn(_ kind: LogDamage.Kind, claimedEnd: Int) throws(LogDamage) -> WALRecord? {
         guard isLast, validEnd > 0 else { throw damage(kind) }
-        // Everything after the incomplete write matters, so the next call continues here.
+        // The check needs the rest of the segment. If that is not loaded yet, the next call resumes here.
         guard ensureWindow(validEnd..<count) else { return nil }
         let start = validEnd - windowStart
         if let synced = WALTail.syncedMark(in: window, after: start, stamp) {

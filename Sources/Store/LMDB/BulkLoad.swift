@@ -92,7 +92,7 @@ import Primitives
         pendingChanges = 0
         pendingBytes = 0
         unsafe try check(mdb_txn_commit(open), "commit", building)
-        // Lets the disk write while the next pairs arrive. Errors show in the final sync.
+        // Starts writeback while the next pairs arrive. The final sync reports any error.
         if let environment { _ = covey_start_writeback(try environment.descriptor()) }
     }
 

@@ -182,7 +182,7 @@ package final class LMDBStore: OrderedStore, Sendable {
     /// Whether its records have checksums.
     package var hasChecksums: Bool { environment.hasChecksums }
 
-    /// What reads have found to be damaged since the store was opened.
+    /// The corruption that reads have detected since the store was opened.
     package var damage: [StoreDamage] { environment.damage.seen }
 
     /// Returns a scrubber, which verifies the store while it is in use.
@@ -229,7 +229,7 @@ private enum Task: Sendable {
     case index(IndexFile, _ done: @Sendable (StoreError?) -> Void)
 }
 
-/// A box that the store's thread empties, so that it does not matter which thread holds the task longer.
+/// Holds buffers for the store's thread to take out and free, whichever thread releases the task last.
 private final class RetiredBuffersBox: Sendable {
     let memory: Mutex<RetiredBuffers?>
 
@@ -386,7 +386,7 @@ private final class Committer: Sendable {
         let (bytes, state) = try environment.pinnedBytes()
         pinned.store(bytes, ordering: .relaxed)
         pinnedState.store(state, ordering: .relaxed)
-        // The map grows early, at a time when nobody reads, so that commits hardly ever find it full.
+        // Grow the map early, while there are no readers, so that commits rarely find it full.
         allocated.store(environment.allocatedBytes(), ordering: .relaxed)
         if environment.extentBytes() > environment.mapBytes / 2 { _ = try environment.grow() }
     }

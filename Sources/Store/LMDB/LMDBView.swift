@@ -172,7 +172,7 @@ package final class LMDBView: StoreView {
     private let pageMask: UInt
     private var pairs: [LongKeys.Pair] = []
     private var nextPair = 0
-    /// The part of the map in which the values were since pages were last released, and their total size.
+    /// The address range and total size of the values read since mapped pages were last released.
     private var touched: (low: UInt, high: UInt) = (.max, 0)
     private var walkedBytes = 0
     private var isLong = false

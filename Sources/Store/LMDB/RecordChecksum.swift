@@ -12,7 +12,7 @@ import Primitives
 enum RecordChecksum {
     static let byteCount = 4
 
-    /// Arbitrary odd numbers without a pattern: the beginnings of the square roots of 2, 3, 5 and 7.
+    /// Arbitrary odd constants: the leading fractional bits of the square roots of 2, 3, 5 and 7.
     private static let a: UInt64 = 0x6a09_e667_f3bc_c909
     private static let b: UInt64 = 0xbb67_ae85_84ca_a73b
     private static let c: UInt64 = 0x3c6e_f372_fe94_f82b
@@ -42,7 +42,7 @@ enum RecordChecksum {
         }
     }
 
-    /// A span would check each of its offsets, which takes longer than the sum. All of them are compared with `count` here.
+    /// Uses raw pointers because a span's bounds checks cost more than the checksum. Every offset is checked against `count` here.
     @unsafe @inline(__always)
     private static func add(_ bytes: UnsafeRawPointer, _ count: Int, to start: UInt64) -> UInt64 {
         func word(_ offset: Int) -> UInt64 { unsafe bytes.loadUnaligned(fromByteOffset: offset, as: UInt64.self).littleEndian }

@@ -34,7 +34,7 @@ import Primitives
 
     private struct Search {
         var page: Int
-        /// The first eight bytes of the key, in the order of keys.
+        /// The first eight bytes of the key, as an integer that sorts like the key.
         var prefix: UInt64
         var value = 0
         var valueBytes = -1
@@ -164,17 +164,17 @@ import Primitives
         return unsafe RawSpan(_unsafeStart: map + node + 8, byteCount: count).compare(key)
     }
 
-    /// The page below that may have the key.
+    /// The child page that may contain the key.
     private func child(_ search: Search, _ key: RawSpan) -> Int { child(search.page, place(search.page, search.prefix, key)) }
 
-    /// The number of the child that may have the key.
+    /// The index of the child that may contain the key.
     private func place(_ page: Int, _ prefix: UInt64, _ key: RawSpan) -> Int {
         var (low, high) = (0, count(page, RecordFinder.branch))
         while high &- low > 1 { narrow(page, prefix, key, &low, &high) }
         return low
     }
 
-    /// Halves the children that may have the key. The first child has everything before the second one's key, and no key of its own.
+    /// One step of a binary search over the children. The first child has no key, and covers everything before the second child's key.
     @inline(__always)
     private func narrow(_ page: Int, _ prefix: UInt64, _ key: RawSpan, _ low: inout Int, _ high: inout Int) {
         let middle = (low &+ high) / 2
@@ -189,7 +189,7 @@ import Primitives
         return self.page(Int(words.0) | Int(words.1) << 16 | Int(words.2) << 32)
     }
 
-    /// The branches above the leaf that may have a key of at least eight bytes, and the number of the next child of each.
+    /// The branch pages on the path to the leaf for `key` (at least eight bytes), each with the index of its next child.
     func path(to key: RawSpan) -> [(page: Int, next: Int)] {
         let prefix = key.eightBytes(at: 0).bigEndian
         var (path, page) = ([(page: Int, next: Int)](), root * pageBytes)

@@ -17,7 +17,7 @@ package struct ScrubProgress: Sendable, Equatable {
     package init() {}
 }
 
-// Sent from one step to the next; only one thread uses it at a time.
+// Safe to share: it is passed from step to step, and only one thread uses it at a time.
 package final class StoreScrub: @unchecked Sendable {
     private let environment: LMDBEnvironment
     private let pages: StorePages
@@ -28,7 +28,7 @@ package final class StoreScrub: @unchecked Sendable {
         pages = try StorePages(environment.path + "/" + LMDBEnvironment.dataFile, bypassingCache: true)
     }
 
-    /// Reads about `bytesMax`. Throws what is damaged as StoreDamage, and a StoreError when it cannot read at all.
+    /// Checks about `bytesMax` bytes. Throws `StoreDamage` for corruption, and `StoreError` if the store cannot be read at all.
     package func step(_ start: ScrubProgress, bytesMax: Int) throws -> ScrubProgress {
         let reader = try environment.acquireReader()
         defer { environment.release(reader) }

@@ -6,9 +6,9 @@ import Primitives
 
 /// Damaged revisions between two good ones.
 package struct DamagedRevisions: Sendable, Equatable {
-    /// The good key before them; nil at the beginning of the table.
+    /// The last intact key before the damage; nil at the start of the table.
     package var after: Bytes?
-    /// The good key behind them; nil at the end.
+    /// The first intact key after the damage; nil at the end of the table.
     package var before: Bytes?
     package var keys: [Bytes]
 }
@@ -20,7 +20,7 @@ package struct StoreDamageReport: Sendable, Equatable {
     package var otherDamage: String?
     /// Why one of the damaged revisions cannot be decoded.
     var undecodable: String?
-    /// The records of members that could be read.
+    /// The member records that were readable.
     package var members: [Bytes] = []
     /// Without checksums only the structure of the file can be verified.
     package var hasChecksums = true

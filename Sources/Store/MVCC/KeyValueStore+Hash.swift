@@ -22,7 +22,7 @@ package struct StoreHash: Sendable, Equatable {
 package struct HashJob: Sendable {
     fileprivate var revision: Int64
     fileprivate var compacted: Int64
-    /// The hash belongs to a compaction. Later compactions do not disturb it, because the deletion waits for it.
+    /// Whether the hash is computed for a compaction. Later compactions cannot invalidate it, because deletion waits for it.
     fileprivate var isForCompaction = false
     fileprivate var crc = CRC32C()
     /// The revision of the last record that was read.
@@ -123,18 +123,18 @@ extension KeyValueStore {
         }
         var job = HashJob(revision, compacted: compactedRevision)
         job.isForCompaction = true
-        // When no key exists at this revision, releases disagree about a tombstone exactly there. No hash is better than one that
-        // differs from a healthy member's.
+        // When no key exists at this revision, etcd releases differ on whether to hash a tombstone at exactly this revision. Skip the hash
+        // rather than risk a mismatch with a healthy member.
         _ = keepRevision(&job)
         compactionHash = job.keepsNothing! ? nil : job
     }
 
-    /// True when there is no hash to compute, or it is done.
+    /// Advances the compaction's hash. Returns true when it is complete or there is none to compute.
     func compactionHashStep(budget: Int) -> Bool {
         guard var job = compactionHash else { return true }
         compactionHash = nil
         guard let hash = try? hashStep(&job, budget: budget) else {
-            // A hash for a compaction cannot fail. It is just not finished yet.
+            // Not an error, because a compaction's hash never throws. It is incomplete, so keep the job for the next step.
             compactionHash = job
             return false
         }

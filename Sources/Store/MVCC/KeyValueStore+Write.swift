@@ -103,7 +103,7 @@ extension KeyValueStore {
         noteDeleted(index.delete(key, revision), revision, place)
     }
 
-    /// This comes before the change of the index, because the key may be borrowed from it.
+    /// Call this before updating the index, because `key` may be borrowed from the index.
     private func writeTombstone(_ key: RawSpan) -> (Revision, place: (key: Range<Int>, stored: Range<Int>)) {
         yieldPoint.step()
         noteOwn(key)

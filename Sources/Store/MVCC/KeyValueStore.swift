@@ -81,7 +81,7 @@ package final class KeyValueStore {
     /// The last compaction that was finished. Its record may not be in the store yet.
     package internal(set) var finishedCompaction: Int64 = -1
 
-    /// The changes for the next commit. The owner adds everything that belongs to the same moment, such as the consistent index.
+    /// The changes for the next commit. The owner adds whatever must be committed atomically with them, such as the consistent index.
     package var batch: StoreBatch
 
     /// The changes of the current or last write transaction, in the order of execution.

@@ -27,8 +27,8 @@ struct PendingRevisions {
     }
 
     private var items = PagedList<Item>()
-    /// The bytes of submitted batches, with consecutive numbers. They are released one by one, because during continuous writes
-    /// there is always one that waits.
+    /// The bytes of submitted batches, numbered consecutively. They are released one by one, because under continuous writes the queue is
+    /// never empty.
     private var submitted = Deque<(number: UInt64, bytes: [UInt8])>()
     private(set) var submittedBytes = 0
 

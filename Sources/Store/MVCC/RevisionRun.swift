@@ -118,7 +118,7 @@ struct RevisionRun: Sendable {
         add(item, value.extracting(parts.key))
     }
 
-    /// A deletion that the store no longer has.
+    /// Adds a deletion whose tombstone a compaction has removed from the store.
     mutating func add(_ forgotten: CompactedTombstone) {
         let item = Item(
             main: forgotten.revision.main, sub: UInt32(forgotten.revision.sub), keyStart: UInt32(keys.count),
@@ -164,7 +164,7 @@ struct RevisionRun: Sendable {
 }
 
 extension RawSpan {
-    /// Eight bytes from an offset on as a number, padded with zeros. Numbers are in the order of the bytes.
+    /// Eight bytes from `offset` as a zero-padded integer that sorts like the bytes.
     fileprivate func head(at offset: Int) -> UInt64 {
         if offset + 8 <= byteCount { return unsafe unsafeLoadUnaligned(fromByteOffset: offset, as: UInt64.self).bigEndian }
         var head: UInt64 = 0

@@ -90,7 +90,7 @@ struct SavedIndex {
 }
 
 extension KeyValueStore {
-    /// A smaller index is rebuilt from the revisions in less time than a commit takes.
+    /// A smaller index is not saved: rebuilding it from the revisions takes less time than one commit.
     private static let savedBytesMin = 8 << 20
 
     /// False for a small index, and for one that is mostly free blocks, which a rebuild would shrink.
@@ -98,8 +98,8 @@ extension KeyValueStore {
         indexUsedBytes >= KeyValueStore.savedBytesMin && indexUsedBytes >= indexAllocatedBytes / 2
     }
 
-    /// Saves what a start would otherwise read from the revisions. Everything must be committed.
-    /// - Parameter leases: each key that has a lease, in the order of keys.
+    /// Saves the index, so that the next start need not rebuild it from the revisions. All batches must be committed.
+    /// - Parameter leases: each key that has a lease, in key order.
     package func save(_ leases: [(key: [UInt8], lease: Int64)], to file: any SavedIndexWriter) {
         invariant(!isWriting && pending.count == 0 && batch.isEmpty, "an index is saved when everything is in the store")
         let keyBytes = leases.reduce(0) { $0 + $1.key.count }

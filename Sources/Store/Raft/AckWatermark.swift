@@ -61,7 +61,7 @@ extension RaftNode {
     @discardableResult
     package mutating func checkWatermark(_ watermark: AckWatermark) -> Bool {
         guard !settings.injectedBugs.contains(.trustsOldCopies), !covers(watermark) else { return true }
-        // No member has missed so many elections; see `termStepMax`.
+        // A term this far ahead is implausible; see `termStepMax`.
         guard watermark.term - term <= Self.termStepMax else { return true }
         fence(after: watermark.term)
         return false

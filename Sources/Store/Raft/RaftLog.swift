@@ -52,7 +52,7 @@ package struct RaftLog {
         written = last
         invariant(applied >= snapshotIndex, "applied \(applied) is before the snapshot at \(snapshotIndex)")
         invariant(self.committed <= last, "committed \(committed) is beyond the last entry \(last): the log lost entries")
-        // If the state machine was synced but the newest commit index was not, the applied index is the better one.
+        // The applied index can exceed the stored commit index, if the state machine was synced and the newest hard state was not.
         invariant(applied <= last, "applied \(applied) is beyond the last entry \(last): the log lost entries")
         self.committed = max(self.committed, applied)
         for entry in entries {

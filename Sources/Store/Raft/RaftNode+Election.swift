@@ -77,7 +77,7 @@ extension RaftNode {
             // A vote names the term it is for. One for an earlier campaign does not count for this one.
             guard message.reject || message.term == term + 1 else { return }
         case (.candidate, .voteResponse):
-            // The requests leave only when the own vote is durable, so no real response comes earlier.
+            // Vote requests are sent only after the candidate's own vote is durable, so an earlier response cannot be valid.
             guard ownVote == nil else { return }
         default:
             return
@@ -121,7 +121,7 @@ extension RaftNode {
         failoverTicksLeft = 1 + rank * RaftNode.failoverStaggerTicks
     }
 
-    /// This is long enough for the previous member in the order to be elected.
+    /// The delay between successive members' campaigns: long enough for the previous member to win its election.
     private static let failoverStaggerTicks = 2
 
     mutating func tickFailover() -> Bool {

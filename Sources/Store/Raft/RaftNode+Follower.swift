@@ -45,7 +45,7 @@ extension RaftNode {
         for i in writes.indices { writes[i].lastIndex = min(writes[i].lastIndex, index - 1) }
     }
 
-    /// Rejects an append, and names the last entry that might agree. An entry with a later term than the leader's cannot.
+    /// Rejects an append, with a hint at the last entry that might match. Entries with a later term than the leader's entry cannot match.
     private mutating func rejectAppend(_ message: Message) {
         let hint = log.lastIndex(notAfter: message.index, termAtMost: message.logTerm)
         sendWhenDurable(
@@ -55,7 +55,7 @@ extension RaftNode {
     }
 
     mutating func receiveHeartbeat(_ message: Message) {
-        // A leader names only entries that this member has acknowledged, so they must have been lost.
+        // A heartbeat's commit index covers only entries that this member acknowledged, so the member must have lost entries.
         if message.commit > log.lastIndex {
             // Fencing is durable and can stop the cluster, so an unknown sender must not cause it. Moving to a new term still makes the
             // next leader probe this member.

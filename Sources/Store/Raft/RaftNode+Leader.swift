@@ -54,8 +54,7 @@ extension RaftNode {
         }
     }
 
-    /// Sends one append if that is necessary and possible. `shared`: the entries that were sent last, because members that are
-    /// equally far receive the same ones.
+    /// Sends one append if it is needed and allowed. `shared` caches the entries sent last, for reuse by followers at the same index.
     private mutating func sendAppend(_ slot: Int, _ shared: inout (from: LogIndex, entries: [Entry])?) -> Bool {
         let peer = peers[slot]
         let hasEntries = peer.next <= log.lastIndex
@@ -106,8 +105,8 @@ extension RaftNode {
         guard role == .leader, let slot = slot(of: message.from), message.from != id else { return }
         peers[slot].isRecentlyActive = true
         if message.reject {
-            // If the rejection has a term, it names the last entry that might agree, so all of ours that cannot are skipped.
-            // Without a term (3.4) it is only the member's last index.
+            // A rejection with a term identifies the last entry that might match, so the leader skips its entries that cannot. Without a
+            // term (etcd 3.4), the hint is just the follower's last index.
             let hint = message.rejectHint
             let retry = message.logTerm > 0 ? log.lastIndex(notAfter: hint, termAtMost: message.logTerm) : hint
             if peers[slot].rejected(message.index, retry: retry) { appendsDue = true }

@@ -37,8 +37,8 @@ extension RaftNode {
         if role == .leader {
             tickLeader()
         } else if electionElapsed >= electionTimeout || tickFailover() {
-            // For a member that may not campaign the time keeps running. It can then vote for others once it has not heard from a
-            // leader for long enough.
+            // The election timer keeps running on a member that may not campaign, so that it can vote for others once the leader has timed
+            // out.
             guard mayCampaign else { return }
             electionElapsed = 0
             campaign(settings.preVote ? .preVote : .election)

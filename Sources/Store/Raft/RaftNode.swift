@@ -100,8 +100,7 @@ package struct RaftNode: ~Copyable {
     /// A candidate's vote for itself, which counts only when it is durable. Its ticket is nil until it is written.
     var ownVote: (term: Term, ticket: WriteTicket?)?
 
-    // Leaders.
-    /// One for each member of the configuration, itself included, ascending by id. Others keep it for the ids only.
+    // Replication progress of each member, including this one, sorted by id. Only a leader tracks progress; other roles use just the ids.
     var peers: [Progress] = []
     var appendsDue = false
     /// No further configuration change is accepted until this index is applied (docs/spec/consensus.md#membership-changes).
@@ -114,7 +113,7 @@ package struct RaftNode: ~Copyable {
 
     // Output.
     var outbox: [Message] = []
-    /// Messages that wait for the next batch of writes, and those that wait for the pending ones.
+    /// Messages withheld until the next write batch is durable, and those withheld for batches already being written.
     var withheldNew: [Message] = []
     var withheld: [(ticket: WriteTicket, message: Message)] = []
     var readStates: [ReadState] = []

@@ -20,7 +20,7 @@ struct ReadQueue {
     private(set) var waiting: [Read] = []
     /// Reads that arrived before an entry of this term was committed. Until then the commit index may be outdated.
     var early: [(token: Bytes, requester: MemberID)] = []
-    /// Counts from 0 in each term. Responses of other terms never get here.
+    /// The newest confirmation round, counted from 0 in each term. Responses from other terms never reach this queue.
     private var round: UInt64 = 0
     /// The highest round that each member has echoed.
     private var echoed: [(member: MemberID, round: UInt64)] = []
@@ -30,7 +30,7 @@ struct ReadQueue {
     /// Empty when no read is waiting.
     var heartbeatContext: Bytes { waiting.isEmpty ? [] : Bytes(bigEndian: round) }
 
-    /// Nil unless this leader has sent the context.
+    /// Decodes the ReadIndex round from a heartbeat context; nil if it is malformed or this leader has not issued that round.
     func round(in context: Bytes) -> UInt64? {
         guard context.count == 8 else { return nil }
         let number = context.reduce(UInt64(0)) { $0 << 8 | UInt64($1) }

@@ -14,7 +14,7 @@ extension Nanoseconds {
     package static let second: Nanoseconds = 1_000_000_000
     package static let millisecond: Nanoseconds = 1_000_000
 
-    /// Later than any time with which it will be compared.
+    /// A deadline that never expires.
     package static let distantFuture = Nanoseconds.max
 
     /// Adds seconds to this time, up to `distantFuture`.

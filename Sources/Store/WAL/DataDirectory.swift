@@ -192,8 +192,8 @@ package struct DataDirectory: Sendable {
     }
 }
 
-/// The lock is held for the life of the process; the kernel releases it however the process ends. The file also says whether the
-/// last holder shut down cleanly. Whoever takes the lock removes that note.
+/// The lock is held for the life of the process; the kernel releases it however the process ends. The lock file also records whether the
+/// last holder shut down cleanly. Acquiring the lock clears that marker.
 package final class DirectoryLock: Sendable {
     private let descriptor: Int32
     /// True if the last process synced everything and the machine was not rebooted since. The page cache then matches the disk.

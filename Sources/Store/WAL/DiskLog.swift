@@ -41,7 +41,7 @@ package final class DiskLog {
 
     private let options: LogOptions
     private var encoder: WALEncoder
-    /// Written at the start of each flush, after the checksum record.
+    /// The WAL's random marker (see `LogStamp`), written at the start of each flush after the checksum record.
     private let stamp: LogStamp
     private var state: LogState?
     private var lastIndex: LogIndex
@@ -222,7 +222,7 @@ package final class DiskLog {
         append(term: entry.term, index: entry.index, kind: entry.kind, data: entry.data)
     }
 
-    /// Only a new term or vote must be synced, because they may never be forgotten. A commit index can be found again.
+    /// Only a new term or vote needs a sync, because losing it is unsafe. A lost commit index is learned again from the leader.
     package func set(_ new: LogState) {
         if let state, state == new { return }
         begin()

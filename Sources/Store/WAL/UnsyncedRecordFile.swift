@@ -16,7 +16,7 @@ package final class UnsyncedRecordFile {
 
     /// Reads the lines of the file; empty when there are none or the file is not intact.
     package func read() -> [[UInt64]] {
-        // A missing file contains no notes.
+        // A missing file counts as empty.
         guard let bytes = try? FileSystem.read(path) else { return [] }
         let text = String(decoding: bytes, as: UTF8.self)
         guard let end = text.range(of: Self.checksumWord) else { return [] }
@@ -33,7 +33,7 @@ package final class UnsyncedRecordFile {
             body.append(0x0a)
         }
         let bytes = body + Array("\(Self.checksumWord)\(String(Self.checksum(body), radix: 16))\n".utf8)
-        // A longer old text may remain after the new one. It is not read.
+        // The tail of longer previous content may remain in the file. Reading ignores it.
         try file?.write(bytes, bytes.indices, at: 0)
     }
 

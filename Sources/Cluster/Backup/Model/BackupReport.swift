@@ -15,7 +15,7 @@ package struct BackupReport: Equatable, Sendable {
         package var changesMoment: Moment?
         /// What is wrong with the target; nil when it works.
         package var failure: String?
-        /// Why changes cannot be sent.
+        /// Why incremental changes cannot be uploaded; nil if they can.
         package var changesFailure: String?
         /// The number of full backups that failed since this process started.
         package var failures: Int64 = 0

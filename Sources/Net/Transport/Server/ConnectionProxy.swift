@@ -29,7 +29,7 @@ final class ConnectionProxy {
     var transferred: (now: UInt64, before: UInt64) = (0, 0)
 
     private var inbox = Deque<(batch: IOEventBatch, run: IOEventBatch.Run)>()
-    /// The number of items of the first run in `inbox` that have been processed.
+    /// How many events of the oldest batch in `inbox` have been processed for this connection.
     private var done = 0
     /// Bytes of processed events not yet acknowledged to the I/O thread.
     private var taken = 0

@@ -23,7 +23,7 @@ struct KeyVersion: Equatable {
     var isTombstone: Bool
     /// The length of the stored bytes; zero when only the store knows it.
     var storedBytes: UInt16 = 0
-    /// Zero for older revisions and tombstones, whose value is only in the stored bytes.
+    /// Zero for older revisions and tombstones; only the stored record has their create revision.
     var createRevision: Int64 = 0
     var version: Int64 = 0
 }

@@ -99,7 +99,7 @@ struct KeyNodes {
         let count = count(node)
         let prefix = Int(arena.load32(node, KeyNodes.prefixOffset))
         if slot == 0 || slot == count - 1 {
-            // A key at the edge may lack the prefix. The entry at the other edge shows whether it does.
+            // A new first or last key may not share the node's prefix. Comparing it with the entry at the opposite end detects that.
             let other = entry(node, slot == 0 ? count - 1 : 0)
             if count <= 2 || entries.sharedPrefix(ref, with: other) < prefix { return rebuild(node) }
         }

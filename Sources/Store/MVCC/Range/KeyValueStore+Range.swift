@@ -73,7 +73,7 @@ package final class RangeRemainder {
 }
 
 extension RangeOptions {
-    /// The cost of a pair in copied bytes. Finding it costs as much as copying a few hundred.
+    /// The cost of a pair, in bytes copied. The lookup costs as much as copying a few hundred bytes.
     @inline(__always)
     func weight(_ version: KeyVersion) -> Int {
         if keysOnly { return 512 }
@@ -86,7 +86,7 @@ extension RangeOptions {
 }
 
 extension KeyValueStore {
-    /// Throws when a revision cannot be read. Zero or less means the latest, which always can.
+    /// Throws if a revision cannot be read. Zero or less means the latest revision, which is always readable.
     package func checkRevision(_ revision: Int64) throws(KeyValueError) {
         if revision > currentRevision { throw .future }
         if revision > 0 && revision < compactedRevision { throw .compacted }
@@ -310,7 +310,7 @@ extension KeyValueStore {
         return FieldWriter.bytesCount(count)
     }
 
-    /// Returns the numbers of a stored revision. Its ranges are not valid, because their bytes are gone.
+    /// Returns the numeric fields of a stored revision. The byte ranges in the result are invalid, because the record is not retained.
     func parts(_ revision: Revision) -> StoredKeyValue {
         scratch.removeAll(keepingCapacity: scratch.capacity <= 1 << 16)
         var bytes = scratch

@@ -59,14 +59,14 @@ package struct RangeCursor {
         (remaining, given, walked) = (0, 0, 0)
     }
 
-    /// Takes over the counts of a copy that went ahead, so that keys are counted only once.
+    /// Copies the counts from a cursor that has scanned ahead, so that keys are counted only once.
     package mutating func adoptCounts(from ahead: RangeCursor) {
         invariant(ahead.isFinished, "a count is known at the end")
         (total, more) = (ahead.count, ahead.more)
     }
 
     func check(_ store: KeyValueStore) throws(KeyValueError) {
-        // The store was replaced by another member's, in which this revision may be incomplete.
+        // A received snapshot has replaced the store, and may lack parts of this revision.
         if hold.pinned !== store.pinned { throw .compacted }
         if case .search(let search, _) = source { try search.checkBudget() }
     }

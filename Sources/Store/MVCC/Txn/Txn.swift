@@ -79,8 +79,8 @@ extension KeyValueStore {
         return run
     }
 
-    /// Lets a proposer check whether the ranges directly in the branch that would run now can be read. A put that will be refused
-    /// comes first, because its error is the one the client receives when the entry is applied.
+    /// Lets the proposer check that the top-level ranges of the branch that would run now are readable. An invalid put takes precedence,
+    /// because the client receives that error when the entry is applied.
     package func checkDirectRanges(
         _ request: RawSpan, compares: IncrementalCompareEvaluator? = nil, leaseExists: (Int64) -> Bool
     ) throws(KeyValueError) {
@@ -332,7 +332,7 @@ extension RangeOptions {
         if request.sortTarget.rawValue != 0 { target = Target(request.sortTarget) }
     }
 
-    /// Whether the numbers in a request are known. Others are refused (docs/spec/requests.md#ranges).
+    /// Whether the sort order and target are known enum values. Others are rejected (docs/spec/requests.md#ranges).
     package static func isKnownSort(_ order: RangeRequest.SortOrder, _ target: RangeRequest.SortTarget) -> Bool {
         (0...2).contains(order.rawValue) && (0...4).contains(target.rawValue)
     }

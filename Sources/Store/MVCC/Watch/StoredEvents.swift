@@ -14,7 +14,7 @@ package final class StoredEvents {
     /// The lowest revision that compaction must keep for these events.
     package var revision: Int64 { hold.revision }
 
-    /// The revision before that of the events, which has their previous pairs.
+    /// Pins the revision before the events, from which their previous key-value pairs are read.
     private let hold: RevisionPin
     private let watcher: WatchHub.Watcher
     private let withPrevious: Bool
@@ -79,7 +79,7 @@ package final class StoredEvents {
     private func visit(
         _ changes: Range<Int64>, _ store: KeyValueStore, _ take: (_ isDelete: Bool, _ stored: RawSpan, _ previous: KeyVersion?) -> Bool
     ) throws(KeyValueError) -> Range<Int64> {
-        // The store was replaced by another member's, in which this revision may be incomplete.
+        // A received snapshot has replaced the store, and may lack parts of this revision.
         if hold.pinned !== store.pinned { throw .compacted }
         let main = hold.revision + 1
         var weight = 0

@@ -31,7 +31,7 @@ package struct WatchDelivery {
         case compacted(Int64)
     }
 
-    /// The stream, by the name that its owner gave it.
+    /// The stream's tag, as passed to `WatchHub.open`.
     package var stream: UInt64
     /// -1 when it concerns the whole stream.
     package var watchID: Int64

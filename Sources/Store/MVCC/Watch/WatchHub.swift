@@ -288,7 +288,7 @@ package final class WatchHub {
         watchers[Int(number)].state == .synced && watchers[Int(number)].start <= revision
     }
 
-    /// Sends something that may get lost, because progress is reported again anyway.
+    /// Sends a delivery that may be dropped, because the next progress notification supersedes it.
     private func send(_ delivery: WatchDelivery, _ stream: StreamNumber, _ sink: some WatchSink) {
         if streams[Int(stream)].isBlocked { return }
         if !sink.deliver(delivery) { streams[Int(stream)].isBlocked = true }
@@ -352,7 +352,7 @@ package final class WatchHub {
     /// Adds a watcher at the end of the queue.
     func addLagging(_ number: Number) { laggingQueue.append((number, markLagging(number))) }
 
-    /// Returns the ticket, which is valid until the watcher ends or is taken.
+    /// Marks a watcher as lagging. Returns its queue ticket, which is valid until the watcher ends or is dequeued.
     func markLagging(_ number: Number) -> Int32 {
         lastTicket &+= 1
         watchers[Int(number)].state = .lagging

@@ -6,7 +6,7 @@ import Primitives
 
 package struct Applied: Equatable {
     package enum Outcome: Equatable, Sendable {
-        /// Nobody waits for this entry here, or there is nothing to report.
+        /// No client of this member is waiting for the entry, or there is no response.
         case noResponse
         /// The encoded response was appended to the output.
         case responded
@@ -28,7 +28,7 @@ package struct Applied: Equatable {
         /// A lease has ended, so keep-alive calls that wait for that can be served.
         case leaseRevoked(LeaseID)
         case clusterVersionChanged(ClusterVersion, from: ClusterVersion?)
-        /// The member must stop, because it would become different from the others.
+        /// The member must stop, because its state would diverge from the other members'.
         case halt(HaltReason)
     }
 

@@ -55,7 +55,7 @@ extension StateMachine {
 
     // MARK: v2 requests
 
-    /// Applies an entry in the old form, either alone, as members write it, or wrapped in an InternalRaftRequest.
+    /// Applies a v2 request, either bare, as members write it, or wrapped in an InternalRaftRequest.
     func applyLegacy(_ data: RawSpan, index: LogIndex) -> Applied {
         guard let request = LegacyEntry.request(in: data) else { return Applied(effect: .halt(.undecodableEntry(index: index))) }
         var applied = Applied(requestID: request.id)
@@ -94,14 +94,14 @@ extension StateMachine {
 package struct LegacyEntry {
     package let data: Bytes
 
-    /// Whether the data of a committed entry has the old form, wrapped or not.
+    /// Whether a committed entry contains a v2 request, wrapped or not.
     package static func isLegacy(_ data: RawSpan) -> Bool {
         guard data.byteCount > 0 else { return false }
         guard let view = try? InternalRaftRequestView(decoding: data) else { return true }
         return view.kindField == RequestKind.legacy
     }
 
-    /// The request of an entry in the old form.
+    /// Decodes the v2 request in an entry.
     static func request(in data: RawSpan) -> Request? {
         // The order matters. The method of an unwrapped entry is text and never a valid message, but a message may look like text.
         if let entry = try? InternalRaftRequest(decoding: data), case .v2(let wrapped)? = entry.kind { return wrapped }
@@ -109,7 +109,7 @@ package struct LegacyEntry {
         return bare
     }
 
-    /// The key that a client of the v2 API changes with this entry; nil for all others. Such keys are not kept here.
+    /// The key that a v2 API client changes with this entry; nil for other entries. Covey does not store v2 keys.
     package static func keyOfClient(in data: RawSpan) -> String? {
         guard isLegacy(data), let request = request(in: data), ["PUT", "POST", "DELETE"].contains(request.method) else { return nil }
         return request.path.hasPrefix("/1/") ? String(request.path.dropFirst(2)) : nil

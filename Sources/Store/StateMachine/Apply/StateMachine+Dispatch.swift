@@ -64,7 +64,7 @@ extension StateMachine {
             case RequestKind.put:
                 try applyPut(try PutRequestView(decoding: body), identity, isAwaited, &output)
             case RequestKind.txn:
-                // If a caller waits here, the transaction was checked here. Others were checked elsewhere, or nowhere.
+                // An awaited transaction was validated by this member. Any other may not have been validated at all.
                 guard isAwaited || TxnRules.isApplicable(body) else { throw ApplyFailure.halt(.undecodableEntry(index: index)) }
                 try applyTxn(body, identity, isAwaited, &output)
             case RequestKind.deleteRange:

@@ -84,7 +84,7 @@ extension StateMachine {
         swap(&previous, &scratch)
     }
 
-    /// Whether the ranges directly in a logged transaction decide about its writes. This follows the cluster's version, which is
+    /// Whether an unreadable top-level range in a logged transaction prevents its writes. This depends on the cluster version, which is
     /// replicated, so all members agree at every index.
     var checksLoggedRanges: Bool { membership.version?.checksLoggedRanges ?? false }
 

@@ -126,7 +126,7 @@ package final class StateMachine {
     @discardableResult
     package func batchCommitted(_ number: UInt64) -> RetiredBuffers? { kv.batchCommitted(number) }
 
-    /// Saves what the next start would otherwise read from all revisions. Everything must be committed.
+    /// Saves the index, so that the next start need not rebuild it from all revisions. All batches must be committed.
     package func saveIndex(to file: any SavedIndexWriter) { kv.save(lessor.keysWithLeases, to: file) }
 
     /// Saves the index of a running member, a few keys at a time.
@@ -152,11 +152,11 @@ package final class StateMachine {
         kv.batch.put(.meta, StateMachine.confStateKey, Bytes("{\(parts.joined(separator: ","))}".utf8))
     }
 
-    /// Called after another member's snapshot became the store. The snapshot's document decides who is a member, and its index is
-    /// where to continue.
+    /// Called after a received snapshot has replaced the store. Takes the membership from `snapshotDocument`, and resumes applying after
+    /// `index`.
     package func adopt(snapshotDocument: Bytes, index: LogIndex, term: Term) throws(SnapshotDocumentError) {
         let document = try Membership(learnersMax: settings.learnersMax, snapshotDocument: snapshotDocument)
-        // The old document does not contain a downgrade in progress, but the table does.
+        // The v2 membership document does not record a downgrade in progress, but the store's table does.
         membership = Membership(
             learnersMax: settings.learnersMax, members: document.members, removed: document.removed,
             version: document.version ?? membership.version, downgrade: membership.downgrade)
@@ -177,7 +177,7 @@ package final class StateMachine {
         if let reason = check(index, term) { return Applied(effect: .halt(reason)) }
         kv.retractIndex()
         let applied = apply(data, index: index, isAwaited: isAwaited, output: &output)
-        // An entry that stops the member does not count. After a restart it comes again, perhaps to a release that can apply it.
+        // An entry that halts the member is not marked as applied. It is retried after a restart, perhaps by a release that supports it.
         if case .halt = applied.effect { return applied }
         advance(to: index, term: term)
         return applied

@@ -14,7 +14,7 @@ import Primitives
 import Protobuf
 
 package final class AuthStore {
-    /// Rules in which releases differ for the same log entry. All members of a cluster must use the same ones.
+    /// Auth behavior that differs between etcd releases. All members must use the same rules, or they would apply an entry differently.
     package struct Rules: Sendable {
         /// Whether to refuse grants on an empty key or an inverted range (3.4.25, 3.5.8 and later).
         package var checksGrantedRanges = true
@@ -192,8 +192,8 @@ package final class AuthStore {
 
     // MARK: authenticating
 
-    /// What is needed to check a password. The check takes long and belongs on another thread. Afterwards the proposer compares
-    /// `authRevision` with the store's, and starts again when it has changed.
+    /// The inputs of a password check, which is slow and must run on another thread. Afterwards the proposer compares `authRevision` with
+    /// the store's, and retries if it has changed.
     package struct PasswordCheck: Sendable {
         /// For an unknown user, this hash matches no password. So both cases take the same time.
         package var hash: Bytes

@@ -27,7 +27,7 @@ struct LeaseTakeover {
 
     private var unlisted: Range<Int>
     private var listed = ExpiryQueue()
-    /// The last deadlines that were given, as many as may fall into one second.
+    /// The most recently assigned deadlines, up to the number allowed within one second.
     private var recent = Deque<Nanoseconds>()
 
     init(slots: Int) { unlisted = 0..<slots }

@@ -121,7 +121,7 @@ package struct Lessor {
     private var free = PagedList<UInt32>()
     /// The lease of each key that has one. The records contain the same keys.
     private var leaseOfKey = LinearHashTable<Bytes, Int64>()
-    /// On the leader, one valid entry for each lease, which is not later than its end or the next attempt to revoke it.
+    /// On the leader, one valid entry per lease, due no later than the lease's expiry or its next revocation attempt.
     private var deadlines = ExpiryQueue()
     private var checkpointTimes = ExpiryQueue()
     private var intervalStart: Nanoseconds = .min
@@ -185,7 +185,7 @@ package struct Lessor {
 
     package func lease(of key: Bytes) -> LeaseID { leaseOfKey[key].map(LeaseID.init) ?? .none }
 
-    /// Takes over the remaining time that a leader has written to the log. Unknown leases are ignored.
+    /// Applies a checkpoint: the remaining TTL that a leader wrote to the log. Unknown leases are ignored.
     package mutating func checkpoint(
         _ id: LeaseID, remainingTTL: Int64, now: Nanoseconds, into batch: inout StoreBatch
     ) {
@@ -239,7 +239,7 @@ package struct Lessor {
         continueTakeover(now: now)
     }
 
-    /// Does a fraction of a millisecond of work. Only leases that were taken over expire.
+    /// Schedules more leases after a promotion, for a fraction of a millisecond. A lease cannot expire until it is scheduled.
     private mutating func continueTakeover(now: Nanoseconds) {
         guard let leadership, var going = takeover.take() else { return }
         for (slot, deadline) in going.step(records, leadership) { schedule(slot, until: deadline, now: now) }

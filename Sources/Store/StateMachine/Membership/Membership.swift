@@ -187,7 +187,7 @@ package struct Membership {
             guard let target = byID[id], !target.isLearner else { return }
             let startedRest = voters.count { $0.isStarted && $0.id != id }
             guard startedRest >= Membership.quorum(voters.count - 1) else { throw EtcdError.notEnoughStartedMembers }
-            // A member that cannot be reached does not belong to the working quorum. One that has just come back does.
+            // An unreachable member is not part of the active quorum. One that has just reconnected is.
             guard reach(id) != .away else { return }
             guard connected - 1 >= Membership.quorum(voters.count - 1) else { throw EtcdError.unhealthy }
         case .update:
