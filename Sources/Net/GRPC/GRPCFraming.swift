@@ -31,7 +31,7 @@ package enum GRPCFraming {
         setLength(buffer.count - start - headerSize, headerAt: start, in: &buffer)
     }
 
-    /// Sets the length of a message that is not completely in the buffer yet.
+    /// Sets the length prefix of a message that is only partly in the buffer.
     @inlinable
     package static func setLength(_ length: Int, headerAt start: Int, in buffer: inout [UInt8]) {
         invariant(length >= 0 && length <= UInt32.max, "message length \(length)")

@@ -17,7 +17,7 @@ package enum HTTPWriter {
         bytes.append(contentsOf: "\(head.version.text) \(head.status) ".utf8)
         appendClean(head.reason, to: &bytes)
         bytes.append(contentsOf: "\r\n".utf8)
-        // Responses with status 1xx and 204 have no length. All others without a body give it as zero.
+        // 1xx and 204 responses have no Content-Length. Other responses without a body send a length of zero.
         let framing =
             head.framing == .none && head.status >= 200 && head.status != 204 && head.status != 304
             ? .length(0) : head.framing

@@ -114,8 +114,8 @@ package struct HeaderDecoder {
 
     // MARK: Numbers and strings
 
-    /// Reads a number whose first byte is at `at`. Its low bits are the number, or mean that more bytes follow. Four more bytes are
-    /// enough for any allowed table or string.
+    /// Decodes an HPACK integer at `at`. The low bits of the first byte hold the value, or signal continuation bytes. Four of those are
+    /// enough for any allowed table or string size.
     private static func number(_ block: RawSpan, _ at: inout Int, bits: Int) throws(HPACKError) -> Int {
         let mask = 1 << bits - 1
         var number = Int(block[byte: at]) & mask

@@ -90,7 +90,7 @@ struct GRPCResponseHeaderEncoder {
     mutating func appendTrailers(to output: inout OutputSpan<UInt8>) {
         if trailersAreKnown { return output.append(0xbe) }
         for byte in fullTrailers { output.append(byte) }
-        // The trailers enter the table only after the head, so that it is certain which entry is newer.
+        // The trailers are added to the dynamic table only after the response headers, so that both entries have known indices.
         trailersAreKnown = headIsKnown
         clearsTable = false
     }
@@ -98,7 +98,7 @@ struct GRPCResponseHeaderEncoder {
     private var prefix: [UInt8] { clearsTable ? [0x20] : [] }
 
     private var fullHead: [UInt8] {
-        // The content type is written in the Huffman code.
+        // The content type is Huffman-coded.
         prefix + [0x88] + (isIndexing ? [0x5f] : [0x0f, 0x10])
             + [0x8b, 0x1d, 0x75, 0xd0, 0x62, 0x0d, 0x26, 0x3d, 0x4c, 0x4d, 0x65, 0x64]
     }

@@ -55,7 +55,7 @@ package struct HeaderTable {
     /// Incremented whenever an index may refer to a different field.
     package private(set) var generation: UInt64 = 0
 
-    /// The entries, oldest first. Everything before the first place was removed.
+    /// The entries, oldest first. Bytes before the first entry's offset belong to evicted entries.
     private var records: [UInt8] = []
     private var places: [Range<Int>] = []
     private var first = 0

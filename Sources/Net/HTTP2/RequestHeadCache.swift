@@ -14,7 +14,7 @@ struct RequestHeadCache {
         func isFor(_ other: RawSpan) -> Bool { block.rawSpan.elementsEqual(other) }
     }
 
-    /// The number of different kinds of calls that a connection probably has.
+    /// The cache size: about the number of distinct methods that one connection typically calls.
     private static let entriesMax = 4
     private static let blockBytesMax = 512
     private static let fieldBytesMax = FieldList.largeBytes

@@ -181,7 +181,7 @@ extension ServerSession {
         case FrameHeader.Kind.ping: handlePing(header, payload)
         case FrameHeader.Kind.settings: handleSettings(header, payload)
         case FrameHeader.Kind.priority:
-            // Priorities have no meaning any more, but the frame must still be valid.
+            // Priorities are deprecated and ignored, but the frame must still be valid.
             if header.streamID == 0 { return fail(HTTP2ErrorCode.protocolError, "PRIORITY on stream 0") }
             if header.length != 5 { fail(HTTP2ErrorCode.frameSizeError, "PRIORITY") }
         case FrameHeader.Kind.goAway:
@@ -454,7 +454,7 @@ extension ServerSession {
 
     package func releaseWindow(_ slot: Int) {
         let stream = unsafe streams.pointer(slot)
-        // The peer was allowed to send these bytes in advance.
+        // These bytes were already granted to the peer as advance window credit.
         unsafe stream.pointee.received -= stream.pointee.credit
         unsafe stream.pointee.consumed -= stream.pointee.credit
         unsafe stream.pointee.credit = 0

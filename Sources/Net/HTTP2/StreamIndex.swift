@@ -57,7 +57,7 @@ struct StreamIndex {
             if cells[hole] == 0 { return }
             hole = (hole + 1) & mask
         }
-        // Later entries move up, so that every search still finds its cell.
+        // Shift later entries into the hole, so that probing still finds them.
         var at = hole
         while true {
             at = (at + 1) & mask

@@ -42,7 +42,7 @@ package struct ListenURL: Sendable, Equatable {
 }
 
 extension String {
-    /// The first place where `text` stands.
+    /// The range of the first occurrence of `text`.
     fileprivate func range(of text: String) -> Range<String.Index>? {
         var start = startIndex
         while start < endIndex {

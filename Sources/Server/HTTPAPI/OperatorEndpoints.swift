@@ -14,7 +14,7 @@ package final class OperatorEndpoints: CertificateObserver {
 
     private var clients: ClientCertificates
     private let now: () -> Int64
-    /// Returns the storage format, after raising it to the given one if there is one. Set as soon as there is a member.
+    /// Returns the storage format, after upgrading it to `raisedTo` if that is not nil. Set once the member exists.
     package var format: (_ raisedTo: Int?) -> Result<DataFormatVersions, StorageFormatRefusal> = { _ in
         .failure(StorageFormatRefusal(description: "the member has no data yet"))
     }

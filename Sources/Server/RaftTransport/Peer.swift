@@ -24,8 +24,8 @@ final class Peer {
     private var snapshot: SnapshotSender?
     private var prober: Prober?
 
-    /// The URLs that have refused connections since the member went away. Nil when it is there, or when its absence has been
-    /// reported.
+    /// The URLs that have refused connections since the member disconnected. Nil while it is connected, and once it has been reported as
+    /// gone.
     private var refusals: [HTTPOrigin]?
     /// Since when the member has been connected, in monotonic nanoseconds; nil when it is not.
     private(set) var activeSince: UInt64?

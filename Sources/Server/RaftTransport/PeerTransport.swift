@@ -29,7 +29,8 @@ package final class PeerTransport {
         package var peerURLs: [String] = []
         /// The directory for received databases, on the same disk as the data directory.
         package var snapshotDirectory = ""
-        /// Databases that can be read while they arrive become stores here, as `PATH.incoming-N`. Nil to save all of them as files.
+        /// Snapshots that can be parsed while streaming are built directly into stores at `PATH.incoming-N`. If nil, all are saved as
+        /// files.
         package var storePath: String?
         /// Whether the records of these stores get checksums.
         package var storeHasChecksums = true

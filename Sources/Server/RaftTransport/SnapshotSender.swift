@@ -122,7 +122,7 @@ final class SnapshotSender: HTTP1ResponseHandler, HTTP1BodySource {
                 remainingBytes -= chunk.count
                 chunks.append(chunk)
             }
-            // The other side would take a body of the wrong length for a whole database.
+            // The receiver would mistake a body of the wrong length for a complete database.
             if new.isEmpty {
                 isComplete = true
                 database = nil

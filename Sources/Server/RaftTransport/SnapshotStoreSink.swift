@@ -53,7 +53,7 @@ final class SnapshotStoreSink: SnapshotSink, @unchecked Sendable {
         }
     }
 
-    /// An unfinished load removes its files when it is released; a finished one has left them to us.
+    /// An unfinished bulk load removes its own files when released. The files of a finished one must be removed here.
     func remove() {
         load = nil
         try? FileSystem.removeFlatDirectory(directory)

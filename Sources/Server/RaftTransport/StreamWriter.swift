@@ -52,7 +52,7 @@ final class StreamWriter: CallObserver {
         return .sent(bytes: bytes)
     }
 
-    /// A member that receives nothing for five seconds takes this one for dead.
+    /// A peer that receives nothing for five seconds considers this member dead.
     func sendLinkHeartbeat() {
         // Queued messages serve the same purpose.
         guard server.isOpen(call), server.queuedBytes(call) == 0 else { return }

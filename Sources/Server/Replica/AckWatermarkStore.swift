@@ -137,7 +137,7 @@ final class AckWatermarkStore {
     }
 
     static func readFence(_ directory: DataDirectory) -> Term? {
-        // The file exists only after a loss.
+        // The fencing file exists only after data loss was detected.
         guard let bytes = try? FileSystem.read(directory.fencingFile) else { return nil }
         return Term(String(decoding: bytes.prefix { $0 != 0x0a }, as: UTF8.self)) ?? .max - 1
     }
@@ -148,7 +148,7 @@ final class AckWatermarkStore {
 
     func begin() {
         let all = others
-        // A single voter decides alone, whatever its learners know.
+        // A sole voter campaigns without waiting for the watermarks that its learners hold.
         guard !all.isEmpty, !member.isAlone, member.transport != nil else { return }
         member.raft.isCampaignPaused = true
         for other in all { exchange(other) }

@@ -14,9 +14,9 @@ extension BootDirectory {
     /// What the log knows about the member.
     package struct LogSummary {
         package var identity: LogIdentity
-        /// The store must have at least this entry, because the log begins behind it.
+        /// The store must have applied at least this entry, because the log starts after it.
         package var index: LogIndex
-        /// According to the last snapshot and what follows it.
+        /// The members according to the last snapshot and the entries after it.
         package var members: [MemberRecord]
     }
 
@@ -44,7 +44,7 @@ extension BootDirectory {
 
     /// Records damage for the host's agent and for the next start, which retries the repair.
     package func note(damage: String) {
-        // If it cannot be written, the journal has it.
+        // Ignore a write error: the damage is also logged to the journal.
         try? FileSystem.replace(directory.damageFile, with: Bytes((damage + "\n").utf8))
     }
 
@@ -56,7 +56,7 @@ extension BootDirectory {
     }
 
     package func examineStore(alive: () -> Void) throws(BootError) -> StoreDamageReport {
-        // The kernel may still have in memory what never reached the disk.
+        // The page cache may still hold data that never reached the disk.
         try onDisk { () throws(SystemError) in if try directory.evictPageCache().isEmpty { lock.notePageCacheEvicted() } }
         // Whatever the damage was, the next start rebuilds the index from the data.
         LMDBStore.removeSavedIndex(directory.store)

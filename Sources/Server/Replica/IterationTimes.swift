@@ -43,7 +43,7 @@ package struct IterationTimes {
 /// Rate-limits the logging of slow loop iterations, so that a busy machine does not flood the log.
 struct SlowIterationLimiter {
     static let least: UInt64 = 10_000_000
-    /// From here on heartbeats are late, which is worth a warning.
+    /// An iteration this long delays heartbeats, so it is logged as a warning.
     static let alarming: UInt64 = 100_000_000
 
     private var lastLogged: (at: UInt64, took: UInt64) = (0, 0)

@@ -283,7 +283,7 @@ package enum MemberBoot {
         } catch { notes.append("failed to add checksums to the store's records; retrying at the next start: \(error)") }
     }
 
-    /// Opens the store, or the one that was received to replace it if a crash came in between.
+    /// Opens the store or, after a crash during snapshot installation, the received store that was about to replace it.
     private static func openState(
         _ directory: DataDirectory, _ snapshot: SnapFile?, _ mark: LogSnapshot,
         _ openStore: (Int) throws(StoreError) -> LMDBStore, _ makeState: (LMDBStore) throws(RestoreError) -> StateMachine,

@@ -15,10 +15,10 @@ package struct MemberMetrics {
     package var lateHeartbeats: UInt64 = 0
     /// The number of writes rejected with "too many requests", by the backlog that was full.
     package var refusedWrites: [WriteBacklog: UInt64] = [:]
-    /// How many messages with entries from the leader were ignored because too many were waiting.
+    /// The number of appends from the leader that were dropped because of the write backlog.
     package var refusedAppends: UInt64 = 0
     package var storeCheckedBytes: UInt64 = 0
-    /// In seconds since 1970; 0 when the whole store was not read since the start.
+    /// When the last full check of the store ended, in seconds since 1970; 0 if none has since startup.
     package var storeCheckedAt: UInt64 = 0
     /// In seconds since 1970; 0 when there was no compaction since the start.
     package var lastCompaction: Int64 = 0

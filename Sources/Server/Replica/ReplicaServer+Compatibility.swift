@@ -41,8 +41,8 @@ extension ReplicaServer {
             [("target-version", downgrade.target), ("server-version", serverVersion)])
     }
 
-    /// Called at every heartbeat. A leader that still has such an entry in memory would send it to a new member. Present followers
-    /// already have it, so none of them needs a store because of this.
+    /// Called at every heartbeat. Drops v2 entries, which crash 3.7 members, from memory so that a leader cannot send them to a new member.
+    /// Active followers already have them, so this does not force a snapshot transfer.
     func forgetLegacyEntries() {
         guard legacyIndex >= raft.firstIndex, hasNoV34Members, !keepsLog, legacyIndex <= min(storedIndex, raft.appliedIndex),
             raft.peerStatus.allSatisfy({ $0.match >= legacyIndex || !$0.isRecentlyActive })

@@ -271,7 +271,7 @@ extension ReplicaServer {
         }
         if applied.removesSelf {
             expel()
-            // The pause lets the others learn about the removal first. A removed leader has to spread the entry.
+            // The delay lets the other members learn of the removal first. A removed leader still has to replicate the entry.
             loop.schedule(after: 1_000_000_000) { [weak self] in
                 self?.onRemoved("the member has been permanently removed from the cluster")
             }

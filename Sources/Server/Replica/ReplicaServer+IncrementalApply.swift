@@ -17,7 +17,7 @@ import ReplicaCore
 import StateMachine
 
 package final class IncrementalApply {
-    /// Entries that visit fewer keys take less than a slice.
+    /// An entry that visits fewer keys is applied within one time slice.
     package static let keysMin = 2_000
     static let sliceNanoseconds: UInt64 = 800_000
 

@@ -30,7 +30,7 @@ extension ReplicaServer {
     }
 
     package func submitBatch(force: Bool) {
-        // The store never gets half an entry. What was applied before a long one was submitted when it began.
+        // Never submit a partially applied entry. Earlier changes were submitted when the incremental apply began.
         guard state.hasBatch, incrementalApply == nil else { return }
         let now = loop.now
         let isDue = core.batches.isDue(state, now: now, interval: settings.batchInterval, operationsMax: settings.batchLimit)
@@ -71,7 +71,7 @@ extension ReplicaServer {
         if let file = snapshots.take(storedThrough: storedIndex) { write(file) }
     }
 
-    /// Drops the copies in memory of what the store has.
+    /// Drops the in-memory copies of revisions that the store has committed.
     private func forgetStored(_ number: UInt64) {
         // The store's thread also references these buffers. The last owner frees them, and that should not be the main thread.
         if let memory = state.batchCommitted(number) { store.free(memory) }
@@ -123,7 +123,7 @@ extension ReplicaServer {
     /// The same cap for a member without peers.
     private static let unsentBytesMost = 4 << 20
 
-    /// Drops entries from memory that the store has. Some are kept for followers that were away for a moment.
+    /// Drops stored entries from raft's in-memory log, keeping some so that briefly disconnected followers can catch up.
     private func forgetEntries() {
         guard !keepsLog else { return }
         let kept = isAlone ? 64 : settings.catchUpEntries
@@ -136,7 +136,7 @@ extension ReplicaServer {
     /// True during a transfer and shortly after it.
     var keepsLog: Bool { transfersUnderWay > 0 || loop.now < transferGrace || isInstalling }
 
-    /// Writes a `.snap` file in the background, and then its mark to the log.
+    /// Writes a `.snap` file in the background, and then its snapshot record to the WAL.
     private func write(_ file: SnapFile) {
         let directory = directory.snap
         transfers.run(
@@ -149,7 +149,7 @@ extension ReplicaServer {
                 do throws(LogError) {
                     observe(try result.get())
                     guard snapshots.mark(file, after: lastTicket) else { return }
-                    // On a quick disk the mark is synced at once, on a slow one together with the next write.
+                    // On a fast disk the snapshot record is synced at once; on a slow one, with the next write.
                     if !syncPolicy.inBackground {
                         try log.sync()
                         raft.persisted(through: lastTicket)

@@ -103,7 +103,7 @@ extension ReplicaServer {
         guard !isStopped, let snapshot = message.snapshot else { return }
         // A snapshot requested for a repair is obsolete once the member is running.
         if message.context == Self.repairMarker || !raft.isWellFormed(message) { return discard(database) }
-        // Only one transfer at a time. The sender notices that this one is missing, and sends it again.
+        // Accept only one snapshot at a time. The leader notices that this one was not installed, and sends it again.
         if isInstalling || received != nil { return discard(database) }
         let kept: ReceivedDatabase =
             switch database {
@@ -118,7 +118,7 @@ extension ReplicaServer {
                 if case .fail(let errno) = Failpoint.snapshotKept.hit() { throw SystemError("keep", kept.path, code: errno) }
             } catch { return halt("cannot keep a received snapshot: \(error)") }
         }
-        // Entries that wait behind a long one may change the members. Raft must not learn of that after the newer list in this snapshot.
+        // Entries queued behind an incremental apply may change the membership. Apply them before the snapshot's newer member list.
         finishApplying()
         if isStopped { return }
         received = (snapshot.metadata.index, kept)

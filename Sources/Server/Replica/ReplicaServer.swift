@@ -142,7 +142,7 @@ package final class ReplicaServer {
     var deferredReady: DeferredReady?
     /// The entry that is being applied in slices.
     package var incrementalApply: IncrementalApply?
-    /// Committed entries that wait while applying pauses, and the one before them.
+    /// Committed entries queued while applying is paused, and the index of the entry before them.
     var unapplied: (entries: ArraySlice<Entry>, after: LogIndex)?
     /// The time that the current loop iteration spent on requests.
     private(set) var requestsTook: UInt64 = 0
@@ -152,7 +152,7 @@ package final class ReplicaServer {
     var compactionStarted: UInt64 = 0
 
     // Proposals
-    /// Other members' proposals to remove this member while it leads; see `holdOwnRemoval`.
+    /// Proposals from other members to remove this member while it is the leader; see `holdOwnRemoval`.
     var heldRemovals: [Proposal] = []
     var waiters: PendingProposals<Waiter>
     var output: Bytes = []
@@ -295,8 +295,8 @@ package final class ReplicaServer {
         if isAlone {
             raft.campaign()
         } else if settings.advancesFirstElection {
-            // When a whole cluster starts, nobody has led for a while, so there is no need to wait the full time. Pre-vote keeps
-            // this from disturbing an existing leader.
+            // When a whole cluster starts there is no leader, so skip most of the first election timeout. Pre-vote keeps this from
+            // disrupting an existing leader.
             for _ in 0..<max(0, settings.electionTicks - 3) { raft.tick() }
         }
         tick()
@@ -438,7 +438,7 @@ package final class ReplicaServer {
         loop.schedule(after: settings.heartbeat) { [weak self] in self?.tick() }
     }
 
-    /// Why a request was not decided in time.
+    /// The error for a request that timed out before it was applied.
     func timeoutReason(started: UInt64) -> GRPCStatus {
         let grace = 2 * settings.electionTimeout
         if leaderSince > 0, started < leaderSince, started &+ grace > leaderSince { return EtcdError.timeoutDueToLeaderFail }
@@ -626,7 +626,7 @@ package final class ReplicaServer {
     private func saveIndex() {
         state.batchCommitted(store.committedBatch)
         guard state.kv.isIndexWorthSaving, !state.hasBatch else { return }
-        // At least as much space stays free for others.
+        // Save the index only if at least as much disk space as it needs stays free afterwards.
         guard let free = DiskSpace.freeBytes(store.path), free >= 2 * UInt64(state.kv.indexAllocatedBytes) else { return }
         do throws(StoreError) { try store.saveIndex(state.saveIndex) } catch {
             warn("cannot save the index, so the next start reads the whole store", [("error", "\(error)")])

@@ -62,7 +62,7 @@ package struct Caller {
     package var call: Call?
     /// The `traceparent` header of a gateway call. For gRPC calls it is read from the call's metadata.
     package var traceParent: Bytes?
-    /// The user when the call began. Calls that wait, for a lock or a leadership, outlive the tokens they came with.
+    /// The user at the start of the call. A call that waits for a lock or an election can outlive its token.
     package var user: Bytes?
     /// The call is the server's own health check, which needs no permissions.
     package var isInternal = false

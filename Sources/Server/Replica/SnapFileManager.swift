@@ -16,7 +16,7 @@ final class SnapFileManager {
     /// The size of the entries that were in the WAL at startup.
     private let bytesRead: Int
 
-    /// When entries are large, a file is written after so many bytes of log, because the next start reads all that follows it.
+    /// A `.snap` file is also written after this many WAL bytes, because startup replays everything after it and entries may be large.
     private static let bytesMost = 32 << 20
 
     init(
@@ -42,7 +42,7 @@ final class SnapFileManager {
     /// Returns the file to write now that the store has everything up to `index`.
     func take(storedThrough index: LogIndex) -> SnapFile? { marks.takeFileToWrite(storedThrough: index) }
 
-    /// Once a file is on the disk, this writes its mark to the log. False when the file is no longer of any use.
+    /// Writes the WAL snapshot record for a `.snap` file that is on disk. Returns false if the file is obsolete.
     func mark(_ file: SnapFile, after ticket: WriteTicket) -> Bool {
         guard let mark = marks.mark(file, after: ticket) else { return false }
         log.append(mark)
@@ -54,7 +54,7 @@ final class SnapFileManager {
         if let mark = marks.synced(ticket) { try marked(mark, keepingSegments: keepingSegments) }
     }
 
-    /// Called when the mark of a file is on the disk.
+    /// Called when the WAL snapshot record of a `.snap` file is durable.
     func marked(_ mark: LogSnapshot, keepingSegments: Bool) throws(LogError) {
         try directory.purge()
         if let index = marks.keep(mark), !keepingSegments { log.release(upTo: index) }

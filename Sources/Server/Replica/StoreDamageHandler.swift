@@ -52,7 +52,7 @@ package final class StoreDamageHandler: Sendable {
         try? SystemdNotifier().watchdog()
         unsafe setenv(variable, "true", 1)
         unsafe execv("/proc/self/exe", CommandLine.unsafeArgv)
-        // Whoever supervises the process starts it again.
+        // The process supervisor restarts the server.
         _exit(1)
     }
 }

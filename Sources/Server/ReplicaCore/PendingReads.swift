@@ -14,7 +14,7 @@ package struct PendingReads {
     package typealias Read = (started: UInt64, body: (GRPCStatus?) -> Void)
 
     package struct InFlightRequest {
-        /// One for each attempt. A response to any of them will do, because all attempts began after the reads.
+        /// One token per attempt. A response to any of them is valid, because every attempt began after the reads arrived.
         var tokens: [Bytes]
         var started: UInt64
         var lastAsked: UInt64
@@ -97,7 +97,7 @@ package struct PendingReads {
         return takeInFlight() + takeWaiting() + confirmed.flatMap(\.reads)
     }
 
-    /// Takes the reads that began, or whose request did, before `moment`.
+    /// Removes and returns the reads that began, or whose ReadIndex request began, before `moment`.
     package mutating func takeExpired(before moment: UInt64) -> [Read] {
         var expired: [Read] = []
         if let first = waiting.first, first.started < moment {

@@ -36,7 +36,7 @@ package struct StoreCommitTracker {
         return batch
     }
 
-    /// Keeps `body` until everything taken so far is durable. False when it already is.
+    /// Queues `body` until all batches taken so far are durable. Returns false if they already are.
     package mutating func wait(_ body: @escaping () -> Void) -> Bool {
         guard let last = underWay.last else { return false }
         waiters.append((last.batch, body))

@@ -25,7 +25,7 @@ package struct WALRetention {
     private let interval: LogIndex
     private let bytesMost: Int
     private let filesKept: Int
-    /// The size of the log at the last file.
+    /// The WAL's byte count at the time of the last `.snap` file.
     private var bytesBefore = 0
     private var stage = Stage.idle
     package private(set) var lastIndex: LogIndex

@@ -13,7 +13,7 @@ package struct WaitingProposals {
         package var data: Bytes
         /// When the proposal was made, by the caller's clock.
         package var started: UInt64
-        /// The proposal is void in any other term; 0 when the leader does not matter.
+        /// The only term in which the proposal is valid; 0 if it is valid in any term.
         package var term: Term
 
         package init(kind: Entry.Kind = .normal, data: Bytes, started: UInt64, onlyIn term: Term = 0) {

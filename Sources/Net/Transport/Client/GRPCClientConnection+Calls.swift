@@ -81,7 +81,7 @@ extension GRPCClientConnection: ClientSessionOwner {
     }
 
     package func responseBody(_ slot: Int, _ bytes: RawSpan) {
-        // The connection's window is returned at once, so that a call that is not read holds up only itself.
+        // Replenish the connection's flow-control window at once, so that an unread call blocks only its own stream.
         session.consumeOfConnection(bytes.byteCount)
         guard let call = call(slot), !call.isOver else { return session.consumeOfStream(slot, bytes.byteCount) }
         do throws(GRPCStatus) {

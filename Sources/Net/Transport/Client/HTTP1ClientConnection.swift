@@ -148,7 +148,7 @@ final class HTTP1ClientConnection: EventHandler {
 
     // MARK: Requests
 
-    /// Sends another request over a kept connection.
+    /// Sends another request over a pooled connection.
     func reuse(_ call: HTTP1ClientCall) {
         self.call = call
         call.connection = self
@@ -308,7 +308,7 @@ final class HTTP1ClientConnection: EventHandler {
         call.finish()
     }
 
-    /// Called when the connection is lost. A kept connection may have been closed just before the request arrived.
+    /// Called when the connection is lost. The server may have closed a pooled connection just before the request arrived.
     private func lost(_ error: HTTPClientError) {
         guard state == .busy, wasIdle, !hasResponse, let call, call.handler != nil else { return fail(error) }
         if case .source = call.request.body { return fail(error) }

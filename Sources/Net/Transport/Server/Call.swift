@@ -11,7 +11,7 @@ package struct Call: Sendable, Hashable {
 }
 
 extension Call {
-    /// Stands for a whole connection. No call has this serial number.
+    /// Identifies a whole connection, using a serial number that no call has.
     init(of connection: Int32) { self.init(connection: connection, slot: 0, serial: .max) }
 }
 

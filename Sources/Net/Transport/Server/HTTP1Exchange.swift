@@ -47,13 +47,13 @@ final class HTTP1Exchange {
 
     /// When the first byte of the current request arrived; zero when there is none.
     private var requestStartedAt: UInt64 = 0
-    /// When the head of the request arrived whose body is being collected.
+    /// When the headers arrived for the request whose body is being buffered.
     private var bodyStartedAt: UInt64 = 0
     private(set) var hasResponded = false
 
     var isIdle: Bool { current == 0 && requestStartedAt == 0 && !isInMessage }
     var isResponding: Bool { current != 0 }
-    /// Since when a body has been arriving, or a message for an upgraded connection; nil when there is none.
+    /// When the incomplete body, or the incomplete message on an upgraded connection, began to arrive; nil if there is none.
     var bodySince: UInt64? {
         gathered != nil || upgraded != nil && connection.unfinishedBytes > 0 ? bodyStartedAt : nil
     }

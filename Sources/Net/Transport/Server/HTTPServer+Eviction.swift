@@ -108,7 +108,6 @@ extension HTTPServer {
 }
 
 extension HTTPServer.Limits {
-    /// How much unfinished data one connection may hold. It depends on the largest allowed message, because that must be able to
-    /// arrive.
+    /// The limit on incomplete request data per connection. It scales with the maximum message size, so that such a message fits.
     var share: Int { max(unfinishedShareMax, min(2 * messageBytesMax, unfinishedBytesMax / 2)) }
 }

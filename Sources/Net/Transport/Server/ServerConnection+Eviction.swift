@@ -88,7 +88,7 @@ extension ServerConnection {
 }
 
 extension HTTPServer.Limits {
-    /// How long a message or body may take to arrive, given how much of it is here.
+    /// The time limit for receiving a message or body, given the number of bytes received so far.
     func arrivalTime(_ bytes: Int) -> UInt64 { arrivalTimeout + UInt64(bytes >> 14) * 1_000_000_000 }
 }
 

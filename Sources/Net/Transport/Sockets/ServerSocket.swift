@@ -17,7 +17,7 @@ final class ServerSocket: EventHandler {
     private var tls: (any TransportSecurity)?
     /// No bytes have arrived yet, and the first one will show whether they are TLS.
     private var takesCleartext: Bool
-    /// Kept until the socket is closed.
+    /// Retained until the socket is closed.
     private var owner: (any SocketOwner)?
     private var registration: EventLoop.Registration?
 

@@ -57,7 +57,7 @@ package final class AccessLog: AccessRecorder {
     private let writer: AccessLogWriter
     private var notes: InFlightAccesses
     private var refusalBudget: RefusalBudget
-    /// Refused calls that were only counted, since the start, and how many of them the log has reported.
+    /// The number of refused calls since startup that were counted but not logged, and how many of those the log has reported.
     package private(set) var omittedRefusals = 0
     private var reportedRefusals = 0
     private var isFlushScheduled = false
@@ -158,7 +158,7 @@ package final class AccessLog: AccessRecorder {
         if writer.isIdle { handOver() } else { scheduleFlush() }
     }
 
-    /// The number of omitted refusals travels with other records, so that refusals alone add no lines.
+    /// The count of omitted refusals is written only together with other records, so that refusals alone add no lines.
     private func handOver() {
         guard !notes.page.isEmpty || omittedRefusals > reportedRefusals else { return }
         var page = notes.takePage()

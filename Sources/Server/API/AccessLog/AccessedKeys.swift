@@ -53,7 +53,7 @@ struct AccessedKeys {
     /// displace operations when a line is full.
     mutating func txn(_ message: RawSpan) {
         if !walk(message, .operations, depth: 1), let normalized = try? TxnRequest(decoding: message).encoded() {
-            // The server executes such a request as it is after decoding, which merges repeated fields. A view sees only the last.
+            // The server executes the decoded request, which merges duplicate fields, whereas a view sees only the last one.
             removeAll()
             walk(normalized.rawSpan, .operations, depth: 1)
             if wanted.reads { walk(normalized.rawSpan, .compares, depth: 1) }

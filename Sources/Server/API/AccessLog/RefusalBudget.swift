@@ -2,7 +2,7 @@
 // could rotate all other records away. Only other records refill the budget. Time does not, because any rate fills the log eventually.
 
 struct RefusalBudget {
-    /// Refusals may take one part in this many: of one file at first, and then of what other records take.
+    /// Refusals may use 1/`share` of the log: initially of one file's size, and then of the bytes that other records use.
     private static let share = 10
 
     private let capacity: Int
@@ -21,7 +21,7 @@ struct RefusalBudget {
         return true
     }
 
-    /// Credits a record that is not a refusal, by the shortest line it can make. Long lists of keys are cut off in a line.
+    /// Refills the budget for a record that is not a refusal, assuming its shortest possible line. Long key lists are truncated in the log.
     mutating func noteRecord(keyBytes: Int) {
         available = min(capacity, available + (min(keyBytes, 4_096) + 100) / Self.share)
     }

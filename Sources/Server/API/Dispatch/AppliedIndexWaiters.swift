@@ -22,7 +22,7 @@ final class AppliedIndexWaiters {
     /// The limit for the total size of waiting requests. Further requests are rejected, and clients retry them.
     static let waitingBytesMax = 64 << 20
 
-    /// Calls `serve` with the message once this member has applied everything that was acknowledged anywhere before now.
+    /// Calls `serve` with the message once this member has applied every write that any member acknowledged before this call.
     func afterReadIndex(_ message: RawSpan, _ reply: Reply, _ serve: @escaping (RawSpan) -> Void) {
         let bytes = message.byteCount
         guard waitingBytes + bytes <= Self.waitingBytesMax else {
@@ -37,7 +37,7 @@ final class AppliedIndexWaiters {
         }
     }
 
-    /// Whether a lagging member may refuse a call only because it has not applied a change yet.
+    /// Whether the error could be caused merely by this member not having applied a change yet.
     private static func mayBeStale(_ error: GRPCStatus) -> Bool {
         // These describe this member's role and connections, and must also be reported when there is no quorum.
         if error == EtcdError.notLeader || error == EtcdError.notEnoughStartedMembers { return false }
@@ -46,7 +46,7 @@ final class AppliedIndexWaiters {
             || error == EtcdError.memberNotFound
     }
 
-    /// Fails the call. If the reason may be out of date, this member first catches up and calls `again`.
+    /// Fails the call. If the error may result from stale state, this member catches up and calls `again` instead.
     func refuse(_ error: GRPCStatus, _ message: RawSpan, _ reply: Reply, _ isSettled: Bool, again: @escaping (RawSpan) -> Void) {
         guard !isSettled, !member.canReadLocally, Self.mayBeStale(error) else { return member.respond(reply, .failure(error)) }
         afterReadIndex(message, reply, again)

@@ -31,11 +31,11 @@ extension StateMachine {
         return identity
     }
 
-    /// Records the current identity, for a call that may take longer than the caller's token is valid.
+    /// Resolves the caller's user now, for a call that may outlive the caller's token.
     func settled(_ caller: Caller) throws(GRPCStatus) -> Caller {
         let identity = try identify(caller)
         guard auth.isEnabled, !caller.isInternal else { return caller }
-        // A signed token may be outdated, which the name alone would no longer show.
+        // Check now whether a signed token is outdated, because only the user name is kept.
         try auth.checkUser(identity)
         var caller = caller
         caller.user = identity.user
@@ -57,7 +57,7 @@ extension Caller {
     /// The metadata that this file and `ClientVersions` read.
     package static let metadataRead = ["token", "authorization", "hasleader", "grpcgateway-accept", "client-api-version"]
 
-    /// The name with which a host's agent checks its member. A user with this name may be created for it.
+    /// The certificate common name that a host's agent uses for health checks. Operators may create a user with this name.
     private static let agentCommonName = "covey-health"
 
     package static func withoutBearer(_ value: Bytes) -> Bytes {

@@ -9,15 +9,15 @@ import Replica
 import StateMachine
 import Transport
 
-/// The transport's end of a stream, whichever transport it is.
+/// The transport side of a stream, independent of the transport in use.
 package protocol StreamOutlet: AnyObject {
-    /// Sends a message. Returns how many bytes now wait for the peer; nil when the stream is gone.
+    /// Sends a message. Returns the number of bytes queued for the peer; nil if the stream is closed.
     func send(_ encode: (inout Bytes) -> Void) -> Int?
     func finish(_ status: GRPCStatus)
     func notifyWritable()
     /// The connection's number, used to schedule long work fairly. Negative for internal calls.
     var connection: Int32 { get }
-    /// How many bytes wait for the peer.
+    /// The number of bytes queued for the peer.
     var queuedBytes: Int { get }
     /// The largest chunk that this transport can process without blocking the loop. Larger messages should be sent in chunks.
     var chunkBytes: Int { get }
@@ -30,7 +30,7 @@ extension StreamOutlet {
     package var chunkBytes: Int { ReplicaServer.largeChunkWeight }
 }
 
-/// The service's end of a stream.
+/// The service side of a stream.
 package protocol ServiceStream: AnyObject {
     func message(_ message: RawSpan)
     func halfClosed()
@@ -38,7 +38,7 @@ package protocol ServiceStream: AnyObject {
     func writable()
 }
 
-/// gRPC's end of a stream.
+/// The transport side of a gRPC stream.
 final class GRPCOutlet: StreamOutlet {
     private unowned let server: HTTPServer
     let call: Call

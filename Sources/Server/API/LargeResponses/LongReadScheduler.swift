@@ -22,7 +22,7 @@ package protocol IncrementalWork: AnyObject {
 }
 
 package protocol LongRead: IncrementalWork {
-    /// How many bytes wait for the client.
+    /// The number of bytes queued for the client.
     var queuedBytes: Int { get }
     /// The revision that compactions must keep for this read.
     var revision: Int64? { get }

@@ -116,8 +116,8 @@ final class AuthService {
         }
     }
 
-    /// Whether the log may contain hashed passwords. A 3.4 member hashes the password itself when it applies the entry and skips a
-    /// hash, so nobody could log in there.
+    /// Whether proposals may carry hashed passwords. A 3.4 member ignores the hash and hashes the plaintext password when it applies the
+    /// entry, so the user could not log in on that member.
     private var membersTakeHashes: Bool { state.membership.version?.knowsMembershipRequests ?? true }
 
     private func authenticate(_ request: AuthenticateRequest, _ caller: Caller, _ reply: Reply, attempt: Int) {

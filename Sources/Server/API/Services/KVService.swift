@@ -212,7 +212,7 @@ package final class KVService {
             }
             try state.checkTxnProposal(message, identity, facts, compares: compares)
             try member.checkSpace(read.facts.cost)
-            // Members of etcd before 3.5.33, 3.6.14 and 3.7.1 would apply a nested put that all others refuse, so it stays out of the log.
+            // etcd members before 3.5.33, 3.6.14 and 3.7.1 would apply a nested put that all other members reject, so do not propose it.
             if facts.cost > 0, state.alarms.isOutOfSpace, !state.alarms.isCorrupt {
                 if isSettled || member.canReadLocally { throw EtcdError.noSpace }
                 // The alarm may have been disarmed at another member.

@@ -115,7 +115,7 @@ package final class LeaseService {
         }
     }
 
-    /// Keeps the lease alive once if `identity` may do so. If the lease does not exist, its next use will show it.
+    /// Renews the lease once if `identity` is allowed to. A missing lease is not reported here, but when it is next used.
     func touch(_ lease: LeaseID, _ identity: Identity) {
         guard lease != .none else { return }
         do throws(GRPCStatus) { try state.authoriseLeaseRenewal(lease, identity) } catch { return }
@@ -189,7 +189,7 @@ final class KeepAliveStream: ServiceStream {
             case .renewed(let ttl, _): respond(id, ttl)
             case .unknown: respond(id, 0)
             case .notLeader, .expiring:
-                // The revocation may also be lost with the leadership, so there is no event to wait for.
+                // Poll instead of waiting for the revocation, because its proposal may be lost in a leader change.
                 service.member.loop.schedule(after: Self.pollInterval) { [weak self] in self?.resume() }
                 return
             }

@@ -15,7 +15,7 @@ final class PasswordQueue {
         var refuse: () -> Void
     }
 
-    /// How many jobs the queue holds. A single client may fill it while nobody else waits.
+    /// The queue's capacity. A single client may fill it as long as no other client has a job queued.
     private static let waitingMax = 1_000
 
     private unowned let member: ReplicaServer

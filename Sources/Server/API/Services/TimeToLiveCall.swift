@@ -28,7 +28,7 @@ struct TimeToLiveCall {
     private func queryLeader() {
         var forwarded = LeasePB.LeaseInternalRequest()
         forwarded.leaseTimeToLiveRequest = LeaseTimeToLiveRequest(id: request.id)
-        // A member that has just been elected knows the time only once it has applied the first entry of its term.
+        // A newly elected leader knows the remaining TTL only after it has applied the first entry of its term.
         let restart = {
             _ = service.member.loop.schedule(after: 1_000_000) { start() }
         }

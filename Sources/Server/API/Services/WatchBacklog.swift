@@ -73,7 +73,7 @@ final class WatchBacklog: LongRead {
     }
 
     func runStep() -> Bool {
-        // Small messages leave together, but what was measured or read from the store is enough for one step.
+        // Send several small messages per step, but stop after one item that had to be measured or read from the store.
         for _ in 0..<64 {
             guard let (head, events, _) = items.first else { return end(nil) }
             guard outlet.queuedBytes <= Self.queuedMax else {

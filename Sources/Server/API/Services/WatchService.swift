@@ -162,7 +162,7 @@ final class WatchStream: ServiceStream {
         guard auth.isEnabled, !caller.isInternal else { return }
         let identity =
             if let user { Identity(user: user, authRevision: auth.revision) } else { try member.state.identify(caller) }
-        // A signed token may be outdated, which the name alone would no longer show.
+        // Check now whether a signed token is outdated, because only the user name is kept.
         try auth.checkUser(identity)
         user = identity.user
         try auth.check(identity, .read, key: key, rangeEnd: rangeEnd)
@@ -270,7 +270,7 @@ final class WatchStream: ServiceStream {
                 backlog = nil
                 if let failure { return end(failure) }
                 queued = outlet.queuedBytes
-                // There may be watchers that were refused meanwhile.
+                // Watchers may have been paused in the meantime, and need to resume.
                 outlet.notifyWritable()
             }
         }

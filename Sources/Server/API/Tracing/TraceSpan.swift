@@ -29,7 +29,7 @@ struct TraceSpan {
     var start: UInt64
     var end: UInt64 = 0
     var attributes: TraceAttributes = []
-    /// Why the server could not do its work.
+    /// The error message of a server-side failure.
     var failure: String?
 
     /// `wallAhead`: how far the time of day is ahead of the monotonic clock.

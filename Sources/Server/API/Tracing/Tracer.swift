@@ -38,7 +38,7 @@ package final class Tracer {
         begin(method, within: context.metadata("traceparent"), context.peer, at: start)
     }
 
-    /// `header`: the caller's, if there is one.
+    /// `header`: the caller's `traceparent` header, if any.
     func begin(_ method: String, within header: Bytes?, _ peer: @autoclosure () -> PeerIdentity?, at start: UInt64) -> TraceSpan? {
         let caller = header.flatMap(TraceContext.init)
         if let caller {

@@ -106,7 +106,8 @@ package final class CorruptionCheck {
         }
     }
 
-    /// Hashing reads the whole store, so the attempts get rarer. They wait for a leader, and come sooner when another member connects.
+    /// Retries with backoff, because hashing reads the whole store. A retry waits for a leader, and runs sooner when another member
+    /// connects.
     private func retryInitial(_ done: @escaping (String?) -> Void) {
         func connected() -> Int { others.count { member.transport?.activeSince($0.id) != nil } }
         let (before, due) = (connected(), member.loop.now + member.settings.heartbeat << UInt64(min(initialRetries, 13)))

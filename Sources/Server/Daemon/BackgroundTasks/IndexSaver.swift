@@ -10,7 +10,7 @@ import Replica
 import StateMachine
 
 final class IndexSaver {
-    /// A start takes two seconds for a million revisions that were not saved.
+    /// Startup takes two seconds per million revisions that the saved index does not cover.
     static let revisionsMin = 2_000_000
     /// The size of the index of a million keys. A smaller index is rebuilt within a second, regardless of the number of revisions.
     static let bytesMin = 60 << 20

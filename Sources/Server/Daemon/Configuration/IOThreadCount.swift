@@ -2,7 +2,7 @@
 // connections: TLS, HTTP/2 and small reads.
 
 package enum IOThreadCount {
-    /// Far more than one member can keep busy.
+    /// The maximum number of I/O threads, far more than one member can keep busy.
     package static let most = 64
 
     /// `wanted`: the value of --io-threads; 0 chooses by the number of processors.

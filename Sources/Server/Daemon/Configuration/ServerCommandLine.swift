@@ -219,7 +219,7 @@ package enum ServerCommandLine {
                     [("flag", .text(option.name)), ("reason", "it belongs to releases before 3.4")])
             }
         }
-        // A text that cannot be parsed was refused together with the flags.
+        // An unparsable value was already rejected when the flags were parsed.
         let gates = (try? FeatureGates(values.text("feature-gates"))) ?? FeatureGates()
         for gate in FeatureGates.known where gates.isChosen(gate.name) && gates[gate.name] != gate.isOn {
             guard let note = FeatureGates.notes[gate.name] else { continue }

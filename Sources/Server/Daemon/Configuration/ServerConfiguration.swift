@@ -127,7 +127,7 @@ package struct ServerConfiguration: Sendable {
     package var bcryptCost: Int
     package var authTokenTTLSeconds: UInt64
 
-    // Observation
+    // Observability
     package var extensiveMetrics: Bool
     package var log: LogSettings
     package var accessLog: AccessLog.Settings

@@ -5,7 +5,7 @@ import Linux
 import Telemetry
 
 enum DialAddress {
-    /// Nil for the kernel's choice. URLs with names do not count, as in etcd.
+    /// The source address for outgoing peer connections; nil lets the kernel choose. As in etcd, URLs with host names are ignored.
     static func choose(_ configuration: ServerConfiguration, _ logger: Logger) -> SocketAddress? {
         guard configuration.gates["SetMemberLocalAddr"] else { return nil }
         let urls = configuration.advertisePeerURLs

@@ -26,7 +26,7 @@ struct EtcdDataImport {
         self.logger = logger
     }
 
-    /// Nil when the data directory can be opened. `isForGood`: another attempt would fail in the same way.
+    /// Returns nil if the data directory can be opened. `isForGood`: the failure is permanent, so a retry would not help.
     func takeOver(by way: EtcdDataImporter) -> (reason: String, isForGood: Bool)? {
         var isForGood = false
         func ask() -> String? {

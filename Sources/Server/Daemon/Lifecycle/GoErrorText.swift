@@ -1,5 +1,4 @@
-// Rewrites the kernel's error texts as Go spells them, because users of etcd know them so: "no such file or directory" in lower
-// case.
+// Rewrites system error messages in Go's lower-case spelling, which etcd's users know: "no such file or directory".
 
 import Glibc
 import Linux

@@ -24,7 +24,7 @@ final class JoinValidator {
     private let configuration: ServerConfiguration
     private let cluster: CLI.InitialCluster
     private let log: (String, [(String, String)]) -> Void
-    /// The members of the cluster to join, with their present URLs. The log will show these URLs last.
+    /// The members of the cluster to join, with their current URLs. Replaying the log may pass through older URLs first.
     private(set) var members: [MemberRecord] = []
     /// The highest cluster version that any member reported.
     private(set) var version: ClusterVersion?
@@ -74,8 +74,8 @@ final class JoinValidator {
         return RemoteCluster(id: ClusterID(id), members: members)
     }
 
-    /// A member that published itself has acknowledged entries and given votes. Without its data it would deny both. If it then
-    /// voted again in the same term, a leader could be elected that lacks acknowledged data.
+    /// A member that has published its attributes has acknowledged entries and cast votes. Without its data it would forget both. If it
+    /// then voted again in the same term, a leader could be elected that lacks acknowledged data.
     private static func startedBefore(_ own: MemberID, _ remote: RemoteCluster) -> Failure? {
         guard let known = remote.members.first(where: { $0.id == own }), !known.clientURLs.isEmpty else { return nil }
         return Failure(
@@ -83,7 +83,7 @@ final class JoinValidator {
                 + "remove it from the cluster and add it again to get a new identity")
     }
 
-    /// In a new cluster, checks that nobody has started this member before.
+    /// For a new cluster, checks that this member has never been started before.
     func checkNew(own: MemberID, _ done: @escaping (Failure?) -> Void) {
         guard !otherURLs.isEmpty else { return done(nil) }
         var failure: Failure?

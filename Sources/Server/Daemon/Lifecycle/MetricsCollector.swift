@@ -61,7 +61,7 @@ final class MetricsCollector {
         observeDurations(logger)
         api.member.families = metrics
         if configuration.extensiveMetrics { api.kv.rangeTimes = DurationSampler(every: 1) }
-        // A member knows itself, too. The others are counted by the transport.
+        // Report this member here; the transport reports the other members.
         let own = "\(api.member.identity.member)"
         metrics.network.knownPeers(own, own).set(1.0)
         let families = metrics.server

@@ -197,7 +197,7 @@ final class RunningServer {
         return discover(directory)
     }
 
-    /// The directory is empty. Only now do the flags decide about the cluster; at later starts they are ignored.
+    /// The data directory is empty. The initial cluster flags apply only in this case, and are ignored at later starts.
     private func firstBoot(_ directory: BootDirectory, _ configuration: ServerConfiguration) -> Bool {
         var configuration = configuration
         if !configuration.discovery.srvDomain.isEmpty {

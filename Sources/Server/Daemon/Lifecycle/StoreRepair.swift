@@ -80,7 +80,7 @@ final class StoreRepair: NotReadyPeerHandler {
         fetchRevisions()
     }
 
-    /// What an operator can do while no other member helps.
+    /// Advice for the operator while no other member can supply the damaged records.
     private var advice: String {
         let rebuild =
             "if another member has intact data, start it, or rebuild this member (covey member rebuild); "

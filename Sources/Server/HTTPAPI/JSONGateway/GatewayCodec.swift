@@ -8,9 +8,9 @@ import Primitives
 import Protobuf
 
 final class GatewayCodec {
-    /// Texts and messages longer than this are converted on the other thread.
+    /// JSON texts and messages longer than this are converted on a background thread.
     static let shortMax = 16 << 10
-    /// The size of the texts that wait for that thread; more are refused.
+    /// The maximum total size of the texts queued for the background thread; further ones are rejected.
     private static let waitingBytesMax = 64 << 20
     static let isBusy = GRPCStatus(.resourceExhausted, "too many large requests wait to be read; try again")
 

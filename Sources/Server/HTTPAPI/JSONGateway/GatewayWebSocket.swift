@@ -31,7 +31,7 @@ final class GatewayWebSocket: HTTPBodyReceiver, GatewaySink {
     /// A part of a line was sent, and its next frame continues it.
     private var isInMessage = false
     private var isOver = false
-    /// How many messages are being read on the other thread. The next one must not overtake them.
+    /// The number of messages being parsed on the background thread. Later messages must not overtake them.
     private var beingRead = 0
 
     private init(
@@ -69,7 +69,7 @@ final class GatewayWebSocket: HTTPBodyReceiver, GatewaySink {
         return nil
     }
 
-    /// Browsers let a page set no other header, so a token may come as a subprotocol: `Bearer, TOKEN`.
+    /// Browsers do not let a page set other WebSocket headers, so a token may be passed as a subprotocol: `Bearer, TOKEN`.
     static func withToken(_ request: HTTPRequest) -> HTTPRequest {
         var request = request
         if let token = subprotocolToken(request) {
