@@ -15,7 +15,7 @@ def an_old_checkout_undoes_nothing(stage):
     fleet.inventory.write_text(new)
     fleet.operate("apply")
     ledger = fleet.ledger(fleet.hosts[0])
-    for text, reason in ((old, "has no generation"), (numbered(old, 1), "is generation 1, and 2"), (numbered(old, 2), "the same generation, 2")):
+    for text, reason in ((old, "has no generation"), (numbered(old, 1), "is generation 1, but generation 2"), (numbered(old, 2), "the same generation, 2")):
         fleet.inventory.write_text(text)
         for args in (["apply"], ["member", "replace", fleet.hosts[0].name, fleet.spare.name]):
             output = fleet.operate(*args, status=3)
