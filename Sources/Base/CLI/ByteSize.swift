@@ -10,7 +10,7 @@ package enum ByteSize {
             unit *= 1000
             exponent += 1
         }
-        // Tenths, rounded half up.
+        // The size in tenths of the unit, rounded half up.
         let tenths = UInt64((Double(bytes) / Double(unit) * 10 + 0.5).rounded(.down))
         if tenths < 100 && exponent > 0 { return "\(tenths / 10).\(tenths % 10) \(units[exponent])" }
         let whole = exponent == 0 ? bytes : UInt64((Double(tenths) / 10).rounded(.toNearestOrEven))

@@ -3,7 +3,7 @@
 
 package struct CobraUsage: Sendable {
     package var root: Command
-    /// Headings for the commands of the root, in their order. Empty for a single list.
+    /// The headings under which the top-level commands are grouped, in order. Empty to list them without groups.
     package var sections: [String] = []
     /// If true, global options are omitted here and shown only on a separate help page.
     package var leavesOutGlobals = false

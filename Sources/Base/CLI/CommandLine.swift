@@ -79,7 +79,7 @@ package struct CommandLineParser: Sendable {
         } catch {
             throw .badFlag(message: error.message, path: path, command: command)
         }
-        // The argument came after `--`.
+        // A group can only have a positional argument here if it came after `--`. In strict mode, it is an unknown sub-command.
         if isStrict, !command.runnable, let word = flags.words.first { try refuse(word, asSubcommandOf: command, at: path) }
         if flags.values.bool("help") || !command.runnable { return .help(path: path, command: command) }
         if let count = command.argumentCount, flags.words.count != count {
@@ -178,7 +178,7 @@ package enum Suggestions {
         }
     }
 
-    /// Words that tools use for the same action.
+    /// Sets of interchangeable verbs, used to suggest a command when the user types a synonym of its name.
     private static let synonyms: [Set<String>] = [
         ["add", "create", "make", "new", "now", "save", "take"], ["list", "ls"], ["del", "delete", "prune", "remove", "revoke", "rm"],
         ["describe", "get", "show"],

@@ -16,7 +16,7 @@ package struct Completion: Sendable {
     }
 
     private var program: String { root.name.split(separator: " ").first.map(String.init) ?? root.name }
-    /// Words before the first sub-command: `ctl` in `covey ctl`.
+    /// The words of the root command's name that follow the executable's name: `ctl` in `covey ctl`.
     private var lead: [String] { root.name.split(separator: " ").dropFirst().map(String.init) }
     private var function: String { "_" + String(root.name.map { $0.isLetter || $0.isNumber ? $0 : "_" }) }
 

@@ -59,7 +59,7 @@ package enum GoDuration {
         "m": 60_000_000_000, "h": 3_600_000_000_000,
     ]
 
-    /// The value is nil when it overflows.
+    /// Consumes leading digits and returns their value (nil on overflow) and their count.
     private static func takeDigits(_ rest: inout ArraySlice<UInt8>) -> (UInt64?, Int) {
         var value: UInt64? = 0
         var count = 0
@@ -75,7 +75,7 @@ package enum GoDuration {
         return (value, count)
     }
 
-    /// Digits that do not fit are read but ignored.
+    /// Consumes the digits after the decimal point. Digits beyond the available precision are ignored.
     private static func takeFraction(_ rest: inout ArraySlice<UInt8>) -> (UInt64, Double, Int) {
         var value: UInt64 = 0
         var scale = 1.0

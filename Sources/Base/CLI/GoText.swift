@@ -6,9 +6,9 @@ package enum GoText {
     package enum NumberError: Error, Equatable, Sendable {
         case syntax, range
 
-        /// `invalid syntax`, as in pflag.
+        /// The reason as pflag words it, such as `invalid syntax`.
         package var long: String { self == .syntax ? "invalid syntax" : "value out of range" }
-        /// `parse error`, as in Go's own flag package.
+        /// The reason as Go's own flag package words it, such as `parse error`.
         package var short: String { self == .syntax ? "parse error" : "value out of range" }
     }
 
@@ -20,7 +20,7 @@ package enum GoText {
         }
     }
 
-    /// With base 0, the prefix (0x, 0o, 0b, 0) decides, and underscores may separate digits.
+    /// Parses an unsigned integer. With base 0, the prefix (0x, 0o, 0b, 0) selects the base, and underscores may separate digits.
     package static func parseUInt(_ text: String, base: Int = 10, bits: Int = 64) throws(NumberError) -> UInt64 {
         var digits = Array(text.utf8)[...]
         guard !digits.isEmpty else { throw .syntax }
@@ -88,7 +88,7 @@ package enum GoText {
     /// The text in double quotes with escapes, like Go's verb `%q`.
     package static func quote(_ text: String) -> String { quote(Array(text.utf8)) }
 
-    /// Each byte that is not valid UTF-8 becomes a \x escape.
+    /// Quotes bytes like `%q`. Each byte that is not valid UTF-8 becomes a \x escape.
     package static func quote(_ bytes: [UInt8]) -> String {
         var out = "\""
         var i = 0

@@ -28,7 +28,7 @@ package struct Option: Sendable {
     package var choices: [String]
     /// The flag is accepted, but help does not show it.
     package var hidden: Bool
-    /// The flag is one of cobra's "required flag(s)".
+    /// Parsing fails without this flag, with cobra's "required flag(s)" error.
     package var required: Bool
 
     package init(
@@ -107,7 +107,7 @@ extension Option {
         }
     }
 
-    /// The value when none was given. If the default cannot be parsed, that is a mistake in the code.
+    /// The option's value if the user did not set it. A default that cannot be parsed is a programming error.
     package var defaultValue: OptionValue {
         if defaultText.isEmpty { return zeroValue }
         do { return try parse(defaultText) } catch { return zeroValue }

@@ -16,7 +16,7 @@ package struct OptionValues: Sendable {
     /// Adds options that the user cannot set, so that reading them returns their defaults.
     package mutating func addDefaults(_ more: [Option]) { options += more.filter { option($0.name) == nil } }
 
-    /// Parses and stores a value. If the same source gives a list twice, both are joined.
+    /// Parses and stores a value. If the same source sets a list option twice, the lists are concatenated.
     package mutating func set(_ option: Option, _ text: String, from source: Source) throws(OptionValueError) {
         let value = try option.parse(text)
         if case .list(let more) = value, case .list(let earlier)? = values[option.name], sources[option.name] == source {
@@ -50,7 +50,7 @@ package struct OptionValues: Sendable {
     package func list(_ name: String) -> [String] {
         if case .list(let value) = self[name] { value } else { unreachable("\(name) is not a list") }
     }
-    /// Nanoseconds.
+    /// The value of a duration option, in nanoseconds.
     package func duration(_ name: String) -> Int64 {
         if case .duration(let value) = self[name] { value } else { unreachable("\(name) is not a duration") }
     }

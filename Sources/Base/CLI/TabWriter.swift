@@ -25,7 +25,7 @@ package struct TabWriter: Sendable {
         }.joined(separator: "\n")
     }
 
-    /// A column consists of consecutive lines that have a cell there with a tab after it.
+    /// Computes cell widths. A column spans the consecutive lines that have a tab-terminated cell at that position.
     private func measure(_ lines: [[String]], _ range: Range<Int>, column: Int, into widths: inout [[Int]]) {
         var start = range.lowerBound
         while start < range.upperBound {

@@ -8,7 +8,7 @@ import Primitives
 import Protobuf
 
 package struct JSONReader: ~Escapable {
-    /// A nested transaction is an object in a list in an object, so it takes three levels.
+    /// The default nesting limit. Each nested transaction takes three JSON levels: an object, in a list, in an object.
     package static let depthMaxDefault = 3 * WireReader.nestedTxnMax + 16
 
     private let text: RawSpan
@@ -129,7 +129,7 @@ package struct JSONReader: ~Escapable {
     private mutating func string() throws(JSONError) -> String {
         position += 1
         let start = position
-        // Most strings have no escapes, so their end is searched first.
+        // Fast path: most strings have no escapes, so first scan for the closing quote.
         while let byte = current(), byte != 0x22, byte != 0x5c, byte >= 0x20 { position += 1 }
         var bytes = Bytes(text.extracting(start..<position))
         while true {

@@ -64,7 +64,7 @@ extension JSONValue {
         return encodedFields.reduce(into: []) { $0 += $1 }
     }
 
-    /// The field with its tags; empty when it is missing or has its default value.
+    /// Encodes this value as a field, including its tags. Empty if the value is missing or is the field's default.
     private func encoded(field: FieldDescriptor, path: String, _ rules: JSONGatewayRules) throws(JSONError) -> Bytes {
         var bytes: Bytes = []
         if case .null = self { return bytes }

@@ -39,7 +39,7 @@ package indirect enum JSONValue: Sendable, Equatable {
 
     package static func number(_ value: some FixedWidthInteger) -> JSONValue { .number(String(value)) }
 
-    /// The type for messages, such as `object` or `number`.
+    /// The name of the value's type for error messages, such as `object` or `number`.
     package var typeName: String {
         switch self {
         case .null: "null"
@@ -64,7 +64,7 @@ extension JSONValue {
     package init(parsing text: Bytes) throws(JSONError) { try self.init(parsing: text.rawSpan) }
     package init(parsing text: String) throws(JSONError) { try self.init(parsing: Array(text.utf8)) }
 
-    /// Compact text.
+    /// Serializes the value as JSON without white space.
     package func text(escapingHTML: Bool = false) -> String {
         var writer = JSONWriter(escapesHTML: escapingHTML)
         writer.value(self)

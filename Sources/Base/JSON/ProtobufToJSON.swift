@@ -53,7 +53,7 @@ extension JSONWriter {
         endObject()
     }
 
-    /// Writes a field with its name, or nothing.
+    /// Writes a field's name and value, unless the style omits the field.
     private mutating func member(
         _ field: FieldDescriptor, _ found: [FieldOccurrence], _ bytes: RawSpan, _ style: MessageJSONStyle, _ depth: Int
     ) throws(WireError) {
@@ -125,7 +125,7 @@ enum FieldOccurrence {
 /// The values found in a message for each field, in order.
 private struct FieldOccurrences {
     var byField: [[FieldOccurrence]]
-    /// For each oneof, the number of its last field, which is the one that counts.
+    /// For each oneof, the field number that occurred last. In protobuf, the last occurrence wins.
     private var lastOfOneof: [UInt32]
 
     init(_ bytes: RawSpan, _ descriptor: MessageDescriptor) throws(WireError) {

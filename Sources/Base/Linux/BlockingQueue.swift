@@ -111,7 +111,7 @@ import Glibc
         }
     }
 
-    /// The consumer receives the remaining elements and then nil.
+    /// Closes the queue. The consumer receives the remaining elements and then nil.
     package func close() {
         lock()
         closed = true

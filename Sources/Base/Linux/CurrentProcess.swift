@@ -32,6 +32,6 @@ package enum CurrentProcess {
         }
     }
 
-    /// Returns free pages in the middle of the heap to the kernel. By itself the allocator returns only those at its end.
+    /// Returns free heap pages to the kernel. Without this call, the allocator only returns the free pages at the end of the heap.
     @Sendable package static func releaseFreeHeap() { malloc_trim(0) }
 }

@@ -66,7 +66,7 @@ package final class DNSResolver {
         return queue
     }
 
-    /// Carries one of the loop's closures through the other thread.
+    /// Wraps a callback of the event loop so that it can pass through the resolver's thread and back.
     private struct LoopCallback<Value>: @unchecked Sendable {
         // Created and called only on the loop's thread.
         let done: (Value) -> Void

@@ -25,7 +25,7 @@ package enum DescriptorLimit {
         var limit = get()
         if limit.rlim_cur < limit.rlim_max {
             limit.rlim_cur = limit.rlim_max
-            // If this is refused, the limit stays as it was, and the shares are computed from that.
+            // If the kernel refuses, the old limit stays, and the thresholds are computed from it.
             _ = unsafe setrlimit(__rlimit_resource_t(RLIMIT_NOFILE.rawValue), &limit)
         }
         return current

@@ -4,7 +4,7 @@
 import CLinux
 
 package struct DiskStallDetector {
-    /// A shorter interval cannot contain a significant stall. Checking the clock first avoids most `getrusage` calls.
+    /// The shortest interval that is checked for a stall. Skipping shorter ones avoids most `getrusage` calls.
     private static let nanosecondsMin: UInt64 = 150_000
     /// This many minor faults count as a stall.
     private static let mappedMin = 8

@@ -40,7 +40,7 @@ package final class EventLoop {
     private var timers = TimerHeap()
     private var hooks: [() -> Void] = []
     private var afterwards: [() -> Void] = []
-    /// The slots that `serveUrgent` checks.
+    /// The slots of the descriptors that were marked with `markUrgent`.
     private var urgent: [UInt32] = []
     /// Called at the end of each iteration with its duration in nanoseconds.
     package var observeIteration: ((UInt64) -> Void)?

@@ -114,7 +114,7 @@ package enum PipedProcess {
         return (output, true)
     }
 
-    /// The process has not been reaped yet, so its process group ID cannot have been reused.
+    /// Kills the process group. The process has not been reaped yet, so its group ID cannot have been reused.
     private static func stop(_ process: pid_t) {
         kill(-process, SIGTERM)
         let end = Clock.monotonic() + grace

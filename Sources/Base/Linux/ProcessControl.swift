@@ -34,8 +34,8 @@ package enum ProcessControl {
 
     package static func close(_ descriptor: Int32) { _ = Glibc.close(descriptor) }
 
-    /// For long work before the loop runs that can be interrupted anywhere without harm. Signals end the process at once. They need
-    /// a handler, because the first process of a container ignores signals without one.
+    /// Runs `work` while SIGTERM and SIGINT exit the process immediately. Use it for long startup work that is safe to interrupt anywhere.
+    /// A handler is installed because PID 1 of a container ignores signals that have none.
     package static func endedBySignals<Result>(_ work: () -> Result) -> Result {
         let signals = [SIGTERM, SIGINT]
         var set = sigset_t()

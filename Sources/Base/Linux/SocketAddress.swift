@@ -31,7 +31,7 @@ package struct SocketAddress: Sendable, Equatable, CustomStringConvertible {
 
     /// Parses a literal IP address; nil for a host name. Never blocks.
     package static func literal(host: String, port: String) -> SocketAddress? {
-        // If this fails, the host is a name or invalid, and the real lookup will show which.
+        // A failure means that the host is a name or is invalid. The caller's DNS lookup distinguishes the two.
         (try? resolve(host: host, port: port, flags: AI_NUMERICHOST))?.first
     }
 

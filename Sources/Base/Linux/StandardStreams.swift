@@ -78,7 +78,7 @@ package final class StandardInput {
         return Array(buffer[start...])
     }
 
-    /// False at the end of the input.
+    /// Reads more input into the buffer. Returns false at the end of the input.
     private func fill() -> Bool {
         guard !ended else { return false }
         if start > 65536 {

@@ -52,15 +52,15 @@ package struct SupervisedProcess: Sendable, Equatable {
 
     package func send(_ signal: Int32) { kill(id, signal) }
 
-    /// How the process ended; nil while it runs. After this was reported, its id may belong to another process.
+    /// How the process ended; nil while it runs. Once an exit has been returned, the PID may be reused by another process.
     package func exit() -> Exit? {
         var status: Int32 = 0
         guard unsafe waitpid(id, &status, WNOHANG) == id else { return nil }
         return status & 0x7f == 0 ? .code(status >> 8 & 0xff) : .signal(status & 0x7f)
     }
 
-    /// Must be the child's first call: the kernel sends `signal` when the parent's starting thread ends. Returns false when it has
-    /// already ended. The setting survives `exec`.
+    /// Makes the kernel send `signal` to this process when the parent thread that started it ends. The child must call this first. Returns
+    /// false if the parent has already ended. The setting survives `exec`.
     package static func endWithParent(_ parent: pid_t, _ signal: Int32) -> Bool {
         covey_end_with_parent(signal)
         return getppid() == parent

@@ -54,7 +54,7 @@ private final class SpinningSemaphore: Sendable {
     private static let awakeNanoseconds: UInt64 = 2_000_000
 
     private let queue = BlockingQueue<Void>()
-    /// Only ends the spinning early; `queue` does the actual synchronization.
+    /// Lets the waiting thread stop spinning early. `queue` does the actual synchronization.
     private let isGiven = Atomic(false)
 
     func signal() {

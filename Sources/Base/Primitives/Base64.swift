@@ -25,7 +25,7 @@ package enum Base64 {
         }
     }
 
-    /// Nil when the text is not valid base64 by these rules.
+    /// Decodes base64 text; nil if it is invalid.
     package static func decode(_ text: some Sequence<UInt8>, lenient: Bool = false) -> [UInt8]? {
         let text = Array(text)
         return decode(text.rawSpan, lenient: lenient)

@@ -3,7 +3,7 @@
 package enum Bech32 {
     private static let alphabet = Array("qpzry9x8gf2tvdw0s3jn54khce6mua7l".utf8)
 
-    /// `name` in lower case.
+    /// Encodes the bytes with the prefix `name`, which must be in lower case.
     package static func encode(_ name: String, _ bytes: [UInt8]) -> String {
         let values = regroup(bytes, from: 8, to: 5, pads: true) ?? []
         let sum = polymod(expanded(name) + values + [0, 0, 0, 0, 0, 0]) ^ 1

@@ -15,7 +15,7 @@ package struct ByteString: Hashable, Sendable, ExpressibleByStringLiteral, Custo
 }
 
 extension String {
-    /// This never fails. Each byte that does not belong to a character becomes U+FFFD.
+    /// Decodes UTF-8 without failing: each invalid byte becomes U+FFFD.
     package init(repairing bytes: RawSpan) {
         let valid = unsafe bytes.withUnsafeBytes { unsafe String(validating: $0, as: UTF8.self) }
         if let valid {
@@ -56,7 +56,7 @@ package enum UTF8Scanner {
             guard byte & 0xc0 == 0x80 else { return (nil, 1) }
             value = value << 6 | byte & 0x3f
         }
-        // The sequence is longer than necessary, a surrogate, or beyond the last character.
+        // Reject overlong encodings, surrogates, and values above U+10FFFF.
         guard value >= lowest, let scalar = Unicode.Scalar(value) else { return (nil, 1) }
         return (scalar, length)
     }

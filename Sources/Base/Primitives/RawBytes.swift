@@ -13,7 +13,7 @@ extension Array where Element == UInt8 {
 }
 
 extension Array where Element == UInt8 {
-    /// Owned bytes of a view.
+    /// Copies the bytes of a view into a new array.
     @inlinable package init(_ bytes: RawSpan) {
         self = unsafe bytes.withUnsafeBytes { unsafe Array($0) }
     }

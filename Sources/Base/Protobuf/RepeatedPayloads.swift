@@ -10,7 +10,7 @@ package struct RepeatedPayloads: ~Escapable {
     private let message: RawSpan
     private let field: UInt32
     package private(set) var count = 0
-    /// The size of the fields in the message, if they are encoded in the shortest way.
+    /// The total encoded size of all occurrences of the field, assuming minimal varints.
     package private(set) var encodedSize = 0
     /// The range of the first payload, where iteration starts.
     private var first = 0..<0

@@ -24,7 +24,7 @@ package enum Varint {
     @inlinable
     package static func requiredSize(_ field: UInt32, _ value: UInt64) -> Int { size(UInt64(field) &<< 3) &+ size(value) }
 
-    /// The bits that are written for each type of number.
+    /// Converts each integer type to the 64-bit value that is encoded as a varint.
     static func bits(_ value: UInt64) -> UInt64 { value }
     static func bits(_ value: Int64) -> UInt64 { UInt64(bitPattern: value) }
     static func bits(_ value: UInt32) -> UInt64 { UInt64(value) }
@@ -50,7 +50,7 @@ extension Array where Element == UInt8 {
         if value < 0x80 { append(UInt8(truncatingIfNeeded: value)) } else { appendLongVarint(value) }
     }
 
-    /// Reserves memory once instead of for each byte.
+    /// Appends a varint of several bytes. Capacity is reserved once, not for each byte.
     @usableFromInline @inline(never)
     mutating func appendLongVarint(_ value: UInt64) {
         append(addingCapacity: Varint.size(value)) { output in

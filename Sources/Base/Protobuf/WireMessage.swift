@@ -10,8 +10,8 @@ import Primitives
 package protocol WireMessage: Sendable, Equatable {
     init()
 
-    /// Reads all remaining fields into this value. If a field is repeated, the last one wins, messages are merged, and lists are
-    /// joined.
+    /// Reads all remaining fields into this value. If a field occurs more than once, the last scalar wins, messages are merged, and lists
+    /// are concatenated.
     mutating func merge(from reader: inout WireReader) throws(WireError)
 
     /// Writes the fields in reverse order; see `WireWriter`.

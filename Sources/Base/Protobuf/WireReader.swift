@@ -302,7 +302,7 @@ package struct WireReader: ~Escapable {
         return unsafe Range(uncheckedBounds: (start, position))
     }
 
-    /// Limits the reader to the payload. Returns what `leave` needs.
+    /// Enters a nested message by limiting the reader to its payload. Returns the end of the outer message, to be passed to `leave`.
     private mutating func enter() throws(WireError) -> Int {
         guard depth < WireReader.depthMax else { throw .tooDeep }
         let range = try payload()

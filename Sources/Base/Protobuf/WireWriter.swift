@@ -8,7 +8,7 @@ import Primitives
 
 @safe
 package struct WireWriter: ~Copyable {
-    /// Large enough for every message without a payload, but small enough for the stack.
+    /// The size of the scratch buffer: enough for every message without a payload, but small enough for the stack.
     static let scratchSize = 1024
 
     private enum Mode { case counting, trying, filling }
@@ -17,7 +17,7 @@ package struct WireWriter: ~Copyable {
     private let capacity: Int
     /// The offset of the first written byte. Once the buffer is full it becomes negative, and the writer only counts.
     private(set) var position: Int
-    /// The lowest position that may be written. It is above every position when nothing is stored any more.
+    /// The lowest position that may be written. Once the writer only counts bytes, this is set above every possible position.
     private var limit: Int
     private let mode: Mode
 
@@ -99,7 +99,7 @@ package struct WireWriter: ~Copyable {
 
     @inline(never)
     package mutating func required(_ number: UInt32, _ value: String) {
-        // Native strings are stored as UTF-8. Others, which do not occur here, would be copied once.
+        // Native Swift strings are already UTF-8, so this does not copy. Bridged strings, which do not occur here, would be copied once.
         var value = value
         let count = value.withUTF8 { utf8 in
             unsafe payload(UnsafeRawBufferPointer(utf8))
@@ -204,8 +204,8 @@ package struct WireWriter: ~Copyable {
             from: source, byteCount: bytes.count)
     }
 
-    /// The position was checked before, so it is inside the buffer. When nothing is stored any more, every position is below
-    /// `limit`, so a single comparison is enough for each write.
+    /// Whether bytes may be stored at `position`. One comparison covers both a full buffer and a writer that only counts, because `limit`
+    /// is then above every position.
     @inline(__always)
     private mutating func hasCapacity() -> Bool {
         if position >= limit { return true }

@@ -39,7 +39,7 @@ package enum JournalReader {
         }
     }
 
-    /// Bounds the search to a few seconds.
+    /// The maximum number of entries to visit, which bounds a search to a few seconds.
     private static let messagesMax = 1_000_000
 
     /// Returns an empty string if the entry lacks the field.

@@ -83,7 +83,7 @@ package struct UnitStatus: Equatable, Sendable {
         }
     }
 
-    /// `force`: nil when the method has no such argument.
+    /// Calls a systemd method that acts on unit files. `force` is nil if the method has no such argument.
     private func files(_ method: String, _ units: [String], force: Bool?) throws(BusError) {
         unsafe try call(method) { message in
             var result = unsafe sd_bus_message_open_container(message, CChar(UInt8(ascii: "a")), "s")

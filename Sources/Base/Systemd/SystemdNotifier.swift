@@ -8,7 +8,7 @@ import Primitives
 package struct SystemdNotifier: Sendable {
     /// Nil when the process was not started by systemd.
     private let address: SocketAddress?
-    /// The length is part of an abstract address (`@name`), because such a name has no terminator.
+    /// The exact length of an abstract socket address (`@name`), which is needed because such a name has no terminator.
     private let addressLength: UInt32?
     /// The watchdog timeout in nanoseconds. Call `watchdog()` at half this interval.
     package let watchdogInterval: UInt64?

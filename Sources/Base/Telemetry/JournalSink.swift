@@ -39,14 +39,14 @@ package final class JournalSink: LogSink {
 
     package func write(_ record: LogRecord) {
         if outlet.write(JournalSink.datagram(record, identifier, message, limit: JournalSink.messageBytesMax)) { return }
-        // The limit is smaller than the kernel's on any machine.
+        // Retry without fields and with an 8 KiB limit, which is below the kernel's datagram limit on any machine.
         if outlet.write(JournalSink.datagram(record, identifier, message, limit: 8 * 1024, fields: false)) { return }
         DescriptorSink(STDERR_FILENO, .json).write(record)
     }
 
     package func finish() { outlet.finish() }
 
-    /// Each line is `NAME=value`. If a value has a line break, its length is given instead of the equals sign.
+    /// Encodes a record as `NAME=value` lines. A value with a line break is length-prefixed instead, as the journal protocol requires.
     private static func datagram(
         _ record: LogRecord, _ identifier: String, _ message: Message, limit: Int, fields: Bool = true
     ) -> Bytes {

@@ -116,7 +116,7 @@ private struct ZonedTime {
     }
 }
 
-/// Formats nanoseconds as "1.5s". The result is the same as from Flags, on which this module does not depend.
+/// Formats nanoseconds as "1.5s". This duplicates `GoDuration.format`, because this module does not depend on that one.
 enum LogDurationText {
     static func format(_ nanoseconds: Int64) -> String {
         let magnitude = nanoseconds.magnitude

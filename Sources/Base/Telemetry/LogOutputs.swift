@@ -16,7 +16,7 @@ package struct LogSettings: Sendable, Equatable {
 
     package init() {}
 
-    /// The message is the same as in etcd.
+    /// An invalid combination of log options. The message is the same as in etcd.
     package struct ValidationError: Error, Equatable, Sendable, CustomStringConvertible { package var description: String }
 
     /// Checks the combination of outputs without opening any.
@@ -68,7 +68,7 @@ package struct LogSettings: Sendable, Equatable {
         return DescriptorSink(STDERR_FILENO, format)
     }
 
-    /// Nil without a journal. As in etcd, the lines then go to stderr.
+    /// Opens the journal sink; nil if there is no journal. As in etcd, the lines then go to stderr.
     private func journalSink(_ message: JournalSink.Message) -> JournalSink? {
         do { return try JournalSink(identifier: identifier, message: message) } catch { return nil }
     }

@@ -74,7 +74,7 @@ enum LogFile {
         return descriptor
     }
 
-    /// False when some of it could not be written.
+    /// Writes all bytes. Returns false if some could not be written.
     @discardableResult static func writeAll(_ bytes: Bytes, to descriptor: Int32) -> Bool {
         unsafe bytes.withUnsafeBytes { buffer in
             var done = 0

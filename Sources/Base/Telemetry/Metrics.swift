@@ -67,7 +67,7 @@ extension Atomic where Value == UInt64 {
         unsafe buckets.deallocate()
     }
 
-    /// `weight`: how many observations this one stands for.
+    /// Records a value. `weight`: the number of observations that it represents.
     package func observe(_ value: Double, weight: Int = 1) {
         var i = 0
         while i < bounds.count && value > bounds[i] { i += 1 }
@@ -112,7 +112,7 @@ extension Atomic where Value == UInt64 {
 package final class LabelledMetric<Child: Sendable>: Sendable {
     /// The names of the labels, in the order in which `callAsFunction` takes their values.
     package let labels: [String]
-    /// Limits the memory that clients can fill with label values. All further values share one child.
+    /// The maximum number of label combinations, which bounds the memory that clients can consume. All further ones share one child.
     package static var childrenMax: Int { 10_000 }
 
     private struct State: Sendable {

@@ -81,7 +81,7 @@ package final class MetricsRegistry: Sendable {
 
     // MARK: Exposition
 
-    /// Metrics without values are left out, and so are those that have the label `hidden`.
+    /// Renders all metrics in Prometheus text format. Omits families without values, and families with the label named by `hidden`.
     package func exposition(withoutLabel hidden: String? = nil) -> Bytes {
         func isShown(_ labels: [String]) -> Bool { !labels.contains { $0 == hidden } }
         var out: Bytes = []

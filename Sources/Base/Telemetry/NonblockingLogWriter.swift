@@ -33,8 +33,8 @@ final class NonblockingLogWriter: Sendable {
         self.lossLine = lossLine
     }
 
-    /// Opens a separate descriptor for `shared`, because O_NONBLOCK would also affect other users of it, such as the shell. Nil for regular
-    /// files, which have no slow reader, and for descriptors that cannot be reopened.
+    /// Opens a separate descriptor for the same file as `shared`, because setting O_NONBLOCK on `shared` would also affect its other users,
+    /// such as the shell. Nil for regular files, which have no slow reader, and for descriptors that cannot be reopened.
     init?(besides shared: Int32, lossLine: @escaping @Sendable (LogRecord) -> Bytes) {
         var status = stat()
         guard unsafe fstat(shared, &status) == 0 else { return nil }

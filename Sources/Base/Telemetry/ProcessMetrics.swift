@@ -32,7 +32,8 @@ package enum ProcessMetrics {
         }
     }
 
-    /// The agent reads this, because a library fixed by an upgrade stays in use until the process is restarted.
+    /// The name of the metric that counts replaced libraries. The agent reads it, because an upgraded library takes effect only after a
+    /// restart.
     package static let replacedLibraries = "covey_replaced_libraries"
 
     /// The number of mapped executables and libraries that were deleted, typically by a package upgrade.
@@ -62,7 +63,7 @@ package enum ProcessMetrics {
 
     package static func openDescriptors() -> Int? {
         let names = FileSystem.namesIfReadable(in: "/proc/self/fd")
-        // One of the descriptors is the one that lists the directory.
+        // Do not count the descriptor that was opened to list the directory.
         return names.isEmpty ? nil : names.count - 1
     }
 
@@ -72,7 +73,7 @@ package enum ProcessMetrics {
         return limits.rlim_cur == rlim_t.max ? 0x1p64 : Double(limits.rlim_cur)
     }
 
-    /// In this file, each line of names is followed by a line of numbers.
+    /// Reads a network counter from /proc, where each line of counter names is followed by a line of their values.
     private static func networkCount(_ name: String) -> Double? {
         let all = CurrentProcess.text("/proc/self/net/netstat").utf8.split(separator: 0x0a)
         let lines = all.filter { $0.starts(with: "IpExt:".utf8) }.map { Substring($0) }

@@ -16,7 +16,7 @@ package struct LogRotation: Sendable, Equatable {
 
     package init() {}
 
-    /// The message is that of the flag.
+    /// An invalid value of --log-rotation-config-json. The description is shown to the user.
     package struct ParseError: Error, Equatable, Sendable, CustomStringConvertible { package var description: String }
 
     package init(json text: String) throws(ParseError) {
@@ -87,7 +87,7 @@ package final class RotatingFileSink: LogSink {
 
     package func write(_ record: LogRecord) { write(lines: format.line(record), at: record.time) }
 
-    /// Whole lines, which stay together in one file. False when the disk did not take them.
+    /// Writes complete lines without splitting them across a rotation. Returns false if the write failed.
     @discardableResult package func write(lines: Bytes, at time: UInt64) -> Bool {
         state.withLock { state in
             if state.size + lines.count > bytesMax && state.size > 0 { rotate(&state, time) }
@@ -96,7 +96,7 @@ package final class RotatingFileSink: LogSink {
         }
     }
 
-    /// If the new file cannot be created, the old one is continued.
+    /// Rotates the file. If the new file cannot be created, logging continues in the old one.
     private func rotate(_ state: inout State, _ now: UInt64) {
         reap(&state)
         let backup = backupName(now)
@@ -114,14 +114,14 @@ package final class RotatingFileSink: LogSink {
         if rotation.compress, let process = startCompressor(backup) { state.compressors.append(process) }
     }
 
-    /// The file and those it was before, the newest first.
+    /// The paths of the current log file and its rotated predecessors, newest first.
     package static func files(of path: String) -> [String] {
         let (directory, prefix, suffix) = names(path)
         let before = FileSystem.namesIfReadable(in: directory).filter { $0.hasPrefix(prefix) && $0.hasSuffix(suffix) }
         return [path] + before.sorted(by: >).map { directory + "/" + $0 }
     }
 
-    /// Backups are `DIRECTORY/PREFIX TIME SUFFIX`.
+    /// Splits a log path into the parts of a rotated file's name, which is `DIRECTORY/PREFIX TIME SUFFIX`.
     private static func names(_ path: String) -> (directory: String, prefix: String, suffix: String) {
         let (stem, suffix) = split(path)
         let slash = stem.lastIndex(of: "/")
@@ -142,7 +142,7 @@ package final class RotatingFileSink: LogSink {
         return "\(stem)-\(LogTime.fileName(now, local: rotation.localTime))\(suffix)"
     }
 
-    /// The names of old files contain their time, so they sort by age.
+    /// Deletes rotated files that exceed the count or age limit. Their names contain a timestamp, so they sort by age.
     private func removeOld(_ now: UInt64) {
         guard rotation.maxBackups > 0 || rotation.maxAgeDays > 0 else { return }
         let (directory, prefix, suffix) = Self.names(path)

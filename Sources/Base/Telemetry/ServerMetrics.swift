@@ -40,7 +40,7 @@ package final class ServerMetrics: Sendable {
         ProcessMetrics.declare(in: registry)
     }
 
-    /// Leaves exactly one child, with this label and the value 1.
+    /// Sets an info metric: replaces all children of the family with one that has this label and the value 1.
     package static func setInfoLabel(_ family: LabelledMetric<Gauge>, _ value: String) {
         family.remove { $0 != [value] }
         family(value).set(1.0)

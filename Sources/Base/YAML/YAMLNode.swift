@@ -16,7 +16,7 @@ package struct YAMLNode: Sendable {
     package static let nodesMax = 100_000
 
     package var content: Content
-    /// From 1.
+    /// The line number, counted from 1.
     package var line: Int
     package var column: Int
 

@@ -76,8 +76,8 @@ package enum ZstandardError: Error, Equatable, Sendable, CustomStringConvertible
 
     deinit { unsafe ZSTD_freeDCtx(context) }
 
-    /// Continues at `offset` and appends at most one chunk of 128 KiB, because a few bytes can expand to gigabytes. Returns false when all
-    /// of `bytes` was processed.
+    /// Decompresses from `offset` and appends at most 128 KiB, because a few bytes can expand to gigabytes. Returns false once all of
+    /// `bytes` has been processed.
     package func decompress(_ bytes: RawSpan, at offset: inout Int, into output: inout [UInt8]) throws(ZstandardError) -> Bool {
         let (left, written, position) = unsafe bytes.withUnsafeBytes { source in
             var input = unsafe ZSTD_inBuffer(src: source.baseAddress, size: source.count, pos: offset)

@@ -74,7 +74,7 @@ public final class Lease: Sendable {
         await withTaskCancellationHandler {
             await withCheckedContinuation { waiter in
                 let isOver = state.withLock { state in
-                    // Read only once: with a cancellation between two reads, the waiter could be both stored and resumed.
+                    // Read the cancellation flag only once. If it changed between two reads, the waiter could be both stored and resumed.
                     let isOver = state.isLost || Task.isCancelled
                     if !isOver { state.waiters[id] = waiter }
                     return isOver

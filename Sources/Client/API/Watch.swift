@@ -274,7 +274,7 @@ final class WatchSession: Sendable {
         state.withLock { state in
             state.fragments += response.events
             if response.fragment { return nil }
-            // A server may repeat events after its history was replaced. Each is reported only once.
+            // A server may resend events after its history was replaced. Drop those that were already reported.
             let events = state.fragments.filter { ($0.kv?.modRevision ?? 0) >= state.next }
             state.fragments = []
             if let last = events.last?.kv?.modRevision {

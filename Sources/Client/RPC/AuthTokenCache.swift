@@ -33,7 +33,7 @@ final class AuthTokenCache: Sendable {
             state.nextWaiter += 1
             return state.nextWaiter
         }
-        // The timeout of this waiter. The request itself continues for the others.
+        // Times out only this waiter. The token request continues for the other waiters.
         let alarm = Task {
             guard !deadline.isNever else { return }
             // The sleep is cancelled when the token arrives.

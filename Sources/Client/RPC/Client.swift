@@ -188,7 +188,7 @@ public final class Client: Sendable {
 
     /// Called when a stream ended because its token was refused.
     func forgetToken() async {
-        // Does not wait for a new token: the cached one is the one that the stream used.
+        // The zero timeout avoids waiting for a new token. Only the cached token, which the stream used, must be invalidated.
         if let token = try? await tokens.token(.after(.zero)) { tokens.invalidate(token) }
     }
 
@@ -243,9 +243,9 @@ public final class Client: Sendable {
     }
 }
 
-/// The options of a call in the raw layers.
+/// Per-call options for the raw RPC API (layers 2 and 3 above).
 package struct CallOptions: Sendable {
-    /// Nil for the client's own timeout on unary calls, and none on streams.
+    /// The call's deadline. If nil, unary calls use the client's default timeout, and streams have none.
     package var deadline: Deadline?
     /// The only endpoint to use. It need not be one of the client's.
     package var endpoint: String?

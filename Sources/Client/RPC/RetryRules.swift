@@ -24,7 +24,7 @@ package enum RetryRules {
         case authenticate
     }
 
-    /// `endpoints`: the number of endpoints that could serve the call.
+    /// Decides whether to retry a failed attempt. `endpoints`: the number of endpoints that could serve the call.
     package static func decide(_ result: CallResult, isSafe: Bool, hasCredentials: Bool, endpoints: Int) -> Decision {
         if result.isLocal { return .fail }
         if hasCredentials && needsNewToken(result.status) { return .authenticate }
@@ -35,8 +35,8 @@ package enum RetryRules {
         return isSafe || result.notProcessed ? .retry : .fail
     }
 
-    /// Whether another server, or the same one later, may succeed. The lock and election services report every failure as UNKNOWN,
-    /// so theirs are recognised by the text.
+    /// Whether the failure is transient, so that a retry may succeed. The lock and election services report every failure as UNKNOWN, so
+    /// their errors are recognised by the message text.
     static func isUnavailable(_ status: GRPCStatus) -> Bool {
         status.code == .unavailable || status.code == .unknown && unavailableTexts.contains(status.message)
     }

@@ -1,4 +1,4 @@
-// Every RPC of every service as a typed function, one line each. The messages are those of the wire.
+// One typed function for each RPC of each service. They take and return the protobuf messages unchanged.
 
 import Protobuf
 

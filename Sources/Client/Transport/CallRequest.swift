@@ -11,7 +11,7 @@ package struct CallRequest: Sendable {
     package var deadline = Deadline.never
     /// The only endpoint that may be used, whether or not it is one of the cluster's.
     var endpoint: String?
-    /// The link on which the previous attempt failed, so that another one is preferred.
+    /// The index of the `EndpointLink` on which the previous attempt failed. Other endpoints are preferred.
     package var avoiding: Int?
 
     package init(path: String, message: [UInt8]? = nil) {
@@ -26,7 +26,7 @@ package struct CallResult: Sendable {
     var notProcessed = false
     /// The failure is local: the call was cancelled, timed out or had no connection.
     var isLocal = false
-    /// The link that was used.
+    /// The index of the `EndpointLink` that the attempt used.
     package var link: Int?
     var endpoint = ""
     var detail = ""

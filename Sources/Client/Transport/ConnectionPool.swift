@@ -18,7 +18,7 @@ package final class ConnectionPool {
     package let loop: EventLoop
     let dialler: GRPCDialler
     let configuration: ClientConfiguration
-    /// Created when the first endpoint needs it, because OpenSSL is slow to start. If files are configured, it is created at once.
+    /// The TLS context. It is created on first use, because OpenSSL is slow to start, or immediately if certificate files are configured.
     private var madeTLS: TLSContext?
     var random: SeededRandom
 
@@ -122,7 +122,7 @@ package final class ConnectionPool {
         }
     }
 
-    /// Picks the next link, round robin among those with the best rank.
+    /// Picks a connected endpoint, round robin. Prefers those that are serving, and then those other than `avoiding`.
     private func pick(_ avoiding: Int?) -> EndpointLink? {
         var best: (link: EndpointLink, rank: Int, at: Int)?
         for step in 0..<links.count {

@@ -42,7 +42,7 @@ struct Endpoint: Hashable, Sendable {
         port = String(rest[rest.index(after: colon)...])
     }
 
-    /// The `:authority` of calls. A socket's is the name of its file, as with etcd's own clients.
+    /// The `:authority` header of calls. For a Unix socket it is the file name, as in etcd's own clients.
     var authority: String {
         if isUnix { return host.split(separator: "/").last.map(String.init) ?? "localhost" }
         return host.contains(":") ? "[\(host)]:\(port)" : "\(host):\(port)"

@@ -205,7 +205,8 @@ final class EndpointLink: GRPCClientConnectionOwner {
 
     fileprivate func healthEnded(_ connection: GRPCClientConnection, _ status: GRPCStatus) {
         guard connection === self.connection, state == .ready else { return }
-        // A learner refuses nearly everything. A server without the health service counts as healthy.
+        // The health stream has ended. Count the endpoint as serving, even without a health service, unless it is a learner: learners
+        // refuse nearly all calls.
         isServing = status.message != EtcdError.notSupportedForLearner.message
         if status.code == .unimplemented { return }
         pool.loop.schedule(after: Self.healthRetry) { [weak self, weak connection] in

@@ -35,7 +35,7 @@ package final class PendingCall: GRPCCallReceiver {
 
     var isWaiting: Bool { call == nil }
 
-    /// False when the connection takes no more calls.
+    /// Starts the call on this connection. Returns false if the connection accepts no more calls.
     func start(on connection: GRPCClientConnection, of link: EndpointLink) -> Bool {
         var timeout: Int64?
         if !request.deadline.isNever { timeout = Int64(clamping: request.deadline.remaining) }
@@ -55,7 +55,7 @@ package final class PendingCall: GRPCCallReceiver {
 
     // MARK: Caller's operations
 
-    /// Returns how many bytes are waiting to be sent.
+    /// Queues a framed message, and returns how many bytes are waiting to be sent.
     @discardableResult package func send(_ framed: [UInt8]) -> Int {
         if let call { return call.send(framed: framed) }
         outbox.append(framed)

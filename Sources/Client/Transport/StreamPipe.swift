@@ -75,7 +75,7 @@ final class StreamPipe: Sendable {
         if !state.withLock({ $0.isPaused }) { call?.setPaused(false) }
     }
 
-    /// Runs on the loop.
+    /// Buffers a received message for the reader. Runs on the event loop.
     fileprivate func received(_ bytes: RawSpan, _ call: PendingCall) {
         let message = [UInt8](bytes)
         let (reader, pause) = state.withLock { state -> (Reader?, Bool) in
@@ -124,7 +124,7 @@ final class StreamPipe: Sendable {
 
     func finishSending() { transport.value?.withCall(id) { $0?.finishSending() } }
 
-    /// Runs on the loop.
+    /// Updates the size of the send queue. Runs on the event loop.
     fileprivate func setQueued(_ bytes: Int) {
         let writers = state.withLock { state -> [Writer] in
             state.queued = bytes
@@ -139,7 +139,7 @@ final class StreamPipe: Sendable {
 
     func cancel() { transport.value?.cancel(id) }
 
-    /// Called once. Messages that have already arrived can still be read.
+    /// Called once when the call ends. Messages that have already arrived can still be read.
     func ended(_ result: CallResult) {
         let (readers, writers, error) = state.withLock { state -> ([Reader], [Writer], ClientError?) in
             state.result = result

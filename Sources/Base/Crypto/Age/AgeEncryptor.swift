@@ -90,7 +90,7 @@ package final class AgeDecryptor {
 
     private func begin() throws(AgeError) -> ChaCha20Poly1305? {
         guard let (header, count) = try AgeHeader.read(pending), pending.count >= count + 16 else { return nil }
-        // The text up to the dashes, which are followed by a blank, 43 characters and a line break.
+        // The MAC covers the header up to and including `---`. The last 45 bytes are a space, the 43-character MAC and a line break.
         let text = Array(pending[..<(count - 45)])
         let fileKey = try header.fileKey(identities, text: text)
         start = count + 16

@@ -16,7 +16,7 @@ struct AgeHeader {
 
     static let version = "age-encryption.org/v1"
     private static let purpose = "age-encryption.org/v1/X25519"
-    /// A header with twenty recipients needs 2 KiB.
+    /// The maximum size of a header. For comparison, one with twenty recipients needs 2 KiB.
     static let bytesMax = 64 << 10
     static let fileKeyBytes = 16
 
@@ -90,7 +90,7 @@ struct AgeHeader {
         return bytes
     }
 
-    /// `text`: the exact bytes of the header, including the three dashes.
+    /// Unwraps the file key and verifies the header's MAC. `text`: the exact bytes of the header, up to and including `---`.
     func fileKey(_ identities: [AgeIdentity], text: [UInt8]) throws(AgeError) -> [UInt8] {
         for stanza in stanzas where stanza.arguments.first == "X25519" {
             guard stanza.arguments.count == 2, let share = Self.decoded(stanza.arguments[1][...]), share.count == 32,

@@ -103,7 +103,7 @@ import Primitives
         return String(decoding: bytes ?? [], as: UTF8.self)
     }
 
-    /// An unsigned number, most significant byte first, without leading zeros.
+    /// The serial number as an unsigned big-endian integer, without leading zeros.
     package var serial: [UInt8] { unsafe Self.integerBytes(X509_get0_serialNumber(pointer)) }
 
     static func integerBytes(_ integer: UnsafePointer<ASN1_INTEGER>?) -> [UInt8] {
@@ -112,7 +112,7 @@ import Primitives
         return unsafe Array(UnsafeBufferPointer(start: data, count: count).drop { $0 == 0 })
     }
 
-    /// Seconds since 1970.
+    /// The start of the validity period, in seconds since 1970.
     package var notBefore: Int64 { unsafe Self.unixTime(X509_get0_notBefore(pointer)) }
     package var notAfter: Int64 { unsafe Self.unixTime(X509_get0_notAfter(pointer)) }
 

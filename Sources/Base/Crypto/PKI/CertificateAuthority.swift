@@ -103,7 +103,8 @@ enum CertificateBuilder {
         guard let pointer = unsafe X509_new() else { throw failure("certificate") }
         let certificate = unsafe Certificate(owned: pointer)
         unsafe X509_set_version(pointer, 2)
-        // The serial number is random, so it is unique without a counter. The top bits make it positive in DER, with no leading zero.
+        // A random serial number is unique without a counter. Its top bits are then fixed so that it is positive in DER and has no leading
+        // zero.
         var serial = SecureRandom.bytes(16)
         serial[0] = serial[0] & 0x7f | 0x40
         unsafe setSerial(X509_get_serialNumber(pointer), serial)
@@ -166,7 +167,8 @@ enum CertificateBuilder {
         return all
     }
 
-    /// `NameConstraints` with one permitted directory name (RFC 5280, 4.2.1.10). In OpenSSL's syntax this would need a file.
+    /// Encodes `NameConstraints` with one permitted directory name (RFC 5280, 4.2.1.10) as DER, because OpenSSL's text syntax for this
+    /// needs a configuration file.
     private static func nameConstraints(_ organizations: [String], _ units: [String]) -> String {
         let name = unsafe X509_NAME_new()
         defer { unsafe X509_NAME_free(name) }
@@ -177,7 +179,7 @@ enum CertificateBuilder {
                 count < 0x80 ? [UInt8(count)] : count < 0x100 ? [0x81, UInt8(count)] : [0x82, UInt8(count >> 8), UInt8(count & 0xff)]
             return [tag] + length + content
         }
-        // A directory name (4) in a subtree (explicitly tagged) in the permitted subtrees (0, implicitly tagged).
+        // The ASN.1 nesting: permittedSubtrees ([0], implicit) contains one GeneralSubtree, which contains a directoryName ([4], explicit).
         let subtree = wrapped(0x30, wrapped(0xa4, unsafe PEMBytes.der { unsafe i2d_X509_NAME(name, $0) }))
         return "DER:" + Hexadecimal.encode(wrapped(0x30, wrapped(0xa0, subtree)))
     }
@@ -194,7 +196,7 @@ enum CertificateBuilder {
             : "critical,digitalSignature,keyEncipherment"
     }
 
-    /// Writes OpenSSL's configuration syntax. A host must not contain characters that have a meaning there.
+    /// Formats the subject alternative names in OpenSSL's configuration syntax. Hosts must not contain that syntax's special characters.
     static func alternativeNames(_ hosts: [String]) throws(PKIError) -> String {
         var parts: [String] = []
         for host in hosts {

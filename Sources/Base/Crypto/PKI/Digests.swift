@@ -27,7 +27,7 @@ package enum SecureRandom {
     /// Random bytes from the operating system, through OpenSSL's generator.
     package static func bytes(_ count: Int) -> [UInt8] {
         var bytes = [UInt8](repeating: 0, count: count)
-        // Without randomness nothing that follows would be secret, so the process must not go on.
+        // Keys and tokens would be predictable without randomness, so a failure stops the process.
         invariant(unsafe RAND_bytes(&bytes, Int32(count)) == 1, "random bytes: \(OpenSSLErrors.take())")
         return bytes
     }

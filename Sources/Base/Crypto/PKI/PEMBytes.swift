@@ -4,7 +4,7 @@ import COpenSSL
 import Primitives
 
 enum PEMBytes {
-    /// Calls `body` with an object that reads the bytes.
+    /// Calls `body` with a memory BIO that reads from `bytes`.
     static func reading<R>(_ bytes: [UInt8], _ body: (OpaquePointer) -> R) -> R {
         unsafe bytes.withUnsafeBytes { buffer in
             let bio = unsafe BIO_new_mem_buf(buffer.baseAddress ?? emptyByte, Int32(buffer.count))
@@ -23,7 +23,7 @@ enum PEMBytes {
         return unsafe Array(UnsafeRawBufferPointer(start: start, count: count))
     }
 
-    /// Returns what an i2d function writes. It is called twice: for the length and for the bytes.
+    /// Returns the DER output of an OpenSSL i2d function. `body` is called twice: first for the length, then for the bytes.
     static func der(_ body: (UnsafeMutablePointer<UnsafeMutablePointer<UInt8>?>?) -> Int32) -> [UInt8] {
         let length = body(nil)
         guard length > 0 else { return [] }
@@ -38,7 +38,7 @@ enum PEMBytes {
     // A valid address for empty input, which is never read. OpenSSL would take a null pointer as an error, or use strlen.
     private static var emptyByte: UnsafeRawPointer { unsafe UnsafeRawPointer(bitPattern: 16)! }
 
-    /// Whether a text contains a block of this kind. OpenSSL's error for a missing one differs between releases.
+    /// Whether the text contains a PEM block of this kind. OpenSSL's error for a missing block differs between releases, so it is not used.
     static func hasBlock(_ pem: [UInt8], _ kind: String) -> Bool {
         let mark = Array((kind + "-----").utf8)
         guard pem.count >= mark.count else { return false }

@@ -39,7 +39,7 @@ package enum PKIError: Error, Equatable, Sendable, CustomStringConvertible {
 }
 
 package enum OpenSSLErrors {
-    /// Returns the first error in this thread's queue and empties the queue. Later entries only repeat it.
+    /// Returns the first error in this thread's OpenSSL error queue, and clears the queue. Later entries only repeat the first.
     package static func take() -> String {
         let first = ERR_get_error()
         ERR_clear_error()

@@ -53,7 +53,8 @@ package enum SelfIssuedVerifier {
         return nil
     }
 
-    /// OpenSSL checks the strength of every signature except that of the last certificate in a chain, and the leaf will be the last.
+    /// Whether the leaf's signature has at least 112 bits of security. OpenSSL skips this check for the last certificate of a chain, and
+    /// here the leaf is the last.
     private static func isSignedStrongly(_ leaf: OpaquePointer) -> Bool {
         var bits: Int32 = 0
         return unsafe X509_get_signature_info(leaf, nil, nil, &bits, nil) == 1 && bits >= 112

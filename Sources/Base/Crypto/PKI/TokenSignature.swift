@@ -20,7 +20,7 @@ package enum TokenAlgorithm: String, Sendable, CaseIterable {
         return unsafe rawValue.hasSuffix("256") ? EVP_sha256() : rawValue.hasSuffix("384") ? EVP_sha384() : EVP_sha512()
     }
 
-    /// The length of each half of an ECDSA signature; nil for other kinds.
+    /// The length in bytes of each of the two numbers (r and s) in an ECDSA signature; nil for other algorithms.
     fileprivate var curveBytes: Int? {
         switch self {
         case .es256: 32

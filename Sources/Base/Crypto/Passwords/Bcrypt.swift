@@ -19,7 +19,7 @@ package struct Bcrypt: PasswordHasher {
     package func hash(_ password: Bytes) -> Bytes? {
         guard !password.contains(0) else { return nil }
         var setting = [CChar](repeating: 0, count: Int(CRYPT_GENSALT_OUTPUT_SIZE))
-        // Without given bytes, the library takes the salt from the kernel's random source.
+        // No random bytes are passed in, so the library takes the salt from the kernel's random source.
         let made = unsafe setting.withUnsafeMutableBufferPointer { buffer in
             unsafe crypt_gensalt_rn("$2a$", UInt(cost), nil, 0, buffer.baseAddress, Int32(buffer.count)) != nil
         }
@@ -38,7 +38,7 @@ package struct Bcrypt: PasswordHasher {
 
     static func crypt(_ password: Bytes, setting: [CChar]) -> Bytes? {
         let phrase = password.map { CChar(bitPattern: $0) } + [0]
-        // The library requires zeros here. The memory is wiped afterwards, because it contains the password.
+        // The crypt library requires zeroed scratch memory. It is wiped afterwards, because it contains the password.
         let size = MemoryLayout<crypt_data>.size
         let scratch = UnsafeMutableRawPointer.allocate(
             byteCount: size, alignment: MemoryLayout<crypt_data>.alignment)

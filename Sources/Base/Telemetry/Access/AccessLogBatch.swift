@@ -29,14 +29,15 @@ package struct AccessLogRecord: Sendable {
     /// The time of the response, in nanoseconds since 1970.
     package var time: UInt64 = 0
     package var nanoseconds: UInt64 = 0
-    /// The store's revision at the time of the response; zero if the request failed. With `isChange`, this request created it.
+    /// The store's revision at the time of the response; zero if the request failed. If `isChange` is set, this request created the
+    /// revision.
     package var revision: Int64 = 0
     package var isChange = false
     /// The size of the request for a write, or of the response for a read.
     package var byteCount = 0
     /// An index into the batch's list of callers.
     package var caller = 0
-    /// The number of keys that did not fit.
+    /// The number of the request's keys that were omitted for lack of space.
     var leftOut = 0
 
     package init(_ method: AccessLogMethod) { self.method = method }

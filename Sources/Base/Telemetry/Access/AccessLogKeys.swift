@@ -23,7 +23,7 @@ package struct AccessLogKeys: Sendable {
     private static let headBytes = 5
 
     package private(set) var bytes: Bytes = []
-    /// The number of keys that did not fit.
+    /// The number of the request's keys that were omitted for lack of space.
     package var leftOut = 0
 
     package init() {}

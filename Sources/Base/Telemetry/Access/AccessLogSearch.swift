@@ -72,7 +72,8 @@ package struct AccessLogSearch: Sendable {
         guard mark.isIn(line) else { return nil }
         if revision == 0, !name.isIn(line), !Self.ranged.isIn(line) { return nil }
         guard let json = try? JSONValue(parsing: line) else { return nil }
-        // A truncated key list may have contained the key. The revision alone then suffices, because it is unique except across a restore.
+        // If the logged keys were truncated, the wanted key may be among the omitted ones. A matching revision is then enough, because
+        // revisions are unique (except across a restore).
         let isWhole = key.count <= AccessLogKeyEscaping.bytesMax && json["keys"]?.array?.contains { $0["more"] != nil } == false
         return names(json) || revision > 0 && !isWhole ? json : nil
     }

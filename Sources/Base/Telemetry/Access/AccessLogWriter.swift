@@ -10,7 +10,7 @@ import struct Synchronization.Atomic
 package final class AccessLogWriter: Sendable {
     package static let waitingBytesMax = 16 << 20
     package static let journal = "systemd/journal"
-    /// `journalctl -t covey-access`
+    /// The syslog identifier of access records: `journalctl -t covey-access`.
     package static let journalIdentifier = "covey-access"
 
     private enum Output: Sendable {
