@@ -28,7 +28,8 @@ package struct MetricsSampler: Sendable {
     /// Whether the plots need another point.
     package func isDue(at now: UInt64) -> Bool { lastPoint == 0 || now &- lastPoint >= UInt64(PlotHistoryFile.interval) * 1_000_000_000 }
 
-    /// `now`: monotonic nanoseconds; `time`: seconds since 1970. `point` is nil when no point is due.
+    /// Records a scrape and returns the new rates. `now`: monotonic nanoseconds; `time`: seconds since 1970. The returned `point` is nil
+    /// unless a plot point is due.
     package mutating func record(
         _ counts: [String: MemberCounters], at now: UInt64, time: Int64
     ) -> (paces: [String: MemberRates], point: ClusterRates?) {

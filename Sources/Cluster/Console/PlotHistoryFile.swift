@@ -18,7 +18,7 @@ package struct PlotHistoryFile: Sendable {
 
     package init(_ path: String) { self.path = path }
 
-    /// If a point cannot be saved, it is missing later, but nothing else depends on it.
+    /// Saves a point. Errors are ignored, because they only leave a gap in the plots.
     package func add(_ pace: ClusterRates) {
         let descriptor = unsafe covey_open(path, O_WRONLY | O_CREAT | O_NOFOLLOW, 0o600)
         guard descriptor >= 0 else { return }

@@ -1,5 +1,5 @@
-// The HTML document of the page, with its style and script inside. It loads nothing else. Its policy names the two by their hashes,
-// so the browser runs no other script, even if one were injected.
+// The status page as one HTML document with inline style and script; it loads nothing else. The Content Security Policy allows only these
+// two, by hash, so the browser would not run an injected script.
 
 import Crypto
 import Digest

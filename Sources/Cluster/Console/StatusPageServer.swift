@@ -92,7 +92,7 @@ package final class StatusPageServer {
     /// Sends the points column by column, which takes a few kilobytes instead of a hundred.
     private func plotsText(_ cluster: String, _ points: [ClusterRates]) -> [UInt8] {
         func column(_ name: String, _ value: (ClusterRates) -> Float) -> JSONValue.Member {
-            // Three digits are more exact than a pixel.
+            // Three significant digits are enough for the resolution of a plot.
             .init(name, .array(points.map { .number(StatusPageModel.short(Double(value($0)))) }))
         }
         let json = JSONValue.object([
@@ -133,7 +133,7 @@ package final class StatusPageServer {
             server.respond(
                 call, status: 200, headers: StatusPageHTML.common + [(name: "Content-Type", value: "application/json")], body: state)
         case "/events" where request.method == "GET": follow(call)
-        // The link was opened before, by this same browser.
+        // A browser that already has a session opened the one-time link again, so redirect it to the page.
         case StatusPageAccess.linkPath:
             server.respond(call, status: 303, headers: StatusPageHTML.common + [(name: "Location", value: "/")], body: [])
         default: refuse(call, 404, "not found; the available paths are /, /events and /status.json")

@@ -13,7 +13,7 @@ package struct BackupSettings: Sendable, Equatable {
     package var rateBytesMax: Int64
     package var retention: Retention
 
-    /// Nil when no target is configured. The schema has checked every value.
+    /// Reads the settings, which the schema has already validated. Nil if no target is configured.
     init?(_ spec: ResolvedValue) {
         targets = (spec.find("backup.targets")?.members ?? []).compactMap { TargetSettings(name: $0.name, $0.value) }
         guard !targets.isEmpty, let schedule = try? Schedule(spec.text("backup.schedule")) else { return nil }

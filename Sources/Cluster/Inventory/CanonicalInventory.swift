@@ -1,6 +1,6 @@
 // The canonical form of an inventory: JSON with every default written out, hosts sorted by name, sizes in bytes and durations in
-// nanoseconds. Two files that mean the same therefore have the same digest. The digest leaves out the generation, which counts the
-// digests.
+// nanoseconds. Two files with the same meaning therefore have the same digest. The digest excludes the generation, which only numbers the
+// successive versions of the inventory.
 
 import Digest
 import Formats

@@ -2,8 +2,8 @@
 // own, so the file is edited in that one place instead of being written anew.
 
 extension Inventory {
-    /// `text`: the text from which this inventory was read. The caller must read the result again, because a file may be written in
-    /// a way that this edit does not foresee.
+    /// Returns `text`, the source of this inventory, with the engine set to `wanted`. The caller must parse the result to check it, because
+    /// unusual YAML may defeat this edit.
     package func text(_ text: String, withEngine wanted: String) -> String {
         guard wanted != (engine.binary == nil ? "covey" : "etcd") else { return text }
         var lines = text.split(separator: "\n", omittingEmptySubsequences: false).map { Array($0.unicodeScalars) }
@@ -17,7 +17,7 @@ extension Inventory {
         return lines.map { String(String.UnicodeScalarView($0)) }.joined(separator: "\n")
     }
 
-    /// Replaces the word at this place, with or without quotes.
+    /// Replaces the word at this source position, and keeps any quotes around it.
     private static func replace(at place: SourcePosition, in lines: inout [[Unicode.Scalar]], by word: String) {
         guard let line = lines.indices.contains(place.line - 1) ? lines[place.line - 1] : nil, place.column <= line.count else { return }
         let rest = line[(place.column - 1)...]
@@ -26,7 +26,7 @@ extension Inventory {
         lines[place.line - 1].replaceSubrange(start..<end, with: word.unicodeScalars)
     }
 
-    /// Inserts the first key of the group at this place, either after its brace or on a line of its own.
+    /// Inserts `entry` as the first key of the YAML mapping at this position: after its opening brace, or on a new line.
     private static func insert(_ entry: String, at place: SourcePosition, in lines: inout [[Unicode.Scalar]]) {
         guard let line = lines.indices.contains(place.line - 1) ? lines[place.line - 1] : nil, place.column <= line.count else { return }
         if line[place.column - 1] == "{" {

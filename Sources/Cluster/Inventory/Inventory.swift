@@ -45,7 +45,7 @@ package struct Inventory: Sendable, Equatable {
         ]
         package var isMonitoredOnly: Bool { unit.map(Self.sharedUnits.contains) ?? false }
 
-        /// The same for all hosts of a cluster.
+        /// Whether client traffic uses TLS. The value is the same for all hosts of a cluster.
         package var clientsUseTLS = true
         package var peersUseTLS = true
 
@@ -80,7 +80,7 @@ package struct Inventory: Sendable, Equatable {
 
     package enum Compaction: Sendable, Equatable {
         case off
-        /// Nanoseconds.
+        /// Keeps the history of this period, in nanoseconds.
         case periodic(Int64)
         case revisions(Int64)
     }
@@ -88,13 +88,13 @@ package struct Inventory: Sendable, Equatable {
     /// The settings of the access log, which records who accessed which keys.
     package struct AccessLog: Sendable, Equatable {
         package var calls: String
-        /// Comma separated; nil: all keys.
+        /// The key prefixes to log, separated by commas; nil to log all keys.
         package var prefixes: String?
         package var isJournal: Bool
     }
 
     package struct CASettings: Sendable, Equatable {
-        /// The lifetime in nanoseconds, like all durations here.
+        /// The lifetime of the CA certificate, in nanoseconds.
         package var lifetime: Int64
         /// The hosts with an intermediate CA, in the order in which they are tried.
         package var issuers: [String] = []
@@ -112,7 +112,7 @@ package struct Inventory: Sendable, Equatable {
     }
 
     package var name: String
-    /// The generation in the file; 0 if the ledger numbers the generations instead.
+    /// The file's `metadata.generation`; 0 if it has none, in which case the ledger assigns generation numbers.
     package var generation: Int64
     package var supervisor: Supervisor
     package var engine: Engine
@@ -123,7 +123,7 @@ package struct Inventory: Sendable, Equatable {
     package var accessLog: AccessLog?
     /// Sorted by name.
     package var hosts: [Host]
-    /// Nil when each host listens on its own address.
+    /// The address on which all members listen; nil if each listens on its own address.
     package var listenAddress: String?
     package var dataDirectory: String
     package var walDirectory: String?
@@ -138,9 +138,9 @@ package struct Inventory: Sendable, Equatable {
     package var requestBytesMax: Int64
     package var transactionOperationsMax: Int64
     package var corruptionCheck: Int64
-    /// Nil for the server's default.
+    /// The interval of watch progress notifications; nil for the server's default.
     package var watchProgress: Int64?
-    /// Nil for the server's choice.
+    /// The number of I/O threads; nil to let the server choose.
     package var ioThreads: Int64?
     package var memoryMinBytes: Int64
     package var memoryMaxBytes: Int64?
@@ -304,7 +304,7 @@ extension Inventory.CASettings {
     fileprivate init(_ spec: ResolvedValue, _ path: String) {
         lifetime = spec.integer(path + ".lifetime")
         issuers = spec.texts(path + ".key.issuers")
-        // If one of the two is missing, the cross checks report it.
+        // `CrossChecks` reports a missing certificate or key, so empty paths are tolerated here.
         if spec.text(path + ".mode") == "files" {
             files = Files(
                 certificate: spec.textIfAny(path + ".certificate") ?? "", key: spec.textIfAny(path + ".key.file") ?? "")

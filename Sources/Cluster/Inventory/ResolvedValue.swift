@@ -18,9 +18,9 @@ package struct ResolvedValue: Sendable, Equatable {
         case duration(Int64)
         case fraction(Double)
         case list([ResolvedValue])
-        /// Sorted by key.
+        /// A mapping with user-chosen keys, sorted by key.
         case table([Member])
-        /// The members are in the order of the schema.
+        /// A mapping with fixed keys, in the order of the schema.
         case record([Member])
     }
 
@@ -75,7 +75,7 @@ package struct ResolvedValue: Sendable, Equatable {
         }
     }
 
-    // These accessors rely on what the schema guarantees. A mismatch is a mistake in the schema or here.
+    // The following accessors rely on the schema's guarantees. A type mismatch is a programming error.
 
     func text(_ path: String) -> String {
         guard case .text(let value)? = find(path)?.content else { unreachable("\(path) is text") }
@@ -88,7 +88,7 @@ package struct ResolvedValue: Sendable, Equatable {
     func textIfAny(_ path: String) -> String? {
         if case .text(let value)? = find(path)?.content { value } else { nil }
     }
-    /// The texts of a list; with an empty path, of this value itself.
+    /// The strings of the list at `path`. An empty path means this value itself.
     func texts(_ path: String) -> [String] {
         guard case .list(let values)? = find(path)?.content else { return [] }
         return values.map(\.shown)

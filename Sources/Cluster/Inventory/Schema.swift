@@ -65,7 +65,7 @@ package enum Schema {
         Setting(
             "channel", .choice(["stable", "testing"]), default: "stable", pending: true, "Where new versions come from."
         ),
-        // These have no defaults, so that inventories that omit them keep their digest.
+        // These settings have no defaults, so that the digest of an inventory that omits them does not change.
         Setting(
             "accessLog", .choice(["writes", "reads", "all"]), becomes: "--access-log-calls",
             "Which requests the access log records: the client and the keys, never the values. Off if unset. See: covey who."),

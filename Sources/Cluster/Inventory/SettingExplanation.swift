@@ -31,7 +31,7 @@ package struct SettingExplanation: Sendable, Equatable {
         }
     }
 
-    /// `key`: a full path or the end of one: `spec.network.client`, `network.client`, `quota`.
+    /// Explains one setting. `key` is its full path or a suffix of it: `spec.network.client`, `network.client`, `quota`.
     package static func of(_ key: String, in inventory: Inventory, file: String) throws(Failure) -> SettingExplanation {
         let all = everySetting(inventory.resolved)
         let exact = all.filter { $0.path == key }

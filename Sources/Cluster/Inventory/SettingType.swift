@@ -7,13 +7,13 @@ package indirect enum SettingType: Sendable {
     case choice([String])
     case flag
     case integer(ClosedRange<Int64>)
-    /// Bytes.
+    /// A size in bytes.
     case size(ClosedRange<Int64>)
-    /// Nanoseconds.
+    /// A duration in nanoseconds.
     case duration(ClosedRange<Int64>)
     case fraction(ClosedRange<Double>)
     case list(SettingType, countMax: Int)
-    /// A group whose keys the user chooses.
+    /// A mapping whose keys the user chooses, such as the hosts by name.
     case table(key: TextRule, SettingType, count: ClosedRange<Int>)
     case record([Setting])
     /// A record that may be written as just the value of one of its settings: `kv1: 10.0.0.11`.
@@ -77,7 +77,7 @@ package struct Setting: Sendable {
     }
 }
 
-/// A kind of text: its name, and the texts it accepts, both as a function and as a pattern for JSON Schema.
+/// A validation rule for string values: its name, and what it accepts, both as a function and as a JSON Schema pattern.
 package struct TextRule: Sendable {
     package var name: String
     package var allowed: String

@@ -85,7 +85,7 @@ package struct LastChangeReport: Sendable {
     package var current: Current?
     /// Why the key could not be read.
     package var readFailure: String?
-    /// In the order of the inventory's hosts.
+    /// The result from each host, in inventory order.
     package var findings: [(host: String, finding: AccessLogResult)]
 
     package init(name: String, current: Current?, silence: String?, findings: [(host: String, finding: AccessLogResult)]) {

@@ -85,9 +85,9 @@ package struct CommandResponse: WireMessage {
         self.facts = facts
     }
 
-    /// Null when there are no facts.
+    /// The command's JSON result; null if it has none.
     package var facts: JSONValue {
-        // Text that is not JSON contains no facts.
+        // Invalid JSON is treated as no result.
         get { (try? JSONValue(parsing: text)) ?? .null }
         set { text = newValue == .null ? "" : newValue.text() }
     }

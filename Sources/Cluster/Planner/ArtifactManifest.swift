@@ -34,7 +34,7 @@ package struct ArtifactManifest: Sendable, Equatable {
         "\(Self.first)\nengine \(engine)\nversion \(version)\nplatform \(platform)\nsize \(size)\nsha256 \(sha256)\n"
     }
 
-    /// Nil when the text is not a manifest. Only one spelling is accepted, so that two readers never understand it differently.
+    /// Parses a manifest; nil if it is invalid. Only the canonical form is accepted, so that two parsers cannot interpret it differently.
     package init?(_ bytes: [UInt8]) {
         guard bytes.count < 1024 else { return nil }
         let lines = String(decoding: bytes, as: UTF8.self).split(separator: "\n", omittingEmptySubsequences: false)
@@ -63,7 +63,7 @@ package struct ArtifactManifest: Sendable, Equatable {
         }
     }
 
-    /// The name of the version slot: the directory in which the binary is installed.
+    /// The name of the directory in which this release is installed on a host.
     package var slot: String { "\(version)-\(sha256.prefix(12))" }
 
     package static func version(ofSlot name: String) -> String { String(name[..<(name.lastIndex(of: "-") ?? name.endIndex)]) }

@@ -46,7 +46,7 @@ package struct AuditChain: Sendable {
 
     /// The number of the next record.
     package private(set) var count: UInt64 = 0
-    /// The hash of the last record; nil while no record was read from a log whose beginning was removed.
+    /// The hash of the last record read. Nil if the log's beginning was pruned and no record has been read yet.
     package private(set) var head: String? = AuditChain.start
     /// The number of the first record that still exists.
     package private(set) var first: UInt64?
@@ -55,9 +55,9 @@ package struct AuditChain: Sendable {
     package private(set) var tornBytes = 0
     /// The number of bytes that the whole records of the last file take up.
     package private(set) var intactBytes = 0
-    /// Records about the log itself, as text.
+    /// Descriptions of the records that concern the audit log itself.
     package private(set) var remarks: [String] = []
-    /// The number of the last journal record that was copied; -1 before the first.
+    /// The number of the last step journal record that was copied into the audit log; -1 if there is none.
     package private(set) var journal: Int64 = -1
     private var anchor: Anchor?
     private var pruned: UInt64?
@@ -145,7 +145,7 @@ package struct AuditChain: Sendable {
         return true
     }
 
-    /// Call this after the last file.
+    /// Completes the verification. Call this after the last file.
     package mutating func end() {
         guard broken == nil else { return }
         if let first, first > 0, pruned != first {

@@ -12,9 +12,9 @@ package struct Ledger: Sendable, Equatable {
     package struct Member: Sendable, Equatable {
         package var name: String
         package var peerURL: String
-        /// The member was about to be started at least once, so it should have data.
+        /// A start of this member was initiated at least once, so it should have data.
         package var wasStarted = false
-        /// The member's id in hexadecimal; empty until the cluster is proven to work.
+        /// The member's ID in hexadecimal; empty until the bootstrap has been verified.
         package var id = ""
 
         package init(name: String, peerURL: String, wasStarted: Bool = false, id: String = "") {
@@ -66,9 +66,9 @@ package struct Ledger: Sendable, Equatable {
 
     package var cluster: String
     package var state: State
-    /// A random text that is new for each bootstrap.
+    /// The cluster token: a random string that is new for each bootstrap.
     package var token: String
-    /// The cluster's id in hexadecimal; empty until the cluster is proven to work.
+    /// The cluster's ID in hexadecimal; empty until the bootstrap has been verified.
     package var clusterID = ""
     /// The time of the bootstrap, in seconds since 1970.
     package var bootstrapped: Int64 = 0
@@ -77,7 +77,7 @@ package struct Ledger: Sendable, Equatable {
     /// The digest of the inventory in effect.
     package var digest: InventoryDigest
     package var members: [Member]
-    /// The cluster was rebuilt from a copy of its data and is not complete yet, so clients have to wait.
+    /// Clients are not admitted yet, because the cluster is still being rebuilt from a copy of its data.
     package var isClosed = false
     /// Earlier incarnations of this cluster. A host with one of their ledgers missed the recovery and is no longer a member.
     package var replaced: [Predecessor] = []
@@ -90,7 +90,7 @@ package struct Ledger: Sendable, Equatable {
             members: inventory.voters.map { Member(name: $0.name, peerURL: $0.peerURL) })
     }
 
-    /// Compares addresses, because a renamed host is still the same member.
+    /// Whether the host is a member. Compares addresses, because a renamed host is still the same member.
     package func has(_ host: Inventory.Host) -> Bool { members.contains { $0.peerURL == host.peerURL } }
 
     /// Whether the host has a member whose addition was completed.
@@ -111,7 +111,7 @@ package struct Ledger: Sendable, Equatable {
     // MARK: JSON
 
     package var json: JSONValue {
-        // Fields that most ledgers do not need are left out, so that existing ledgers stay the same to the byte.
+        // Optional fields are omitted when unset, so that existing ledgers stay byte-identical.
         let more: [JSONValue.Member] =
             (isClosed ? [.init("closed", .bool(true))] : [])
             + (replaced.isEmpty ? [] : [.init("replaced", .array(replaced.map(\.json)))])

@@ -73,7 +73,7 @@ package struct DataLossEstimate: Sendable, Equatable {
         return all
     }
 
-    /// An entry is at most one change. If the terms differ, the number of lost entries may be unknown.
+    /// Describes how many changes lie between two log positions. Each entry is at most one change; across terms, the number may be unknown.
     private static func count(from: OfflineMemberState.LogPosition, to: OfflineMemberState.LogPosition) -> String {
         guard to.index > from.index else { return "changes" }
         let count = to.index - from.index

@@ -58,7 +58,7 @@ package struct OfflineMemberState: Sendable, Equatable {
     package var cluster: ClusterID
     package var term: Term
     package var vote: MemberID
-    /// Committed at least up to here.
+    /// The log is known to be committed at least up to this index.
     package var commit: LogIndex
     package var end: LogPosition
     /// The store contains the log up to this entry.

@@ -30,7 +30,7 @@ package struct RebuildSpec: Sendable, Equatable {
     package var ended: String
     /// Nil to use the data of the host's own member.
     package var backup: Backup?
-    /// Added to the revision.
+    /// The amount by which the restored revision is raised; see `RevisionBump`.
     package var bump: Int64
     /// Voters that are off and will stay off, according to the operator.
     package var lost: [String]

@@ -41,7 +41,7 @@ package struct RecoveryAssessment: Sendable, Equatable {
     /// The members with data of this cluster, the best first.
     package let ranked: [VoterReport]
 
-    /// `witnesses`: all voters. `cluster`: the cluster whose data counts; nil: the one that most of them have.
+    /// `witnesses`: the reports of all voters. `cluster`: the ID of the cluster to recover; nil for the one that most voters have data of.
     package init(_ witnesses: [VoterReport], cluster: ClusterID? = nil) {
         let wanted = cluster ?? Self.commonCluster(witnesses)
         self.voters = witnesses.map { witness in

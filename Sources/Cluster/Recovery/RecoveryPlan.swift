@@ -20,13 +20,13 @@ package struct RecoveryPlan: Sendable, Equatable {
     package var cluster: String
     /// The token of the incarnation that ends.
     package var token: String
-    /// Seconds since 1970.
+    /// When the plan was made, in seconds since 1970.
     package var made: Int64
     /// The member whose data is used, then the others that have data.
     package var survivors: [Survivor]
     /// Voters that have no data or are unreachable. By applying the plan, the operator confirms that they will stay off.
     package var lost: [String]
-    /// Added to the revision.
+    /// The amount by which the restored revision is raised; see `RevisionBump`.
     package var bump: Int64
     /// Messages that describe the data loss.
     package var losses: [String]

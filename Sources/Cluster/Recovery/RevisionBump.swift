@@ -3,7 +3,7 @@
 // watchers resynchronize.
 
 package enum RevisionBump {
-    /// More revisions than clients can have written without any survivor knowing.
+    /// The safety margin. It exceeds the number of revisions that clients could have written without any surviving member knowing.
     package static let distance: Int64 = 1_000_000_000
 
     /// The amount to add to the restored revision. `seen`: the highest known revision. Nil if the revision would overflow.

@@ -45,7 +45,7 @@ package struct EmulatedRelease: Sendable, Equatable {
         }
     }
 
-    /// Commands or options that this release was the last to have.
+    /// Options that were removed after release `last`.
     package func until(_ last: CompatibilityVersion, _ options: Option...) -> [Option] {
         has(CompatibilityVersion.all[0]...last) ? options : []
     }
@@ -67,7 +67,7 @@ package struct EmulatedRelease: Sendable, Equatable {
 
     // MARK: Choosing
 
-    /// Hidden under etcd's names, because etcd's tools do not have it.
+    /// The `--api-level` option. Callers hide it when the binary is invoked as etcdctl or etcdutl, which do not have it.
     package static func option(hidden: Bool) -> Option {
         Option(
             optionName, default: "auto", "etcd release to emulate: 3.5, 3.6, 3.7, or auto to match the member's version",
@@ -81,7 +81,7 @@ package struct EmulatedRelease: Sendable, Equatable {
 
     private static let optionName = "api-level"
 
-    /// Finds the release before anything is parsed, because it decides what can be parsed.
+    /// Determines the emulated release before the command line is parsed, because the release decides which commands and flags exist.
     package static func chosen(_ words: [String], _ variable: String?, isEtcds: Bool) throws(ToolError) -> EmulatedRelease {
         var text = variable ?? "auto"
         let flags = words.prefix { $0 != "--" }

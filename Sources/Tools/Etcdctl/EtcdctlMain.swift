@@ -83,7 +83,7 @@ package enum EtcdctlMain {
 }
 
 extension ParsedCommand {
-    /// Flags that only other releases have keep their defaults.
+    /// Adds the flags that the emulated release lacks, with their default values, so that handlers can read any flag.
     fileprivate func withDefaults(of release: EmulatedRelease) -> ParsedCommand {
         let all = CtlCommandTree.root(named: "", EmulatedRelease(nil, isEtcds: release.usesEtcdName))
         var parsed = self

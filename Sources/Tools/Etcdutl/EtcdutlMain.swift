@@ -35,7 +35,7 @@ package enum EtcdutlMain {
                 console.out(isEtcdutl ? usage.text(path, command) : usage.help(path, command))
             case .unknownHelpTopic(let words):
                 console.errorLine("Unknown help topic [\(words.map { "`\($0)`" }.joined(separator: " "))]")
-                // When cobra prints this, it has not added its help flag yet.
+                // cobra omits the `--help` flag from this usage text, so omit it here too.
                 let lines = usage.text([], root).split(separator: "\n", omittingEmptySubsequences: false)
                 console.errorLine(lines.dropLast().filter { !$0.contains("-h, --help") }.joined(separator: "\n"))
             case .run(let parsed):
@@ -55,7 +55,7 @@ package enum EtcdutlMain {
         _ parsed: ParsedCommand, _ root: Command, _ release: EmulatedRelease, _ console: UtilConsole
     ) throws(ToolError) {
         var parsed = parsed
-        // Flags that only other releases have keep their defaults.
+        // Add the flags that the emulated release lacks, with their default values, so that handlers can read any flag.
         parsed.values.addDefaults(
             UtilCommandTree.root(named: "", EmulatedRelease(nil, isEtcds: release.usesEtcdName)).find(parsed.path)?.options ?? [])
         parsed.values.addDefaults(UtilCommandTree.root(named: "", EmulatedRelease(nil, isEtcds: release.usesEtcdName)).options)

@@ -74,7 +74,7 @@ struct EmittedField {
     var kind: FieldKind
     var presence: FieldPresence
 
-    /// The stored property's type and first value. Members of a oneof have none.
+    /// The Swift type of the stored property; `initial` is its initial value. Members of a oneof have no stored property.
     var type: String {
         switch presence {
         case .implicit, .required: kind.swift
@@ -90,7 +90,7 @@ struct EmittedField {
         }
     }
 
-    /// The line that writes it.
+    /// The generated statement that encodes this field.
     var writing: String {
         switch presence {
         case .required: "writer.required(\(proto.number), \(name))"
@@ -213,7 +213,7 @@ struct MessageEmitter {
             let property = SwiftNames.member(message.oneofs[oneof])
             out.open("case \(field.proto.number):")
             out.add("var value: \(field.kind.swift) = \(field.kind.zero)")
-            // A message named twice is merged, as outside of a oneof.
+            // If a message field occurs twice, the occurrences are merged, as they are outside a oneof.
             if field.kind.isMessage {
                 out.add("if case .\(field.name)(let earlier)? = \(property) { value = earlier }")
             }

@@ -83,7 +83,7 @@ extension ProtoFile {
         }
     }
 
-    /// Comments come by path: [4, i] is the file's message i. They follow the messages in the descriptor.
+    /// Reads the source comments, which follow the messages in the descriptor. Each is addressed by a path: [4, i] is the file's message i.
     private mutating func readComments(_ bytes: ArraySlice<UInt8>) throws(GeneratorError) {
         for (number, location) in try tinyFields(bytes) where number == 1 {
             var path: [UInt64] = []

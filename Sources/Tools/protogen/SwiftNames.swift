@@ -31,7 +31,7 @@ enum SwiftNames {
 
     static func upperFirst(_ name: String) -> String { name.prefix(1).uppercased() + name.dropFirst() }
 
-    /// Lowers the leading capitals but the one that begins the next word: `NodeID`, `TTL`, `URLPath` -> `urlPath`.
+    /// Lowercases the leading capitals, except one that begins the next word: `NodeID` -> `nodeID`, `URLPath` -> `urlPath`.
     static func lowerFirst(_ name: String) -> String {
         let capitals = name.prefix { $0.isUppercase }.count
         if capitals == name.count { return name.lowercased() }

@@ -76,7 +76,7 @@ struct ViewEmitter {
         return field.kind.isNumeric ? field.kind.swift : "RawSpan"
     }
 
-    /// An optional payload has a flag, because it is empty when it is missing.
+    /// Whether the view needs a presence flag for this field. An optional payload does, because a missing one would equal an empty one.
     private func hasFlag(_ field: EmittedField) -> Bool { field.presence == .explicit && field.proto.oneof == nil }
     private func flag(_ field: EmittedField) -> String { "has" + SwiftNames.upperFirst(field.name) }
 

@@ -25,10 +25,10 @@ package final class BackupArchive {
         /// Manifests that cannot be used, with the reason.
         package var unreadable: [BackupManifest.Unreadable] = []
 
-        /// The history of the newest backup. The id changes when a cluster is restored or recreated.
+        /// The timeline of the newest backup. A new timeline begins when a cluster is restored or recreated, because its ID changes.
         package var newestHistory: BackupTimeline? { manifests.max { $0.name.taken < $1.name.taken }?.name.history }
 
-        /// The chain of one history; nil means the newest one.
+        /// The backup and change segments needed for a restore, from one timeline (nil for the newest).
         package func chain(
             _ wish: RestoreChain.RestorePoint, in history: BackupTimeline? = nil, acceptsUnverified: Bool = false
         ) throws(ArchiveError) -> RestoreChain {
@@ -188,7 +188,7 @@ package final class BackupArchive {
         try compare(reader.stored, stored, manifest.operatorName)
         guard let files = BundledFile.read(bytes) else { throw .differs(name: manifest.operatorName, what: "it is not an archive") }
         guard let encrypted = files.first(where: { $0.name == BundledFile.encryptedCAs }) else { return files }
-        // The key used for verification decrypts everything except the CAs.
+        // The CA archive is encrypted separately, and the verification key cannot decrypt it. In that case it is returned as it is.
         guard let caSet = try? Self.opened(encrypted.bytes, identities) else { return files }
         return files.filter { $0.name != encrypted.name } + caSet
     }

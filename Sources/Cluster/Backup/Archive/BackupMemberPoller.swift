@@ -67,8 +67,7 @@ final class BackupMemberPoller: Sendable {
         if let revision = status?.header?.revision { clock.record(revision) }
     }
 
-    /// This host's own member if it is up to date, and all voters. A member that is behind or is receiving a snapshot cannot be
-    /// copied.
+    /// Returns the endpoint to back up, which is this host's member, and all voters. Throws if that member is unreachable or lags behind.
     func source() async throws(ArchiveError) -> (endpoint: String, voters: [String]) {
         let seen = current
         guard let source = seen.own else { throw .cluster("\(host) has no voting member to back up") }
@@ -81,7 +80,7 @@ final class BackupMemberPoller: Sendable {
                 newest = max(newest, status.raftAppliedIndex)
                 if endpoint == source { own = status.raftAppliedIndex }
             } catch {
-                // Other members may be down, which is when a backup is needed most.
+                // Only the local member must respond. Backups must continue while other members are down.
                 if endpoint == source { throw .cluster("the member of \(host) is unreachable: \(error)") }
             }
         }

@@ -13,8 +13,8 @@ final class BackupReportFile: Sendable {
     init(_ settings: BackupRunner.Settings) {
         path = settings.directory + "/" + BackupRunner.reportName
         let now = Self.now
-        // The time since which backups are wanted affects their health, so it must survive a restart of this process. An unreadable
-        // report counts as missing.
+        // Keep `since` from the previous report, because backup health depends on when backups were first configured. An unreadable report
+        // counts as missing.
         let earlier = (try? FileSystem.read(path)).flatMap { BackupReport($0) }
         var report = BackupReport(cluster: settings.cluster, since: earlier?.since ?? now, written: now)
         report.isEncrypted = !settings.backup.recipients.isEmpty

@@ -20,7 +20,7 @@ package final class BackupRunner: Sendable {
     /// While a file with this name exists, no backup begins, because members are being changed or defragmented.
     package static let holdName = "hold"
     package static let reportName = "report.json"
-    /// The prefix of the names of copies of the store.
+    /// The file name prefix of local snapshot copies.
     private static let copies = "snapshot-"
 
     private let settings: Settings
@@ -31,19 +31,19 @@ package final class BackupRunner: Sendable {
     private let log: @Sendable (String) -> Void
     private let reportFile: BackupReportFile
     private let poller: BackupMemberPoller
-    /// The revision of users and roles, which no watch reports. 0 means unknown.
+    /// The cluster's auth revision, which is polled because watches do not report user or role changes. 0 means unknown.
     private let authRevision = Mutex<Int64>(0)
 
     /// A target and its state.
     private final class TargetState: Sendable {
         let thread: TargetThread
-        /// Changes have a thread of their own, so that they need not wait for a full backup.
+        /// A separate thread for change segments, so that they need not wait for a full backup.
         let changes: TargetThread
         let recorder: Mutex<ChangeRecorder?> = Mutex(nil)
-        /// When it last failed. It is tried again after a while.
+        /// When the target last failed. It is retried after `retrySeconds`.
         let failedAt: Mutex<Int64> = Mutex(0)
         let lastAuthRevision: Mutex<Int64?> = Mutex(nil)
-        /// The target is being listed, or a backup is being uploaded to it.
+        /// Whether the target is being listed, or a backup is being uploaded to it.
         let isBusy = Mutex(false)
         var isFree: Bool { !isBusy.withLock { $0 } }
         var name: String { thread.settings.name }
@@ -54,7 +54,7 @@ package final class BackupRunner: Sendable {
     /// A target that failed is tried again after this long, or when the next backup is due.
     private static let retrySeconds: Int64 = 300
 
-    /// `tell`: writes a line to the journal.
+    /// Creates the runner. The closure writes a line to the journal.
     package static func start(_ settings: Settings, tell: @escaping @Sendable (String) -> Void) async throws(ArchiveError) -> BackupRunner {
         var configuration = ClientConfiguration(endpoints: settings.endpoints)
         (configuration.tls, configuration.credentials) = (settings.tls, settings.login)
@@ -276,7 +276,7 @@ package final class BackupRunner: Sendable {
             do throws(BackupVerifier.Failure) {
                 let witnesses = try await BackupVerifier.collect(client, voters, revision: staged.facts.revision)
                 (staged.facts.hashKV, staged.facts.keys) = (witnesses.hash, witnesses.keys)
-                // The hash depends on this revision.
+                // Record the compaction revision too, because the hash depends on it.
                 staged.facts.compactRevision = witnesses.compactRevision
                 return (staged, witnesses)
             } catch {

@@ -8,7 +8,7 @@ import Protobuf
 
 package struct BackupVerifier: Equatable, Sendable {
     package var revision: Int64
-    /// The hash depends on this revision, so members must be compacted equally before they are compared.
+    /// The compaction revision. The hash depends on it, so only members with the same one can be compared.
     package var compactRevision: Int64
     package var hash: UInt32
     package var keys: Int64

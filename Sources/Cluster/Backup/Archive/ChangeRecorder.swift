@@ -41,7 +41,7 @@ package final class ChangeRecorder: Sendable {
     package struct Progress: Equatable, Sendable {
         /// The target has every change up to this revision.
         package var revision: Int64
-        /// At this time there were no later changes.
+        /// The time up to which the target is known to have every change.
         package var moment: Moment?
         /// Revisions that were compacted before they were read. A full backup is needed after them.
         package var gap: ClosedRange<Int64>?
@@ -52,7 +52,8 @@ package final class ChangeRecorder: Sendable {
     private struct State: Sendable {
         /// The number of the current reader. The results of earlier readers are ignored.
         var reader = 0
-        /// Everything up to this time was read. Nil when changes arrive as they happen, or when this is not known yet.
+        /// The time up to which all changes have been read. Nil when they arrive through a watch as they happen, or when it is not known
+        /// yet.
         var readUntil: Moment?
         var segment: SegmentWriter
         /// The collected changes are being sent.
@@ -155,7 +156,7 @@ package final class ChangeRecorder: Sendable {
     /// Returns if the member is not Covey, in which case the caller uses a watch.
     private func readStored(from first: Int64, _ number: Int) async throws(ArchiveError) {
         var next = first
-        // Once this revision was read, everything up to this time was read as well.
+        // A revision and a time at which it was current. After reading up to that revision, all changes up to that time have been read.
         var wanted: (revision: Int64, moment: Moment)?
         while !Task.isCancelled {
             let requestedAt = ClusterClock.now
@@ -166,7 +167,7 @@ package final class ChangeRecorder: Sendable {
                 if error.code == .unimplemented { return }
                 throw .cluster("cannot follow changes: \(error)")
             }
-            // Changes are stored a while after they happened.
+            // Record the current revision now, because changes reach the member's store only some time after they are committed.
             settings.clock.record(response.currentRevision)
             if response.compactRevision > next {
                 await skip(next...response.compactRevision - 1, number)
@@ -221,7 +222,8 @@ package final class ChangeRecorder: Sendable {
         } catch { throw .cluster("cannot follow changes: \(error)") }
     }
 
-    /// These revisions can no longer be read. A segment must not have a gap, so what was collected before goes to the target first.
+    /// Records a gap of revisions that can no longer be read. A segment must not contain a gap, so the changes collected so far are
+    /// uploaded first.
     private func skip(_ revisions: ClosedRange<Int64>, _ number: Int) async {
         while state.withLock({ $0.reader == number && (!$0.segment.isEmpty || $0.isSending) }), !Task.isCancelled {
             try? await Task.sleep(nanoseconds: 50_000_000)
@@ -319,7 +321,7 @@ package final class ChangeRecorder: Sendable {
             (request.countOnly, request.limit) = (true, 1)
             revision = try await client.kv.range(request).header?.revision ?? 0
         } catch { throw .cluster("cannot read the current revision: \(error)") }
-        // If the revision is higher, changes are on their way.
+        // A higher revision means that the cluster is not idle and a segment will follow, so no heartbeat is written.
         guard revision == progress.revision else { return }
         let (name, text) = (settings.history.changesKnown, ChangesHeartbeat(revision: revision, moment: now).text)
         try await target.run { target throws(ArchiveError) in

@@ -62,7 +62,7 @@ enum ComposedSnapshot {
         _ image: BoltImage, _ bucket: BoltBucket?, _ added: [(key: [UInt8], value: [UInt8])], _ path: String, _ body: Pair
     ) throws(ArchiveError) {
         var next = 0
-        // The walk itself throws only errors of the database.
+        // `image.forEach` can only throw `BoltDamage`, so an error from `body` is saved here.
         var failure: ArchiveError?
         func give(_ key: RawSpan, _ value: RawSpan) {
             if failure != nil { return }

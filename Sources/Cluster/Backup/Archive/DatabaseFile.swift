@@ -108,7 +108,7 @@ package final class DatabaseFile {
     }
 }
 
-/// Writes a new local file, and knows its length and digest at the end.
+/// Writes a new local file, and computes its length and digest while doing so.
 package final class DigestedFile {
     private var file: NewFile?
     private let digest = SHA256Digest()

@@ -117,7 +117,7 @@ package final class PackedReader {
         digest.update(chunk)
         do throws(AgeError) {
             if let decryptor { try decryptor.decrypt(chunk.rawSpan, into: &opened) } else { opened = chunk }
-            // Only the last chunk is short. Reading past it would cost a second request for each of many small files.
+            // A short chunk marks the end of the file. Stopping here saves a second request for each small file.
             guard chunk.count < Self.chunkBytes else { return }
             isAtEnd = true
             try decryptor?.finish(into: &opened)

@@ -23,7 +23,7 @@ package enum SnapshotPairs {
             }
         } catch { throw .database(path: file.path, error) }
         return newest.sorted { $0.key.rawSpan.compare($1.key.rawSpan) < 0 }.compactMap { pair in
-            // Decoding cannot fail, because it has just worked.
+            // Decoding cannot fail, because the scan above has already decoded this record.
             try? KeyValue(decoding: pair.value)
         }
     }

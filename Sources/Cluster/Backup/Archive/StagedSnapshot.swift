@@ -15,7 +15,7 @@ package struct StagedSnapshot: Sendable {
     package var path: String
     package var file: BackupManifest.Stored
     package var facts: SnapshotFacts
-    /// The copy contains everything that had happened by then.
+    /// The time of the copy. It contains every change made before this time.
     package var taken: Moment
 
     package init(path: String, file: BackupManifest.Stored, facts: SnapshotFacts, taken: Moment) {
@@ -105,7 +105,7 @@ package struct ByteRateLimiter: Sendable {
         if pause > 0 { try? await Task.sleep(nanoseconds: pause) }
     }
 
-    /// For threads that may block.
+    /// Sleeps as the rate limit requires. Use it only on threads that may block.
     package mutating func block(after count: Int) {
         let pause = due(after: count)
         if pause > 0 { usleep(UInt32(clamping: pause / 1000)) }

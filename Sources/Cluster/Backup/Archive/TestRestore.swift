@@ -70,7 +70,7 @@ package struct TestRestore {
             }
             let response = try await client.maintenance.hashKV(HashKVRequest(revision: revision))
             let keys = try await BackupVerifier.counted(client, revision)
-            // A member that can count its keys may still have lost some, so the keys are read, too.
+            // Also read some keys, because a correct count does not prove that they are readable.
             _ = try await client.kv.range(RangeRequest(key: [0], rangeEnd: [0], limit: 1000))
             return Outcome(hash: response.hash, compactRevision: max(0, response.compactRevision), keys: keys, version: version)
         } catch { throw Failure("test restore: a request failed: \(error)") }
@@ -84,7 +84,7 @@ package struct TestRestore {
         let end = Clock.monotonic() + startSeconds * 1_000_000_000
         while Clock.monotonic() < end {
             if let exit = server.exit() { throw Failure("test restore: the member failed to start: \(exit): \(logTail("server"))") }
-            // Before the member listens, there is no error to report.
+            // Errors are expected until the member listens, so they are ignored.
             if let status = try? await client.maintenance.status(StatusRequest(), CallOptions(deadline: .after(.seconds(5)))),
                 status.leader != 0
             {

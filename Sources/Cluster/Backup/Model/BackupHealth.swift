@@ -9,7 +9,7 @@ package struct BackupHealth: Equatable, Sendable {
     }
 
     package var level: Level
-    /// When the next verified backup is due. The level drops if there is none by then.
+    /// When the next verified backup is due. The health level drops if there is none by then.
     package var due: Moment?
 
     /// The grace period for taking, uploading and verifying a backup; capped at half the interval between backups.

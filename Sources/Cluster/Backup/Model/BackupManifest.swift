@@ -39,7 +39,7 @@ package struct BackupManifest: Equatable, Sendable {
     package var name: BackupName
     /// The state of the store when it was copied.
     package var facts: SnapshotFacts
-    /// The encrypted file, and the snapshot inside it including its trailing digest.
+    /// The size and digest of the encrypted file (`stored`), and of the snapshot inside it, including its trailing digest.
     package var stored: Stored
     package var snapshot: Stored
     package var operatorBundle: Stored?

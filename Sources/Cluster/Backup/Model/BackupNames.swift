@@ -69,7 +69,7 @@ package struct ChangeSegmentName: Hashable, Sendable, Comparable, CustomStringCo
     package var history: BackupTimeline
     package var first: Int64
     package var last: Int64
-    /// This file and the ones before it hold every change made up to this second.
+    /// The time up to which this segment and its predecessors contain every change.
     package var complete: Moment
     package var isEncrypted: Bool
 

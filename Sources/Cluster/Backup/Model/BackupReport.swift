@@ -6,7 +6,7 @@ import Primitives
 package struct BackupReport: Equatable, Sendable {
     package struct Target: Equatable, Sendable {
         package var name: String
-        /// The newest verified backup in this target, and the newest of all.
+        /// The newest verified backup in this target, and its newest backup whether verified or not.
         package var verified: BackupName?
         package var taken: BackupName?
         package var storedBytes: Int64 = 0
@@ -15,7 +15,7 @@ package struct BackupReport: Equatable, Sendable {
         package var changesMoment: Moment?
         /// What is wrong with the target; nil when it works.
         package var failure: String?
-        /// Why incremental changes cannot be uploaded; nil if they can.
+        /// Why change segments cannot be uploaded to this target; nil if they can.
         package var changesFailure: String?
         /// The number of full backups that failed since this process started.
         package var failures: Int64 = 0

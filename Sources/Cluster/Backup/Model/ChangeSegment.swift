@@ -46,8 +46,8 @@ enum SegmentFormat {
     /// No request is this large, so longer records are damaged.
     static let recordBytesMax = 256 << 20
 
-    /// The range of the payload whose length is stored at `at`. It may reach beyond the end of `bytes`. Nil when there is no
-    /// length.
+    /// Decodes the varint length at `at`, and returns the range of the payload that follows, which may extend beyond `bytes`. Nil if the
+    /// length is incomplete or invalid.
     static func payload(_ bytes: [UInt8], _ at: Int) -> Range<Int>? {
         var (at, length, shift) = (at, 0, 0)
         while at < bytes.count, shift < 35 {

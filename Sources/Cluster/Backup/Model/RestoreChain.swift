@@ -100,13 +100,13 @@ package struct RestoreChain: Equatable, Sendable {
             guard wanted <= end else { throw .missing(after: end, wish) }
             (self.segments, revision) = (chain.filter { $0.first <= wanted }, wanted)
         case .moment(let moment):
-            // If no changes follow, either the cluster was idle or its last changes are missing. Only a later timestamp proves that it was
-            // idle.
+            // The target must be known to be complete up to the requested time. A lack of changes could mean an idle cluster or missing
+            // segments, so require a segment, heartbeat or backup with a timestamp at or after that time.
             let words =
                 (chain.last.map { [$0.complete] } ?? []) + (known.map { $0.revision <= end ? [$0.moment] : [] } ?? [])
                 + usable.filter { $0.facts.revision <= end }.map(\.name.taken)
             guard words.contains(where: { $0 >= moment }) else { throw .missing(after: end, wish) }
-            // Which changes existed by then is known only when they are read.
+            // The revision at that time is unknown until the segments are read.
             (self.segments, revision) = (chain, nil)
         }
     }

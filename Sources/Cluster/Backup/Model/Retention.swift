@@ -33,13 +33,13 @@ package struct Retention: Equatable, Sendable {
         guard let newestVerified = ascending.last(where: \.state.isVerified) else {
             return Verdict(refusal: ascending.isEmpty ? nil : "no backup has been verified yet, so all are kept")
         }
-        // Something is wrong with the cluster's data or with the target, so the earlier good backups are all there is.
+        // A suspect backup indicates a problem with the cluster's data or the target. Keep all earlier backups until a new one is verified.
         if let suspect = ascending.last(where: \.state.isSuspect), suspect.name > newestVerified.name {
             return Verdict(refusal: "\(suspect.name.short) is suspect and no later backup is verified, so all are kept")
         }
         let good = ascending.filter { !$0.state.isSuspect }
         var kept: Set<BackupName> = [newestVerified.name]
-        // Newer backups are about to be verified.
+        // Keep backups that are newer than the last verified one, because their verification may be pending.
         for manifest in ascending where manifest.name > newestVerified.name { kept.insert(manifest.name) }
         for (count, form) in [(hourly, 13), (daily, 10), (monthly, 7)] { keep(count, of: good, by: form, in: &kept) }
         let base = self.base(good, now)
@@ -61,7 +61,8 @@ package struct Retention: Equatable, Sendable {
         for period in chosen.keys.sorted().suffix(count) { if let manifest = chosen[period] { kept.insert(manifest.name) } }
     }
 
-    /// The backup on which the kept changes build: the newest verified one from before the time that must be restorable.
+    /// The base backup for point-in-time recovery: the newest verified one from before the recovery window, or else the oldest verified
+    /// one.
     private func base(_ manifests: [BackupManifest], _ now: Moment) -> BackupManifest? {
         let begin = Moment(nanoseconds: now.nanoseconds - pointInTimeSeconds * 1_000_000_000)
         let verified = manifests.filter(\.state.isVerified)

@@ -13,7 +13,7 @@ package struct RevisionClock: Sendable {
     }
 
     private var samples: [Sample] = []
-    /// Enough for every second of a day, plus finer marks for recent revisions.
+    /// Enough for one sample per second for a day, plus finer samples for recent revisions.
     package static let samplesMax = 100_000
 
     package init() {}
@@ -28,7 +28,7 @@ package struct RevisionClock: Sendable {
         samples.append(Sample(revision: revision, first: moment, last: moment))
     }
 
-    /// Thins the marks to one per second, which keeps timestamps correct to the second.
+    /// Thins the samples to one per second, which keeps timestamps correct to the second.
     private mutating func thinOut() {
         var kept: [Sample] = []
         for mark in samples {
@@ -39,7 +39,7 @@ package struct RevisionClock: Sendable {
         samples = kept
     }
 
-    /// A time by which the revision existed; `now` when it was not seen before.
+    /// The first time at which this revision or a later one was observed; `now` if none has been.
     package func moment(of revision: Int64, now: Moment) -> Moment {
         let index = count(before: revision)
         return index < samples.count ? min(samples[index].first, now) : now
@@ -51,14 +51,14 @@ package struct RevisionClock: Sendable {
         return index < samples.count ? samples[index].revision : .max
     }
 
-    /// The last time at which nothing newer than the revision was seen; `now` when there is still nothing newer. Nil when that was
-    /// before the first mark.
+    /// The last time at which the cluster was observed at or below this revision; `now` if nothing newer has been observed. Nil if all
+    /// samples are newer.
     package func end(of revision: Int64, now: Moment) -> Moment? {
         let index = count(before: revision + 1)
         return index == samples.count ? now : index == 0 ? nil : samples[index - 1].last
     }
 
-    /// The number of marks with a lower revision.
+    /// The number of samples with a lower revision.
     private func count(before revision: Int64) -> Int {
         var (low, high) = (0, samples.count)
         while low < high {

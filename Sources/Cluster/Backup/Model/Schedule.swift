@@ -23,7 +23,7 @@ package struct Schedule: Equatable, Sendable {
     /// Seconds of the day, ascending.
     private var times: [Int]
 
-    /// Full backups cannot be scheduled more often than this; changes between them are saved as they happen.
+    /// The minimum interval between full backups, in seconds. Changes in between are saved continuously.
     private static let shortestPause = 60
 
     package init(_ text: String) throws(Refusal) {
@@ -78,7 +78,7 @@ package struct Schedule: Equatable, Sendable {
         find(from: second, by: -1) { day in times.last { day + Int64($0) <= second }.map { day + Int64($0) } }
     }
 
-    /// Searches day by day. The longest possible pause is between two leap days on the same weekday.
+    /// Searches day by day, for at most 41 years. That covers the longest possible gap: between two leap days on the same weekday.
     private func find(from second: Int64, by step: Int64, _ pick: (Int64) -> Int64?) -> Int64? {
         var day = CivilTime.floor(second, 86_400).quotient
         for _ in 0..<(41 * 366) {

@@ -19,7 +19,7 @@ package protocol BackupTarget: AnyObject {
 
     func remove(_ name: String) throws(TargetError)
 
-    /// Deletes what interrupted writes below `prefix` left more than a day ago.
+    /// Deletes the leftovers of interrupted uploads under `prefix` that are more than a day old.
     func removeUnfinished(_ prefix: String, now: Moment) throws(TargetError)
 }
 

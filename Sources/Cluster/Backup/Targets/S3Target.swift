@@ -208,7 +208,7 @@ private final class S3Upload: TargetUpload {
     private var id: String?
     private var tags: [String] = []
 
-    /// Stores accept no more parts than this for one file.
+    /// The maximum number of parts in an S3 multipart upload.
     private static let partsMax = 10_000
 
     init(_ target: S3Target, _ name: String) {

@@ -53,7 +53,7 @@ final class SFTPSession {
     private let standardError: Int32
     private var id: UInt32 = 0
 
-    /// Every server accepts chunks of this size.
+    /// The size of one read or write request, which every SFTP server accepts.
     private static let chunkBytes = 32 << 10
     private static let chunksAtOnce = 32
     /// No valid response is longer.
@@ -137,8 +137,8 @@ final class SFTPSession {
         return UInt64(try response.rest.attributes().bytes)
     }
 
-    /// Replaces the file in one step if the server supports that. The plain way refuses when the name exists, so the old file is
-    /// deleted first.
+    /// Renames a file over another, atomically if the server supports that. Otherwise the old file is deleted first, because a plain SFTP
+    /// rename fails if the name exists.
     func rename(_ old: String, over new: String) throws(SFTPFailure) {
         do throws(SFTPFailure) { return try done(call(200, text("posix-rename@openssh.com") + text(old) + text(new))) } catch {
             guard case .status(8, _) = error else { throw error }

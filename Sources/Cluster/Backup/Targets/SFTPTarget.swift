@@ -26,7 +26,7 @@ package final class SFTPTarget: BackupTarget {
             "ssh", "-o", "BatchMode=yes", "-o", "ConnectTimeout=15", "-o", "ServerAliveInterval=10", "-o", "ServerAliveCountMax=3", "-o",
             "ForwardAgent=no", "-o", "ForwardX11=no", "-p", "\(port)",
         ]
-        // Without a key of its own, the target uses the settings of `ssh` on this host.
+        // Use the target's own SSH key if it has one. Otherwise this host's `ssh` configuration applies.
         if settings.credentials != nil || TargetCredentials.path(settings) != nil {
             words += ["-o", "IdentitiesOnly=yes", "-i", try TargetCredentials.read(settings, title).path]
         }

@@ -22,14 +22,14 @@ package enum HostFiles {
             accessLog: accessLog(inventory.name))
     }
 
-    /// In the unit's LogsDirectory.
+    /// The path of the access log, in the unit's LogsDirectory.
     package static func accessLog(_ cluster: String) -> String { "/var/log/covey/\(cluster)/access.log" }
 
     /// The ack watermark file. It is outside the data directory, so that restoring an old copy of the data does not roll it back.
     package static func ackWatermarkFile(_ cluster: String) -> String { "/var/lib/covey-watermarks/\(cluster)/watermark" }
 
-    /// `program`: the symlink to the binary, on hosts with version slots. `admission`: the list of clients that are admitted during
-    /// bootstrap. `own`: this host's local overrides.
+    /// Renders all files of one host. `program`: the symlink to the binary, on hosts with releases installed by Covey. `admission`: the
+    /// file that lists the clients admitted during bootstrap. `own`: this host's local overrides.
     package static func all(
         _ inventory: Inventory, _ host: Inventory.Host, _ identity: MemberIdentity, program: String? = nil, admission: String? = nil,
         hasRevocations: Bool = false, own: [LocalOverride] = [], names: EtcdFlagNaming = .experimental
@@ -81,7 +81,7 @@ package enum HostFiles {
         if !others.isEmpty { out += "ReadWritePaths=\(others.joined(separator: " "))\n" }
         out += "MemoryMin=\(inventory.memoryMinBytes)\n"
         if let upstream = inventory.engine.binary {
-            // The first line removes the unit's own command. etcd reports when it is ready, but does not use the watchdog.
+            // The empty `ExecStart=` clears the unit's default command. etcd notifies systemd of readiness, but sends no watchdog pings.
             out += "ExecStart=\nExecStart=\(program ?? upstream) --config-file=/etc/covey/%i/server.yaml\nWatchdogSec=0\n"
         } else if let program {
             out += "ExecStart=\nExecStart=\(program) server --config-file=/etc/covey/%i/server.yaml\n"

@@ -7,7 +7,7 @@ package struct LocalOverride: Sendable, Equatable {
     /// The section, such as `peer-transport-security`; empty at the top level.
     package var section: String
     package var key: String
-    /// The setting as it is written back.
+    /// The setting's value as YAML, for the rendered configuration file.
     package var yaml: String
 
     package struct Refusal: Error, Equatable, CustomStringConvertible {
@@ -15,7 +15,7 @@ package struct LocalOverride: Sendable, Equatable {
         package init(description: String) { self.description = description }
     }
 
-    /// Reads the settings of one file. `name` appears in messages, together with lines from `root`.
+    /// Reads the settings of one parsed file. `name` is the file's name, for error messages.
     package static func read(_ name: String, _ root: SourceNode?) throws(Refusal) -> [LocalOverride] {
         guard let root else { return [] }
         guard case .mapping(let entries) = root.content else {

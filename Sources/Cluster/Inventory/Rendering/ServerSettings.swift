@@ -10,7 +10,7 @@ package struct MemberIdentity: Sendable, Equatable {
 
     /// `new` only while the cluster is being created.
     package var state: State
-    /// A random text, which is new for each bootstrap and restore. Only the members of a new cluster use it.
+    /// The initial cluster token: a random string that is new for each bootstrap and restore. Only the members of a new cluster use it.
     package var token: String
     /// The members' names and peer URLs, according to the ledger.
     package var members: [(name: String, peerURL: String)]
@@ -80,7 +80,7 @@ package enum CertificateFiles {
     package static let serverKey = "server.key"
     package static let peer = "peer.crt"
     package static let peerKey = "peer.key"
-    /// These are in a different directory, so that they remain when certificates are renewed.
+    /// The revocation lists are outside the TLS directory, so that they survive certificate renewal.
     package static let revokedClients = "revoked-clients.crl"
     package static let revokedPeers = "revoked-peers.crl"
 }
@@ -104,7 +104,7 @@ package struct ServerSettings: Sendable, Equatable {
         case text(String)
         case number(Int64)
         case bool(Bool)
-        /// Nanoseconds.
+        /// A duration in nanoseconds.
         case duration(Int64)
         case list([String])
 
@@ -124,7 +124,7 @@ package struct ServerSettings: Sendable, Equatable {
     /// This host's local overrides. Each replaces the entry with the same name.
     package var own: [LocalOverride] = []
 
-    /// `names`: used only for upstream etcd.
+    /// `names` selects the flag names for upstream etcd, and is ignored for Covey members.
     package init(
         _ inventory: Inventory, _ host: Inventory.Host, _ identity: MemberIdentity, _ directories: MemberPaths,
         names: EtcdFlagNaming = .experimental
@@ -246,7 +246,7 @@ package struct ServerSettings: Sendable, Equatable {
 
     package var commandLine: [String] { entries.map { "--\($0.flag)=\($0.value.text)" } }
 
-    /// etcd's configuration file, which contains the flags by name and a group for the security of each side.
+    /// The settings in the format of etcd's configuration file: flags by name, plus one section each for client and peer TLS.
     package var configurationFile: String {
         var out = ""
         for entry in entries where Self.sections[entry.flag] == nil && !isOwn("", entry.flag) {
@@ -279,7 +279,8 @@ package struct ServerSettings: Sendable, Equatable {
         return table
     }()
 
-    /// The types in the file are strict. A duration is a number of nanoseconds, and a list is a real list.
+    /// Formats a value for the configuration file, whose types are strict: a duration is a number of nanoseconds, and a list is a YAML
+    /// list.
     private func yaml(_ value: Value) -> String {
         switch value {
         case .text(let text): Self.quoted(text)
@@ -299,7 +300,8 @@ package struct ServerSettings: Sendable, Equatable {
     }
 }
 
-/// A host name is resolved by whoever connects, so the member then listens on all addresses and relies on TLS and the firewall.
+/// The listen address for a host. For a DNS name, which only the connecting side resolves, the member listens on all addresses and relies
+/// on TLS and the firewall.
 private func listenable(_ address: String) -> String {
     AddressText.isIP(address) ? address : address == "localhost" ? "127.0.0.1" : "0.0.0.0"
 }

@@ -24,8 +24,7 @@ package enum SettingsDifference {
         return found
     }
 
-    /// `-` marks a setting that exists, and `+` one that is wanted. A changed setting has both lines. Empty when there is no
-    /// difference.
+    /// The diff: `-` marks a current setting and `+` a desired one, so a changed setting has both lines. Empty if nothing differs.
     package static func lines(there: String, wanted: String) -> [String] {
         var extra = settings(there)
         var missing: [String] = []

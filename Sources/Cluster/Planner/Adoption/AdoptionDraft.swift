@@ -39,7 +39,7 @@ package struct AdoptionDraft: Sendable, Equatable {
         }
         /// The host part of the peer URL.
         package var address: String { peerURLs.first.flatMap(url)?.host ?? "" }
-        /// The client URL with the same host as the peer URL.
+        /// The member's client URL that has the same host as its peer URL.
         fileprivate var client: MemberURL? { clientURLs.compactMap(url).first { $0.host == address } }
     }
 

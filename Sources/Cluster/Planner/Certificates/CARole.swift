@@ -26,7 +26,7 @@ package enum IntermediateCAKind: String, Sendable, CaseIterable {
 
     package init(_ role: CARole) { self = role == .client ? .client : .peer }
 
-    /// Describes an intermediate CA from an earlier version that lacks name constraints: its key can impersonate etcd users.
+    /// The text shown for an intermediate CA without name constraints, as earlier versions created. Its key can impersonate etcd users.
     package static let unconfined = "may certify any name"
 
     /// The hosts that hold this intermediate CA, in the order in which they are tried.

@@ -22,7 +22,7 @@ package struct CertificateExpiryWarning: Sendable, Equatable {
         switch worst.age {
         case .fresh: return
         case .due:
-            // It will be renewed automatically soon.
+            // No warning is needed if the agent will soon renew the certificate automatically.
             if renewsItself && failure == nil { return }
             level = .warn
         case .ending, .expired: level = .fail

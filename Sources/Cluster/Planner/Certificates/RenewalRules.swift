@@ -11,7 +11,7 @@ package struct RenewalRules: Sendable, Equatable {
 
     /// How long certificates are valid according to the inventory, in seconds.
     package var lifetime: Int64
-    /// The share of its life after which a certificate is renewed.
+    /// The fraction of a certificate's lifetime after which it is renewed.
     package var renewAt: Double
     /// The host's position in the inventory, from 0.
     package var hostIndex: Int
@@ -31,15 +31,14 @@ package struct RenewalRules: Sendable, Equatable {
         count = max(1, inventory.hosts.count)
     }
 
-    /// When a certificate is due, in seconds since 1970. This is counted back from its end, because its beginning is set back to
-    /// allow for clocks that differ. A certificate made before the inventory's lifetime was shortened is due as if it had the new
-    /// lifetime.
+    /// When a certificate is due for renewal, in seconds since 1970. This is computed from `notAfter`, because `notBefore` is backdated to
+    /// allow for clock skew. If the inventory's lifetime was shortened after the certificate was issued, the shorter one is used.
     package func due(_ notBefore: Int64, _ notAfter: Int64) -> Int64 {
         notAfter - Int64((Double(life(notBefore, notAfter)) * (1 - renewAt)).rounded())
     }
 
-    /// When this host begins to renew. Each host has its own slot in a twentieth of the lifetime, and the serial number picks a
-    /// moment in that slot.
+    /// When this host starts to renew. Renewals are staggered over a twentieth of the lifetime: each host has its own time slot, and the
+    /// serial number selects a time within it.
     package func begins(_ notBefore: Int64, _ notAfter: Int64, serial: [UInt8]) -> Int64 {
         let life = Double(life(notBefore, notAfter))
         let spread = min(life * 0.05, life * (1 - renewAt) / 4)
@@ -53,8 +52,7 @@ package struct RenewalRules: Sendable, Equatable {
         return now >= due(notBefore, notAfter) ? .due : .fresh
     }
 
-    /// Renewal waits while an operator's operation is under way or the cluster is paused, but never into the last tenth of the
-    /// lifetime.
+    /// Whether renewal may start. It is postponed during an operator's operation or a pause, except in the last tenth of the lifetime.
     package func mayBegin(_ age: Age, isBusy: Bool) -> Bool { !isBusy || age == .ending || age == .expired }
 
     private func life(_ notBefore: Int64, _ notAfter: Int64) -> Int64 { min(lifetime, notAfter - notBefore) }
@@ -89,7 +87,8 @@ package enum TLSGenerations {
         return parts.count == 3 && parts[0] == "tls" ? Int64(parts[1]) : nil
     }
 
-    /// The directories that have been unused for more than a day, counted from the creation of the next one (or their own, if last).
+    /// The directories that have been unused for more than a day. A directory counts as unused from the creation of its successor or, if it
+    /// has none, from its own creation.
     package static func old(_ names: [String], current: String, now: Int64) -> [String] {
         let known = names.compactMap { name in made(name).map { (name: name, made: $0) } }.sorted { $0.made < $1.made }
         return known.filter { one in

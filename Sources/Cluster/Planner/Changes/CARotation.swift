@@ -31,7 +31,7 @@ package struct CARotation: Sendable, Equatable {
         package var trusted: [String] { [current, next, former].compactMap { $0 } }
     }
 
-    /// What a participating host has of this role.
+    /// The CAs that one host trusts and uses for the role being rotated.
     package struct Host: Sendable, Equatable {
         /// The CAs in the bundle on its disk; nil when it has no bundle.
         package var trusts: Set<String>?
@@ -72,8 +72,8 @@ package struct CARotation: Sendable, Equatable {
         package init(name: String, address: String, age: Int64) { (self.name, self.address, self.age) = (name, address, age) }
     }
 
-    /// `mayBegin`: no rotation is under way, and one is wanted. `waiting`: the clients that still need the old CA. There
-    /// must be none when it is removed, unless the caller has waived them.
+    /// Returns the next step. `mayBegin`: start a rotation if none is under way. `waiting`: the clients that still need the old CA, except
+    /// those that the caller has waived. The old CA is not removed while there are any.
     package static func next(_ shelf: LocalCAs, _ hosts: [String: Host], waiting: [Client] = [], mayBegin: Bool) -> Step {
         let wanted = Set(shelf.trusted)
         func behind(_ wanted: Set<String>) -> [String] { hosts.filter { !$0.value.agrees(with: wanted) }.keys.sorted() }
@@ -85,7 +85,7 @@ package struct CARotation: Sendable, Equatable {
         guard let former = shelf.former else { return mayBegin ? .make : .done }
         let late = hosts.filter { host in host.value.issuers.contains { !isIssuedBy(shelf.current, $0) } }.keys.sorted()
         if !late.isEmpty {
-            // A host that does not trust the new CA yet could not even be given one of its certificates.
+            // A host must trust the new CA before it can be given a certificate from that CA.
             let outsiders = hosts.filter { $0.value.trusts?.contains(shelf.current) == false }.keys.sorted()
             return outsiders.isEmpty ? .reissue(late) : .trust(outsiders, caSet: [shelf.current, former])
         }

@@ -11,7 +11,7 @@ package struct CanaryMonitor: Sendable {
     package static let downMax: Int64 = 60
     package static let startMax: Int64 = 120
     private static let window: Int64 = 60
-    /// With fewer samples, the 99th percentile means nothing.
+    /// The minimum number of samples for a meaningful 99th percentile.
     private static let samplesMin = 50
     /// Latency differences below this many nanoseconds are ignored. At very low latencies, noise alone would exceed the factor of 1.5.
     private static let noise: UInt64 = 2_000_000
@@ -65,7 +65,8 @@ package struct CanaryMonitor: Sendable {
         self.soak = soak
     }
 
-    /// `hashes`: the hash of each member's data at the same revision, when hashes were requested.
+    /// Records one sample per member and returns the verdict. `hashes`: each member's data hash at the same revision, if they were
+    /// requested.
     package mutating func record(_ members: [String: Sample], hashes: [String: String] = [:], at now: Int64) -> Verdict {
         samples.append((now, members))
         samples.removeAll { $0.at <= now - Self.window }
@@ -128,7 +129,7 @@ package struct CanaryMonitor: Sendable {
         let others = samples.last?.members.keys.filter { $0 != canary } ?? []
         let all = others.compactMap(slowest).sorted()
         guard let own = slowest(canary) else { return (false, "\(canary): too few requests to measure latency") }
-        // Compare with the slowest other member, because that latency has been acceptable so far.
+        // The baseline is the slowest of the other members, because its latency has been acceptable so far.
         guard let neighbour = all.last else { return (false, "p99 \(Self.milliseconds(own))") }
         let isSlow = own > neighbour + neighbour / 2 && own > neighbour + Self.noise
         return (isSlow, "p99 \(Self.milliseconds(own)) on \(canary), \(Self.milliseconds(neighbour)) on the other members")

@@ -1,7 +1,7 @@
 import JSON
 
-/// Convert the data of this host's stopped member to another engine. The member keeps its identity and its log, and the old data is
-/// kept beside the new. Step `change-engine`.
+/// Step `change-engine`: converts the data of this host's stopped member to another engine. The member keeps its identity and its log, and
+/// the old data is kept beside the new.
 package struct ChangeEngineCommand: AgentCommand {
     package static let name = "change-engine"
 

@@ -1,11 +1,12 @@
-// A bootstrap needs the operator's confirmation unless every host is known to have no member data. The end of a cluster is only a host's
-// record, and one wrong record must not replace a cluster with an empty one. Any other plan needs confirmation if it stops a server or
-// quarantines data on the evidence of a single other host.
+// Decides which plans need the operator's confirmation. A bootstrap does, unless every host is known to have no member data: the only
+// evidence that an earlier cluster has ended is a record on a host, and one wrong record must not replace a cluster with an empty one. Any
+// other plan does if it stops a server or quarantines data on the evidence of a single other host.
 
 import Inventory
 
 extension ChangePlan {
-    /// Nil when the host has no member data, or only that of the unfinished bootstrap which the plan continues.
+    /// A warning that a bootstrap may discard this host's member data. Nil if the host has none, or only data of the unfinished bootstrap
+    /// that the plan resumes.
     static func dataWarning(_ name: String, _ host: ObservedState?) -> String? {
         guard let host, host.hasAgent else { return "the agent on \(name) is unreachable, so it is unknown whether it has member data" }
         guard let ledger = host.ledger else {
@@ -21,8 +22,8 @@ extension ChangePlan {
         return wasMember ? "\(name) was a member of \(cluster); its data was not found, and may be on a disk that is not mounted" : nil
     }
 
-    /// For a plan that changes the cluster of `newest`. Nil when the host keeps its member or has none, or when an operator's
-    /// signature or two other hosts show that its membership has ended.
+    /// A warning that the plan would evict this host's member on weak evidence. `newest` is the cluster's newest ledger. Nil if the host
+    /// keeps its member or has none, or if an operator's signature or two other hosts confirm that its membership has ended.
     static func evictionWarning(_ host: Inventory.Host, _ newest: Ledger, _ seen: [String: ObservedState]) -> String? {
         guard let state = seen[host.name], let own = state.ledger, state.hasData || state.isRunning || state.isHealthy else { return nil }
         if state.isVoid { return state.isSignedAsReplaced ? nil : dataWarning(host.name, state) }
@@ -36,10 +37,10 @@ extension ChangePlan {
             + "its data quarantined if it is added again"
     }
 
-    /// What the operator confirms.
+    /// The risk that the operator is asked to confirm.
     var risk: String { if case .bootstrap = kind { "creates a NEW, EMPTY cluster" } else { "STOPS servers or QUARANTINES data" } }
 
-    /// Nil when the plan may be carried out.
+    /// The refusal for a plan that needs confirmation and lacks it; nil if the plan may be carried out.
     package func missingConfirmation(_ wish: DesiredState) -> Refusal? {
         guard !dataWarnings.isEmpty, wish.confirmedPlan != hash else { return nil }
         return Refusal(

@@ -31,7 +31,7 @@ extension ChangePlan {
         }
     }
 
-    /// Refuses to plan while a file cannot be written, or while a member has lost its data, which no file can bring back.
+    /// Throws if a host has a file that cannot be repaired automatically, or if a member has lost its data. Rewriting files fixes neither.
     package static func checkHosts(_ ledger: Ledger, except leaving: Set<String>, _ seen: [String: ObservedState]) throws(Refusal) {
         for member in ledger.members where member.wasStarted && !leaving.contains(member.name) {
             guard let host = seen[member.name], host.hasAgent else { continue }
@@ -65,7 +65,7 @@ extension ChangePlan {
 
     private static let linesMax = 24
 
-    /// Hosts with the same difference share an entry. `-` marks lines that are there now, `+` lines that will be written.
+    /// The drift as text. Hosts with the same difference share an entry. `-` marks current lines, and `+` lines that will be written.
     package var shownDifferences: String {
         var out = ""
         var shown: [AgentPB.HostDifference] = []

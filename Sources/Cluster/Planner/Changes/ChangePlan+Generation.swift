@@ -21,7 +21,8 @@ extension ChangePlan {
         }
     }
 
-    /// `mayDiffer`: the inventory may have other contents and the same generation, because the command itself has changed it.
+    /// Throws if the inventory is outdated or was edited concurrently. `mayDiffer` allows different content with the same generation, for
+    /// commands that edit the inventory themselves.
     package static func checkGeneration(_ inventory: Inventory, _ seen: [String: ObservedState], mayDiffer: Bool = false) throws(Refusal) {
         guard let current = ActiveInventory(seen), inventory.digest.hex != current.digest else { return }
         let own = inventory.generation

@@ -1,4 +1,5 @@
-// Members that a plan cannot repair: unreachable, or not serving. A plan reports "Nothing to do" only if there are none.
+// Finds members that a plan cannot repair, because they are unreachable or not serving. A plan reports "Nothing to do" only if there are
+// none.
 
 import Inventory
 

@@ -27,12 +27,12 @@ package struct ChangePlan: Sendable, Equatable {
         case render
         /// Restarts the members whose settings have changed, one by one.
         case restart
-        /// Restarts a member with the release in this version slot.
+        /// Restarts a member with the installed release that `slot` names.
         case roll(String, slot: String)
         /// Repairs drift on a host, other than its files.
         case repair(String, HostRepair)
 
-        /// Whether the step comes at the end of the plan, with its own lines for each member.
+        /// Whether this is a restart, upgrade or repair. These steps come at the end of the plan, and are shown member by member.
         package var isLast: Bool {
             switch self {
             case .restart, .roll, .repair: true
@@ -72,7 +72,7 @@ package struct ChangePlan: Sendable, Equatable {
         package var ledger: Ledger?
         /// The host's ledger and data belong to a cluster that was aborted or decommissioned while the host was offline.
         package var isVoid = false
-        /// The ledger is void by an operator's signature, not merely by another host's record.
+        /// Whether the replacement of this host's cluster is proven by an operator-signed notice, and not just by another host's record.
         package var isSignedAsReplaced = false
         package var hasData = false
         /// The host's server is running, or something responds on its port.
@@ -87,7 +87,7 @@ package struct ChangePlan: Sendable, Equatable {
         /// The digest of the inventory from which the host's files were rendered.
         package var inventoryDigest = ""
         package var inventoryGeneration: Int64 = 0
-        /// The SHA-256 of the running binary, and of the one used at the next start; empty for binaries outside version slots.
+        /// The SHA-256 of the running binary, and of the one used at the next start; empty if Covey did not install the binary.
         package var runs = ""
         package var startsWith = ""
         /// The agent reports that the server is stopped, disabled and masked.
@@ -146,8 +146,8 @@ package struct ChangePlan: Sendable, Equatable {
         package var attestedDead: Set<String> = []
         /// Safety checks that the operator has overridden.
         package var overrides = SafetyCheckOverrides()
-        /// The members to be removed and added again in the same place, with the ids they had. A member with a different id is
-        /// already done.
+        /// The members to remove and add again on the same host: their names and old IDs. A member whose ID has changed has already been
+        /// rebuilt.
         package var rebuilds: [String: String] = [:]
         /// The operator accepts an even number of voters, or a single one.
         package var acceptsAnyCount = false
@@ -184,7 +184,7 @@ package struct ChangePlan: Sendable, Equatable {
         let observed = seen
         try checkNames(wish.inventory, seen)
         let wanted = wish.voters ?? wish.inventory.voters.map(\.name)
-        // Void data is quarantined before anything else is done (see Fleet.clearDiscardedClusters), so the plan ignores it.
+        // Data of aborted or decommissioned clusters is quarantined first (see `clearDiscardedClusters`), so the plan ignores it.
         let seen = seen.mapValues { host in
             guard host.isVoid else { return host }
             var host = host
@@ -208,7 +208,8 @@ package struct ChangePlan: Sendable, Equatable {
 
     // MARK: Preconditions
 
-    /// An agent rejects requests addressed to another host name, which would stop a change halfway.
+    /// Checks that each host is enrolled under its inventory name. An agent rejects requests for another name, which would stop a change
+    /// halfway.
     private static func checkNames(_ inventory: Inventory, _ seen: [String: ObservedState]) throws(Refusal) {
         for host in inventory.hosts {
             guard let name = seen[host.name]?.enrolledAs, !name.isEmpty, name != host.name else { continue }
@@ -365,7 +366,7 @@ package struct ChangePlan: Sendable, Equatable {
         let stale = seen.contains { name, host in
             guard host.hasAgent else { return false }
             if members.contains(name) { return host.inventoryDigest != wish.inventory.digest.hex || host.ledger != recorded }
-            // The host was replaced while offline. The new ledger makes its agent mask the server.
+            // This host's member was replaced while it was offline. Once its agent gets the new ledger, it masks the server's unit.
             guard let known = host.ledger else { return false }
             return known.generation < ledger.generation
         }
@@ -421,7 +422,7 @@ package struct ChangePlan: Sendable, Equatable {
         _ wish: DesiredState, _ ledger: Ledger, _ leaving: [String], _ coming: [String], _ seen: [String: ObservedState]
     ) throws(Refusal) -> ChangePlan {
         func isHealthy(_ name: String) -> Bool { seen[name]?.isHealthy == true }
-        // A learner left by an interrupted operation does not count as healthy, but it is no reason to stop either.
+        // A learner left by an interrupted operation does not count as a healthy voter, but does not block the change.
         let voters = ledger.members.map(\.name)
         let dead = leaving.filter { !isHealthy($0) }
         let living = leaving.filter { isHealthy($0) }
@@ -506,7 +507,7 @@ extension ChangePlan {
     package var hash: String {
         var text = "\(kind)"
         for step in steps {
-            // If the membership does not change, a member that recovers between two observations must not change the plan's hash.
+            // Without a membership change, hash the nominal tolerance, so that the hash stays the same when a member recovers.
             let tolerance = kind == .change ? step.toleranceAfter : (step.votersAfter - 1) / 2
             text += "|\(step.action) \(step.votersAfter) \(tolerance)"
         }

@@ -15,7 +15,7 @@ package struct ClientCertificateUsage: Sendable, Equatable {
         package var last: Int64
     }
 
-    /// The member's clock, and the time since which its list is complete, in seconds since 1970.
+    /// The member's current time, and the time since which it has recorded all clients, in seconds since 1970.
     package var now: Int64
     package var completeSince: Int64
     package var clients: [Client]
@@ -43,7 +43,7 @@ package struct ClientCertificateUsage: Sendable, Equatable {
     /// ignore.
     package func clientsDependingOn(_ ca: String, of member: String, quiet: Int64, waived: Set<String>) -> [CARotation.Client] {
         var all = clients.filter { client in
-            // Hosts and the caller already have new certificates, so their earlier ones do not matter.
+            // Ignore the hosts and the caller: they already have new certificates, so their earlier ones do not matter.
             let isAsker = client.address == requesterAddress && DistinguishedName.common(client.subject) == "root" && client.open == 0
             let isOwn = client.subject.contains("OU=covey host") || isAsker
             return DistinguishedName.common(client.ca) == ca && !isOwn && (client.open > 0 || age(client) < quiet)

@@ -25,7 +25,7 @@ package struct EtcdUpgradeCheck: Sendable, Equatable {
         return reported.version
     }
 
-    /// Until 3.5 the newer settings begin with `experimental-`, and from 3.7 on those names are gone.
+    /// Whether this version uses flag names without `experimental-`. Up to 3.5 the prefix is required, and from 3.7 on it is rejected.
     package static func hasStableFlagNames(_ version: String) -> Bool {
         ClusterVersion(version).map { $0 >= ClusterVersion(3, 6) } ?? false
     }

@@ -78,7 +78,7 @@ package struct LocalPlan: Sendable, Equatable {
         }
     }
 
-    /// Members are identified by their names and peer URLs, so neither can be changed here.
+    /// Throws if the inventory changes a member's name or peer URL, because these identify the member.
     private static func checkMembership(_ inventory: Inventory, _ ledger: Ledger) throws(Refusal) {
         let wanted = Dictionary(uniqueKeysWithValues: inventory.voters.map { ($0.name, $0.peerURL) })
         let made = Dictionary(uniqueKeysWithValues: ledger.members.map { ($0.name, $0.peerURL) })

@@ -13,7 +13,7 @@ package struct OperationStatus: AgentCommand {
 
         package var name: String
         package var state: State
-        /// What was found, or what is waited for.
+        /// The check's finding, or what it is waiting for.
         package var details: String
 
         package init(_ name: String, _ state: State, _ seen: String) {
@@ -30,9 +30,9 @@ package struct OperationStatus: AgentCommand {
     /// A sequence number. Updates can arrive out of order, and the highest number wins.
     package var number: Int64 = 0
     package var checks: [Check] = []
-    /// `3 of 9: add kv4 as a learner`
+    /// The current step, such as `3 of 9: add kv4 as a learner`.
     package var step = ""
-    /// Empty while nothing is waited for.
+    /// What the operation is waiting for; empty if it is not waiting.
     package var waiting = ""
 
     package init() {}

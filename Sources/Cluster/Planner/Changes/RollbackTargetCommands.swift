@@ -2,13 +2,13 @@
 
 import JSON
 
-/// Query `former-program`: returns the version slot of the previous release, or an empty string if there is none.
+/// Query `former-program`: returns the directory name of the previous installed release, or an empty string if there is none.
 package struct RollbackTargetQuery: ParameterlessCommand {
     package static let name = "former-program"
     package init() {}
 }
 
-/// Step `lead-back`: sets the version slot to roll back to. Empty disables rollback, so the old slot may be deleted.
+/// Step `lead-back`: sets the installed release to roll back to. An empty name disables rollback, so the old release may be deleted.
 package struct RollbackTargetCommand: AgentCommand {
     package static let name = "lead-back"
 

@@ -36,9 +36,9 @@ package struct ClusterReport: Sendable, Equatable {
 
     package struct Row: Sendable, Equatable {
         package var host: Inventory.Host
-        /// According to the ledger, or to the inventory when there is no ledger.
+        /// Whether the host is a member according to the ledger, or to the inventory if there is no ledger.
         package var isMember: Bool
-        /// Nil for spare hosts, which are not queried.
+        /// What the member reports about itself; nil for spare hosts, which are not queried.
         package var view: MemberView?
         /// The remaining validity of the certificate for clients, in seconds; nil when it cannot be read.
         package var certificateSecondsLeft: Int64?
@@ -48,7 +48,7 @@ package struct ClusterReport: Sendable, Equatable {
         package var lag: UInt64?
         /// The state of the unit when it is not running, as its agent reports it: `failed (exit 1)`.
         package var unit: String?
-        /// The version slot that the member runs; nil when unknown.
+        /// The directory name of the installed release that the member runs; nil when unknown.
         package var slot: String?
         /// The 99th percentile of its log syncs in the last minute, in nanoseconds; nil when unknown.
         package var syncTime: UInt64?
@@ -105,14 +105,14 @@ package struct ClusterReport: Sendable, Equatable {
 
     /// Everything known besides the members' own responses.
     package struct Evidence: Sendable, Equatable {
-        /// Nil when none can be read.
+        /// The cluster's ledger; nil if none can be read.
         package var ledger: Ledger?
         /// Where the ledger comes from.
         package var source = "ledger"
         /// The remaining validity of each host's certificate in seconds. A host without an entry has none that can be read. Nil
         /// when the certificates are on other hosts.
         package var certificates: [String: Int64]?
-        /// The same, from the agents' public metrics endpoints.
+        /// Like `certificates`, but read from the agents' public metrics endpoints.
         package var publishedCertificates: [String: Int64] = [:]
         /// The remaining validity of the agents' own certificates in seconds, by host.
         package var identities: [String: Int64] = [:]
@@ -120,7 +120,7 @@ package struct ClusterReport: Sendable, Equatable {
         package var unreachableAgents: Set<String> = []
         /// The state of each unit that is not running, by host.
         package var units: [String: String] = [:]
-        /// For members in version slots, by host: the slot that runs, and the one that is started next.
+        /// By host, for releases that Covey installed: the release that is running, and the one used at the next start.
         package var slots: [String: Slots] = [:]
         /// Each member's p99 fsync latency in nanoseconds, by host.
         package var syncTimes: [String: UInt64] = [:]
@@ -136,7 +136,7 @@ package struct ClusterReport: Sendable, Equatable {
         package var notes: [String] = []
         /// By host: problems that endanger its member. `differences` lists its drift, and `ownSettings` its local overrides.
         package var findings: [String: [String]] = [:]
-        /// Like `troubles`, for problems that do not endanger the member yet.
+        /// Like `findings`, for problems that do not endanger the member yet.
         package var warnings: [String: [String]] = [:]
         package var differences: [String: [String]] = [:]
         package var ownSettings: [String: [String]] = [:]

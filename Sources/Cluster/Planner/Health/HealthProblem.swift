@@ -1,4 +1,4 @@
-// Problems that a member does not report itself. The agent checks for them (HostTroubles), and they appear in `covey status`, `covey
+// Problems that a member does not report itself. The agent's host health checks detect them, and they appear in `covey status`, `covey
 // doctor`, the metrics and the journal.
 
 import Protobuf

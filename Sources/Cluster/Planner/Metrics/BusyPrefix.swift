@@ -4,7 +4,7 @@
 import JSON
 
 package struct BusyPrefix: Sendable, Equatable {
-    /// Empty: all keys without a slash.
+    /// The key prefix. The empty prefix stands for all keys without a slash.
     package var prefix: String
     package var writtenBytes = 0.0
     package var growthBytes = 0.0
@@ -15,7 +15,7 @@ package struct BusyPrefix: Sendable, Equatable {
         self.growthBytes = growthBytes
     }
 
-    /// Those that grew most come first, then those with most written.
+    /// The busiest prefixes, sorted by growth and then by bytes written.
     package static func busiest(_ counts: [String: MemberCounters]) -> [BusyPrefix] {
         let perMember = counts.sorted { $0.key < $1.key }.map(\.value.prefixes.values)
         let most = perMember.max { $0.reduce(0) { $0 + $1.writtenBytes } < $1.reduce(0) { $0 + $1.writtenBytes } }

@@ -1,5 +1,5 @@
-// Stores one point of the plots in 32 bytes: the time, six numbers, and a checksum, so that torn or foreign data is never shown.
-// The time also determines the place in the file (`PlotHistoryFile`).
+// Encodes one point of the status page's plots in 32 bytes: the time, six numbers, and a checksum that detects torn or invalid data. The
+// time also determines the record's offset in `PlotHistoryFile`.
 
 import JSON
 import Primitives

@@ -1,5 +1,5 @@
-// A histogram as metrics have it: for each bound, the number of requests that took no longer. The difference of two readings shows
-// what happened in between.
+// A cumulative Prometheus histogram: for each bound, the number of requests that took at most that long. Subtracting two readings gives the
+// histogram of the interval between them.
 
 package struct LatencyBuckets: Sendable, Equatable {
     package struct Bucket: Sendable, Equatable {

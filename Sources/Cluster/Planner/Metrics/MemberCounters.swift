@@ -18,7 +18,7 @@ package struct MemberCounters: Sendable, Equatable {
     /// The latency of the log's syncs.
     package var syncs = LatencyBuckets()
 
-    /// Only Covey members report these.
+    /// Write statistics by key prefix. Only Covey members report these.
     package var prefixes: [String: BusyPrefix] = [:]
     /// With authentication on, members report prefixes only to users who may read all keys.
     package var isAuthEnabled = false
@@ -43,7 +43,7 @@ package struct MemberCounters: Sendable, Equatable {
         guard isMember else { return nil }
     }
 
-    /// Rejects most lines quickly.
+    /// Whether a metric is one of those that are read. This check skips most lines quickly.
     private static func isWanted(_ name: ArraySlice<UInt8>) -> Bool {
         name.count > 12 && (name.first == UInt8(ascii: "e") || name.first == UInt8(ascii: "p") || name.starts(with: ofPrefixes.utf8))
             || name.elementsEqual(authEnabled.utf8)
@@ -52,7 +52,7 @@ package struct MemberCounters: Sendable, Equatable {
     private static let authEnabled = "covey_auth_enabled"
     private static let ofPrefixes = "covey_prefix_"
 
-    /// `labels`: `{prefix="/registry/pods/"}`, with a backslash before quotes and backslashes.
+    /// Records one metric line. `labels` is its raw label text, such as `{prefix="/registry/pods/"}`, with quotes and backslashes escaped.
     private mutating func record(_ name: String, _ value: Double, of labels: ArraySlice<UInt8>) {
         let start = "{prefix=\"".utf8
         guard labels.starts(with: start), labels.suffix(2).elementsEqual("\"}".utf8) else { return }

@@ -2,11 +2,11 @@
 // plots of the status page.
 
 package struct MemberRates: Sendable, Equatable {
-    /// Writes a second.
+    /// Writes per second.
     package var writes: Double
     package var reads: Double
     package var slowRequests: Double
-    /// The 99th percentile in seconds; nil when there were no writes.
+    /// The p99 write latency in seconds; nil if there were no writes.
     package var writeTime: Double?
     package var syncTime: Double?
     package var leaderChanges: Double
@@ -14,7 +14,7 @@ package struct MemberRates: Sendable, Equatable {
     package var keys: Double
     package var watchers: Double
     package var memoryBytes: Double
-    /// The share of one processor.
+    /// CPU use, as a fraction of one core.
     package var processorShare: Double
 
     /// Nil when the member was restarted in between.
@@ -65,7 +65,7 @@ package struct ClusterRates: Sendable, Equatable {
     package var time: Int64
     package var writes: Float
     package var reads: Float
-    /// The time at the slowest member; negative when there were no writes.
+    /// The p99 write latency of the slowest member; negative if there were no writes.
     package var writeTime: Float
     package var syncTime: Float
     package var storeBytes: Float

@@ -10,11 +10,11 @@ package struct TopTable: Sendable {
     /// Changes per second by prefix, the busiest first; nil if they are not being counted.
     package var prefixes: [(prefix: String, rate: Double)]?
 
-    /// What grew most in the last hour comes first.
+    /// The prefixes that grew most in the last hour, in descending order.
     package var busy: [BusyPrefix] = []
     /// Why `busy` is empty.
     package var busyNotice: String?
-    /// The busiest first.
+    /// The clients, busiest first.
     package var clients: [BusyClients.Client]
 
     package init(

@@ -23,7 +23,7 @@ package struct ElectionMonitor: Sendable {
         polledAtWall = wall
     }
 
-    /// Whether an operation held the cluster lock at any time since then.
+    /// Whether the operation held the cluster lock at any time after `since`.
     private static func held(_ operation: AgentPB.Operation?, since: Int64) -> Bool {
         guard let operation else { return false }
         return operation.state == "open" || operation.changed >= since

@@ -4,7 +4,7 @@ import Primitives
 
 package struct FsyncLatencyMonitor: Sendable {
     package static let family = "etcd_disk_wal_fsync_duration_seconds_bucket{le=\""
-    /// Fewer syncs give no meaningful p99, unless there are few because each takes so long.
+    /// The minimum number of syncs for a meaningful p99. Fewer are accepted only if their slowness is the reason that there are so few.
     package static let syncsMin: UInt64 = 100
     /// A disk is slow if the member spends more than 1/`waitingShare` of its time waiting for it.
     private static let waitingShare: UInt64 = 4

@@ -7,7 +7,7 @@ package struct LagMonitor: Sendable {
     /// Members must have been caught up for this many seconds. Agents poll at this interval, independently of each other.
     package static let settleSeconds: Int64 = 10
 
-    /// All members that were behind are kept, because the one furthest behind may be the one that leaves.
+    /// Every voter that lagged recently, not only the worst one, because a change may remove that one and must still check the others.
     private var behind: [String: (lag: UInt64, at: UInt64)] = [:]
 
     package init() {}
@@ -25,7 +25,7 @@ package struct LagMonitor: Sendable {
             .filter { $0.seconds < Self.settleSeconds }
     }
 
-    /// The stragglers that matter, according to all agents. The one seen last comes first.
+    /// Merges all agents' reports of recently lagging members, limited to `names`. The most recent comes first.
     package static func stragglers(of agents: [AgentPB.ObserveResponse], among names: Set<String>) -> [AgentPB.Straggler] {
         // Clamp negative ages, which would lie in the future.
         agents.flatMap(\.stragglers)

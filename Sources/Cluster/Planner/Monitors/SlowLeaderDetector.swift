@@ -13,7 +13,7 @@ package struct SlowLeaderDetector: Sendable {
         package var name: String
         package var id: UInt64
         package var lag: UInt64
-        /// Nil when its agent does not report it.
+        /// The voter's fsync latency; nil if its agent does not report it.
         package var syncTime: UInt64?
 
         package init(name: String, id: UInt64, lag: UInt64, syncTime: UInt64? = nil) {
@@ -25,13 +25,13 @@ package struct SlowLeaderDetector: Sendable {
     }
 
     package struct Observation: Sendable, Equatable {
-        /// Monotonic nanoseconds.
+        /// The time of the observation, in monotonic nanoseconds.
         package var at: UInt64
-        /// False when the policy forbids it, an operation is open, or the cluster is paused.
+        /// Whether the leader may be moved. False if the policy forbids it, an operation is open, or the cluster is paused.
         package var mayMove = true
         package var leads = true
         package var syncTime: UInt64?
-        /// Anything longer counts as slow.
+        /// The fsync latency above which a disk counts as slow.
         package var syncTimeLimit: UInt64
         /// The other healthy voters.
         package var others: [Voter]

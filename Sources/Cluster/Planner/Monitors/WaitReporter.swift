@@ -6,7 +6,7 @@ import Protobuf
 /// Decides when to print a line. Times are monotonic nanoseconds.
 package struct WaitReporter: Sendable {
     package static let initialDelay: UInt64 = 3_000_000_000
-    /// The shortest time between two lines. Numbers in a reason change all the time, and each change would give a new line.
+    /// The minimum time before a changed reason is printed. Without it, every change of a number in the reason would print a line.
     private static let changed: UInt64 = 10_000_000_000
     private static let unchanged: UInt64 = 30_000_000_000
 
@@ -22,7 +22,7 @@ package struct WaitReporter: Sendable {
         return now - reportedAt >= Self.changed
     }
 
-    /// Nil when the same reason was just given.
+    /// The line to print for this reason; nil if the same reason was printed recently.
     package mutating func line(_ reason: String, at now: UInt64) -> String? {
         guard isDue(at: now), reason != lastReason || now - (reportedAt ?? 0) >= Self.unchanged else { return nil }
         (reportedAt, lastReason) = (now, reason)

@@ -69,7 +69,7 @@ package struct ReconcileRules: Sendable {
     package let inventory: Inventory
     /// The agents that responded, including this one.
     package let agents: [String: AgentReport]
-    /// Whether a text is an equivalent inventory of the same generation.
+    /// Returns whether the given inventory text is equivalent to `inventory` and has the same generation.
     package let isSame: @Sendable (String) -> Bool
 
     package init(
@@ -118,7 +118,7 @@ package struct ReconcileRules: Sendable {
 
     private func sorted() -> [(name: String, agent: AgentReport)] { agents.sorted { $0.key < $1.key }.map { ($0.key, $0.value) } }
 
-    /// Why the hosts do not all agree yet.
+    /// Describes each disagreement between the hosts that prevents reconciliation.
     private func differences() -> [String] {
         var found: [String] = []
         for name in inventory.hosts.map(\.name) {
@@ -143,7 +143,7 @@ package struct ReconcileRules: Sendable {
 
     private func short(_ digest: String) -> String { String(digest.prefix(12)) }
 
-    /// An operation that any host still holds open. If it has ended elsewhere, that host missed its end.
+    /// The newest operation that is open on any host. An agent's operation is ignored if another host has recorded its end.
     private func openOperation() -> AgentPB.Operation? {
         let all = sorted().compactMap(\.agent.operation)
         let open = all.filter { one in
@@ -179,7 +179,8 @@ package struct ReconcileRules: Sendable {
         return chooseCoordinator(inventory.voters.map(\.name), open)
     }
 
-    /// No operator takes part, so new members can get certificates only from issuer hosts, and cannot get a new release.
+    /// Checks what adding members without an operator requires: their certificates must come from issuer hosts, and no new release can be
+    /// sent.
     private func missingPrerequisite() -> Decision? {
         if let program = inventory.artifact.file {
             return .needsOperator("new members should run \(program), which only an operator can deliver: covey apply -f \(path)")
@@ -226,7 +227,7 @@ package struct ReconcileRules: Sendable {
                 "the inventory removes \(leaving.joined(separator: ", ")), which cannot be undone: covey apply -f \(path)")
         }
         if !isInEffect, let program = inventory.artifact.file {
-            // An upgrade may be irreversible. Only the release file shows whether this is one, and only the operator has that file.
+            // Upgrades are left to the operator: they may be irreversible, which only the release file on the operator's machine shows.
             return .needsOperator(
                 "the inventory specifies the release \(program), and only an operator can change releases: covey apply -f \(path)")
         }

@@ -12,7 +12,7 @@ package struct SafetyCheckContext: Sendable, Equatable {
     package var joining: [String] = []
     /// The members that are to leave, dead or alive.
     package var leaving: [String] = []
-    /// The member that is about to be restarted, if any. It may be behind, because that may be why it is restarted.
+    /// The member that is about to be restarted, if any. It is allowed to lag, because the restart may be meant to fix that.
     package var restarting: String?
     /// The operation was begun before, so part of it may already be done.
     package var isResuming = false
@@ -202,7 +202,8 @@ package struct SafetyCheckContext: Sendable, Equatable {
         )
     }
 
-    /// Leaving members whose data may differ: a majority stays, including the leader from which a new member gets its data.
+    /// The members whose data may differ without failing the check. These are the leaving members, provided that a healthy majority stays
+    /// and includes the leader, from which new members get their data.
     private func mayDiffer(_ facts: SafetyFacts) -> [String] {
         let staying = sorted(facts).filter { $0.seen.isHealthy && !leaving.contains($0.name) }
         let urls = ledger.members.filter { leaving.contains($0.name) }.map(\.peerURL)
@@ -274,7 +275,7 @@ package struct SafetyCheckContext: Sendable, Equatable {
         let slowest = inventory.syncTimeRefused
         var worst: UInt64 = 0
         for (name, host) in facts.hosts.sorted(by: { $0.key < $1.key }) {
-            // On a large disk, a fifth is more than any store needs; twice the quota is enough.
+            // Require a fifth of the disk to be free, but cap that at twice the quota, which is enough on a large disk.
             let share = min(host.diskBytes / 5, UInt64(clamping: inventory.quotaBytes) * 2)
             let needed = max(UInt64(clamping: store) * 2, share)
             if host.freeBytes < needed {

@@ -4,7 +4,7 @@ package struct SafetyCheckResult: Sendable, Equatable {
     package var check: SafetyCheck
     package var passes: Bool
     package var evidence: String
-    /// What to do about it.
+    /// The remedy for a failed check.
     package var next = ""
     /// The check is informational, because there was nothing to evaluate.
     package var isInformational = false

@@ -109,7 +109,7 @@ package struct SafetyFacts: Sendable, Equatable {
 
     package struct Backups: Sendable, Equatable {
         package var level: BackupHealth.Level
-        /// `the last verified backup was taken at ...`
+        /// A description of the last backup, such as `the last verified backup was taken at ...`.
         package var evidence: String
 
         package init(_ report: BackupReport, _ schedule: Schedule, now: Moment) {
@@ -136,7 +136,7 @@ package struct SafetyFacts: Sendable, Equatable {
     /// The results of connecting from each host to every other.
     package struct Connectivity: Sendable, Equatable {
         package var tried = 0
-        /// `h3 does not reach h2 port 2378: ...`
+        /// One message per failed connection, such as `h3 does not reach h2 port 2378: ...`.
         package var failures: [String] = []
 
         package init(tried: Int = 0, closed: [String] = []) {
@@ -146,7 +146,7 @@ package struct SafetyFacts: Sendable, Equatable {
 
         package static let remedy = "All hosts must resolve names in the same way and accept each other's certificates:"
 
-        /// The list is cut, because one host that resolves a name wrongly breaks many connections.
+        /// The first few failures. The list is truncated, because one host with wrong name resolution breaks many connections.
         package var complaints: [String] {
             let more = failures.count - Self.complaintsMax
             return failures.prefix(Self.complaintsMax) + (more > 0 ? ["and \(more) more"] : [])
@@ -171,7 +171,7 @@ package struct ClockReading: Sendable, Equatable {
         self.uncertainty = uncertainty
     }
 
-    /// The difference that remains after subtracting what the call's own delay may explain.
+    /// The offset from `median`, reduced by the uncertainty of the measurement.
     package func difference(from median: Int64) -> Int64 {
         let difference = offset - median
         return difference.signum() * max(0, abs(difference) - uncertainty)

@@ -173,7 +173,7 @@ struct JSONFormatter {
         message(watch.header ?? ResponseHeader())
         json.name("Events")
         if watch.header == nil {
-            // Printed for a watch that was never created.
+            // etcdctl prints null events for a watch that was never created.
             json.null()
         } else {
             json.beginArray()
@@ -223,7 +223,8 @@ struct JSONFormatter {
         json.endObject()
     }
 
-    /// The output up to 3.6. Its key `clientURLS` in 3.5 and the missing isLearner are intended.
+    /// Writes a member list with hexadecimal IDs, as etcdctl does up to 3.6. It deliberately copies the spelling `clientURLS` of 3.5 and
+    /// the omission of isLearner.
     private mutating func writeHex(_ list: MemberListResponse) {
         json.beginObject()
         json.name("header")

@@ -32,7 +32,7 @@ enum CheckPerformance {
         let pace = RequestPacer(rate: load.count, total: load.count * seconds)
         let bar = Task {
             for second in 1...seconds {
-                // This is cancelled when the check is done.
+                // The sleep throws when the check finishes and cancels this task.
                 guard (try? await Task.sleep(for: .seconds(1))) != nil else { return }
                 ground.session.console.progress("check perf: \(second) of \(seconds) s, \(results.count) writes")
             }
@@ -71,7 +71,7 @@ final class RequestPacer: Sendable {
         self.total = total
     }
 
-    /// False when all puts are done.
+    /// Waits until the next request is due. Returns false when all puts have been issued.
     func wait() async -> Bool {
         let ticket = next.wrappingAdd(1, ordering: .relaxed).oldValue
         guard ticket < total else { return false }

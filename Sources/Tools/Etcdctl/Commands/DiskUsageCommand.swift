@@ -39,7 +39,7 @@ enum DiskUsageCommand {
         }
     }
 
-    /// True when the keys were read at more than one revision.
+    /// Reads all keys of the range. Returns true if a compaction forced it to read at more than one revision.
     private static func read(
         _ request: RangeRequest, _ session: CtlSession, _ take: (KeyValue) -> Void
     ) async throws(ToolError) -> Bool {

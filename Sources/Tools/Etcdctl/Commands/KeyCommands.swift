@@ -64,7 +64,7 @@ enum KeyCommands {
             } else {
                 whole.kvs += chunk.kvs
             }
-            // Only the last chunk has these fields.
+            // Only the last chunk carries the header, `more` and `count`.
             if let header = chunk.header { (whole.header, whole.more, whole.count) = (header, chunk.more, chunk.count) }
         }
         if session.style.format != .simple { try await session.show(.get(whole)) }

@@ -81,7 +81,7 @@ enum RoleCommands {
         let isPrefix = invocation.values.bool("prefix")
         let isFromKey = invocation.values.bool("from-key")
         if isPrefix && isFromKey { throw .arguments("--from-key and --prefix flags are mutually exclusive") }
-        // There is no empty key; people mean the first possible one.
+        // Keys cannot be empty, so an empty argument stands for the smallest key, "\0".
         let key = words[0].isEmpty ? [0] : ArgumentText.bytes(of: words[0])
         guard words.count == 1 else {
             if isPrefix { throw .arguments("unexpected endkey argument with --prefix flag") }

@@ -76,7 +76,7 @@ enum SnapshotCommands {
 
     // MARK: status, restore
 
-    /// Both commands belong to the offline tool now. They remain here for older scripts.
+    /// `snapshot status` and `snapshot restore` have moved to etcdutl. They remain here for older scripts.
     static func status(_ invocation: CtlInvocation) throws(ToolError) {
         deprecated("status", invocation.console)
         try EtcdutlMain.snapshotStatus(invocation.parsed, root: invocation.root, console: invocation.console)

@@ -103,7 +103,7 @@ package enum KeyArguments {
         return RequestedRange(key: key, end: words.count > 1 ? ArgumentText.bytes(of: words[1]) : [])
     }
 
-    /// A target without an order sorts in ascending order. Keys are in that order anyway.
+    /// Reads `--order` and `--sort-by`. `--sort-by` without `--order` sorts in ascending order.
     private static func sorting(
         _ values: OptionValues
     ) throws(ToolError) -> (RangeRequest.SortOrder, RangeRequest.SortTarget) {

@@ -51,7 +51,7 @@ package struct PrefixUsageTally: Sendable {
         if pair.lease != 0 { open[last].leases.insert(pair.lease) }
     }
 
-    /// The prefix one level below the innermost open group. A separator at its beginning does not count.
+    /// The key's next longer prefix below the innermost open group. A separator directly after that group's prefix is skipped.
     private func nextPrefix(_ key: Bytes) -> Bytes? {
         let start = open[open.count - 1].line.prefix.count
         guard start < key.count, let end = key[(start + 1)...].firstIndex(of: separator) else { return nil }

@@ -34,7 +34,7 @@ struct CtlSession: Sendable {
             [("attempt", "0"), ("error", "rpc error: code = FailedPrecondition desc = etcdserver: authentication is not enabled")])
     }
 
-    /// False when credentials were given but the cluster does not need them.
+    /// Logs in. Returns false if credentials were given but the cluster has authentication disabled.
     @discardableResult
     static func logIn(_ client: Client, _ settings: ConnectionSettings) async throws(ToolError) -> Bool {
         guard settings.credentials != nil, settings.token == nil else { return true }

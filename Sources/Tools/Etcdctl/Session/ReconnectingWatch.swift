@@ -99,6 +99,7 @@ actor ReconnectingWatch {
         }
     }
 
-    /// A confirmation names the store's revision, but does not mean that all events up to it were sent.
+    /// Whether older events may still follow this response. A creation response carries the store's current revision, even if the watch
+    /// starts at an earlier one.
     private func isBehind(_ response: WatchResponse) -> Bool { response.created && request.startRevision > 0 }
 }

@@ -57,7 +57,7 @@ enum AdvertisedURLs {
         "[" + urls.map { GoText.quote("\($0)") }.joined(separator: " ") + "]"
     }
 
-    /// As in etcd, `localhost` is not resolved, because it is a different machine on every host.
+    /// Resolves the URL's host name. As in etcd, `localhost` is left as it is, because it means a different machine on every host.
     private static func resolved(_ url: MemberURL) -> String? {
         if url.isUnix || url.host == "localhost" || HostPort.isIPAddress(url.host) { return "\(url)" }
         do throws(SystemError) {

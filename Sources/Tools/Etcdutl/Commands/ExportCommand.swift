@@ -125,7 +125,7 @@ private struct ExportableMember {
     let log: StoredLog
     let store: LMDBStore
     private let applied: LogIndex
-    /// The cluster's version. Members of an older release would refuse to start.
+    /// The cluster version. An etcd of an older release would refuse to start on the exported data.
     private let version: ClusterVersion
 
     init(_ source: CoveyDirectory) throws(ToolError) {

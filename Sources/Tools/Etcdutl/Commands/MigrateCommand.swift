@@ -96,8 +96,8 @@ enum MigrateCommand {
         return CompatibilityVersion.v3_5.version
     }
 
-    /// The lowest version that can read the entries since the last snapshot. Only one kind of entry names a version, and no server
-    /// writes it on its own.
+    /// The lowest version that can read the entries since the last snapshot. Only `downgradeVersionTest` entries require a version, and
+    /// servers never write those on their own.
     private static func leastVersion(in log: StoredLog) throws(ToolError) -> ClusterVersion? {
         var least: ClusterVersion?
         for entry in log.recovered.entries where entry.kind == 0 {

@@ -159,7 +159,7 @@ enum RestoreCommand {
             snapshot: LogSnapshot(index: index, term: 1, confState: confState))
         var anonymous: [MemberRecord] = []
         for var member in founders.members {
-            // A member publishes its name when it starts.
+            // Leave the name empty, because each member publishes its own name when it starts.
             member.name = ""
             anonymous.append(member)
         }

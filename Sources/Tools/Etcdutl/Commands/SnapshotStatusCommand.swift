@@ -27,7 +27,7 @@ enum SnapshotStatusCommand {
         let damage =
             "\(path): the data does not match the SHA-256 at the end of the file: "
             + "expected \(Hexadecimal.encode(expected)), got \(Hexadecimal.encode(found))"
-        // etcdutl does not check this; scripts that only want the numbers must still work.
+        // etcdutl does not check the digest, so under that name only warn, to keep existing scripts working.
         guard !invocation.console.isEtcdutl else { return invocation.console.warn(damage) }
         throw ToolError(.error, damage, advice: "The file was changed after it was saved. Use another copy or backup.")
     }

@@ -50,7 +50,7 @@ final class DataDirectoryBuilder {
         part = isInside ? directory + "/" + DataDirectoryBuilder.partName : directory + ".part"
         let isDefault = walDirectory == directory + "/member/wal"
         if isInside && isWalInside && !isDefault {
-            // In this case only `member` is renamed.
+            // The final rename moves only `member`, so a WAL elsewhere in the directory must be built and renamed separately.
             walPart = walDirectory + ".part"
             data = DataDirectory(part, wal: walPart)
         } else if isWalInside {
@@ -65,7 +65,7 @@ final class DataDirectoryBuilder {
         lock = try DataDirectoryBuilder.onDirectory { () throws(DataDirectoryError) in try data.prepare() }
         try DataDirectoryBuilder.onDisk { () throws(SystemError) in
             if !isOurs {
-                // The open descriptor keeps the lock.
+                // Remove the files that only Covey uses. The lock stays held through its open descriptor.
                 try FileSystem.remove(data.formatFile)
                 try FileSystem.remove(data.lockFile)
             }

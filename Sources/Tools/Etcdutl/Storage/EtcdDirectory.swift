@@ -50,7 +50,8 @@ struct EtcdDirectory {
         return file
     }
 
-    /// If a member received a snapshot but stopped before using it, the new database is next to the old one.
+    /// Chooses the database to read. If the member received a snapshot but stopped before applying it, a newer database lies beside the
+    /// current one.
     private static func choose(_ current: BoltFile, _ log: StoredLog) throws(ToolError) -> (BoltFile, BoltImageMetadata) {
         let facts = try checked(current)
         guard log.snapshotIndex > facts.consistentIndex ?? 0 else { return (current, facts) }

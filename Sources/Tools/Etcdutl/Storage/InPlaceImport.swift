@@ -21,7 +21,7 @@ enum InPlaceImport {
         }
         let began = Clock.monotonic()
         let lock = try DataDirectoryBuilder.onDirectory { () throws(DataDirectoryError) in try DirectoryLock(data.lockFile) }
-        // The process that held the lock until now may have done the work.
+        // Check again under the lock, because its previous holder may have completed the import.
         guard !FileSystem.entryExists(data.formatFile) else { return .wasOurs }
         let site = try InPlaceConversion(data, .fromEtcd, lock: lock)
         let old = try EtcdImport(data.root, wal: data.wal)

@@ -13,15 +13,15 @@ struct NewClusterRecords {
     /// The number to add to the revision. Everything before the new revision is compacted.
     let bump: UInt64
 
-    /// The log consists of one entry for each member.
+    /// The last index of the new log, which has one entry for each founding member.
     var index: LogIndex { LogIndex(founders.members.count) }
 
-    /// Leaves half of the revisions that the index can hold for later writes.
+    /// The highest revision allowed after the bump. Half of the key index's revision range is left for later writes.
     private static let revisionMax = RevisionKey.mainMax / 2
 
     var tooFar: ToolError { ToolError(.error, "--bump-revision=\(bump) would exceed the greatest revision, \(Self.revisionMax)") }
 
-    /// `revision`: the revision of the data. Nil when adding to it would exceed the largest revision.
+    /// The records to write, given the store's current `revision`. Nil if the bump would exceed `revisionMax`.
     func records(after revision: Int64) -> [Record]? {
         var records: [Record] = [
             (.meta, Bytes("consistent_index".utf8), bigEndian(index), false), (.meta, Bytes("term".utf8), bigEndian(1), false),

@@ -28,7 +28,8 @@ struct StoredLog {
                 do throws(LogError) {
                     found = (file, try DiskLog.read(wal, from: LogSnapshot(index: file.index, term: file.term)))
                 } catch {
-                    // A crash may have happened after the file was saved and before the log referred to it.
+                    // Skip a snapshot file that the log does not refer to. A crash between saving the file and logging it leaves such a
+                    // file.
                     guard case .damage(let damage) = error, case .snapshotNotFound = damage.kind else { throw error }
                 }
             }

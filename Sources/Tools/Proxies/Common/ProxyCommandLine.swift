@@ -6,7 +6,7 @@ import Linux
 import Primitives
 
 enum ProxyCommandLine {
-    /// `words` must begin with `name`. `start` receives the values of its flags and the words.
+    /// Parses `words`, which must begin with `name`, and calls `serve` with the flag values of the `start` command and the words.
     static func run(
         _ name: String, _ start: Command, _ words: [String], calledAs program: String,
         _ serve: (OptionValues, [String]) -> Int32

@@ -54,8 +54,8 @@ final class EndpointSync {
         changed(next)
     }
 
-    /// The client URLs of the members, without those that have not started yet and without learners, which refuse most calls. An
-    /// address in use keeps its spelling, because a different one would open a new connection.
+    /// The client URLs of the members, except those that have not started yet and learners, which refuse most calls. An endpoint in `known`
+    /// keeps its spelling, because a different spelling would open a new connection.
     static func endpoints(of members: [Protobuf.Member], instead known: [String]) -> [String] {
         members.filter { !$0.name.isEmpty && !$0.isLearner }.flatMap(\.clientURLs).map { url in
             known.first { $0 == url || url.hasSuffix("://" + $0) } ?? url

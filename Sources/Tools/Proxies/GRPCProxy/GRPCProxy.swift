@@ -68,7 +68,8 @@ final class GRPCProxy {
         }
     }
 
-    /// Lease IDs are global, and a revocation deletes all keys of the lease. So the keys are looked up first, in the caller's name.
+    /// Starts the call only if the lease's keys are inside the namespace. Lease IDs are global and a revocation deletes all attached keys,
+    /// so the keys are first looked up with the caller's credentials.
     private func begin(_ passage: ProxiedUnaryCall, ifLease id: Int64, isInside namespace: ProxyNamespace, _ context: CallContext) {
         var lookup = request(context, RPC.Lease.leaseTimeToLive)
         lookup.message = Self.framed(LeaseTimeToLiveRequest(id: id, keys: true))
@@ -102,7 +103,7 @@ final class GRPCProxy {
         var request = CallRequest(path: method.path)
         if context.deadline != 0 { request.deadline = Deadline(nanoseconds: context.deadline) }
         if !context.hasNoMetadata {
-            // Metadata about the incoming connection is replaced for the outgoing one.
+            // Drop the transport-level headers of the incoming connection. The outgoing connection sets its own.
             request.metadata = context.allMetadata.filter { field in
                 !field.name.hasPrefix("grpc-") && !["content-type", "te", "user-agent", "host", "connection"].contains(field.name)
             }
@@ -115,7 +116,7 @@ final class GRPCProxy {
         return framed(bytes.rawSpan)
     }
 
-    /// `instead`: the message as the namespace has rewritten it.
+    /// Adds the gRPC frame header. `instead`, if given, is the message with namespaced keys, and replaces `message`.
     static func framed(_ message: RawSpan, instead: [UInt8]? = nil) -> [UInt8] {
         if let instead { return framed(instead.rawSpan) }
         var bytes: [UInt8] = []

@@ -107,7 +107,7 @@ final class ProxyHTTPEndpoints {
     }
 }
 
-/// Reports once whether a message arrived.
+/// Calls `done` once: with true at the first message, or with false if the call ends without one.
 private final class FirstMessageSink: CallSink {
     private var done: ((Bool) -> Void)?
 

@@ -10,7 +10,7 @@ final class ProxyMetrics {
     private let registry = MetricsRegistry()
     private let started: LabelledMetric<Counter>
     private let handled: LabelledMetric<Counter>
-    /// The method and service of each call, by the router's numbers.
+    /// The method and service labels of each RPC, indexed by the router's method number.
     private let labels: [[String]]
 
     /// Must be called after all methods were registered.

@@ -148,7 +148,7 @@ struct ProxyNamespace {
 
     private func addingPrefix(_ watch: WatchRequest) -> WatchRequest {
         guard case .createRequest(var create) = watch.requestUnion else { return watch }
-        // For a watch, an empty key means the first one.
+        // An empty watch key means the smallest key, so it gets the prefix too.
         create.key = prefix + create.key
         if !create.rangeEnd.isEmpty { create.rangeEnd = create.rangeEnd == [0] ? prefixEnd : prefix + create.rangeEnd }
         return WatchRequest(requestUnion: .createRequest(create))

@@ -101,13 +101,14 @@ struct ProxySettings {
 
     // MARK: Connection to itself
 
-    /// Lets the proxy check itself as a client would, for /proxy/health; nil without an advertised address.
+    /// The client configuration with which the proxy calls itself for /proxy/health; nil without an advertised address.
     var itself: ClientConfiguration? {
         guard !advertised.isEmpty else { return nil }
         var configuration = cluster
         let scheme = tls == nil ? "http://" : "https://"
         configuration.endpoints = [advertised.contains("://") ? advertised : scheme + advertised]
-        // Clients may need a certificate. Like etcd's proxy, it uses its own, which comes from the same CA.
+        // The listener may require a client certificate. Like etcd's proxy, present the proxy's server certificate, which is from the same
+        // CA.
         configuration.tls = tls.map { own in
             .init(
                 trustedCA: own.trustedCAFiles.first ?? cluster.tls?.trustedCA, certificate: own.certificateFile, key: own.keyFile,

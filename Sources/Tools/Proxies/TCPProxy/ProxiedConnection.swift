@@ -80,7 +80,7 @@ final class ProxiedConnection {
         loop.change(registration, readable: !side.hasEnded && target.waiting.isEmpty, writable: !side.waiting.isEmpty)
     }
 
-    /// False when the connection is broken.
+    /// Copies available bytes from one side to the other. Returns false if the connection is broken.
     private func pass(from source: Side, to target: Side) -> Bool {
         // Moves only a few chunks at a time, so that one busy connection does not hold up the others.
         for _ in 0..<4 {

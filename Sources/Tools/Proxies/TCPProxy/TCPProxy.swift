@@ -117,6 +117,6 @@ struct WeightedRoundRobin {
 
     mutating func markUp(_ index: Int) { down.remove(index) }
 
-    /// True when the member was not known to be down.
+    /// Marks a member as down. Returns true if it was not marked already.
     mutating func markDown(_ index: Int) -> Bool { down.insert(index).inserted }
 }
