@@ -56,28 +56,29 @@ def with_free_ports():
 
 
 @pytest.fixture
-def run_script(binary, with_free_ports, tmp_path):
+def run_script(binary, with_free_ports, directory):
     """Does what `make up` does after the build, in a stand-in for a checkout. Yields a function that runs a script there."""
-    (tmp_path / ".build/release").mkdir(parents=True)
-    (tmp_path / ".build/release/covey").symlink_to(binary)
-    (tmp_path / INVENTORY).parent.mkdir()
+    checkout = Path(directory)
+    (checkout / ".build/release").mkdir(parents=True)
+    (checkout / ".build/release/covey").symlink_to(binary)
+    (checkout / INVENTORY).parent.mkdir()
     # Other tests share the disk, and `covey status` fails when it is slow.
-    (tmp_path / INVENTORY).write_text(with_free_ports((ROOT / INVENTORY).read_text()) + "  storage: {maxFsyncP99: 1s}\n")
+    (checkout / INVENTORY).write_text(with_free_ports((ROOT / INVENTORY).read_text()) + "  storage: {maxFsyncP99: 1s}\n")
     environment = {name: value for name, value in os.environ.items() if not name.startswith(("ETCD", "COVEY"))}
     # They also share the CPUs, and a system's OpenSSL configuration can select a much slower key exchange.
     environment.update(ETCDCTL_DIAL_TIMEOUT="60s", ETCDCTL_COMMAND_TIMEOUT="60s", OPENSSL_CONF="/dev/null")
 
     def run(script):
         # A file instead of a pipe: a background job of the script would keep a pipe open.
-        log = tmp_path / "script.log"
+        log = checkout / "script.log"
         command = ["bash", "-euxo", "pipefail", "-c", with_free_ports(script)]
-        with log.open("w") as file, process_group(command, cwd=tmp_path, env=environment, stdout=file) as shell:
+        with log.open("w") as file, process_group(command, cwd=checkout, env=environment, stdout=file) as shell:
             status = shell.wait(TIMEOUT_SECONDS)
         assert status == 0, log.read_text()
         return log.read_text()
 
     command = [binary, "up", INVENTORY, "--timeout", f"{TIMEOUT_SECONDS}s"]
-    with process_group(command, cwd=tmp_path, env=environment, stdout=subprocess.PIPE, text=True) as up:
+    with process_group(command, cwd=checkout, env=environment, stdout=subprocess.PIPE, text=True) as up:
         lines = []
         for line in up.stdout:
             lines.append(line)
