@@ -205,3 +205,12 @@ def test_rolled_back_majority(scenario):
 def test_rolled_back_majority_behind_a_snapshot(scenario):
     """The leader's first append ends before the third member's log begins, so nothing in it can be compared."""
     roll_back_a_majority(scenario, ["--snapshot-count", "40"], b"v" * 100000)
+
+
+def test_unreadable_fencing_file_stops_the_start(scenario):
+    node = scenario.cluster(1)[1]
+    node.stop()
+    # Reading a directory fails even for root.
+    os.mkdir(node.data + "/member/silent")
+    node.start()
+    expect(node.ended() != 0 and "member/silent" in node.log(), "the member refuses to start and names the file")

@@ -11,6 +11,7 @@
 // this member's own file counts.
 
 import Formats
+import Glibc
 import Linux
 import Primitives
 import Raft
@@ -136,9 +137,13 @@ final class AckWatermarkStore {
             ])
     }
 
-    static func readFence(_ directory: DataDirectory) -> Term? {
-        // The fencing file exists only after data loss was detected.
-        guard let bytes = try? FileSystem.read(directory.fencingFile) else { return nil }
+    static func readFence(_ directory: DataDirectory) throws(BootError) -> Term? {
+        let bytes: Bytes
+        do throws(SystemError) { bytes = try FileSystem.read(directory.fencingFile) } catch {
+            // The file exists only after data loss was detected. An unreadable one must not let the member vote again.
+            guard error.code == ENOENT else { throw .disk(error) }
+            return nil
+        }
         return Term(String(decoding: bytes.prefix { $0 != 0x0a }, as: UTF8.self)) ?? .max - 1
     }
 

@@ -254,7 +254,7 @@ package enum MemberBoot {
                 "\(directory.wal) has the impossible term \(restart.hardState.term), which an earlier release took from a malformed "
                     + "message. Rebuild the member (covey member rebuild), or restore the cluster from a backup")
         }
-        let fencedAfter = AckWatermarkStore.readFence(directory)
+        let fencedAfter = try AckWatermarkStore.readFence(directory)
         if forceNewCluster {
             // --force-new-cluster deliberately discards the ack watermark and any fence.
             try makeAlone(&restart, recovered.identity.member, state, log)
