@@ -1,4 +1,4 @@
-"""Options, fixtures and reporting for the Python tests. docs/HACKING.md shows how to run them."""
+"""Options, fixtures and reporting for the Python tests. CONTRIBUTING.md shows how to run them."""
 
 import json
 import os
