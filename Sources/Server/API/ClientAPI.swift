@@ -36,7 +36,8 @@ package final class ClientAPI {
     /// Used instead of weak references, which would slow down retaining these two objects on every call.
     package let tether = UnsafeWeakBox<ClientAPI>()
     private let memberTether = UnsafeWeakBox<ReplicaServer>()
-    private var leaderStreams: [WeakStream] = []
+    /// The streams that require a leader. The server owns their handlers, and releases each one when its call ends.
+    private var leaderStreams: [GRPCOutlet] = []
     private var leaderlessChecks = 0
 
     /// `accessLog`: nil disables the access log. `tracer`: nil disables tracing.
@@ -142,8 +143,8 @@ package final class ClientAPI {
                 if isRestricted, !isForLearners { return RefusedStream(outlet, EtcdError.notSupportedForLearner) }
                 if limiter.isEnabled, let refusal = limiter.overLimit(caller, context.call) { return RefusedStream(outlet, refusal) }
                 if caller.requiresLeader, !member.hasLeader { return RefusedStream(outlet, EtcdError.noLeader) }
-                let stream = GRPCStream(caller, outlet, open)
-                if caller.requiresLeader { leaderStreams.append(WeakStream(stream: stream, outlet: outlet)) }
+                let stream = open(caller, outlet)
+                if caller.requiresLeader { leaderStreams.append(outlet) }
                 return tracing.tracer == nil ? stream : tracing.traced(stream, method, context, outlet)
             }
         }
@@ -178,23 +179,18 @@ package final class ClientAPI {
     private func checkLeader() {
         guard !member.isStopped else { return }
         leaderlessChecks = member.hasLeader ? 0 : leaderlessChecks + 1
-        leaderStreams.removeAll { $0.stream == nil }
+        leaderStreams.removeAll { server.streamHandler(of: $0.call) == nil }
         if leaderlessChecks >= 3 {
             let ended = leaderStreams
             leaderStreams = []
-            for entry in ended {
-                guard let stream = entry.stream else { continue }
+            for outlet in ended {
+                guard let stream = server.streamHandler(of: outlet.call) else { continue }
                 stream.cancelled()
-                entry.outlet.finish(EtcdError.noLeader)
+                outlet.finish(EtcdError.noLeader)
             }
         }
         watchLeader()
     }
-}
-
-private struct WeakStream {
-    weak var stream: GRPCStream?
-    let outlet: GRPCOutlet
 }
 
 /// A rejected stream. It ends at its first event, because the call is still being dispatched when this object is created.

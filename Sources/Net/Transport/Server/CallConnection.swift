@@ -11,6 +11,7 @@ protocol CallConnection: AnyObject {
     func queuedBytes(_ call: Call) -> Int
     func notifyWritable(_ call: Call)
     func observe(_ call: Call, _ observer: any CallObserver)
+    func streamHandler(of call: Call) -> (any StreamHandler)?
 
     func setResponseSource(_ call: Call, _ source: any ResponseSource)
     func setRemainingLength(_ call: Call, bytes: Int)

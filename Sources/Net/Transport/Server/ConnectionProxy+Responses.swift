@@ -59,6 +59,8 @@ extension ConnectionProxy: CallConnection {
 
     func observe(_ call: Call, _ observer: any CallObserver) { objects(call)?.observer = observer }
 
+    func streamHandler(of call: Call) -> (any StreamHandler)? { streams[Int(call.slot)].objects?.handler }
+
     func takeTransferred() -> UInt64 {
         defer { transferred.before = transferred.now }
         return transferred.now - transferred.before

@@ -368,6 +368,9 @@ package final class HTTPServer {
         return connection.send(call, encode)
     }
 
+    /// The handler of a streaming call; nil when the call is over.
+    package func streamHandler(of call: Call) -> (any StreamHandler)? { carrier(call)?.streamHandler(of: call) }
+
     package func queuedBytes(_ call: Call) -> Int { carrier(call)?.queuedBytes(call) ?? 0 }
 
     /// Requests `StreamHandler.writable` when the call's queue is short; at the end of this loop iteration if it already is.

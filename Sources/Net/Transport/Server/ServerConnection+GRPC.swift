@@ -299,6 +299,8 @@ extension ServerConnection: ServerSessionOwner {
         server.markDirty(self)
     }
 
+    func streamHandler(of call: Call) -> (any StreamHandler)? { session?.withStream(Int(call.slot)) { $0.objects?.handler } }
+
     func queuedBytes(_ call: Call) -> Int {
         switch wire {
         case .http2(let session): session.withStream(Int(call.slot)) { $0.queuedBytes }

@@ -106,11 +106,11 @@ struct AccessLogInterceptor {
     }
 }
 
-private final class AccessLoggedStream: ServiceStream {
-    private let stream: any ServiceStream
+private final class AccessLoggedStream: StreamHandler {
+    private let stream: any StreamHandler
     private let record: (RawSpan) -> Void
 
-    init(_ stream: any ServiceStream, _ onMessage: @escaping (RawSpan) -> Void) {
+    init(_ stream: any StreamHandler, _ onMessage: @escaping (RawSpan) -> Void) {
         self.stream = stream
         self.record = onMessage
     }

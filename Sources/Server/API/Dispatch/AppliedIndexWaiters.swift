@@ -62,11 +62,11 @@ final class AppliedIndexWaiters {
 }
 
 /// A stream whose caller has a token that this member does not know yet. Its messages are kept until the token can be checked.
-final class DeferredStream: ServiceStream {
+final class DeferredStream: StreamHandler {
     private static let keptBytesMax = 1 << 20
 
     private let outlet: any StreamOutlet
-    private var stream: (any ServiceStream)?
+    private var stream: (any StreamHandler)?
     private var kept: [Bytes] = []
     private var keptBytes = 0
     private var hasEnded = false

@@ -1,5 +1,5 @@
 // The RPC handlers by method path, shared by gRPC and the JSON gateway. A unary handler is a function of (caller, message, reply);
-// a stream handler creates a `ServiceStream` for each call.
+// a streaming method creates a `StreamHandler` for each call.
 
 import GRPC
 import Linux
@@ -12,7 +12,7 @@ import Transport
 
 package final class MethodTable {
     package typealias Unary = (Caller, RawSpan, Reply) -> Void
-    package typealias Open = (Caller, any StreamOutlet) -> any ServiceStream
+    package typealias Open = (Caller, any StreamOutlet) -> any StreamHandler
 
     private let member: ReplicaServer
     private let waiters: AppliedIndexWaiters

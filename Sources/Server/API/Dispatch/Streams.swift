@@ -1,4 +1,4 @@
-// The two ends of a streaming call, and their gRPC adapters.
+// How a service sends on a streaming call, over gRPC or another transport. It receives through a `StreamHandler`.
 
 import GRPC
 import Linux
@@ -30,14 +30,6 @@ extension StreamOutlet {
     package var chunkBytes: Int { ReplicaServer.largeChunkWeight }
 }
 
-/// The service side of a stream.
-package protocol ServiceStream: AnyObject {
-    func message(_ message: RawSpan)
-    func halfClosed()
-    func cancelled()
-    func writable()
-}
-
 /// The transport side of a gRPC stream.
 final class GRPCOutlet: StreamOutlet {
     private unowned let server: HTTPServer
@@ -61,15 +53,4 @@ final class GRPCOutlet: StreamOutlet {
     func notifyWritable() { server.notifyWritable(call) }
     var connection: Int32 { call.connection }
     var queuedBytes: Int { server.queuedBytes(call) }
-}
-
-final class GRPCStream: StreamHandler, ServiceStream {
-    private let stream: any ServiceStream
-
-    init(_ caller: Caller, _ outlet: GRPCOutlet, _ open: MethodTable.Open) { stream = open(caller, outlet) }
-
-    func message(_ message: RawSpan) { stream.message(message) }
-    func halfClosed() { stream.halfClosed() }
-    func cancelled() { stream.cancelled() }
-    func writable() { stream.writable() }
 }

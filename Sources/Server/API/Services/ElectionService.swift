@@ -180,7 +180,7 @@ final class ElectionCampaign: CallObserver {
 }
 
 /// Reports the current leader, each later one, and every value they proclaim.
-final class ObserveStream: ServiceStream {
+final class ObserveStream: StreamHandler {
     private let election: ElectionService
     private var caller: Caller
     private let outlet: any StreamOutlet

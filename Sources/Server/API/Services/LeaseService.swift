@@ -134,7 +134,7 @@ package final class LeaseService {
 
 /// Responds to each request in order. On the leader, all requests that have arrived share one linearizable read. For an expired
 /// lease the response waits until the lease is really gone.
-final class KeepAliveStream: ServiceStream {
+final class KeepAliveStream: StreamHandler {
     private static let waitingMax = 1 << 20
     /// How often the revocation of an expired lease is polled.
     private static let pollInterval: UInt64 = 20_000_000

@@ -6,8 +6,9 @@ import Primitives
 import Protobuf
 import Replica
 import StateMachine
+import Transport
 
-final class RangeStream: ServiceStream, LongRead {
+final class RangeStream: StreamHandler, LongRead {
     private let member: ReplicaServer
     private let longReads: LongReadScheduler
     private let limiter: ClientLimiter

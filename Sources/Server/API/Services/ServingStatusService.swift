@@ -5,6 +5,7 @@ import Primitives
 import Protobuf
 import Replica
 import StateMachine
+import Transport
 
 package final class ServingStatusService {
     private let member: ReplicaServer
@@ -32,7 +33,7 @@ package final class ServingStatusService {
     }
 }
 
-final class HealthStream: ServiceStream {
+final class HealthStream: StreamHandler {
     private let service: ServingStatusService
     private let outlet: any StreamOutlet
     private var isKnown = false

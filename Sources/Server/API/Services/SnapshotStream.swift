@@ -9,8 +9,9 @@ import Primitives
 import Protobuf
 import Replica
 import StateMachine
+import Transport
 
-final class SnapshotStream: ServiceStream {
+final class SnapshotStream: StreamHandler {
     private static let chunkBytes = 32 * 1024
     private static let chunksAhead = 32
 

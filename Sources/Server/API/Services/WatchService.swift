@@ -85,7 +85,7 @@ package final class WatchService: WatchSink {
     }
 }
 
-final class WatchStream: ServiceStream {
+final class WatchStream: StreamHandler {
     private let service: WatchService
     private let member: ReplicaServer
     private let caller: Caller

@@ -35,7 +35,7 @@ package struct CallTracing {
         tracer?.begin(method, within: caller.traceParent, caller.call.flatMap { server.peer(of: $0) }, at: member.loop.now)
     }
 
-    func traced(_ stream: GRPCStream, _ method: String, _ context: CallContext, _ outlet: GRPCOutlet) -> any StreamHandler {
+    func traced(_ stream: any StreamHandler, _ method: String, _ context: CallContext, _ outlet: GRPCOutlet) -> any StreamHandler {
         guard let tracer, let span = tracer.begin(method, context, at: member.loop.now) else { return stream }
         let traced = TracedStream(stream, method, tracer, span)
         outlet.ended = { [weak traced] in traced?.ended($0) }
@@ -43,7 +43,7 @@ package struct CallTracing {
     }
 
     /// Traces a stream through the JSON gateway. Returns nil if it is not sampled.
-    package func traced(_ stream: any ServiceStream, _ method: String, _ caller: Caller) -> TracedStream? {
+    package func traced(_ stream: any StreamHandler, _ method: String, _ caller: Caller) -> TracedStream? {
         guard let tracer, let span = begin(method, caller) else { return nil }
         return TracedStream(stream, method, tracer, span)
     }

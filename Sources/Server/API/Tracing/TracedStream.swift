@@ -5,14 +5,14 @@ import Linux
 import Primitives
 import Transport
 
-package final class TracedStream: StreamHandler, ServiceStream {
-    private let stream: any ServiceStream
+package final class TracedStream: StreamHandler {
+    private let stream: any StreamHandler
     private let method: String
     private let tracer: Tracer
     private var span: TraceSpan
     private var status = GRPCStatus.ok
 
-    init(_ stream: any ServiceStream, _ method: String, _ tracer: Tracer, _ span: TraceSpan) {
+    init(_ stream: any StreamHandler, _ method: String, _ tracer: Tracer, _ span: TraceSpan) {
         self.stream = stream
         self.method = method
         self.tracer = tracer

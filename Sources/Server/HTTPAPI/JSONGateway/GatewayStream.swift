@@ -71,7 +71,7 @@ final class GatewayStream: StreamOutlet, CallObserver {
     private let call: Call
     private let form: GatewayDialect
     private let sink: any GatewaySink
-    private var stream: (any ServiceStream)?
+    private var stream: (any StreamHandler)?
     private var trace: TracedStream?
     private var count: GatewayCallMetrics?
     private var hasHead = false
