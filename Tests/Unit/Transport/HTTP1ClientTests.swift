@@ -309,37 +309,6 @@ private final class CannedResponseServer: EventHandler {
         guard case .timeout? = both.get(post, origin).error else { throw Missing() }
     }
 
-    @Test(arguments: [
-        ("HTTP/1.1 403 Forbidden\r\nContent-Length: 2\r\n\r\nno", "refused a tunnel to https://nowhere.invalid:443: 403 Forbidden"),
-        ("HTTP/1.1 200 OK\r\n\r\nhello", "sent unexpected data after its CONNECT response"),
-        ("", "closed instead of opening a tunnel to https://nowhere.invalid:443"),
-        ("HTTP/1.1 100 Continue\r\n\r\n", "closed instead of opening a tunnel to https://nowhere.invalid:443"),
-        ("SSH-2.0\r\n\r\n", "\(HTTPError.statusLine)"),
-        // Tested as far as is possible without certificates.
-        ("HTTP/1.1 100 Continue\r\n\r\nHTTP/1.0 200 Established\r\n\r\n", "TLS: no certificates are configured for members"),
-    ]) func `a proxy may refuse the CONNECT tunnel`(_ bytes: String, _ reason: String) throws {
-        let both = try ClientServerFixture()
-        let scripted = try CannedResponseServer(both.loop, bytes.isEmpty ? [] : [bytes])
-        let client = HTTP1Client(loop: both.loop, tls: nil, resolver: DNSResolver(both.loop), proxy: scripted.origin)
-        defer { client.stop() }
-        let response = RecordedResponse()
-        _ = client.send(HTTP1ClientRequest("GET", "/"), to: HTTPOrigin(isTLS: true, host: "nowhere.invalid", port: "443"), response)
-        #expect(both.run { response.isOver })
-        #expect("\(response.error, default: "no error")".hasSuffix(reason))
-    }
-
-    @Test func `cleartext requests go to the proxy without resolving the host`() throws {
-        let both = try ClientServerFixture()
-        let scripted = try CannedResponseServer(both.loop, ["HTTP/1.1 200 OK\r\nContent-Length: 2\r\n\r\nok"])
-        let client = HTTP1Client(loop: both.loop, tls: nil, resolver: DNSResolver(both.loop), proxy: scripted.origin)
-        defer { client.stop() }
-        let response = RecordedResponse()
-        let target = "http://nowhere.invalid:80/"
-        _ = client.send(HTTP1ClientRequest("GET", target), to: HTTPOrigin(isTLS: false, host: "nowhere.invalid", port: "80"), response)
-        #expect(both.run { response.isOver })
-        #expect(response.text == "ok")
-    }
-
     @Test func `connection and name resolution failures are reported`() throws {
         let both = try ClientServerFixture()
         let port = both.origin.port

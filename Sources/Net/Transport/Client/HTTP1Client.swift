@@ -153,7 +153,7 @@ package final class HTTP1ClientCall {
 
 package final class HTTP1Client {
     package struct Limits: Sendable {
-        /// The time limit for resolving, connecting, a proxy's tunnel and the TLS handshake together.
+        /// The time limit for resolving, connecting and the TLS handshake together.
         package var connectTimeout: UInt64 = 2_000_000_000
         /// Shorter than the server's, because members close idle connections after five seconds.
         package var idleTimeout: UInt64 = 4_000_000_000
@@ -169,8 +169,6 @@ package final class HTTP1Client {
     let limits: Limits
     let tls: TLSContext?
     let resolver: DNSResolver
-    /// The proxy for all requests. Cleartext requests must name a whole URL, which the caller writes; TLS uses tunnels.
-    let proxy: HTTPOrigin?
     /// Shared by the connections of the client.
     var input = [UInt8](repeating: 0, count: 65536)
     private var connections: [ObjectIdentifier: HTTP1ClientConnection] = [:]
@@ -178,14 +176,11 @@ package final class HTTP1Client {
     private var ticker: TimerID?
     private var isStopped = false
 
-    package init(
-        loop: EventLoop, tls: TLSContext?, resolver: DNSResolver, limits: Limits = Limits(), proxy: HTTPOrigin? = nil
-    ) {
+    package init(loop: EventLoop, tls: TLSContext?, resolver: DNSResolver, limits: Limits = Limits()) {
         self.loop = loop
         self.tls = tls
         self.resolver = resolver
         self.limits = limits
-        self.proxy = proxy
     }
 
     package func send(

@@ -1,6 +1,6 @@
 // One connection of the HTTP/1.1 client.
 //
-//     resolving -> connecting -> (tunnelling ->) handshaking -> busy <-> idle -> closed
+//     resolving -> connecting -> handshaking -> busy <-> idle -> closed
 //
 // Output is written immediately. Bytes that the socket does not accept wait in `backlog`, and more of a streamed body is produced only when
 // the backlog is empty.
@@ -12,12 +12,10 @@ import Primitives
 import TLS
 
 final class HTTP1ClientConnection: EventHandler {
-    private enum State { case resolving, connecting, tunnelling, handshaking, busy, idle, closed }
+    private enum State { case resolving, connecting, handshaking, busy, idle, closed }
 
     private unowned let client: HTTP1Client
     let origin: HTTPOrigin
-    /// The address to connect to, which is the proxy if there is one.
-    private var nextHop: HTTPOrigin { client.proxy ?? origin }
     private var state = State.resolving
     private var call: HTTP1ClientCall?
     private var addresses: [SocketAddress] = []
@@ -57,12 +55,12 @@ final class HTTP1ClientConnection: EventHandler {
     }
 
     private func resolve() {
-        if let path = nextHop.path {
+        if let path = origin.path {
             guard let address = SocketAddress.unix(path) else { return fail(.connect("socket path \(path) is too long")) }
             addresses = [address]
             return connect()
         }
-        client.resolver.resolve(host: nextHop.host, port: nextHop.port) { [weak self] response in
+        client.resolver.resolve(host: origin.host, port: origin.port) { [weak self] response in
             guard let self, state == .resolving else { return }
             switch response {
             case .success(let addresses):
@@ -89,7 +87,7 @@ final class HTTP1ClientConnection: EventHandler {
                 noteFailure(error)
             }
         }
-        guard let last else { return fail(.connect("\(nextHop) has no address")) }
+        guard let last else { return fail(.connect("\(origin) has no address")) }
         fail(isRefusedEverywhere ? .refused("\(last)") : .connect("\(last)"))
     }
 
@@ -100,40 +98,14 @@ final class HTTP1ClientConnection: EventHandler {
     private func connected() {
         let code = Socket.pendingError(descriptor)
         if code != 0 {
-            let error = SystemError("connect", "\(nextHop)", code: code)
+            let error = SystemError("connect", "\(origin)", code: code)
             dropSocket()
             noteFailure(error)
             return connect(error)
         }
         lastActivity = client.loop.now
         guard origin.isTLS else { return begin() }
-        if client.proxy == nil { handshake() } else { requestTunnel() }
-    }
-
-    /// Sends CONNECT to the proxy, to tunnel the TLS connection.
-    private func requestTunnel() {
-        state = .tunnelling
-        parser.requestMethod = "CONNECT"
-        let fields: HTTPFields = [HTTPFields.Field("Host", origin.authority), HTTPFields.Field("User-Agent", "covey")]
-        HTTPWriter.append(HTTPRequestHead("CONNECT", origin.authority, fields: fields), to: &plain)
-        _ = writePlain()
-        updateInterest()
-    }
-
-    private func handleTunnelResponse(_ bytes: RawSpan) {
-        var at = 0
-        do throws(HTTPError) {
-            while let event = try parser.next(bytes, &at) {
-                guard case .head(let head) = event else { continue }
-                guard (200..<300).contains(head.status) else {
-                    return fail(.connect("\(nextHop) refused a tunnel to \(origin): \(head.status) \(head.reason)"))
-                }
-                // A TLS server never sends first, so any bytes after the proxy's response are an error.
-                guard at == bytes.byteCount else { return fail(.connect("\(nextHop) sent unexpected data after its CONNECT response")) }
-                parser = HTTPResponseParser(limits: parser.limits)
-                return handshake()
-            }
-        } catch { fail(.malformed(error)) }
+        handshake()
     }
 
     private func handshake() {
@@ -245,7 +217,6 @@ final class HTTP1ClientConnection: EventHandler {
         swap(&input, &client.input)
         defer { swap(&input, &client.input) }
         let bytes = input.rawSpan.extracting(0..<count)
-        if state == .tunnelling { return handleTunnelResponse(bytes) }
         guard let tls else { return deliver(bytes) }
         var plain: [UInt8] = []
         let shouldContinue = tls.receive(bytes, plain: &plain, cipher: &backlog)
@@ -278,7 +249,6 @@ final class HTTP1ClientConnection: EventHandler {
     }
 
     private func endOfInput() {
-        if state == .tunnelling { return fail(.connect("\(nextHop) closed instead of opening a tunnel to \(origin)")) }
         if state == .handshaking {
             tls?.ended()
             return fail(.tls(tls?.failure ?? "connection closed"))
@@ -393,8 +363,8 @@ final class HTTP1ClientConnection: EventHandler {
     func tick(_ now: UInt64) {
         switch state {
         case .closed: break
-        case .resolving, .connecting, .tunnelling, .handshaking:
-            if now > min(startedAt + client.limits.connectTimeout, call?.deadline ?? 0) { fail(.timeout("connecting to \(nextHop)")) }
+        case .resolving, .connecting, .handshaking:
+            if now > min(startedAt + client.limits.connectTimeout, call?.deadline ?? 0) { fail(.timeout("connecting to \(origin)")) }
         case .idle:
             if now > lastActivity + client.limits.idleTimeout { close() }
         case .busy:
