@@ -58,7 +58,7 @@ package final class PeerTransport {
     package let server: HTTPServer
     package var router: GRPCRouter { server.router }
     /// Receives the transport's log messages.
-    package var report: (String, [(String, String)]) -> Void = { _, _ in }
+    package var report: (LogLevel, String, [(String, String)]) -> Void = { _, _, _ in }
     /// Logs a message that has an ID in the journal.
     package var journal: (LogLevel, JournalMessage, [(String, String)]) -> Void = { _, _, _ in }
 
@@ -113,7 +113,7 @@ package final class PeerTransport {
         server.router.httpBodies = { [unowned self] request, call, _ in serve(request, call) }
         server.observeRejection = { [weak self] address, name, reason in
             self?.report(
-                "rejected connection on peer endpoint", [("remote-addr", address), ("server-name", name), ("error", reason)])
+                .warn, "rejected connection on peer endpoint", [("remote-addr", address), ("server-name", name), ("error", reason)])
         }
         scheduleHeartbeats()
     }
@@ -132,7 +132,7 @@ package final class PeerTransport {
                 makeRoom: { [weak self] newcomer in
                     self.map { HTTPServer.evictConnections(in: [$0.server] + $0.otherServers(), for: newcomer) } ?? false
                 },
-                report: { [weak self] in self?.report($0, []) },
+                report: { [weak self] in self?.report(.warn, $0, []) },
                 accepted: { [weak self] in self?.accept($0, tls) })
             listeners.append(listener)
         }
@@ -320,7 +320,7 @@ package final class PeerTransport {
         if let last = notes[key], loop.now < last + PeerTransport.noteInterval { return }
         if notes.count >= PeerTransport.notesMax { notes = [:] }
         notes[key] = loop.now
-        report(text, id.map { [("remote-peer-id", $0)] } ?? [])
+        report(.warn, text, id.map { [("remote-peer-id", $0)] } ?? [])
     }
 
     /// Closes all connections. No method of the owner is called afterwards.

@@ -6,6 +6,7 @@ import Linux
 import Primitives
 import Raft
 import RaftWire
+import Telemetry
 import Transport
 
 package final class SnapshotReceiver: HTTPBodyReceiver {
@@ -86,7 +87,7 @@ package final class SnapshotReceiver: HTTPBodyReceiver {
         counters = transport.settings.metrics.map { PeerCounters.receiving($0, from: message.from) }
         counters?.underWay.add(1)
         transport.report(
-            "receiving database snapshot",
+            .info, "receiving database snapshot",
             [("remote-snapshot-sender-id", "\(message.from)"), ("snapshot-index", "\(message.snapshot?.metadata.index ?? 0)")])
     }
 

@@ -6,6 +6,7 @@ import Linux
 import Primitives
 import Raft
 import RaftWire
+import Telemetry
 import Transport
 
 final class StreamReader: HTTP1ResponseHandler {
@@ -94,7 +95,7 @@ final class StreamReader: HTTP1ResponseHandler {
             return broken("the member's version has no streams: \(head.fields[PeerHeaders.Name.version] ?? "none")")
         }
         isConnected = true
-        log("established TCP streaming connection with remote peer")
+        log(.info, "established TCP streaming connection with remote peer")
         peer.readerChanged(self, problem: nil)
     }
 
@@ -140,9 +141,10 @@ final class StreamReader: HTTP1ResponseHandler {
     }
 
     /// Logs with etcd's wording, which tools search for.
-    private func log(_ message: String, _ reason: String? = nil) {
+    private func log(_ level: LogLevel, _ message: String, _ reason: String? = nil) {
         peer.transport.report(
-            message, [("stream-reader-type", kind.rawValue), ("remote-peer-id", "\(peer.id)")] + (reason.map { [("error", $0)] } ?? []))
+            level, message,
+            [("stream-reader-type", kind.rawValue), ("remote-peer-id", "\(peer.id)")] + (reason.map { [("error", $0)] } ?? []))
     }
 
     private func broken(_ reason: String) {
@@ -150,7 +152,7 @@ final class StreamReader: HTTP1ResponseHandler {
         let wasConnected = isConnected
         isConnected = false
         guard !isStopped else { return }
-        if wasConnected { log("lost TCP streaming connection with remote peer", reason) }
+        if wasConnected { log(.warn, "lost TCP streaming connection with remote peer", reason) }
         if let origin { peer.urls.failed(origin) }
         peer.readerChanged(self, problem: reason)
         start()

@@ -48,11 +48,11 @@ final class TestMember: PeerTransportOwner {
         transport = PeerTransport(
             loop: loop, identity: LogIdentity(member: self.id, cluster: ClusterID(cluster)), settings: settings,
             tlsServer: tlsServer, tlsClient: tlsClient, owner: self)
-        transport.report = { [unowned self] text, fields in
+        transport.report = { [unowned self] _, text, fields in
             reports.append(text)
             if getenv("PEER_TEST_LOG") != nil { print(self.id, text, fields) }
         }
-        transport.journal = { [unowned self] _, message, fields in transport.report(message.text, fields) }
+        transport.journal = { [unowned self] level, message, fields in transport.report(level, message.text, fields) }
         try transport.listen(url)
     }
 

@@ -20,16 +20,14 @@ package final class AutoCompactor {
 
     private unowned let member: ReplicaServer
     private let rule: Rule
-    private let report: (String, [(String, String)]) -> Void
     /// In periodic mode, the revision sampled at each interval, oldest first.
     private var samples: [Int64] = []
     private var sinceCompaction = 0
     private var lastCompacted: Int64 = 0
 
-    package init(_ member: ReplicaServer, _ rule: Rule, report: @escaping (String, [(String, String)]) -> Void) {
+    package init(_ member: ReplicaServer, _ rule: Rule) {
         self.member = member
         self.rule = rule
-        self.report = report
         schedule()
     }
 
@@ -70,17 +68,17 @@ package final class AutoCompactor {
         sinceCompaction = 0
         var request = CompactionRequest()
         request.revision = revision
-        report("starting auto compaction", [("revision", "\(revision)")])
+        member.report("starting auto compaction", [("revision", "\(revision)")])
         member.propose(
             request, identity: member.rootIdentity,
             .body { [weak self] result in
                 switch result {
                 case .success:
                     self?.lastCompacted = revision
-                    self?.report("completed auto compaction", [("revision", "\(revision)")])
+                    self?.member.report("completed auto compaction", [("revision", "\(revision)")])
                 case .failure(let status) where status == EtcdError.compacted: self?.lastCompacted = revision
                 case .failure(let status):
-                    self?.report("failed auto compaction", [("revision", "\(revision)"), ("error", status.message)])
+                    self?.member.warn("failed auto compaction", [("revision", "\(revision)"), ("error", status.message)])
                 }
             })
     }

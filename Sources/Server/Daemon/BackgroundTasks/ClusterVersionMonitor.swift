@@ -18,14 +18,12 @@ package final class ClusterVersionMonitor {
     private let versions: MemberVersions
     private let downgradeInterval: UInt64
     private var isPolling = false
-    private let report: (String, [(String, String)]) -> Void
 
     /// `downgradeInterval`: how often members are checked while the cluster is being downgraded; 0 for never.
-    package init(_ member: ReplicaServer, downgradeInterval: UInt64, report: @escaping (String, [(String, String)]) -> Void) {
+    package init(_ member: ReplicaServer, downgradeInterval: UInt64) {
         self.member = member
         self.downgradeInterval = downgradeInterval
-        self.report = report
-        versions = MemberVersions(member, report: report)
+        versions = MemberVersions(member, report: member.warn)
         schedule(ClusterVersionMonitor.interval) { $0.poll() }
         if downgradeInterval > 0 { schedule(downgradeInterval) { $0.pollDowngrade() } }
     }
@@ -60,7 +58,7 @@ package final class ClusterVersionMonitor {
                 downgradeTarget: membership.downgrade.isEnabled ? ClusterVersion(membership.downgrade.target) : nil)
         else { return }
         if membership.version == nil {
-            report(
+            member.report(
                 "setting up initial cluster version using \(member.compatibilityVersion.initialVersionAPI)",
                 [("cluster-version", version.short)])
         }
@@ -75,7 +73,7 @@ package final class ClusterVersionMonitor {
             guard downgrade.isEnabled, let target = ClusterVersion(downgrade.target),
                 ClusterVersion.isDowngraded(to: target, members: versions)
             else { return }
-            report("the cluster has been downgraded", [("cluster-version", downgrade.target)])
+            member.report("the cluster has been downgraded", [("cluster-version", downgrade.target)])
             member.propose(MembershipPB.DowngradeInfoSetRequest(), .discard)
         }
     }

@@ -38,7 +38,6 @@ package final class CorruptionCheck {
 
     private unowned let member: ReplicaServer
     private unowned let maintenance: MaintenanceService
-    private let report: (String, [(String, String)]) -> Void
     private var underWay: Set<CheckKind> = []
     /// The last compaction at which all members had the same hash. Older ones need no check.
     private var checkedRevision: Int64 = 0
@@ -46,10 +45,9 @@ package final class CorruptionCheck {
     private var servesUnchecked = false
     private var hasSeenMismatch = false
 
-    init(_ member: ReplicaServer, _ maintenance: MaintenanceService, report: @escaping (String, [(String, String)]) -> Void) {
+    init(_ member: ReplicaServer, _ maintenance: MaintenanceService) {
         self.member = member
         self.maintenance = maintenance
-        self.report = report
     }
 
     package func compareStores(every interval: UInt64) { schedule(interval, .stores) }
@@ -75,7 +73,7 @@ package final class CorruptionCheck {
     /// Calls `done` with nil when the member may serve, and with a reason when it must stop. If too few members can be compared at
     /// first, the member serves and the check continues, so `done` may be called again.
     package func initial(_ done: @escaping (String?) -> Void) {
-        report("starting initial corruption check", [("timeout", "7s")])
+        member.report("starting initial corruption check", [("timeout", "7s")])
         attemptInitial(done)
     }
 
@@ -94,12 +92,12 @@ package final class CorruptionCheck {
                     // A member must be able to serve local calls without a quorum, unless a mismatch has been seen.
                     if !hasSeenMismatch, !servesUnchecked {
                         servesUnchecked = true
-                        report(Self.unchecked, rule.skipped.map { ("\($0.member)", $0.reason) })
+                        member.warn(Self.unchecked, rule.skipped.map { ("\($0.member)", $0.reason) })
                         done(nil)
                     }
                     retryInitial(done)
                 default:
-                    report("initial corruption checking passed; no corruption", [])
+                    member.report("initial corruption checking passed; no corruption", [])
                     done(nil)
                 }
             }
@@ -125,9 +123,9 @@ package final class CorruptionCheck {
         guard rule.holders.count > 1, !hasSeenMismatch else { return }
         hasSeenMismatch = true
         for id in rule.holders.dropFirst().flatMap(\.members) {
-            report("found different hash values from remote peer", [("remote-peer-id", "\(id)"), ("revision", "\(revision)")])
+            member.warn("found different hash values from remote peer", [("remote-peer-id", "\(id)"), ("revision", "\(revision)")])
         }
-        if !rule.hasMajority, !rule.skipped.isEmpty { report(Self.undecided, rule.skipped.map { ("\($0.member)", $0.reason) }) }
+        if !rule.hasMajority, !rule.skipped.isEmpty { member.warn(Self.undecided, rule.skipped.map { ("\($0.member)", $0.reason) }) }
     }
 
     private func rule(_ own: StoreHash, _ responses: [PeerHash]) -> HashMajority {
@@ -177,7 +175,7 @@ package final class CorruptionCheck {
     // MARK: While leading, at the last compactions
 
     private func checkCompactions() {
-        report("starting compact hash check", [("local-member-id", "\(member.identity.member)"), ("timeout", "7s")])
+        member.report("starting compact hash check", [("local-member-id", "\(member.identity.member)"), ("timeout", "7s")])
         let hashes = member.state.kv.rememberedHashes.filter { $0.revision > checkedRevision }.sorted { $0.revision > $1.revision }
         compareNext(hashes[...], asked: 0)
     }
@@ -185,7 +183,7 @@ package final class CorruptionCheck {
     /// Starts with the newest compaction. If all members agree on that one, they agree on all earlier ones.
     private func compareNext(_ hashes: ArraySlice<StoreHash>, asked: Int) {
         func finish(_ asked: Int) {
-            report("finished compaction hash check", [("number-of-hashes-checked", "\(asked)")])
+            member.report("finished compaction hash check", [("number-of-hashes-checked", "\(asked)")])
             end(.compactions)
         }
         guard let own = hashes.first, !others.isEmpty else { return finish(asked) }
@@ -201,17 +199,17 @@ package final class CorruptionCheck {
         let rule = rule(own, responses)
         let revisions = [("revision", "\(own.revision)"), ("compactRevision", "\(own.compactRevision)")]
         for (id, reason) in rule.skipped {
-            report(
+            member.warn(
                 CorruptionCheck.skipped,
                 [("number-of-peers", "\(responses.count)"), ("peer-id", "\(id)"), ("reason", reason)] + revisions)
         }
         let compared = ("number-of-peers-checked", "\(rule.compared)")
         switch rule.verdict {
         case .allMatch:
-            report("successfully checked hash on whole cluster", [compared] + revisions)
+            member.report("successfully checked hash on whole cluster", [compared] + revisions)
             checkedRevision = max(checkedRevision, own.revision)
         case .comparedMatch:
-            report("successfully checked hash in part of the cluster", [compared] + revisions)
+            member.report("successfully checked hash in part of the cluster", [compared] + revisions)
             return false
         case .corrupt(let members):
             reportMismatch(rule, revisions)
@@ -225,7 +223,7 @@ package final class CorruptionCheck {
 
     private func reportMismatch(_ rule: HashMajority, _ revisions: [(String, String)]) {
         let hashes = rule.holders.map { "\($0.hash): \($0.members.map(\.description).joined(separator: " "))" }
-        report(CorruptionCheck.mismatch, [("hashes", hashes.joined(separator: ", "))] + revisions)
+        member.warn(CorruptionCheck.mismatch, [("hashes", hashes.joined(separator: ", "))] + revisions)
     }
 
     // MARK: The alarm

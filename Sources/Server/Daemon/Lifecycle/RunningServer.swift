@@ -74,27 +74,13 @@ final class RunningServer {
         self.takeOver = takeOver
     }
 
-    private func log(_ message: String, _ fields: [(String, String)], level: LogLevel? = nil) {
-        let level = level ?? (Self.warningMessages.contains(message) ? .warn : .info)
+    private func log(_ message: String, _ fields: [(String, String)], level: LogLevel = .info) {
         logger.log(level, message, list: fields.map { ($0.0, .text($0.1)) })
     }
 
     private func journal(_ level: LogLevel, _ message: JournalMessage, _ fields: [(String, String)]) {
         logger.log(level, message, list: fields.map { ($0.0, .text($0.1)) })
     }
-
-    /// Messages that are logged as warnings although their components report them without a severity.
-    private static let warningMessages: Set = [
-        CorruptionCheck.mismatch, CorruptionCheck.skipped,
-        CorruptionCheck.undecided, CorruptionCheck.unchecked, "found different hash values from remote peer",
-        "failed auto compaction", "apply request took too long", "failed to reach the peer URL",
-        "rejected connection on client endpoint", "rejected connection on peer endpoint",
-    ]
-
-    /// Transport messages that are informational. All others are warnings.
-    private static let infoMessages: Set = [
-        "receiving database snapshot", "established TCP streaming connection with remote peer",
-    ]
 
     /// Refuses to start because of a problem that a restart cannot solve.
     private func refuse(forGood reason: String, _ what: String) -> Bool {
@@ -365,7 +351,7 @@ final class RunningServer {
         transport.otherServers = { [weak self] in [self?.server, self?.metricsServer].compactMap { $0 } }
         for other in joinedMembers { transport.addRemote(other.id, listedAt: other.peerURLs) }
         // Problems with other members. The transport reports the same one at most every half minute.
-        transport.report = { [weak self] in self?.log($0, $1, level: Self.infoMessages.contains($0) ? .info : .warn) }
+        transport.report = { [weak self] in self?.log($1, $2, level: $0) }
         do throws(SystemError) {
             for url in configuration.listenPeerURLs {
                 try transport.listen("\(url)")
@@ -440,7 +426,9 @@ final class RunningServer {
         self.server = server
         HeaderTrace.begin(on: server)
         server.observeRejection = { [weak self] address, name, reason in
-            self?.log("rejected connection on client endpoint", [("remote-addr", address), ("server-name", name), ("error", reason)])
+            self?.log(
+                "rejected connection on client endpoint", [("remote-addr", address), ("server-name", name), ("error", reason)], level: .warn
+            )
         }
         let api = ClientAPI(
             member: member, server: server, hasher: hasher, accessLog: accessLog, tracer: tracer, limits: configuration.clientLimits)
@@ -473,15 +461,13 @@ final class RunningServer {
         feed.omittedRefusals = { [accessLog] in accessLog?.omittedRefusals ?? 0 }
         feed.clientCertificates = { [operators] in operators.counts }
         feed.healthChecks = { [unowned http] in (http.healthSuccesses, http.healthFailures) }
-        let version = ClusterVersionMonitor(member, downgradeInterval: UInt64(max(0, configuration.downgradeCheckInterval))) {
-            [weak self] in self?.log($0, $1)
-        }
+        let version = ClusterVersionMonitor(member, downgradeInterval: UInt64(max(0, configuration.downgradeCheckInterval)))
         backgroundTasks.append(version)
         member.onLeaderChanged = { [unowned version, unowned member] in if member.isEstablishedLeader { version.poll() } }
         if let retention = try? configuration.retention(), retention > 0 {
             let rule: AutoCompactor.Rule =
                 configuration.autoCompaction.mode == .periodic ? .periodic(UInt64(retention)) : .revisions(retention)
-            backgroundTasks.append(AutoCompactor(member, rule) { [weak self] in self?.log($0, $1) })
+            backgroundTasks.append(AutoCompactor(member, rule))
         }
         member.onCompacted = { [weak self] revision in
             self?.log("finished scheduled compaction", [("compact-revision", "\(revision)")])
@@ -532,7 +518,9 @@ final class RunningServer {
             judge = { [weak self] peer, decide in
                 let isAdmitted = admission.admits(peer.commonName, from: remote)
                 if !isAdmitted {
-                    self?.log("rejected connection on client endpoint", [("remote-addr", remote), ("error", ClientAdmission.refusal)])
+                    self?.log(
+                        "rejected connection on client endpoint", [("remote-addr", remote), ("error", ClientAdmission.refusal)],
+                        level: .warn)
                 }
                 decide(isAdmitted)
             }
@@ -579,7 +567,7 @@ final class RunningServer {
     /// Called when the cluster knows this member's name, so that it can serve clients.
     private func published() {
         guard !isServing, !isStopping, let api else { return }
-        let check = CorruptionCheck(api.member, api.maintenance) { [weak self] in self?.log($0, $1) }
+        let check = CorruptionCheck(api.member, api.maintenance)
         if configuration.corruptCheckInterval > 0 { check.compareStores(every: UInt64(configuration.corruptCheckInterval)) }
         if configuration.gates["CompactHashCheck"] {
             check.compareCompactions(every: UInt64(configuration.compactHashCheckInterval))
