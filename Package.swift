@@ -70,7 +70,7 @@ let package = Package(
         module("JSON", "Sources/Base/JSON", ["Primitives", "Protobuf"]),
         module("CLI", "Sources/Base/CLI", ["Primitives"]),
         module("Linux", "Sources/Base/Linux", ["CLinux", "CResolver", "Primitives"]),
-        module("Telemetry", "Sources/Base/Telemetry", ["JSON", "Linux", "Primitives"]),
+        module("Telemetry", "Sources/Base/Telemetry", ["CLI", "JSON", "Linux", "Primitives"]),
         module("Crypto", "Sources/Base/Crypto", ["CCrypt", "COpenSSL", "Digest", "JSON", "Linux", "Primitives"]),
         module("Systemd", "Sources/Base/Systemd", ["CSystemd", "Linux", "Primitives"]),
         module("YAML", "Sources/Base/YAML", ["CYAML", "Primitives"]),

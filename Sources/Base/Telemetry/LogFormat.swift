@@ -115,29 +115,3 @@ private struct ZonedTime {
         return (offset < 0 ? "-" : "+") + LogTime.pad(minutes / 60, 2) + LogTime.pad(minutes % 60, 2)
     }
 }
-
-/// Formats nanoseconds as "1.5s". This duplicates `GoDuration.format`, because this module does not depend on that one.
-enum LogDurationText {
-    static func format(_ nanoseconds: Int64) -> String {
-        let magnitude = nanoseconds.magnitude
-        let sign = nanoseconds < 0 ? "-" : ""
-        switch magnitude {
-        case 0: return "0s"
-        case ..<1_000: return "\(sign)\(magnitude)ns"
-        case ..<1_000_000: return sign + decimal(magnitude, 1_000) + "\u{b5}s"
-        case ..<1_000_000_000: return sign + decimal(magnitude, 1_000_000) + "ms"
-        default:
-            let minutes = magnitude / 60_000_000_000
-            let seconds = decimal(magnitude % 60_000_000_000, 1_000_000_000) + "s"
-            if minutes == 0 { return sign + seconds }
-            if minutes < 60 { return "\(sign)\(minutes)m\(seconds)" }
-            return "\(sign)\(minutes / 60)h\(minutes % 60)m\(seconds)"
-        }
-    }
-
-    private static func decimal(_ value: UInt64, _ unit: UInt64) -> String {
-        var fraction = String(unit + value % unit).dropFirst()
-        while fraction.last == "0" { fraction = fraction.dropLast() }
-        return fraction.isEmpty ? "\(value / unit)" : "\(value / unit).\(fraction)"
-    }
-}

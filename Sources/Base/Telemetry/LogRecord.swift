@@ -1,5 +1,6 @@
 // One event for the log: a level, a message and named values. The values are typed, so that machines get real numbers and lists.
 
+import CLI
 import JSON
 import Primitives
 
@@ -34,7 +35,7 @@ package enum LogValue: Sendable, Equatable {
         case .number(let value): "\(value)"
         case .bool(let value): value ? "true" : "false"
         case .texts(let values): values.joined(separator: ",")
-        case .duration(let value): LogDurationText.format(value)
+        case .duration(let value): GoDuration.format(value)
         case .json(let value): value.text()
         case .null: "null"
         }
@@ -47,7 +48,7 @@ package enum LogValue: Sendable, Equatable {
         case .unsigned(let value): writer.number(value)
         case .number(let value): writer.literal(MetricNumber.text(value))
         case .bool(let value): writer.bool(value)
-        case .duration(let value): writer.string(LogDurationText.format(value))
+        case .duration(let value): writer.string(GoDuration.format(value))
         case .json(let value): writer.value(value)
         case .null: writer.null()
         case .texts(let values):
