@@ -50,10 +50,10 @@ package final class DNSResolver {
         let queue = queue ?? start()
         self.queue = queue
         let mailbox = loop.mailbox
-        let box = LoopCallback(done)
+        let box = LoopBound(done)
         queue.push {
             let result = work()
-            mailbox.post { box.done(result) }
+            mailbox.post { box.value(result) }
         }
     }
 
@@ -64,12 +64,5 @@ package final class DNSResolver {
             while let tasks = queue.takeAll() { for task in tasks { task() } }
         }.detach()
         return queue
-    }
-
-    /// Wraps a callback of the event loop so that it can pass through the resolver's thread and back.
-    private struct LoopCallback<Value>: @unchecked Sendable {
-        // Created and called only on the loop's thread.
-        let done: (Value) -> Void
-        init(_ done: @escaping (Value) -> Void) { self.done = done }
     }
 }

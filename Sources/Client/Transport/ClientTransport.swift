@@ -9,7 +9,7 @@ import TLS
 final class ClientTransport: Sendable {
     let configuration: ClientConfiguration
     private let bridge: EventLoopBridge
-    private let pool: ClientLoopBound<ConnectionPool>
+    private let pool: LoopBound<ConnectionPool>
     private let nextID = Atomic<UInt64>(1)
 
     /// Fails when the certificates cannot be used, or when the process has no descriptors left.
@@ -31,7 +31,7 @@ final class ClientTransport: Sendable {
             throw ClientError(code: .resourceExhausted, message: "\(error)")
         }
         bridge = EventLoopBridge(loop.mailbox)
-        pool = ClientLoopBound(value: ConnectionPool(loop: loop, configuration, tls: tls))
+        pool = LoopBound(ConnectionPool(loop: loop, configuration, tls: tls))
         // The thread owns the pool and the loop. This object only passes work to them.
         BackgroundThread(name: "covey-client") { [pool] in pool.value.loop.run() }.detach()
     }

@@ -2,12 +2,6 @@
 
 import Linux
 
-/// Carries an object that belongs to the loop's thread through a `@Sendable` closure that runs there.
-// Unchecked, because the type system does not know that the closures run on the one thread.
-struct ClientLoopBound<Value>: @unchecked Sendable {
-    let value: Value
-}
-
 /// Submits work to the event loop. After `close` it rejects work, so that no task waits for a loop that has stopped.
 final class EventLoopBridge: Sendable {
     private let mailbox: Mutex<Mailbox?>

@@ -30,14 +30,14 @@ struct Coordinator: Sendable {
             let change = ClusterChange(ChangePlan.DesiredState(inventory: content.inventory), ReconcileOperation.kind, resuming: resuming)
             let outcome = Outcome()
             let mailbox = loop.mailbox
-            let box = LoopReference(loop)
+            let box = LoopBound(loop)
             Task {
                 var failure: OperationError?
                 do throws(OperationError) { _ = try await change.run(fleet) } catch { failure = error }
                 let ended = failure
                 mailbox.post {
                     outcome.failure = ended
-                    box.loop.stop()
+                    box.value.stop()
                 }
             }
             loop.run()
@@ -49,12 +49,6 @@ struct Coordinator: Sendable {
 
     // Written and read on the conductor's thread.
     private final class Outcome: @unchecked Sendable { var failure: OperationError? }
-
-    // Taken to its own thread only.
-    private struct LoopReference: @unchecked Sendable {
-        let loop: EventLoop
-        init(_ loop: EventLoop) { self.loop = loop }
-    }
 }
 
 extension CallerIdentity {

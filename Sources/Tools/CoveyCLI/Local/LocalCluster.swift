@@ -143,10 +143,10 @@ final class LocalCluster {
     private func poll() {
         guard stage != .stopping else { return }
         let hosts = members.filter { $0.process != nil }.map(\.host)
-        let (gateway, mailbox, back) = (gateway, loop.mailbox, ClusterReference(self))
+        let (gateway, mailbox, back) = (gateway, loop.mailbox, LoopBound(self))
         Task {
             let seen = await [String: MemberView].observe(hosts, gateway)
-            mailbox.post { back.cluster.handle(seen) }
+            mailbox.post { back.value.handle(seen) }
         }
     }
 
@@ -191,10 +191,10 @@ final class LocalCluster {
 
     private func verifyCluster() {
         stage = .verifying
-        let (prove, mailbox, back) = (prove, loop.mailbox, ClusterReference(self))
+        let (prove, mailbox, back) = (prove, loop.mailbox, LoopBound(self))
         Task {
             let result = await prove()
-            mailbox.post { back.cluster.handleVerification(result) }
+            mailbox.post { back.value.handleVerification(result) }
         }
     }
 
@@ -264,12 +264,5 @@ final class LocalCluster {
             events.log(next.host.name, "did not stop within \(ProgressLog.seconds(Self.stopLimit)), killing it")
             process.send(SIGKILL)
         }
-    }
-
-    /// Carries a reference to the cluster through a task and back.
-    private struct ClusterReference: @unchecked Sendable {
-        // Used on the loop's thread only.
-        let cluster: LocalCluster
-        init(_ cluster: LocalCluster) { self.cluster = cluster }
     }
 }
