@@ -61,22 +61,7 @@ package enum PipedProcess {
         defer { unsafe posix_spawn_file_actions_destroy(&actions) }
         unsafe posix_spawn_file_actions_adddup2(&actions, input, 0)
         unsafe posix_spawn_file_actions_adddup2(&actions, output, 1)
-        var attributes = posix_spawnattr_t()
-        unsafe posix_spawnattr_init(&attributes)
-        defer { unsafe posix_spawnattr_destroy(&attributes) }
-        var none = sigset_t()
-        unsafe sigemptyset(&none)
-        var all = sigset_t()
-        unsafe sigfillset(&all)
-        unsafe posix_spawnattr_setsigmask(&attributes, &none)
-        unsafe posix_spawnattr_setsigdefault(&attributes, &all)
-        unsafe posix_spawnattr_setpgroup(&attributes, 0)
-        let flags = POSIX_SPAWN_SETSIGMASK | POSIX_SPAWN_SETSIGDEF | (isGroup ? POSIX_SPAWN_SETPGROUP : 0)
-        unsafe posix_spawnattr_setflags(&attributes, Int16(flags))
-        var arguments = unsafe words.map { unsafe strdup($0) } + [nil]
-        defer { for i in unsafe arguments.indices { unsafe free(arguments[i]) } }
-        var process: pid_t = 0
-        let code = unsafe posix_spawnp(&process, program, &actions, &attributes, &arguments, environ)
+        let (process, code) = unsafe ProcessSpawner.spawn(program, words, actions: &actions, searchesPath: true, isGroup: isGroup)
         guard code == 0 else { throw SystemError("exec", program, code: code) }
         return process
     }

@@ -29,23 +29,7 @@ package struct SupervisedProcess: Sendable, Equatable {
         unsafe posix_spawn_file_actions_addopen(&actions, 0, "/dev/null", O_RDONLY, 0)
         unsafe posix_spawn_file_actions_addopen(&actions, 1, log, O_WRONLY | O_CREAT | O_APPEND, 0o600)
         unsafe posix_spawn_file_actions_adddup2(&actions, 1, 2)
-        var attributes = posix_spawnattr_t()
-        unsafe posix_spawnattr_init(&attributes)
-        defer { unsafe posix_spawnattr_destroy(&attributes) }
-        // The child must not inherit the signals that this process blocks or ignores.
-        var none = sigset_t()
-        unsafe sigemptyset(&none)
-        var all = sigset_t()
-        unsafe sigfillset(&all)
-        unsafe posix_spawnattr_setsigmask(&attributes, &none)
-        unsafe posix_spawnattr_setsigdefault(&attributes, &all)
-        unsafe posix_spawnattr_setpgroup(&attributes, 0)
-        let flags = POSIX_SPAWN_SETSIGMASK | POSIX_SPAWN_SETSIGDEF | POSIX_SPAWN_SETPGROUP
-        unsafe posix_spawnattr_setflags(&attributes, Int16(flags))
-        var arguments = unsafe words.map { unsafe strdup($0) } + [nil]
-        defer { for i in unsafe arguments.indices { unsafe free(arguments[i]) } }
-        var id: pid_t = 0
-        let result = unsafe posix_spawn(&id, program, &actions, &attributes, &arguments, environ)
+        let (id, result) = unsafe ProcessSpawner.spawn(program, words, actions: &actions, searchesPath: false, isGroup: true)
         guard result == 0 else { throw SystemError("start", program, code: result) }
         return SupervisedProcess(id: id)
     }

@@ -1,0 +1,35 @@
+// Starts child processes with `posix_spawn`.
+
+import Glibc
+
+enum ProcessSpawner {
+    /// `words` is the complete argv. `searchesPath` finds an `executable` without a slash in PATH. `isGroup` gives the process its own
+    /// process group. `code` is zero, or the error number if no process was started.
+    static func spawn(
+        _ executable: String, _ words: [String], actions: inout posix_spawn_file_actions_t, searchesPath: Bool, isGroup: Bool
+    ) -> (id: pid_t, code: Int32) {
+        var attributes = posix_spawnattr_t()
+        unsafe posix_spawnattr_init(&attributes)
+        defer { unsafe posix_spawnattr_destroy(&attributes) }
+        // The child must not inherit the signals that this process blocks or ignores.
+        var none = sigset_t()
+        unsafe sigemptyset(&none)
+        var all = sigset_t()
+        unsafe sigfillset(&all)
+        unsafe posix_spawnattr_setsigmask(&attributes, &none)
+        unsafe posix_spawnattr_setsigdefault(&attributes, &all)
+        unsafe posix_spawnattr_setpgroup(&attributes, 0)
+        let flags = POSIX_SPAWN_SETSIGMASK | POSIX_SPAWN_SETSIGDEF | (isGroup ? POSIX_SPAWN_SETPGROUP : 0)
+        unsafe posix_spawnattr_setflags(&attributes, Int16(flags))
+        var arguments = unsafe words.map { unsafe strdup($0) } + [nil]
+        defer { for i in unsafe arguments.indices { unsafe free(arguments[i]) } }
+        var id: pid_t = 0
+        let code =
+            if searchesPath {
+                unsafe posix_spawnp(&id, executable, &actions, &attributes, &arguments, environ)
+            } else {
+                unsafe posix_spawn(&id, executable, &actions, &attributes, &arguments, environ)
+            }
+        return (id, code)
+    }
+}
