@@ -61,19 +61,7 @@ enum UtilCommandTree {
                 // Since 3.6 the default is the member's name with `.etcd` appended.
                 Option("data-dir", .text, "Path to the output data directory", required: release.shownLevel == .v3_5),
                 Option("wal-dir", .text, "Path to the WAL directory (use --data-dir if none given)"),
-                Option(
-                    "initial-cluster", default: "default=http://localhost:2380",
-                    "Initial cluster configuration for restore bootstrap"),
-                Option(
-                    "initial-cluster-token", default: "etcd-cluster",
-                    "Initial cluster token for the etcd cluster during restore bootstrap"),
-                Option(
-                    "initial-advertise-peer-urls", default: "http://localhost:2380",
-                    "List of this member's peer URLs to advertise to the rest of the cluster"),
-                Option("name", default: "default", "Human-readable name for this member"),
-                Option(
-                    "skip-hash-check", .bool,
-                    "Ignore snapshot integrity hash value (required if copied from data directory)"),
+            ] + RestoreOptions.shared + [
                 Option(
                     "source-wal-dir", .text, "Path to the WAL directory of an old member, when it is elsewhere",
                     hidden: release.usesEtcdName),

@@ -105,19 +105,7 @@ extension CtlCommandTree {
             options: [
                 Option("data-dir", "Path to the data directory", group: ""),
                 Option("wal-dir", "Path to the WAL directory (use --data-dir if none given)", group: ""),
-                Option(
-                    "initial-cluster", default: "default=http://localhost:2380",
-                    "Initial cluster configuration for restore bootstrap"),
-                Option(
-                    "initial-cluster-token", default: "etcd-cluster",
-                    "Initial cluster token for the etcd cluster during restore bootstrap"),
-                Option(
-                    "initial-advertise-peer-urls", default: "http://localhost:2380",
-                    "List of this member's peer URLs to advertise to the rest of the cluster"),
-                Option("name", default: "default", "Human-readable name for this member"),
-                Option(
-                    "skip-hash-check", .bool,
-                    "Ignore snapshot integrity hash value (required if copied from data directory)"),
+            ] + RestoreOptions.shared + [
                 Option("bump-revision", .unsigned(bits: 64), "", hidden: true),
                 Option("mark-compacted", .bool, "", hidden: true),
             ])
