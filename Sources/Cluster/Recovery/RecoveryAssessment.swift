@@ -57,9 +57,8 @@ package struct RecoveryAssessment: Sendable, Equatable {
     package var needed: Int { voters.count / 2 + 1 }
     package var best: VoterReport? { ranked.first }
 
-    /// Voters that are unreachable. `withoutData` lists those that are reachable but have lost their data.
+    /// Voters that are unreachable.
     package var unreachable: [VoterReport] { voters.filter { $0.offlineState == nil && !$0.hasAgent && !$0.isRunning } }
-    package var withoutData: [VoterReport] { voters.filter { $0.offlineState == nil && $0.hasAgent && !$0.isRunning } }
 
     package var verdict: Verdict {
         // A fenced member cannot vote. A running member whose data cannot be inspected counts as present.

@@ -12,12 +12,6 @@ package struct BufferingRequestParser: Sendable {
 
     package init(_ limits: HTTPLimits = HTTPLimits()) { parser = HTTPRequestParser(limits: limits) }
 
-    /// Whether nothing of another request has arrived.
-    package var isBetweenRequests: Bool { parser.isBetweenMessages }
-
-    /// Whether the head is complete, but the body is not.
-    package var isReadingBody: Bool { head != nil }
-
     /// Whether the client waits for a "100 Continue" before it sends the body.
     package var expectsContinue: Bool { head?.expectsContinue == true && body.isEmpty }
 

@@ -24,9 +24,6 @@ package struct HTTPRequestParser: Sendable {
 
     package init(limits: HTTPLimits = HTTPLimits()) { self.limits = limits }
 
-    /// Whether the connection is idle, because nothing has arrived since the last request ended.
-    package var isBetweenMessages: Bool { parser.isBetweenMessages }
-
     /// Returns the next event; nil when more bytes are needed. After an error the connection cannot continue.
     package mutating func next(_ bytes: RawSpan, _ position: inout Int) throws(HTTPError) -> Event? {
         guard let event = try parser.next(bytes, &position, limits) else { return nil }

@@ -24,8 +24,6 @@ package struct HTTPResponseParser {
         self.limits = limits
     }
 
-    package var isBetweenMessages: Bool { parser.isBetweenMessages }
-
     package mutating func next(_ bytes: RawSpan, _ position: inout Int) throws(HTTPError) -> Event? {
         if isUpgraded { return nil }
         guard let event = try parser.next(bytes, &position, limits) else { return nil }

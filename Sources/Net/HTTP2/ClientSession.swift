@@ -107,11 +107,6 @@ package protocol ClientSessionOwner: AnyObject {
         unsafe nghttp2_session_want_read(session) == 0 && nghttp2_session_want_write(session) == 0
     }
 
-    /// How many streams the peer allows. Further ones wait inside the session.
-    package var peerMaxConcurrentStreams: UInt32 {
-        unsafe nghttp2_session_get_remote_settings(session, NGHTTP2_SETTINGS_MAX_CONCURRENT_STREAMS)
-    }
-
     // MARK: Streams
 
     /// Opens a stream. Nil when this connection takes no more streams, so that another one is needed.

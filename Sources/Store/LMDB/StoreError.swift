@@ -43,12 +43,6 @@ package enum StoreError: Error, Equatable, Sendable, CustomStringConvertible {
         }
     }
 
-    /// True when the disk or the file system's quota is full.
-    package var isDiskFull: Bool {
-        if case .failed(_, _, let code) = self { return code == ENOSPC || code == EDQUOT || code == MDB_MAP_FULL }
-        return false
-    }
-
     /// True if LMDB has found corrupt pages.
     package var isDamage: Bool {
         switch self {

@@ -65,8 +65,6 @@ package final class GRPCClientConnection: EventHandler {
     /// A session ticket that can shorten the next TLS handshake with this server.
     package var ticket: TLSTicket? { tls?.ticket }
 
-    package var openCalls: Int { state == .closed ? 0 : session.openStreams }
-
     // MARK: Connecting
 
     private func connected() {

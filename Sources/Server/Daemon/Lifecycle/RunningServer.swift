@@ -51,7 +51,6 @@ final class RunningServer {
     private var http: HTTPService?
     private let operators = OperatorEndpoints()
     private var server: HTTPServer?
-    private var httpServer: HTTPServer?
     private var metricsServer: HTTPServer?
     private var feed: MetricsCollector?
     private var report: SystemdReporter?
