@@ -3,10 +3,12 @@
 import Glibc
 
 enum ProcessSpawner {
-    /// `words` is the complete argv. `searchesPath` finds an `executable` without a slash in PATH. `isGroup` gives the process its own
-    /// process group. `code` is zero, or the error number if no process was started.
+    /// `words` is the complete argv. Without an `environment`, the child inherits that of this process.
+    /// `searchesPath` finds an `executable` without a slash in PATH. `isGroup` gives the child its own process group.
+    /// `code` is zero, or the error number if no process was started.
     static func spawn(
-        _ executable: String, _ words: [String], actions: inout posix_spawn_file_actions_t, searchesPath: Bool, isGroup: Bool
+        _ executable: String, _ words: [String], environment: [String]? = nil, actions: inout posix_spawn_file_actions_t,
+        searchesPath: Bool, isGroup: Bool
     ) -> (id: pid_t, code: Int32) {
         var attributes = posix_spawnattr_t()
         unsafe posix_spawnattr_init(&attributes)
@@ -21,15 +23,16 @@ enum ProcessSpawner {
         unsafe posix_spawnattr_setpgroup(&attributes, 0)
         let flags = POSIX_SPAWN_SETSIGMASK | POSIX_SPAWN_SETSIGDEF | (isGroup ? POSIX_SPAWN_SETPGROUP : 0)
         unsafe posix_spawnattr_setflags(&attributes, Int16(flags))
-        var arguments = unsafe words.map { unsafe strdup($0) } + [nil]
+        let arguments = unsafe words.map { unsafe strdup($0) } + [nil]
         defer { for i in unsafe arguments.indices { unsafe free(arguments[i]) } }
+        let variables = unsafe (environment ?? []).map { unsafe strdup($0) } + [nil]
+        defer { for i in unsafe variables.indices { unsafe free(variables[i]) } }
         var id: pid_t = 0
-        let code =
-            if searchesPath {
-                unsafe posix_spawnp(&id, executable, &actions, &attributes, &arguments, environ)
-            } else {
-                unsafe posix_spawn(&id, executable, &actions, &attributes, &arguments, environ)
-            }
+        func start(_ variables: UnsafePointer<UnsafeMutablePointer<CChar>?>?) -> Int32 {
+            if searchesPath { return unsafe posix_spawnp(&id, executable, &actions, &attributes, arguments, variables) }
+            return unsafe posix_spawn(&id, executable, &actions, &attributes, arguments, variables)
+        }
+        let code = unsafe environment == nil ? start(environ) : start(variables)
         return (id, code)
     }
 }
