@@ -37,7 +37,6 @@ final class EndpointLink: GRPCClientConnectionOwner {
     private var ticket: TLSTicket?
     private var keepaliveTime: UInt64
     private var timer: TimerID?
-    private var health: GRPCClientCall?
 
     init(index: Int, _ endpoint: Endpoint, pool: ConnectionPool) {
         self.index = index
