@@ -100,8 +100,6 @@ package protocol ClientSessionOwner: AnyObject {
         }
     }
 
-    package var wantsToSend: Bool { unsafe nghttp2_session_want_write(session) != 0 }
-
     /// Whether there is nothing left to read or to send.
     package var isOver: Bool {
         unsafe nghttp2_session_want_read(session) == 0 && nghttp2_session_want_write(session) == 0
@@ -200,10 +198,6 @@ package protocol ClientSessionOwner: AnyObject {
     // MARK: The connection
 
     package func ping() { unsafe nghttp2_submit_ping(session, UInt8(NGHTTP2_FLAG_NONE.rawValue), nil) }
-
-    package func goAway(_ errorCode: UInt32 = 0) {
-        unsafe nghttp2_session_terminate_session(session, errorCode)
-    }
 
     // MARK: Called by the nghttp2 callbacks
 
