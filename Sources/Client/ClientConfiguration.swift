@@ -15,7 +15,7 @@ public struct ClientConfiguration: Sendable {
         public var key: String
         /// The name for which the servers' certificates must be valid, if it is not the endpoint's host.
         public var serverName: String
-        /// Accepts any certificate. Others can then read and change the traffic.
+        /// Disables verification of the server's certificate. This allows man-in-the-middle attacks.
         public var insecureSkipVerify: Bool
 
         /// Creates TLS settings. By default the server is verified against the system's CAs, and no client certificate is sent.
@@ -45,8 +45,8 @@ public struct ClientConfiguration: Sendable {
         }
     }
 
-    /// `host:port`, or a URL with http, https, unix or unixs. http is cleartext and https TLS; without a scheme it is TLS
-    /// when ``tls`` is set.
+    /// The members' addresses: `host:port`, or a URL with the scheme http, https, unix or unixs. An endpoint without a scheme uses TLS if
+    /// ``tls`` is set.
     public var endpoints: [String]
     /// The TLS settings. If nil, `https` and `unixs` endpoints use the defaults, and other endpoints use cleartext.
     public var tls: TLS?
@@ -60,8 +60,8 @@ public struct ClientConfiguration: Sendable {
     public var connectTimeout: Duration = .seconds(2)  // zero: no limit
     /// How long a call without a timeout waits when no endpoint can be reached.
     public var connectionWait: Duration = .seconds(10)
-    /// A connection with calls in flight is pinged after this long without incoming data. Values below ten seconds are raised to ten,
-    /// because servers reject pings that come more often than every five.
+    /// A connection with calls in flight is pinged after this long without incoming data. The minimum is ten seconds, because servers
+    /// reject pings that are less than five seconds apart.
     public var keepaliveInterval: Duration = .seconds(10)
     package var keepaliveFloor: Duration = .seconds(10)
     /// A connection is closed if a keep-alive ping is not acknowledged within this time.

@@ -1,4 +1,4 @@
-// The error type of all calls. It has the server's code and exact text or, if the request could not be sent, those of Go's gRPC client.
+// The error type of all calls. It carries the server's code and exact message. For local failures, it uses those of Go's gRPC client.
 
 import GRPC
 import TLS
@@ -22,7 +22,7 @@ public struct ClientError: Error, Hashable, Sendable, CustomStringConvertible {
         /// The number on the wire.
         public let number: UInt32
 
-        /// A code by its number.
+        /// Creates a code from its numeric value.
         public init(number: UInt32) { self.number = number }
 
         /// The task was cancelled, or the client closed.
@@ -89,7 +89,7 @@ public struct ClientError: Error, Hashable, Sendable, CustomStringConvertible {
     /// Whether the error has this code and text.
     package func `is`(_ status: GRPCStatus) -> Bool { self.status == status }
 
-    /// The text alone for well-known errors; for others the text with its code, as Go's client prints it.
+    /// The message alone for etcd's well-known errors; otherwise the code and the message, as Go's client prints them.
     public var description: String {
         Self.plainTexts.contains(message) ? message : status.description
     }

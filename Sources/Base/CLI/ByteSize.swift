@@ -1,4 +1,4 @@
-// Formats sizes for people in powers of 1000: `20 kB`, `1.2 MB`, `16 MB`. One decimal place below ten, none above.
+// Formats byte counts for display, in powers of 1000: `20 kB`, `1.2 MB`, `16 MB`. Only values below ten get a decimal place.
 
 package enum ByteSize {
     package static func format(_ bytes: UInt64) -> String {

@@ -1,5 +1,5 @@
-// The most common layout of help, which is cobra's default: Usage, Available Commands, Flags, Global Flags. `etcdutl`, our own
-// commands and `etcdctl` from 3.7 on use it.
+// Formats help in cobra's default layout: Usage, Available Commands, Flags, Global Flags. Used by `etcdutl`, Covey's own commands, and
+// `etcdctl` from 3.7 on.
 
 package struct CobraUsage: Sendable {
     package var root: Command
@@ -51,7 +51,7 @@ package struct CobraUsage: Sendable {
         return out
     }
 
-    /// The options that every command takes.
+    /// The help text for the global options, which every command accepts.
     package var globals: String { flags(root.options) }
 
     private func flags(_ options: [Option]) -> String {

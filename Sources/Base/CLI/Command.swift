@@ -11,7 +11,7 @@ package struct Command: Sendable {
     package var options: [Option]
     /// Options that all sub-commands of this group inherit.
     package var sharedOptions: [Option] = []
-    /// Suggestions use this order; help sorts by name.
+    /// The sub-commands. Typo suggestions list them in this order; help sorts them by name.
     package var commands: [Command]
     package var hidden: Bool
     /// Whether the command can be run itself. False for a group that only contains sub-commands.
@@ -39,7 +39,7 @@ package struct Command: Sendable {
     /// The visible sub-commands, sorted by name.
     package var visibleCommands: [Command] { commands.filter { !$0.hidden }.sorted { $0.name < $1.name } }
 
-    /// The command at a path of exact names.
+    /// Returns the sub-command at `path`, without matching aliases or prefixes.
     package func find(_ path: [String]) -> Command? {
         var command = self
         for name in path {

@@ -79,7 +79,7 @@ package struct CommandLineParser: Sendable {
         } catch {
             throw .badFlag(message: error.message, path: path, command: command)
         }
-        // A group can only have a positional argument here if it came after `--`. In strict mode, it is an unknown sub-command.
+        // A command group has no positional arguments. One can only get here after `--`; strict mode reports it as an unknown sub-command.
         if isStrict, !command.runnable, let word = flags.words.first { try refuse(word, asSubcommandOf: command, at: path) }
         if flags.values.bool("help") || !command.runnable { return .help(path: path, command: command) }
         if let count = command.argumentCount, flags.words.count != count {

@@ -24,7 +24,7 @@ package struct EnvironmentVariables: Sendable {
         }
     }
 
-    /// `NAME=value` in the order of the process's environment.
+    /// The variables, in the order of the process's environment.
     package var entries: [(name: String, value: String)]
 
     package init(_ entries: [(name: String, value: String)]) { self.entries = entries }
@@ -36,7 +36,7 @@ package struct EnvironmentVariables: Sendable {
         }
     }
 
-    /// An empty value counts as unset.
+    /// Returns the value of a variable; nil if it is unset or empty.
     package func value(_ name: String) -> String? {
         entries.last { $0.name == name && !$0.value.isEmpty }?.value
     }

@@ -1,4 +1,4 @@
-// Applies pflag's rules to the words of one command: flags and arguments may come in any order.
+// Parses one command's arguments by the rules of Go's pflag: flags and positional arguments may come in any order.
 
 struct FlagReader {
     struct Failure: Error { var message: String }

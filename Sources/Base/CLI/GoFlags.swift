@@ -1,5 +1,5 @@
-// Parses the server's flags as Go's `flag` package does. One dash and two dashes are the same. A boolean flag never takes the next
-// word as its value. The first word that is not a flag ends the flags.
+// Parses the server's flags as Go's `flag` package does. `-name` and `--name` are equivalent. A boolean flag never consumes the next
+// argument, and parsing stops at the first argument that is not a flag.
 //
 //     -name a --data-dir=/d --pre-vote=false -- rest
 

@@ -4,7 +4,7 @@ package struct LegacyEtcdctlUsage: Sendable {
     package var root: Command
     package var version: String
     package var apiVersion: String
-    /// The indentation of sections: a tab until 3.5, two blanks in 3.6.
+    /// The indentation of sections: a tab until 3.5, two spaces in 3.6.
     package var margin: String
 
     package init(root: Command, version: String, apiVersion: String, margin: String = "\t") {
@@ -45,7 +45,7 @@ package struct LegacyEtcdctlUsage: Sendable {
         text.split(separator: "\n", omittingEmptySubsequences: false).map { margin + $0 }.joined(separator: "\n")
     }
 
-    /// The table ends with an empty line.
+    /// Formats the options as an aligned table, followed by an empty line.
     private func optionTable(_ options: [Option]) -> String {
         let rows = options.filter { !$0.hidden }.sorted { $0.name < $1.name }.map { option in
             let short = option.shorthand.map { "  -\($0), " } ?? "      "

@@ -15,7 +15,7 @@ package struct Option: Sendable {
     package var name: String
     package var shorthand: Character?
     package var kind: Kind
-    /// The default as on a command line; empty for the zero value.
+    /// The default value, written as on a command line. If empty, the default is the type's zero value.
     package var defaultText: String
     package var summary: String
     /// How help shows the default if it is not `defaultText`, for example `${name}.etcd`.
@@ -130,7 +130,7 @@ extension Option {
     }
 }
 
-/// One record of comma-separated values. A field may be quoted; a quote inside it is doubled.
+/// Parses one CSV record, the value of a list option. A field may be quoted; a quote inside it is doubled.
 package enum CommaList {
     package static func parse(_ text: String) throws(OptionValueError) -> [String] {
         if text.isEmpty { return [] }

@@ -1,4 +1,4 @@
-// Parses and formats sizes as people write them in an inventory, or after a flag: `8GiB`, `512MB`.
+// Parses and formats sizes with a unit, as written in an inventory or a flag value: `8GiB`, `512MB`.
 
 package enum SizeLiteral {
     private static let units: [(name: String, bytes: Int64)] = [

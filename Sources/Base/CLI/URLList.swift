@@ -124,7 +124,7 @@ package enum URLList {
     }
 }
 
-/// `host:port` and `[v6]:port`.
+/// Splits and joins addresses of the forms `host:port` and `[IPv6]:port`.
 package enum HostPort {
     package static func split(_ text: String) -> (host: String, port: String)? {
         if text.hasPrefix("[") {

@@ -26,7 +26,7 @@ package struct JSONReader: ~Escapable {
         try isAtEnd() ? nil : try value(depth: 0)
     }
 
-    /// Skips white space.
+    /// Skips white space, and returns whether the input is exhausted.
     package mutating func isAtEnd() throws(JSONError) -> Bool {
         skipBlanks()
         return position == text.byteCount
@@ -163,7 +163,7 @@ package struct JSONReader: ~Escapable {
         let replacement: Character = "\u{fffd}"
         let first = try fourDigits()
         if let scalar = Unicode.Scalar(first) { return Character(scalar) }
-        // A high surrogate needs the low one that follows. A single one of either kind is replaced.
+        // A high surrogate must be followed by a low surrogate. An unpaired surrogate becomes U+FFFD.
         guard first < 0xdc00, current() == 0x5c, position + 1 < text.byteCount, text[byte: position + 1] == 0x75 else {
             return replacement
         }

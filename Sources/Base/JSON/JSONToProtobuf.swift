@@ -1,6 +1,6 @@
-// Converts JSON to an encoded message, using only the message's descriptor. Both spellings of a name are accepted, unknown names
-// are ignored, and null means absent. Integers may be numbers or strings, enums names or numbers. Otherwise it is as strict as
-// etcd's gateway, whose rules changed with 3.6.
+// Converts JSON to an encoded protobuf message, using only the message's descriptor. Field names may be snake_case or lowerCamelCase,
+// unknown fields are ignored, and null means absent. Integers may be numbers or strings, and enums may be names or numbers. Otherwise it is
+// as strict as etcd's JSON gateway, whose rules changed in 3.6.
 
 import Primitives
 import Protobuf
@@ -19,7 +19,7 @@ private struct SeenFields {
     private var fields: UInt64 = 0
     private var oneofs: UInt64 = 0
 
-    /// Records the field. If it is a duplicate, returns the "expected" part of the error message.
+    /// Records that the field occurred. Returns nil the first time; for a duplicate, returns the "expected ..." text of the error.
     mutating func refusal(_ index: Int, _ field: FieldDescriptor, _ value: JSONValue) -> String? {
         precondition(index < 64)
         if fields & 1 << index != 0 { return "one value" }
@@ -32,7 +32,7 @@ private struct SeenFields {
 }
 
 extension JSONValue {
-    /// The encoded message that this value describes. Null means the empty message.
+    /// Encodes this JSON value as the protobuf message `descriptor`. Null becomes the empty message.
     package func encoded(as descriptor: MessageDescriptor, _ rules: JSONGatewayRules = .v3_5) throws(JSONError) -> Bytes {
         try encoded(as: descriptor, path: descriptor.name, rules)
     }
@@ -42,7 +42,7 @@ extension JSONValue {
         do {
             return try M(decoding: bytes)
         } catch {
-            unreachable("\(M.descriptor.name) does not read what was written for it: \(error)")
+            unreachable("\(M.descriptor.name) cannot decode the bytes converted from JSON: \(error)")
         }
     }
 
@@ -122,7 +122,7 @@ extension JSONValue {
         return bytes
     }
 
-    /// The varint of a number field; nil when the value is ignored.
+    /// Converts this value to the varint of a numeric field; nil for an unknown enum name that the rules ignore.
     private func number(_ field: FieldDescriptor, _ path: String, _ rules: JSONGatewayRules) throws(JSONError) -> UInt64? {
         switch field.kind {
         case .bool:
@@ -141,7 +141,7 @@ extension JSONValue {
                 return UInt64(bitPattern: Int64(number))
             }
             return UInt64(bitPattern: Int64(try integer(path, Int32.self)))
-        case .string, .bytes, .message: unreachable("\(path) is no number")
+        case .string, .bytes, .message: unreachable("\(path) is not a numeric field")
         }
     }
 

@@ -1,5 +1,5 @@
-// A JSON value as it was written. Numbers keep their text, so that 64-bit integers stay exact. Members keep their order. Repeated
-// names are all kept; the last one counts.
+// A parsed JSON value. Numbers keep their original text, so that 64-bit integers stay exact. Object members keep their order. Duplicate
+// names are all kept, and lookups return the last.
 
 import Primitives
 

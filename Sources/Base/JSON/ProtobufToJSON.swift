@@ -5,7 +5,7 @@ import Protobuf
 
 /// The variants of JSON in which a message can be written.
 package enum MessageJSONStyle: Sendable {
-    /// The style of the gateway: names as in the proto files, quoted 64-bit integers, enums by name, and no default values.
+    /// The style of etcd's JSON gateway: names as in the proto files, quoted 64-bit integers, enums by name, and no default values.
     case gateway
     /// The style in which Go prints the generated structs, which `etcdctl -w json` shows. Numbers have no quotes, a oneof is an
     /// object under its Go name (null when it is not set), and zero and empty values are left out.
@@ -79,7 +79,7 @@ extension JSONWriter {
 
     func isLeftOut(_ occurrence: FieldOccurrence, _ field: FieldDescriptor, _ style: MessageJSONStyle) -> Bool {
         if case .message = field.kind { return false }
-        // A member of a oneof is shown even when it is zero, except in Go's structs.
+        // The gateway style writes a field with explicit presence, such as a oneof member, even if it is zero.
         if style == .gateway, field.label == .explicit { return false }
         return switch occurrence {
         case .number(let value): value == 0

@@ -29,7 +29,7 @@ package struct StreamingJSONConverter {
         writer.beginObject()
     }
 
-    /// Returns the next part of the text, which may be empty.
+    /// Converts the next chunk of the message and returns the resulting JSON, which may be empty.
     package mutating func convert(_ chunk: RawSpan, isLast: Bool) throws(WireError) -> Bytes {
         var bytes: Bytes = []
         swap(&bytes, &kept)

@@ -15,7 +15,7 @@ package final class BackgroundThread: Sendable {
         self.handle = handle
     }
 
-    /// Waits for the end of the body. Must be called at most once.
+    /// Blocks until the thread has finished. Must be called at most once.
     package func join() { pthread_join(handle, nil) }
 
     /// Lets the thread free its resources when it ends. Call this once, instead of `join`.

@@ -34,7 +34,7 @@ package enum ChildProcess {
         return signal == 0 ? .exited((status >> 8) & 0xff) : .killed(signal: signal)
     }
 
-    /// The environment variables of this process, as lines.
+    /// The environment variables of this process, as `NAME=value` strings.
     package static var environment: [String] {
         var lines: [String] = []
         var entry = unsafe environ

@@ -1,4 +1,4 @@
-// The two clocks. Time is measured with the monotonic clock; the wall clock is for logs, ids and certificates.
+// The system's clocks. Durations are measured with the monotonic clock; the wall clock is for logs, IDs and certificates.
 
 import CLinux
 import Glibc
@@ -10,7 +10,7 @@ package enum Clock {
     /// Nanoseconds since 1970 in UTC.
     package static func wall() -> UInt64 { read(CLOCK_REALTIME) }
 
-    /// Nanoseconds that the calling thread has been running on a processor.
+    /// The CPU time of the calling thread, in nanoseconds.
     package static func ofThread() -> UInt64 { read(CLOCK_THREAD_CPUTIME_ID) }
 
     private static func read(_ clock: clockid_t) -> UInt64 {

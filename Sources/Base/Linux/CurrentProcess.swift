@@ -12,7 +12,7 @@ package enum CurrentProcess {
         case files = 2
     }
 
-    /// Nil when the kernel does not report it.
+    /// The process's memory use of this kind, in bytes; nil if the kernel does not report it.
     package static func bytes(_ memory: Memory) -> Int? {
         let words = text("/proc/self/statm").split(separator: " ")
         guard words.count > memory.rawValue, let pages = Int(words[memory.rawValue]) else { return nil }

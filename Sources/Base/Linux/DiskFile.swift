@@ -21,7 +21,7 @@ package struct DiskFile: ~Copyable {
 
     deinit { if descriptor >= 0 { Glibc.close(descriptor) } }
 
-    /// Some file systems, such as NFS, report write errors only here.
+    /// Closes the file and checks the result, because some file systems, such as NFS, report write errors only on close.
     package mutating func close() throws(SystemError) {
         defer { descriptor = -1 }
         // Linux releases the descriptor even if the call is interrupted.

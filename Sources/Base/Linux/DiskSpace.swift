@@ -1,10 +1,10 @@
-// The free space of a file system, which the error of a failed write does not always reveal.
+// Queries the free space of a file system, because the error of a failed write does not always show that the disk is full.
 
 import Glibc
 
 package enum DiskSpace {
-    /// Nil when the path cannot be read or its file system reports no size, as ramfs and some FUSE drivers do.
-    /// Space reserved for root does not count.
+    /// The free bytes, excluding space reserved for root. Nil if the path cannot be read, or if its file system reports no size (ramfs,
+    /// some FUSE drivers).
     package static func freeBytes(_ path: String) -> UInt64? { usage(path)?.free }
 
     /// The free and the total space in bytes.

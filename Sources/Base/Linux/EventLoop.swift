@@ -9,8 +9,8 @@
 import CLinux
 import Glibc
 
-/// Called by the loop when its descriptor is ready. Errors and hang-ups count as readable, so that the next read reports them. A handler
-/// that is interested in neither reading nor writing is notified of a hang-up once, and again when it enables either.
+/// Called by the loop when a registered descriptor is ready. Errors and hang-ups count as readable, so that the next read reports them. If
+/// both read and write interest are off, a hang-up is reported once, and again when either is turned back on.
 package protocol EventHandler: AnyObject {
     func ready(readable: Bool, writable: Bool)
 }
@@ -163,7 +163,7 @@ package final class EventLoop {
     /// Starts the next iteration immediately instead of waiting for an event.
     package func iterateAgain() { again = true }
 
-    /// Runs `body` on the loop. May be called from any thread; the order is kept.
+    /// Runs `body` on the loop's thread. May be called from any thread; closures run in the order in which they were posted.
     package func post(_ body: @escaping @Sendable () -> Void) { mailbox.post(body) }
 
     /// Ends `run` after the current iteration. Must be called on the loop's thread.
@@ -232,7 +232,7 @@ package final class EventLoop {
     }
 }
 
-/// Work that other threads pass to a loop. The loop takes all of it at once, after a single wake-up.
+/// A thread-safe queue of closures posted to an event loop. The loop runs all pending closures after a single wake-up.
 package final class Mailbox: Sendable {
     let descriptor: Int32
     private let waiting = Mutex<[@Sendable () -> Void]>([])

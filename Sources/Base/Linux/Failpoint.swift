@@ -52,14 +52,14 @@ package enum Failpoint: Int, CaseIterable, Sendable {
         }
     }
 
-    /// What the caller must do. `hit` itself handles exits and delays.
+    /// The result that the caller must simulate. `hit` performs exits and delays itself.
     package enum Outcome: Equatable, Sendable {
         case proceed
         case fail(errno: Int32)
         case short(bytes: Int)
     }
 
-    /// The exit status of a process that was ended by `exit`.
+    /// The process's exit status when a failpoint's `exit` action fires.
     package static let exitStatus: Int32 = 86
 
     @inline(__always)
@@ -91,7 +91,7 @@ package struct FailpointSyntaxError: Error, Equatable, CustomStringConvertible {
 
     package init(part: String) { self.part = part }
 
-    package var description: String { "failpoint \"\(part)\" is not PLACE=exit|error:NAME|short:BYTES|delay:MS[@N[+]]" }
+    package var description: String { "invalid failpoint \"\(part)\"; expected POINT=exit|error:NAME|short:BYTES|delay:MS[@N[+]]" }
 }
 
 private final class Failpoints: Sendable {
@@ -105,7 +105,7 @@ private final class Failpoints: Sendable {
         var hits = 0
     }
 
-    /// One bit for each failpoint.
+    /// A bit mask of the active failpoints.
     let armed = Atomic<UInt64>(0)
     private let armings = Mutex<[Rule]>([])
 

@@ -18,7 +18,7 @@ package enum MappedPages {
     package static func release(of path: String, _ kind: Kind) {
         var status = stat()
         guard unsafe stat(path, &status) == 0 else { return }
-        // Nothing is released when the list cannot be read.
+        // If /proc/self/maps cannot be read, nothing is released.
         for line in CurrentProcess.text("/proc/self/maps").split(separator: "\n") {
             // A line looks like this: 7f00-7f80 r--s 00000000 fe:00 1234   /path
             let words = line.split(separator: " ", maxSplits: 5, omittingEmptySubsequences: true)

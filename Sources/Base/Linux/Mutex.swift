@@ -1,5 +1,5 @@
-// A lock for data that threads share: the standard library's Mutex. The thread sanitizer does not understand that one and would
-// report every use as a race, so `make sanitize` builds the same type from a pthread mutex.
+// Exports the standard library's `Mutex`. The thread sanitizer does not recognize that lock and would report every use as a race, so `make
+// sanitize` substitutes a pthread-based type with the same API.
 
 #if THREAD_SANITIZER
     import Glibc

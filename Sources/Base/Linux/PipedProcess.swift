@@ -66,7 +66,7 @@ package enum PipedProcess {
         return process
     }
 
-    /// Reads until the other end is closed by all processes.
+    /// Reads from the pipe until EOF, that is, until every process has closed its write end.
     private static func gather(_ descriptor: Int32) -> [UInt8] {
         var output: [UInt8] = []
         var buffer = [UInt8](repeating: 0, count: 65536)
@@ -78,7 +78,7 @@ package enum PipedProcess {
         }
     }
 
-    /// Reads until the process has ended or its time is up.
+    /// Reads output until the process exits or the deadline `end` passes.
     private static func gather(_ descriptor: Int32, of process: pid_t, until end: UInt64) -> (output: [UInt8], isLate: Bool) {
         var output: [UInt8] = []
         var buffer = [UInt8](repeating: 0, count: 65536)

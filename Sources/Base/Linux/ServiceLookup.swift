@@ -1,4 +1,4 @@
-// Asks DNS for records other than addresses. The calls block.
+// Blocking DNS queries for record types that `getaddrinfo` does not support, such as SRV.
 
 import CLinux
 import Glibc
@@ -11,7 +11,7 @@ package enum ServiceLookup {
         package init(reason: String) { self.reason = reason }
     }
 
-    /// Returns the complete response.
+    /// Returns the raw DNS response.
     package static func query(_ name: String, type: Int32) throws(Refusal) -> [UInt8] {
         var response = [UInt8](repeating: 0, count: 65536)
         let count = unsafe response.withUnsafeMutableBytes { unsafe covey_resolve(name, type, $0.baseAddress!, Int32($0.count)) }

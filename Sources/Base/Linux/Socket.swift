@@ -1,5 +1,5 @@
-// Creates sockets as the loops use them: non-blocking, closed on exec, with TCP_NODELAY. They are plain descriptors, and the
-// creator closes them.
+// Creates sockets for event loops: non-blocking, close-on-exec, and with TCP_NODELAY. They are plain descriptors, which the caller must
+// close.
 
 import CLinux
 import Glibc
@@ -53,7 +53,7 @@ package enum Socket {
         return descriptor
     }
 
-    /// The result of connecting: zero or an error code.
+    /// The result of a non-blocking connect: zero, or an errno value.
     package static func pendingError(_ descriptor: Int32) -> Int32 {
         var value: Int32 = 0
         var length = socklen_t(MemoryLayout<Int32>.size)
@@ -81,7 +81,7 @@ package enum Socket {
         _ = unsafe setsockopt(descriptor, level, option, &value, socklen_t(MemoryLayout<Int32>.size))
     }
 
-    /// Whether the address belongs to this host. A socket cannot be bound to any other address.
+    /// Whether the IP address is local to this host. This is tested by binding a socket to it.
     package static func isOfThisHost(_ host: String) -> Bool {
         guard let address = SocketAddress.literal(host: host, port: "0"), let descriptor = try? make(address) else { return false }
         defer { close(descriptor) }

@@ -1,5 +1,5 @@
-// The address of a socket: host and port, or a path. Names are resolved by the system's resolver, which blocks. Servers resolve
-// once at start, clients on a thread of their own.
+// A socket address: IP address and port, or a Unix socket path. Name resolution blocks, so servers resolve once at startup and clients
+// resolve on a separate thread.
 
 import CLinux
 import Glibc

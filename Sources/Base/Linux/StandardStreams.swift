@@ -1,5 +1,5 @@
-// Standard input, output and error of a command. Writes are complete; input comes as lines or words, and passwords are read without
-// an echo.
+// Helpers for a command's stdin, stdout and stderr: writing whole buffers, reading lines, and turning off the terminal's echo for
+// passwords.
 
 import CLinux
 import Glibc
@@ -31,7 +31,7 @@ package enum StandardStreams {
         return Int(size.ws_col)
     }
 
-    /// Runs `body` while the terminal, if there is one, does not show what is typed.
+    /// Runs `body` with terminal echo turned off, if stdin is a terminal.
     package static func withoutEcho<Result>(_ body: () -> Result) -> Result {
         var settings = termios()
         guard isatty(0) == 1, unsafe tcgetattr(0, &settings) == 0 else { return body() }

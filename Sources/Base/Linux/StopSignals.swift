@@ -1,5 +1,5 @@
-// Catches SIGINT and SIGTERM for a command that has something to undo before it ends. Block the signals before any other thread
-// starts, because threads inherit that.
+// Catches SIGINT and SIGTERM for a command that must clean up before it exits. Create it before starting any other thread, because threads
+// inherit the signal mask.
 
 import CLinux
 import Glibc

@@ -1,4 +1,4 @@
-// A failed system call: its name, its target, and the kernel's reason.
+// A failed system call: its name, the path or address that it was called on, and its errno.
 
 import CLinux
 import Glibc

@@ -39,7 +39,7 @@ package final class Worker {
     }
 }
 
-/// Carries an object that belongs to the loop's thread through another thread and back, untouched.
+/// Makes a value that is confined to the loop's thread `Sendable`, so that another thread can hold it and pass it back without using it.
 package struct LoopBound<Value>: @unchecked Sendable {
     // Created and used only on the loop's thread. Other threads merely hold a reference.
     package let value: Value

@@ -11,7 +11,7 @@ package enum Bech32 {
         return name + "1" + String(decoding: (values + check).map { alphabet[Int($0)] }, as: UTF8.self)
     }
 
-    /// Nil when the checksum or anything else is wrong. The name is returned in lower case.
+    /// Decodes the text; nil if it is malformed or its checksum is wrong. `name` is the prefix, in lower case.
     package static func decode(_ text: String) -> (name: String, bytes: [UInt8])? {
         let lower = text.lowercased()
         // A text must be all upper case or all lower case.
@@ -81,8 +81,7 @@ package enum AgeIdentityText {
 
     package static func text(_ key: [UInt8]) -> String { Bech32.encode("age-secret-key-", key).uppercased() }
 
-    /// The keys in a file written by `age-keygen`: one per line, besides lines that begin with #. The error is the number of the
-    /// first line that is neither.
+    /// Parses a file written by `age-keygen`: one key per line, with `#` comments. Throws the number of the first invalid line.
     package static func keys(file: String) throws(BadLine) -> [[UInt8]] {
         var found: [[UInt8]] = []
         for (i, line) in file.split(separator: "\n", omittingEmptySubsequences: false).enumerated() {

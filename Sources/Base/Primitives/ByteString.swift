@@ -1,6 +1,5 @@
-// A string as etcd defines it: usually text, but any bytes are accepted and kept. Names of users and roles and their passwords are
-// such strings, so a role created with a Latin-1 name can be found again by the same bytes. For display, each byte that belongs to
-// no character becomes U+FFFD, as in Go.
+// A Go-style string: usually UTF-8, but arbitrary bytes are preserved. etcd's user names, role names and passwords are such strings, so a
+// role created with a Latin-1 name can be looked up by the same bytes. For display, each invalid byte becomes U+FFFD, as in Go.
 
 package struct ByteString: Hashable, Sendable, ExpressibleByStringLiteral, CustomStringConvertible {
     package var bytes: Bytes
@@ -29,7 +28,7 @@ extension String {
 }
 
 package enum UTF8Scanner {
-    /// Calls `body` with each character, and with nil for each byte that does not belong to one.
+    /// Calls `body` with each Unicode scalar, and with nil for each byte that is not valid UTF-8.
     package static func forEach(_ bytes: RawSpan, _ body: (Unicode.Scalar?) -> Void) {
         var i = 0
         while i < bytes.byteCount {

@@ -1,5 +1,5 @@
-// A queue in a ring buffer: appending at the end and removing from the front move no other elements. It is inlinable because
-// unspecialised code would look up metadata at each step.
+// A queue backed by a ring buffer, with constant-time append and removal at the front. It is inlinable because unspecialised generic code
+// would fetch type metadata on every operation.
 
 @usableFromInline
 package struct Deque<Element> {

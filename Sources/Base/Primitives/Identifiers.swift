@@ -1,4 +1,4 @@
-// Numbers that mean different things get different types, so that the compiler keeps them apart.
+// Distinct types for the different kinds of IDs, so that the compiler rejects a mix-up.
 
 /// Owned bytes: a key, a value, an encoded message.
 package typealias Bytes = [UInt8]
@@ -9,7 +9,7 @@ package typealias Term = UInt64
 /// A position in the replicated log; the first entry is 1.
 package typealias LogIndex = UInt64
 
-/// One member of a cluster; zero means none. It is shown as lower-case hexadecimal without leading zeros.
+/// The ID of a cluster member; zero means none. It is shown as lower-case hexadecimal without leading zeros.
 @usableFromInline
 package struct MemberID: Hashable, Comparable, Sendable, CustomStringConvertible {
     @usableFromInline package var rawValue: UInt64
@@ -22,7 +22,7 @@ package struct MemberID: Hashable, Comparable, Sendable, CustomStringConvertible
     @usableFromInline package var description: String { String(rawValue, radix: 16) }
 }
 
-/// One cluster; fixed at bootstrap.
+/// The ID of a cluster, fixed at bootstrap.
 @usableFromInline
 package struct ClusterID: Hashable, Sendable, CustomStringConvertible {
     @usableFromInline package var rawValue: UInt64

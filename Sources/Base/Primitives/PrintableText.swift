@@ -5,7 +5,7 @@ package enum PrintableText {
     /// For multi-line text. Line breaks are kept; other control characters are escaped like `\u001b`.
     package static func of(_ text: String) -> String { escaped(text, keepsLines: true) }
 
-    /// For text within a line. Line breaks are replaced as well.
+    /// For single-line text. Line breaks are escaped as well.
     package static func line(_ text: String) -> String { escaped(text, keepsLines: false) }
 
     private static func escaped(_ text: String, keepsLines: Bool) -> String {

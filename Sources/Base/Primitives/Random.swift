@@ -14,10 +14,10 @@ package struct SeededRandom: RandomNumberGenerator, Sendable {
         return z ^ (z >> 31)
     }
 
-    /// Returns a separate generator for a part of a run, so that parts do not affect each other's numbers.
+    /// Returns an independent generator for one component, so that its draws do not change the numbers that other components get.
     package mutating func fork() -> SeededRandom { SeededRandom(seed: next()) }
 
-    /// True in `numerator` out of `denominator` cases.
+    /// Returns true with the probability `numerator / denominator`.
     package mutating func chance(_ numerator: Int, in denominator: Int) -> Bool {
         Int.random(in: 0..<denominator, using: &self) < numerator
     }

@@ -1,5 +1,5 @@
-// Safe raw views of byte arrays. The standard library calls the raw view of typed memory unsafe because padding could show through;
-// bytes have no padding.
+// Safe `RawSpan` views of byte arrays. The standard library marks raw views of typed memory as unsafe because they could expose padding,
+// but bytes have none.
 
 extension Array where Element == UInt8 {
     /// The bytes, borrowed.
@@ -68,7 +68,7 @@ extension RawSpan {
         return unsafe unsafeLoad(fromByteOffset: offset, as: UInt8.self)
     }
 
-    /// Eight bytes as a number, bounds checked.
+    /// Loads the eight bytes at `offset` as a native-endian integer. The bounds are checked.
     @inlinable package func eightBytes(at offset: Int) -> UInt64 {
         invariant(offset >= 0 && offset <= byteCount - 8, "8 bytes at \(offset) of \(byteCount)")
         return unsafe unsafeLoadUnaligned(fromByteOffset: offset, as: UInt64.self)

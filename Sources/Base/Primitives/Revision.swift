@@ -1,5 +1,5 @@
-// A version of the store. Every transaction that changes something takes the next main number; the changes inside it are numbered
-// from zero in the order of execution.
+// An MVCC revision. Each transaction that changes the store gets the next `main` number; `sub` numbers its changes from zero, in execution
+// order.
 
 @usableFromInline
 package struct Revision: Hashable, Comparable, Sendable, CustomStringConvertible {

@@ -8,8 +8,8 @@
 //
 // Each item costs one subtraction. `onYield` runs in the middle of the work, so it must not access the data that the work is changing.
 //
-// Resumable work counts its items in the same way. But a record that is read from disk costs a thousand times its counted weight, so such
-// work also calls `hasWaitedForDisk` for each item, and suspends as soon as that returns true.
+// Work that can be suspended counts its items in the same way. A record read from disk takes a thousand times longer than its count
+// suggests, so such work also calls `hasWaitedForDisk` for each item, and suspends as soon as that returns true.
 
 @usableFromInline
 package final class YieldPoint {
@@ -22,9 +22,9 @@ package final class YieldPoint {
 
     /// Returns whether this thread has been blocked on the disk since the previous call. The default always returns false.
     package var diskStallCheck: () -> Bool = { false }
-    /// The cost of the store reads since the last disk check, in items.
+    /// The cost of the store reads since the last check for a disk stall, in the same unit as `step(by:)`.
     @usableFromInline var uncheckedReads = 0
-    /// The read cost that triggers a disk check: two point lookups, or eight sequential reads.
+    /// The accumulated read cost that triggers a check for a disk stall: two point lookups, or eight sequential reads.
     @usableFromInline static var uncheckedReadsMax: Int { 64 }
 
     package init() {}

@@ -41,7 +41,7 @@ package struct FieldDescriptor: Sendable {
         /// The field is written when it is set, whatever its value is. This applies to messages, members of a oneof, and optional
         /// fields in proto2.
         case explicit
-        /// The field is always written.
+        /// A proto2 required field, which is always encoded.
         case required
         case repeated
         case packed

@@ -1,5 +1,5 @@
-// A repeated field of a view: its payloads in order, borrowed from the encoded message. The view has already walked over the
-// payloads once to check and count them. Iterating walks the message again, which is cheaper than storing a list.
+// A zero-copy view of a repeated length-delimited protobuf field. The enclosing message view has already validated and counted the
+// elements. Iteration scans the encoded message again, which is cheaper than storing a list.
 //
 //     var operations = view.success.makeIterator()
 //     while let bytes = operations.next() { let operation = try RequestOpView(decoding: bytes) … }

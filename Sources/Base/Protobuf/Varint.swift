@@ -8,19 +8,19 @@ import Primitives
 
 @usableFromInline
 package enum Varint {
-    /// The number of bytes that the value takes, which is one for every seven bits.
+    /// The encoded size of the value: one byte for every seven bits.
     @inlinable @inline(__always)
     package static func size(_ value: UInt64) -> Int {
         (9 &* (64 &- (value | 1).leadingZeroBitCount) &+ 64) &>> 6
     }
 
-    /// The size of a number field; zero when it is omitted.
+    /// The encoded size of a varint field, including its tag; zero if the value is zero, because the field is then omitted.
     @inlinable
     package static func fieldSize(_ field: UInt32, _ value: UInt64) -> Int {
         value == 0 ? 0 : size(UInt64(field) &<< 3) &+ size(value)
     }
 
-    /// The size of a number field that is always written.
+    /// The encoded size of a varint field that is written even if it is zero.
     @inlinable
     package static func requiredSize(_ field: UInt32, _ value: UInt64) -> Int { size(UInt64(field) &<< 3) &+ size(value) }
 
@@ -32,12 +32,12 @@ package enum Varint {
     static func bits(_ value: Bool) -> UInt64 { value ? 1 : 0 }
     static func bits(_ value: some WireEnum) -> UInt64 { bits(value.rawValue) }
 
-    /// The size of a field with bytes; zero when it is omitted.
+    /// The encoded size of a bytes field; zero if it is empty, because the field is then omitted.
     static func bytesFieldSize(_ field: UInt32, _ bytes: RawSpan) -> Int {
         bytes.byteCount == 0 ? 0 : payloadFieldSize(field, bytes.byteCount)
     }
 
-    /// The size of a field with a payload of this length.
+    /// The encoded size of a length-delimited field with `length` bytes of payload.
     @inlinable
     package static func payloadFieldSize(_ field: UInt32, _ length: Int) -> Int {
         size(UInt64(field) &<< 3) &+ size(UInt64(truncatingIfNeeded: length)) &+ length
@@ -63,7 +63,7 @@ extension Array where Element == UInt8 {
         }
     }
 
-    /// Appends a number field, which is omitted when it is zero.
+    /// Appends a varint field, unless the value is zero.
     @inlinable
     package mutating func appendWire(_ field: UInt32, _ value: UInt64) {
         if value == 0 { return }
@@ -74,7 +74,7 @@ extension Array where Element == UInt8 {
     @inlinable
     package mutating func appendWire(_ field: UInt32, _ value: Int64) { appendWire(field, UInt64(bitPattern: value)) }
 
-    /// Appends a field with bytes, which is omitted when it is empty.
+    /// Appends a bytes field, unless it is empty.
     @inlinable
     package mutating func appendWire(_ field: UInt32, bytes: RawSpan) {
         if bytes.byteCount > 0 { appendWire(field, message: bytes) }

@@ -3,7 +3,7 @@
 package enum WireError: Error, Equatable, CustomStringConvertible {
     /// A tag, number or length continues beyond the end.
     case truncated
-    /// A number has more than 64 bits.
+    /// A varint has more than 64 bits.
     case overlongNumber
     /// A length is greater than the rest of the message.
     case badLength
@@ -13,7 +13,7 @@ package enum WireError: Error, Equatable, CustomStringConvertible {
     case unknownWireType(UInt8)
     /// A known field has the wrong wire type.
     case wrongWireType(field: UInt32, wireType: UInt8)
-    /// A group ends that did not begin, or a different one ends.
+    /// An end-group tag has no matching start-group tag.
     case unmatchedGroup
     /// Messages or groups are nested more deeply than `WireReader.depthMax`.
     case tooDeep

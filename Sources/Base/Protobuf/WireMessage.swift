@@ -1,5 +1,5 @@
-// The functions that every generated message has. A message is a plain value; decoding copies its fields out of the source, and
-// encoding writes into one buffer of the right size.
+// The protocol of all generated protobuf messages. A message is a plain value: decoding copies its fields out of the input, and encoding
+// writes into one buffer of the exact size.
 //
 //     let request = try PutRequest(decoding: body)
 //     var response = PutResponse(header: header)
@@ -48,8 +48,8 @@ extension WireMessage {
         return bytes
     }
 
-    /// Encodes the message at the end of the buffer. A message up to `WireWriter.scratchSize` needs a single pass. A larger one is
-    /// measured first, and then written to its place.
+    /// Appends the encoded message to `buffer`. A message of up to `WireWriter.scratchSize` bytes needs one pass. A larger one needs two:
+    /// one to measure it and one to write it.
     package func append(to buffer: inout Bytes) {
         let size = unsafe withUnsafeTemporaryAllocation(of: UInt8.self, capacity: WireWriter.scratchSize) { scratch in
             var writer = unsafe WireWriter(trying: scratch)
@@ -75,7 +75,7 @@ extension WireMessage {
     }
 }
 
-/// An enumeration in a message: a number whose known values have names. Unknown numbers are kept.
+/// A protobuf enum. Values without a known name are preserved as numbers.
 package protocol WireEnum: RawRepresentable, Sendable, Hashable where RawValue == Int32 {
     init(rawValue: Int32)
     static var descriptor: EnumDescriptor { get }

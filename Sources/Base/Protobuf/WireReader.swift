@@ -16,8 +16,8 @@ package struct WireReader: ~Escapable {
     /// Nested transactions are the deepest valid input. Each nesting level takes two messages, in both the request and the response.
     package static let depthMax = 2 * nestedTxnMax + 8
 
-    /// How deeply clients may nest transactions, whatever the other limits are. Anything deeper is refused before it is read, so
-    /// that no reader can run out of stack. With the usual limit on operations, etcd does not accept more either.
+    /// The maximum nesting depth of transactions, regardless of other limits. Deeper ones are rejected before decoding, to prevent a stack
+    /// overflow. With the default `--max-txn-ops`, etcd accepts no deeper nesting either.
     package static let nestedTxnMax = 128
 
     private let bytes: RawSpan
@@ -45,7 +45,7 @@ package struct WireReader: ~Escapable {
     @inline(never)
     package mutating func nextField() throws(WireError) -> UInt32? { try nextFieldInline() }
 
-    /// The inlined form of `nextField`, for views, which are few and on the hot path.
+    /// The inlined form of `nextField`, for the few zero-copy message views on the hot path.
     @inline(__always)
     mutating func nextFieldInline() throws(WireError) -> UInt32? {
         if position == end { return nil }
@@ -104,7 +104,7 @@ package struct WireReader: ~Escapable {
     @_lifetime(copy self)
     package mutating func borrow() throws(WireError) -> RawSpan { try borrowInline() }
 
-    /// The inlined form of `borrow`, for views.
+    /// The inlined form of `borrow`, for the zero-copy message views.
     @inline(__always)
     @_lifetime(copy self)
     mutating func borrowInline() throws(WireError) -> RawSpan {
@@ -161,7 +161,7 @@ package struct WireReader: ~Escapable {
         list.append(ByteString(Bytes(bytes.extracting(range))))
     }
 
-    /// Accepts packed and unpacked numbers, whatever the schema says.
+    /// Reads a repeated numeric field. Both packed and unpacked encodings are accepted, regardless of the schema.
     @inline(never)
     package mutating func read(_ list: inout [UInt64]) throws(WireError) {
         guard wireType == 2 else {

@@ -1,8 +1,8 @@
-// Writes protobuf fields from the back of a buffer to its front. In this direction the length of a nested message is already known
-// when its tag is written, so one pass is enough at any depth. Generated code therefore names the last field first.
+// Writes protobuf fields backwards, from the end of a buffer to its start. The length of a nested message is then already known when its
+// tag is written, so one pass is enough at any depth. Generated code therefore writes the last field first.
 //
-// The same code also measures messages: a writer without memory only counts, so a message cannot be counted one way and written
-// another. A writer on scratch memory stores until the memory is full, and from then on only counts; most messages fit.
+// The same code also measures messages, so the measured size always matches the written size: a writer without a buffer only counts bytes.
+// A writer on a scratch buffer, which fits most messages, writes until the buffer is full and then only counts.
 
 import Primitives
 
@@ -29,7 +29,7 @@ package struct WireWriter: ~Copyable {
         self.mode = mode
     }
 
-    /// Fills the buffer exactly. Writing more violates an invariant, but never writes outside the buffer.
+    /// Creates a writer for a buffer of exactly the message's size. A larger message violates an invariant, but never overruns the buffer.
     init(filling buffer: UnsafeMutableBufferPointer<UInt8>) { unsafe self.init(buffer, .filling) }
 
     /// Writes backwards from the end of the buffer for as long as the message fits; see `isComplete`.
@@ -137,13 +137,13 @@ package struct WireWriter: ~Copyable {
         for text in list.reversed() { required(number, text.bytes) }
     }
 
-    /// Writes a tag for each number (proto2).
+    /// Writes a repeated numeric field unpacked, with one tag per element (proto2).
     @inline(never)
     package mutating func unpacked(_ number: UInt32, _ list: [UInt64]) {
         for value in list.reversed() { required(number, value) }
     }
 
-    /// Writes a single tag for all numbers (proto3).
+    /// Writes a repeated numeric field packed, with a single tag (proto3).
     @inline(never)
     package mutating func packed(_ number: UInt32, _ list: [UInt64]) {
         if list.isEmpty { return }

@@ -39,7 +39,7 @@ package struct UnitStatus: Equatable, Sendable {
 
     private let bus: OpaquePointer
 
-    /// Whether systemd runs this machine.
+    /// Whether this machine was booted with systemd.
     package static var isPresent: Bool { sd_booted() > 0 }
 
     package init() throws(BusError) {
@@ -61,7 +61,7 @@ package struct UnitStatus: Equatable, Sendable {
     package func stop(_ unit: String) throws(BusError) { try job("StopUnit", unit) }
     package func restart(_ unit: String) throws(BusError) { try job("RestartUnit", unit) }
 
-    /// Clears earlier failures, because systemd would refuse to start the unit.
+    /// Resets the unit's failed state, in which systemd may refuse to start it.
     package func resetFailed(_ unit: String) throws(BusError) {
         do throws(BusError) {
             unsafe try call("ResetFailedUnit") { message in unsafe Self.append(message, unit) }

@@ -1,4 +1,4 @@
-// The messages that agents write to the journal. Agents send them with their ids, so nothing is looked up by text.
+// The journal catalog entries for the agent's messages. The agent logs each message by its ID, so the texts may change freely.
 
 extension JournalMessage {
     package static let ofAgents: [JournalMessage] = [
@@ -19,7 +19,7 @@ extension JournalMessage {
                 Fix the cause, then resume: covey op resume @COVEY_OP@. To abort instead: covey op abort @COVEY_OP@
                 """),
         JournalMessage(
-            id: "7d3c0b5a2f8e4c0f9a5d1e6b4c2f7a12", text: "agent: identity guard",
+            id: "7d3c0b5a2f8e4c0f9a5d1e6b4c2f7a12", text: "agent: server start refused",
             subject: "The agent refused to start the server of cluster @COVEY_CLUSTER@",
             explanation: """
                 The data on @COVEY_MEMBER@ does not match the membership record. Starting an existing member with an empty data
@@ -54,7 +54,7 @@ extension JournalMessage {
                 To check the whole cluster: covey status. To diagnose a problem: covey doctor
                 """),
         JournalMessage(
-            id: "7d3c0b5a2f8e4c0f9a5d1e6b4c2f7a15", text: "agent: units read",
+            id: "7d3c0b5a2f8e4c0f9a5d1e6b4c2f7a15", text: "agent: units reloaded",
             subject: "The agent reloaded the systemd units of cluster @COVEY_CLUSTER@",
             explanation: """
                 A file of the member's unit on @COVEY_MEMBER@ had changed since systemd last loaded it. Either an agent exited between
@@ -73,7 +73,7 @@ extension JournalMessage {
                 false
                 """),
         JournalMessage(
-            id: "7d3c0b5a2f8e4c0f9a5d1e6b4c2f7a17", text: "agent: trouble of a host",
+            id: "7d3c0b5a2f8e4c0f9a5d1e6b4c2f7a17", text: "agent: member at risk",
             subject: "The member of cluster @COVEY_CLUSTER@ on @COVEY_MEMBER@ is at risk, or has recovered",
             explanation: """
                 The member's disk is full, its data directory is missing, or its server keeps crashing. The message gives the problem
@@ -82,7 +82,7 @@ extension JournalMessage {
                 To check the whole cluster: covey status. Covey never deletes data.
                 """),
         JournalMessage(
-            id: "7d3c0b5a2f8e4c0f9a5d1e6b4c2f7a18", text: "agent: host differs",
+            id: "7d3c0b5a2f8e4c0f9a5d1e6b4c2f7a18", text: "agent: drift",
             subject: "Drift from the inventory of cluster @COVEY_CLUSTER@ was detected or resolved on @COVEY_MEMBER@",
             explanation: """
                 A file that Covey manages, the member's unit, or its certificates were changed outside Covey. The message gives the
@@ -92,7 +92,7 @@ extension JournalMessage {
                 settings differ. Put overrides for this host in /etc/covey/@COVEY_CLUSTER@/server.d/
                 """),
         JournalMessage(
-            id: "6f0c2f4f1d5b4f0e9a7c3b8d2e1f4a61", text: "agent: succeeded",
+            id: "6f0c2f4f1d5b4f0e9a7c3b8d2e1f4a61", text: "agent: cluster recreated",
             subject: "Cluster @COVEY_CLUSTER@ was recreated while @COVEY_MEMBER@ was offline",
             explanation: """
                 A signed record shows that an operator recovered the cluster from another member or restored a backup. The member on
@@ -111,7 +111,7 @@ extension JournalMessage {
                 To check a file before you deploy it: covey validate FILE
                 """),
         JournalMessage(
-            id: "5e1d70c94b3a4d1f8c26a0f7e9b31c02", text: "agent: convergence",
+            id: "5e1d70c94b3a4d1f8c26a0f7e9b31c02", text: "agent: reconciliation",
             subject: "Reconciliation status of the agent on @COVEY_MEMBER@",
             explanation: """
                 When all hosts in the inventory file have the same file, the first of them reconciles the cluster with it, using the
@@ -120,7 +120,7 @@ extension JournalMessage {
                 To see the current state: covey status. To list the steps of the last operation: covey op show
                 """),
         JournalMessage(
-            id: "5e1d70c94b3a4d1f8c26a0f7e9b31c03", text: "agent: convergence needs an operator",
+            id: "5e1d70c94b3a4d1f8c26a0f7e9b31c03", text: "agent: reconciliation needs an operator",
             subject: "The agent on @COVEY_MEMBER@ is waiting for an operator",
             explanation: """
                 The inventory file requires a change that agents do not make on their own: it is irreversible, conflicts with another
@@ -129,7 +129,7 @@ extension JournalMessage {
                 The message gives the next step. Usually, run covey apply with the same inventory on the operator's machine.
                 """),
         JournalMessage(
-            id: "b1f4d6a07c3e4f52a9c81e0d35f7a201", text: "agent: age of certificates",
+            id: "b1f4d6a07c3e4f52a9c81e0d35f7a201", text: "agent: certificates are expiring",
             subject: "Certificates of cluster @COVEY_CLUSTER@ on @COVEY_MEMBER@ are about to expire, or are valid again",
             explanation: """
                 The agent reports a certificate from when it is due for renewal until it is renewed, with higher priority in the last
@@ -164,7 +164,7 @@ extension JournalMessage {
                 No action is needed.
                 """),
         JournalMessage(
-            id: "b1f4d6a07c3e4f52a9c81e0d35f7a205", text: "agent: age of its identity",
+            id: "b1f4d6a07c3e4f52a9c81e0d35f7a205", text: "agent: agent certificate is expiring",
             subject: "The agent certificate on @COVEY_MEMBER@ is about to expire, or is valid again",
             explanation: """
                 This certificate identifies the agent to operators and to other agents. Members keep running without it, but once it has
@@ -174,7 +174,7 @@ extension JournalMessage {
                 --token @COVEY_MEMBER@. For automatic renewal, list issuer hosts in the inventory.
                 """),
         JournalMessage(
-            id: "b1f4d6a07c3e4f52a9c81e0d35f7a206", text: "agent: identity renewed",
+            id: "b1f4d6a07c3e4f52a9c81e0d35f7a206", text: "agent: agent certificate renewed",
             subject: "The agent certificate on @COVEY_MEMBER@ was renewed",
             explanation: """
                 The agent generated a new key, obtained a certificate for it, and verified that its own port serves the new certificate.
@@ -182,7 +182,7 @@ extension JournalMessage {
                 No action is needed.
                 """),
         JournalMessage(
-            id: "b1f4d6a07c3e4f52a9c81e0d35f7a207", text: "agent: identity not renewed",
+            id: "b1f4d6a07c3e4f52a9c81e0d35f7a207", text: "agent: agent certificate not renewed",
             subject: "Renewal of the agent certificate on @COVEY_MEMBER@ failed",
             explanation: """
                 The message gives the cause. The old certificate remains in use, and the agent retries every few minutes.

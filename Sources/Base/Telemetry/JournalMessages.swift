@@ -2,7 +2,7 @@
 // it in any version, and `journalctl -x` explains it and names the remedy. The package's catalog is generated from this table.
 
 package struct JournalMessage: Sendable {
-    /// A random number of 128 bits, which must never be used for another message.
+    /// The journal's MESSAGE_ID: a random 128-bit number, which must never be reused for another message.
     package var id: String
     /// The text of the record. It may change; only the ID is stable.
     package var text: String
@@ -16,12 +16,12 @@ package struct JournalMessage: Sendable {
         explanation: """
             The member has joined its cluster and has applied all entries that were committed while it was down.
 
-            Nothing needs to be done.
+            No action is needed.
             """)
 
     package static let electedLeader = JournalMessage(
         id: "1b9b7e95d5cb4d358682de4e2d27bea8", text: "elected leader",
-        subject: "Member @COVEY_LEADER@ leads the cluster",
+        subject: "Member @COVEY_LEADER@ was elected leader",
         explanation: """
             An election has ended; the term is @COVEY_TERM@. This is normal after a start, a failure or a planned move of
             leadership. If it happens often, the leader's disk or the network between members is too slow: search for "slow fdatasync"
@@ -31,7 +31,7 @@ package struct JournalMessage: Sendable {
     package static let lostLeader = JournalMessage(
         id: "5adc568ed7704cb590d33c6ba1222620", text: "lost leader", subject: "The member has no leader",
         explanation: """
-            The member heard nothing from a leader for an election timeout. Writes and linearizable reads through it wait or fail
+            The member had no contact with a leader for an election timeout. Writes and linearizable reads through it wait or fail
             until there is a leader. If the other members have one, this member is cut off: check the network to their peer ports.
             If no member has a leader, start enough members to restore the quorum: systemctl status covey-server@CLUSTER on each
             host.
@@ -65,7 +65,7 @@ package struct JournalMessage: Sendable {
         explanation: """
             @COVEY_ERROR@
 
-            Two members that run on each other's data count as voters that nobody can reach, and the next failure then stops the
+            Two members that run on each other's data count as voters but are unreachable, so the next failure would stop the
             cluster. This member therefore does not start, and systemd does not try again. After restoring each member's own data:
             systemctl start covey-server@CLUSTER. If the data was put here on purpose, for example from a backup, name its owner
             with expected-member-id and expected-cluster-id in /etc/covey/CLUSTER/server.yaml.
@@ -89,7 +89,7 @@ package struct JournalMessage: Sendable {
         explanation: """
             The member has recovered the data that it had lost, and takes part in elections as before.
 
-            Nothing needs to be done.
+            No action is needed.
             """)
 
     package static let invalidConfiguration = JournalMessage(
@@ -128,10 +128,10 @@ package struct JournalMessage: Sendable {
     package static let slowSync = JournalMessage(
         id: "1f864de6b6274e5f9f1701904ddad520", text: "slow fdatasync", subject: "The disk is too slow",
         explanation: """
-            A write to the log took @COVEY_TOOK@ to reach the disk of @COVEY_PATH@, or many writes in a row took about that long.
-            Every write waits for the log: clients become slow, and a leader with such a disk keeps losing its leadership. Check
+            A write to the WAL took @COVEY_TOOK@ to reach the disk of @COVEY_PATH@, or many writes in a row took about that long.
+            Every write waits for the WAL: clients become slow, and a leader with such a disk keeps losing its leadership. Check
             for other processes that use the disk, and for disk errors in the kernel's log. A separate disk for the member helps.
-            Until then, let another member lead: covey member move-leader.
+            Until then, transfer leadership: covey member move-leader.
             """)
 
     package static let membershipChanged = JournalMessage(
@@ -157,7 +157,7 @@ package struct JournalMessage: Sendable {
         explanation: """
             Member @COVEY_REMOTE_PEER_ID@ is connected.
 
-            Nothing needs to be done.
+            No action is needed.
             """)
 
     package static let stopSignal = JournalMessage(
@@ -173,7 +173,7 @@ package struct JournalMessage: Sendable {
         .memberRemoved, .hashMismatch, .alarmRaised, .slowSync, .membershipChanged, .peerInactive, .peerActive, .stopSignal,
     ]
 
-    /// The file for the journal's catalog.
+    /// The contents of the systemd journal catalog file, from which `journalctl -x` takes its explanations.
     package static var catalog: String {
         "# Explanations for journalctl -x, written from Sources/Base/Telemetry/JournalMessages.swift: make units\n"
             + (all + ofAgents).map { message in

@@ -10,7 +10,7 @@ package final class JournalSink: LogSink {
     /// With the usual kernel settings, larger datagrams are refused. Longer messages are truncated and marked as such.
     package static let messageBytesMax = 128 * 1024
 
-    /// What MESSAGE holds: etcd's JSON line, the text for people, or the record's message without its fields.
+    /// The format of the journal's MESSAGE field: etcd's JSON line, human-readable text, or the message without its fields.
     package enum Message: Sendable { case json, plain, bare }
 
     private let outlet: NonblockingLogWriter

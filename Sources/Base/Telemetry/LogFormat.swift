@@ -11,7 +11,7 @@ import Primitives
 package enum LogFormat: String, Sendable {
     case json, console
 
-    /// The line, including its line break.
+    /// Formats the record as one line, including the line break.
     package func line(_ record: LogRecord) -> Bytes {
         switch self {
         case .json: LogFormat.jsonLine(record)
@@ -59,7 +59,7 @@ package enum LogFormat: String, Sendable {
         return Array(parts.joined(separator: "\t").utf8) + [0x0a]
     }
 
-    /// The text for people, in a terminal or a journal: the message, followed by `name=value`.
+    /// Formats the record for a terminal or the journal: the message, followed by `name=value` for each field.
     package static func plain(_ record: LogRecord) -> String {
         var text = record.logger.isEmpty ? "" : record.logger + ": "
         text += record.message
@@ -90,7 +90,7 @@ package enum LogTime {
     }
 }
 
-/// Date and time of a moment, in this machine's zone or in UTC.
+/// A calendar date and time, in this machine's time zone or in UTC.
 private struct ZonedTime {
     var year, month, day, hour, minute, second, offset: Int
 

@@ -21,7 +21,7 @@ package enum LogLevel: Int8, Comparable, Sendable, CaseIterable {
         }
     }
 
-    /// The number that syslog uses.
+    /// The syslog priority of this level.
     package var priority: Int {
         switch self {
         case .debug: 7

@@ -1,6 +1,5 @@
-// Creates the sinks for --log-outputs, --log-format and rotation. `default` and `stderr` mean stderr; `stdout` and
-// `systemd/journal` mean themselves; anything else is a file. Under systemd `default` writes straight to the journal, with fields,
-// if stderr is connected to it.
+// Creates the log sinks for --log-outputs, --log-format and rotation. An output is `default`, `stderr`, `stdout`, `systemd/journal`, or a
+// file path. `default` writes to stderr or, if stderr is connected to the journal, directly to the journal with structured fields.
 
 import Glibc
 import Linux

@@ -1,4 +1,4 @@
-// One event for the log: a level, a message and named values. The values are typed, so that machines get real numbers and lists.
+// A log event: a level, a message and named values. The values are typed, so that JSON output has real numbers and arrays.
 
 import CLI
 import JSON
@@ -26,7 +26,7 @@ package enum LogValue: Sendable, Equatable {
         Int64(exactly: value).map { .integer($0) } ?? .unsigned(UInt64(truncatingIfNeeded: value))
     }
 
-    /// The value for people, without quotes.
+    /// The value as human-readable text, without quotes.
     package var plain: String {
         switch self {
         case .text(let value): value

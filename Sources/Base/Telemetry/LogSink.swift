@@ -56,7 +56,7 @@ package final class FileSink: LogSink {
         LogFile.writeAll(format.line(record), to: descriptor.load(ordering: .relaxed))
     }
 
-    /// If the path cannot be opened now, the old file stays in use.
+    /// Reopens the file after an external rotation. If that fails, the old file stays in use.
     package func reopen() {
         do {
             let fresh = try LogFile.open(path)

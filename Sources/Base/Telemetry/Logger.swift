@@ -93,7 +93,7 @@ package final class Logger: Sendable {
         if isOn(level) { write(level, message(), fields(), file, line) }
     }
 
-    /// Logs with fields that were collected elsewhere.
+    /// Logs a message whose fields were built at run time, as an array.
     package func log(
         _ level: LogLevel, _ message: String, list: [(name: String, value: LogValue)], file: StaticString = #fileID,
         line: UInt = #line

@@ -82,7 +82,7 @@ extension Atomic where Value == UInt64 {
         self.sum.store(sum.bitPattern, ordering: .relaxed)
     }
 
-    /// Adds a duration to a metric in seconds.
+    /// Records a duration, converted to seconds.
     package func observe(nanoseconds: UInt64) { observe(Double(nanoseconds) / 1e9) }
 
     /// The cumulative count for each bound, with the total last, and the sum of all values.
@@ -96,7 +96,7 @@ extension Atomic where Value == UInt64 {
         return (counts, Double(bitPattern: sum.load(ordering: .relaxed)))
     }
 
-    /// The first bound is `start`, and each of the others is `factor` times the one before it.
+    /// Returns `count` exponential bucket bounds: `start`, `start * factor`, and so on.
     package static func exponential(_ start: Double, _ factor: Double, _ count: Int) -> [Double] {
         var bounds: [Double] = []
         var bound = start
@@ -112,12 +112,12 @@ extension Atomic where Value == UInt64 {
 package final class LabelledMetric<Child: Sendable>: Sendable {
     /// The names of the labels, in the order in which `callAsFunction` takes their values.
     package let labels: [String]
-    /// The maximum number of label combinations, which bounds the memory that clients can consume. All further ones share one child.
+    /// The maximum number of label combinations, so that clients cannot exhaust memory. Further ones are all counted as "other".
     package static var childrenMax: Int { 10_000 }
 
     private struct State: Sendable {
         var children: [[String]: Child] = [:]
-        /// The children in exposition order, each with its cached line prefixes. Nil after a child was added or removed.
+        /// The child metrics in output order, each with its cached `name{labels}` line prefixes. Nil after a child was added or removed.
         var lines: [(child: Child, heads: [Bytes])]?
     }
 
@@ -144,7 +144,7 @@ package final class LabelledMetric<Child: Sendable>: Sendable {
         }
     }
 
-    /// Removes children, for example those of a removed member.
+    /// Removes the child metrics whose label values match, for example those of a removed member.
     package func remove(where matches: ([String]) -> Bool) {
         state.withLock { state in
             state.children = state.children.filter { !matches($0.key) }

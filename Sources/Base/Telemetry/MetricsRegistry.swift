@@ -14,7 +14,7 @@ package final class MetricsRegistry: Sendable {
         case read(@Sendable () -> [Sample])
     }
 
-    /// A value that is read when the metrics are requested.
+    /// A value that is computed at scrape time.
     package struct Sample: Sendable {
         package var labels: [(name: String, value: String)]
         package var value: Double
@@ -64,7 +64,7 @@ package final class MetricsRegistry: Sendable {
         return family
     }
 
-    /// Adds a metric whose values are read on request. `type`: "counter" or "gauge".
+    /// Adds a metric whose values `body` computes at scrape time. `type` is "counter" or "gauge".
     package func read(
         _ name: String, _ help: String, type: String = "gauge", _ body: @escaping @Sendable () -> [Sample]
     ) {

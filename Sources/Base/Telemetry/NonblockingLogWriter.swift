@@ -26,7 +26,7 @@ final class NonblockingLogWriter: Sendable {
     private let isSocket: Bool
     private let lossLine: @Sendable (LogRecord) -> Bytes
 
-    /// Takes over a connected socket and closes it at the end.
+    /// Takes ownership of a connected socket, and closes it in `deinit`.
     init(socket: Int32, lossLine: @escaping @Sendable (LogRecord) -> Bytes) {
         descriptor = socket
         isSocket = true
@@ -92,7 +92,7 @@ final class NonblockingLogWriter: Sendable {
     private func reportDroppedLines(_ state: inout State) {
         guard state.leftOutCount > 0 else { return }
         let record = LogRecord(
-            level: .warn, time: Clock.wall(), file: #fileID, line: #line, message: "lines were left out because the log was not read",
+            level: .warn, time: Clock.wall(), file: #fileID, line: #line, message: "dropped log lines because the log's reader is too slow",
             fields: [("count", .integer(state.leftOutCount))])
         state.leftOutCount = 0
         enqueue(lossLine(record), &state)

@@ -82,7 +82,7 @@ package enum ProcessMetrics {
         return numbers.count > place ? Double(numbers[place]) : nil
     }
 
-    /// Reads a field of /proc/self/stat after the name, which may contain blanks and brackets.
+    /// Reads a numeric field of /proc/self/stat. Fields are counted after the command name, which may contain spaces and parentheses.
     private static func stat(_ field: Int) -> Double? {
         let text = CurrentProcess.text("/proc/self/stat")
         guard let end = text.lastIndex(of: ")") else { return nil }

@@ -1,6 +1,6 @@
-// A log file that starts anew when it reaches a size. The full file is renamed to `name-TIME.ext`, and old files are deleted by
-// number and age. The options are the JSON of --log-rotation-config-json: {"maxsize": 100, "maxage": 0, "maxbackups": 0,
-// "localtime": false, "compress": false} (megabytes, days, files).
+// A log file that is rotated when it reaches a maximum size. The full file is renamed to `name-TIME.ext`, and old files are deleted by
+// count and age. The options are the JSON of --log-rotation-config-json: {"maxsize": 100, "maxage": 0, "maxbackups": 0, "localtime": false,
+// "compress": false} (megabytes, days, files).
 
 import Glibc
 import JSON

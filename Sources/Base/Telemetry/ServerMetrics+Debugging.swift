@@ -1,4 +1,4 @@
-/// The families under etcd_debugging_. etcd does not guarantee these names, but dashboards use some of them.
+/// The `etcd_debugging_*` metrics. etcd does not guarantee these names, but dashboards use some of them.
 package struct DebuggingMetrics: Sendable {
     package let authRevision: Gauge
     package let diskBackendCommitRebalanceDurationSeconds: Histogram

@@ -1,4 +1,4 @@
-/// The families under covey_, which have no counterpart in etcd. Most show whether the member keeps up with its load.
+/// The `covey_*` metrics, which have no counterpart in etcd. Most show whether the member keeps up with its load.
 package struct CoveyMetrics: Sendable {
     package let loopIterationDurationSeconds: Histogram
     package let refusedWritesTotal: LabelledMetric<Counter>
@@ -20,7 +20,7 @@ package struct CoveyMetrics: Sendable {
     package let clientCertificates: LabelledMetric<Gauge>
     package let clientCertificatesConnected: LabelledMetric<Gauge>
 
-    /// The label of all families that name keys. With authentication on, only users who may read all keys get these families.
+    /// The label of all metrics that reveal key names. With authentication on, only users who may read all keys can scrape them.
     package static let keyLabel = "prefix"
 
     /// The bounds include 10 ms, the threshold above which a loop iteration is logged as slow.

@@ -13,7 +13,7 @@ package final class ServerMetrics: Sendable {
     package let grpc: GRPCServerMetrics
     package let proxy: GRPCProxyMetrics
     package let own: CoveyMetrics
-    /// Always 1, with the cluster's version in its label. It is replaced when the version changes.
+    /// An info metric: the value is always 1, and the label holds the current cluster version.
     package let clusterVersion: LabelledMetric<Gauge>
     package let scrapesInFlight: Gauge
     package let scrapes: LabelledMetric<Counter>
@@ -32,7 +32,7 @@ package final class ServerMetrics: Sendable {
         proxy = GRPCProxyMetrics(registry)
         own = CoveyMetrics(registry)
         clusterVersion = registry.gauges(
-            "etcd_cluster_version", "1 for the label with the version the cluster runs at", ["cluster_version"])
+            "etcd_cluster_version", "The cluster version, as a label; the value is always 1", ["cluster_version"])
         scrapesInFlight = registry.gauge(
             "promhttp_metric_handler_requests_in_flight", "Current number of scrapes being served")
         scrapes = registry.counters(
@@ -47,7 +47,7 @@ package final class ServerMetrics: Sendable {
     }
 }
 
-/// Consensus and the server as a whole.
+/// The `etcd_server_*` metrics: Raft, request latency and health.
 package struct EtcdServerMetrics: Sendable {
     package let applyDurationSeconds: LabelledMetric<Histogram>
     package let clientRequestsTotal: LabelledMetric<Counter>
@@ -70,7 +70,7 @@ package struct EtcdServerMetrics: Sendable {
     package let proposalsFailedTotal: Counter
     package let proposalsPending: Gauge
     package let quotaBackendBytes: Gauge
-    /// The time spent reading, excluding time spent waiting.
+    /// The time spent executing range requests, excluding time spent waiting.
     package let rangeDurationSeconds: LabelledMetric<Histogram>
     package let readIndexesFailedTotal: Counter
     /// The latency of write requests that this member received.
@@ -117,7 +117,7 @@ package struct EtcdServerMetrics: Sendable {
             "etcd_server_learner_promote_successes",
             "Count of successful learner promotions while this member is leader")
         proposalsAppliedTotal = registry.gauge(
-            "etcd_server_proposals_applied_total", "Raft index applied so far (gauge in spite of the name)")
+            "etcd_server_proposals_applied_total", "Raft index applied so far (a gauge, despite its name)")
         proposalsCommittedTotal = registry.gauge(
             "etcd_server_proposals_committed_total", "Raft commit index seen (gauge)")
         proposalsFailedTotal = registry.counter("etcd_server_proposals_failed_total", "Count of failed proposals seen")
@@ -125,7 +125,7 @@ package struct EtcdServerMetrics: Sendable {
             "etcd_server_proposals_pending", "Current count of pending proposals to commit")
         quotaBackendBytes = registry.gauge(
             "etcd_server_quota_backend_bytes",
-            "Effective backend quota; 2147483648 when unset; negative values as configured")
+            "Backend quota in bytes; 2147483648 if not configured, negative if disabled")
         rangeDurationSeconds = registry.histograms(
             "etcd_server_range_duration_seconds", "Latency of reading a range", ["success"], Histogram.exponential(0.0001, 2, 20))
         requestDurationSeconds = registry.histograms(
@@ -147,7 +147,7 @@ package struct EtcdServerMetrics: Sendable {
     }
 }
 
-/// The key-value store.
+/// The `etcd_mvcc_*` metrics of the key-value store.
 package struct MVCCMetrics: Sendable {
     package let dbOpenReadTransactions: Gauge
     package let dbTotalSizeInBytes: Gauge
@@ -179,7 +179,7 @@ package struct MVCCMetrics: Sendable {
     }
 }
 
-/// The log and the store on disk.
+/// The `etcd_disk_*` metrics of the WAL and the backend.
 package struct DiskMetrics: Sendable {
     package let backendCommitDurationSeconds: Histogram
     package let backendDefragDurationSeconds: Histogram
@@ -211,7 +211,7 @@ package struct DiskMetrics: Sendable {
     }
 }
 
-/// Snapshot files.
+/// The `etcd_snap_*` metrics of snapshot files.
 package struct SnapshotMetrics: Sendable {
     package let dbFsyncDurationSeconds: Histogram
     package let dbSaveTotalDurationSeconds: Histogram
@@ -229,7 +229,7 @@ package struct SnapshotMetrics: Sendable {
     }
 }
 
-/// Calls, by method.
+/// The `grpc_server_*` metrics, by method.
 package struct GRPCServerMetrics: Sendable {
     package let handledTotal: LabelledMetric<Counter>
     package let handlingSeconds: LabelledMetric<Histogram>?

@@ -26,7 +26,7 @@ package struct YAMLNode: Sendable {
         self.column = column
     }
 
-    /// Nil for an empty document.
+    /// Parses a YAML document; nil if it is empty.
     package static func parse(_ bytes: Bytes) throws(YAMLError) -> YAMLNode? {
         var parser = unsafe yaml_parser_t()
         guard unsafe yaml_parser_initialize(&parser) == 1 else { throw YAMLError(line: 0, problem: "out of memory") }
@@ -92,7 +92,7 @@ package struct YAMLNode: Sendable {
         let line = unsafe Int(node.pointee.start_mark.line) + 1
         let column = unsafe Int(node.pointee.start_mark.column) + 1
         budget -= 1
-        if budget < 0 || depth > depthMax { throw YAMLError(line: line, problem: "document is too large or too deep") }
+        if budget < 0 || depth > depthMax { throw YAMLError(line: line, problem: "document is too large or nested too deeply") }
         let content: Content
         switch unsafe node.pointee.type {
         case YAML_SCALAR_NODE:
@@ -127,7 +127,7 @@ package struct YAMLNode: Sendable {
         _ index: Int32, _ document: inout yaml_document_t, _ depth: Int, _ budget: inout Int
     ) throws(YAMLError) -> YAMLNode {
         guard let node = unsafe yaml_document_get_node(&document, index) else {
-            throw YAMLError(line: 0, problem: "a node is missing")
+            throw YAMLError(line: 0, problem: "document refers to a node that does not exist")
         }
         return unsafe try build(node, &document, depth: depth + 1, budget: &budget)
     }

@@ -12,7 +12,7 @@ package enum ZstandardError: Error, Equatable, Sendable, CustomStringConvertible
     package var description: String {
         switch self {
         case .damaged(let reason): "the compressed data is damaged: \(reason)"
-        case .truncated: "the compressed data ends early"
+        case .truncated: "the compressed data is truncated"
         }
     }
 }
@@ -21,7 +21,7 @@ package enum ZstandardError: Error, Equatable, Sendable, CustomStringConvertible
     private let context: OpaquePointer
     private var buffer: [UInt8]
 
-    /// `level`: 1 is fastest, 3 is the default, and 19 is smallest. Higher levels cost more than they gain.
+    /// `level`: 1 is fastest, 3 is the default, and 19 compresses best. Higher levels are too slow for their gain, and are clamped to 19.
     package init(level: Int = 3) {
         guard let context = unsafe ZSTD_createCCtx() else { unreachable("there is no memory for compression") }
         unsafe self.context = context
@@ -34,7 +34,7 @@ package enum ZstandardError: Error, Equatable, Sendable, CustomStringConvertible
 
     deinit { unsafe ZSTD_freeCCtx(context) }
 
-    /// Appends the output that is ready; the rest comes with later calls.
+    /// Compresses `bytes` and appends the available output. Some output may stay buffered until a later call.
     package func compress(_ bytes: RawSpan, into output: inout [UInt8]) { run(bytes, ZSTD_e_continue, &output) }
 
     /// Ends the frame. Later data begins another one, and decompression concatenates the frames.

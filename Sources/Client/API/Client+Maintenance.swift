@@ -1,4 +1,4 @@
-// Members, alarms, and the maintenance of single servers.
+// Cluster membership, alarms, and per-member maintenance operations.
 
 import Primitives
 import Protobuf

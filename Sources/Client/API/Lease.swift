@@ -156,7 +156,7 @@ public struct LeaseInfo: Sendable {
     public var id: LeaseIdentifier
     /// The time to live that was granted.
     public var granted: Duration
-    /// The remaining time.
+    /// The remaining time to live.
     public var remaining: Duration
     /// The keys attached to the lease, if they were requested.
     public var keys: [Blob]
@@ -166,7 +166,7 @@ extension Client {
     /// Creates a lease.
     ///
     /// - Parameters:
-    ///   - ttl: The time to live in whole seconds. Servers raise values that are too small.
+    ///   - ttl: The time to live, rounded up to whole seconds. The server raises a value below its minimum.
     ///   - id: Nil lets the cluster choose one.
     ///   - keptAlive: Renew the lease automatically for as long as the ``Lease`` object exists.
     public func grantLease(

@@ -12,18 +12,18 @@ import Protobuf
 ///         .commit()
 ///     if !result.succeeded { print("taken by", result.responses[0].pairs.first!.value) }
 ///
-/// A transaction that only reads is retried like any read. One that writes is not, see
+/// A read-only transaction is retried like any read. A transaction that writes is not retried; see
 /// ``Client/put(_:_:lease:returningPrevious:timeout:)``.
 public struct Transaction: Sendable {
-    /// How the stored value or number must compare with the given one.
+    /// The comparison operator of a condition.
     public enum Relation: Sendable {
-        /// The stored one equals the given one.
+        /// The stored value equals the operand.
         case equal
-        /// The stored one differs from the given one.
+        /// The stored value differs from the operand.
         case notEqual
-        /// The stored one is greater than the given one.
+        /// The stored value is greater than the operand.
         case greater
-        /// The stored one is less than the given one.
+        /// The stored value is less than the operand.
         case less
 
         var wire: Compare.CompareResult {
@@ -168,7 +168,7 @@ public struct Transaction: Sendable {
         return copy
     }
 
-    /// Runs the transaction. One made with ``init()`` belongs to no client and cannot be committed alone.
+    /// Runs the transaction. A transaction created with ``init()`` has no client, and can only be nested in another.
     @discardableResult
     public func commit(timeout: Duration? = nil) async throws(ClientError) -> TransactionResult {
         guard let client else {

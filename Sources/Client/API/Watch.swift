@@ -149,7 +149,7 @@ extension Client {
     }
 }
 
-/// Runs one watch across all the streams it needs.
+/// Runs one watch, and reopens its gRPC stream after each failure.
 final class WatchSession: Sendable {
     private typealias Stream = RawStream<WatchRequest, WatchResponse>
 

@@ -4,7 +4,7 @@
 import Linux
 
 final class AuthTokenCache: Sendable {
-    /// Nil when the cluster does not use authentication, so that calls need no token.
+    /// The result of a token request. The token is nil if the cluster has authentication disabled.
     typealias TokenResult = Result<String?, ClientError>
 
     private struct State: Sendable {

@@ -5,7 +5,7 @@
 //   1. the high-level API:        client.put("a", "1"), client.watch(prefix: "app/"), lease, lock, election, snapshot
 //                                 (public; Client+KV.swift, Watch.swift, Lease.swift, ...)
 //   2. every RPC, typed, raw:     client.kv.range(RangeRequest(key: k)) -> RangeResponse
-//                                 (package; Raw/Services.swift; messages exactly as on the wire)
+//                                 (package; Services.swift; messages exactly as on the wire)
 //   3. any method by descriptor:  client.unary(RPC.KV.put, request), client.open(RPC.Watch.watch)  (package; this file)
 //
 // Layer 2 in an example, as `covey ctl` uses it:
@@ -243,11 +243,11 @@ public final class Client: Sendable {
     }
 }
 
-/// Per-call options for the raw RPC API (layers 2 and 3 above).
+/// Per-call options for the low-level RPC methods, such as `client.kv.range`.
 package struct CallOptions: Sendable {
     /// The call's deadline. If nil, unary calls use the client's default timeout, and streams have none.
     package var deadline: Deadline?
-    /// The only endpoint to use. It need not be one of the client's.
+    /// Pins the call to this endpoint, which need not be in the client's configuration.
     package var endpoint: String?
     /// Fail the call on members that have no leader.
     package var requireLeader = false

@@ -1,4 +1,4 @@
-// A stream of wire messages. It ends when this object is released.
+// A gRPC stream of protobuf messages. Releasing this object cancels the stream.
 
 import Linux
 import Primitives

@@ -12,9 +12,9 @@ import GRPC
 import Protobuf
 
 package enum RetryRules {
-    /// The most attempts for one call. Usually its deadline ends it first.
+    /// The maximum number of attempts per call. The deadline usually ends a call first.
     package static let attemptsMax = 100
-    /// How often a new token is requested for one call, in case the server refuses every token.
+    /// The maximum number of re-authentications per call, in case the server rejects every token.
     static let authenticationsMax = 2
 
     package enum Decision: Equatable {
@@ -28,7 +28,7 @@ package enum RetryRules {
     package static func decide(_ result: CallResult, isSafe: Bool, hasCredentials: Bool, endpoints: Int) -> Decision {
         if result.isLocal { return .fail }
         if hasCredentials && needsNewToken(result.status) { return .authenticate }
-        // The server applied nothing, and there is no token to renew.
+        // The write was not applied, and a client that authenticates by certificate has no token to renew, so just retry.
         if !hasCredentials && result.status.message == EtcdError.authOldRevision.message { return .retry }
         if isLearnerRejection(result.status, endpoints: endpoints) { return .retry }
         guard isUnavailable(result.status) else { return .fail }
@@ -41,7 +41,7 @@ package enum RetryRules {
         status.code == .unavailable || status.code == .unknown && unavailableTexts.contains(status.message)
     }
 
-    /// Whether a learner refused the call. New members do not vote yet and refuse most calls without starting them.
+    /// Whether a learner rejected the call and another endpoint can be tried. Learners reject most calls without executing them.
     static func isLearnerRejection(_ status: GRPCStatus, endpoints: Int) -> Bool {
         endpoints > 1 && status.message == EtcdError.notSupportedForLearner.message
     }
@@ -79,7 +79,7 @@ package enum RetryRules {
         return safe.contains(method.path)
     }
 
-    /// Calls that may have to wait for other clients have no timeout of their own.
+    /// Lock and Campaign block until other clients release them, so the default timeout does not apply.
     static func hasNoDefaultTimeout(_ method: MethodDescriptor) -> Bool {
         method.path == RPC.Lock.lock.path || method.path == RPC.Election.campaign.path
     }

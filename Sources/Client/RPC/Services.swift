@@ -64,7 +64,7 @@ package struct WatchCalls: Sendable {
     }
 }
 
-/// A Covey extension; etcd members return UNIMPLEMENTED.
+/// The client for Covey's change feed service, which continuous backup uses. etcd members return UNIMPLEMENTED.
 package struct ChangeCalls: Sendable {
     let client: Client
 
@@ -75,7 +75,7 @@ package struct ChangeCalls: Sendable {
     }
 }
 
-/// A Covey extension, like `ChangeCalls`.
+/// The client for Covey's prefix quota service. etcd members return UNIMPLEMENTED.
 package struct QuotaCalls: Sendable {
     let client: Client
 

@@ -9,7 +9,7 @@ package struct CallRequest: Sendable {
     package var message: [UInt8]?
     package var metadata: [(name: String, value: [UInt8])] = []
     package var deadline = Deadline.never
-    /// The only endpoint that may be used, whether or not it is one of the cluster's.
+    /// The endpoint to which the call is pinned, if any. It need not be in the client's configuration.
     var endpoint: String?
     /// The index of the `EndpointLink` on which the previous attempt failed. Other endpoints are preferred.
     package var avoiding: Int?
@@ -53,7 +53,7 @@ package struct Deadline: Hashable, Comparable, Sendable {
     package var isNever: Bool { self == .never }
     package var hasPassed: Bool { remaining == 0 }
 
-    /// The nanoseconds that are left.
+    /// The nanoseconds until the deadline; zero if it has passed.
     var remaining: UInt64 {
         let now = Clock.monotonic()
         return nanoseconds > now ? nanoseconds - now : 0

@@ -82,7 +82,7 @@ final class ClientTransport: Sendable {
         return pipe
     }
 
-    // When `post` returns false below, the client was closed, which has already ended the call.
+    // The functions below ignore the result of `post`: it fails only after `close`, which has already ended every call.
 
     func cancel(_ id: UInt64) {
         _ = bridge.post { [pool] in pool.value.cancel(id) }

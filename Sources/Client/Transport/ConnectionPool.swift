@@ -55,7 +55,7 @@ package final class ConnectionPool {
 
     // MARK: Endpoints
 
-    /// Endpoints that stay keep their connections. Calls on the others end as if the connection were lost.
+    /// Replaces the endpoints. Unchanged endpoints keep their connections; calls on removed ones fail as if the connection were lost.
     package func setEndpoints(_ endpoints: [String]) {
         let old = links
         links = endpoints.map { text in old.first { $0.endpoint.text == text } ?? makeLink(text) }
@@ -155,7 +155,7 @@ package final class ConnectionPool {
         }
     }
 
-    /// One timer for the earliest deadline is enough, because deadlines are rarely reached.
+    /// Fails the calls whose deadline has passed. Deadlines are rarely reached, so there is only one timer, for the earliest.
     private func sweep(_ deadline: UInt64) {
         guard deadline == sweepAt else { return }
         sweepAt = .max

@@ -19,9 +19,9 @@ final class EndpointLink: GRPCClientConnectionOwner {
 
     let index: Int
     let endpoint: Endpoint
-    /// Why there is no connection; empty before the first failure.
+    /// The last connection error; empty before the first failure.
     private(set) var lastError = ""
-    /// What the endpoint's health service reports; true when there is no such service.
+    /// Whether the endpoint's gRPC health service reports SERVING; true if it has no health service.
     private(set) var isServing = true
 
     // The pool outlives its links.
@@ -31,7 +31,7 @@ final class EndpointLink: GRPCClientConnectionOwner {
     private var state = State.idle
     private var connection: GRPCClientConnection?
     private var addresses: ArraySlice<SocketAddress> = []
-    /// The failures since the last connection that was stable.
+    /// The number of failed attempts since the last stable connection. It determines the backoff.
     private var failures = 0
     private var readySince: UInt64 = 0
     private var ticket: TLSTicket?
@@ -163,7 +163,7 @@ final class EndpointLink: GRPCClientConnectionOwner {
     func connectionDraining(_ connection: GRPCClientConnection, tooManyPings: Bool) {
         guard connection === self.connection else { return }
         if tooManyPings { keepaliveTime *= 2 }
-        lost(connection, "the server closes the connection")
+        lost(connection, "the server is closing the connection")
     }
 
     func connectionClosed(_ connection: GRPCClientConnection, reason: GRPCStatus) {

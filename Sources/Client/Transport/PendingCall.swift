@@ -68,7 +68,7 @@ package final class PendingCall: GRPCCallReceiver {
 
     package func setPaused(_ pause: Bool) { call?.setPaused(pause) }
 
-    /// Ends the attempt for a local reason.
+    /// Ends the attempt because of a local failure, such as a cancellation or a deadline.
     func end(_ status: GRPCStatus, detail: String) {
         call?.cancel()
         conclude(CallResult(status: status, notProcessed: call == nil, isLocal: true, detail: detail))

@@ -9,7 +9,7 @@ final class StreamPipe: Sendable {
     /// Watermarks for unread bytes: the stream is paused above the high one and resumed below the low one.
     static let receiveHighWater = 256 * 1024
     static let receiveLowWater = 64 * 1024
-    /// How many bytes may be waiting before writers have to pause.
+    /// Writers are suspended while more than this many bytes wait to be sent.
     static let sendHighWater = 256 * 1024
 
     typealias Reader = CheckedContinuation<Result<[UInt8]?, ClientError>, Never>
@@ -27,7 +27,7 @@ final class StreamPipe: Sendable {
         var queued = 0
         var result: CallResult?
 
-        /// The result for readers after the last message.
+        /// What readers get after the last message: nil for success, or the error. The property is nil while the stream is open.
         var end: Result<[UInt8]?, ClientError>? {
             result.map { $0.status.isOK ? .success(nil) : .failure($0.error) }
         }

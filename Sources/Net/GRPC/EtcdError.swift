@@ -16,7 +16,7 @@ package enum EtcdError {
         .outOfRange, "etcdserver: mvcc: required revision is a future revision")
     package static let noSpace = GRPCStatus(.resourceExhausted, "etcdserver: mvcc: database space exceeded")
     package static let requestTooLarge = invalid("request is too large")
-    /// The code is declared as RESOURCE_EXHAUSTED, but every release sends UNKNOWN.
+    /// etcd declares this error as RESOURCE_EXHAUSTED, but every release actually sends UNKNOWN.
     package static let tooManyRequests = GRPCStatus(.unknown, "etcdserver: too many requests")
     package static let corrupt = GRPCStatus(.dataLoss, "etcdserver: corrupt cluster")
 
@@ -36,7 +36,7 @@ package enum EtcdError {
     package static let peerURLExists = failed("Peer URLs already exists")
     package static let memberExists = failed("member ID already exist")
     package static let memberNotFound = GRPCStatus(.notFound, "etcdserver: member not found")
-    /// The code is declared as FAILED_PRECONDITION, but UNKNOWN is sent.
+    /// etcd declares this error as FAILED_PRECONDITION, but actually sends UNKNOWN.
     package static let notEnoughStartedMembers = GRPCStatus(
         .unknown, "etcdserver: re-configuration failed due to not enough started members")
     package static let unhealthy = unavailable("unhealthy cluster")
@@ -123,7 +123,7 @@ package enum EtcdError {
     }
     package static let readTooSlowly = GRPCStatus(
         .unavailable,
-        "etcdserver: the range was read too slowly while a compaction waited for it; read it again, in pages (with a limit)")
+        "etcdserver: the range response was read too slowly and blocked a compaction; retry in pages, using a limit")
     package static let sortBudgetExceeded = GRPCStatus(
         .unavailable, "covey: too many large ranges are being sorted at once; retry later, or use a limit of at most 1000")
     package static func undecodableRequest(_ reason: some CustomStringConvertible) -> GRPCStatus {
@@ -145,7 +145,7 @@ package enum EtcdError {
     }
     package static let unknownHealthService = GRPCStatus(.notFound, "unknown service")
 
-    /// All errors with a fixed text, for tests and for clients that recognise them by it.
+    /// All errors with a fixed message, for tests and for clients that recognise errors by their message.
     package static let all: [GRPCStatus] = [
         emptyKey, keyNotFound, valueProvided, leaseProvided, tooManyOps, duplicateKey, invalidSortOption, compacted,
         futureRevision, noSpace, requestTooLarge, tooManyRequests, corrupt,

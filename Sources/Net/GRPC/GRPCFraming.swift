@@ -61,7 +61,7 @@ package struct GRPCDeframer {
     /// The number of bytes of the incomplete message.
     package var bufferedBytes: Int { partial.count }
 
-    /// The status when a stream ends within a message.
+    /// The error for a stream that ends in the middle of a message.
     package static let truncated = GRPCStatus(.internal, "unexpected EOF")
 
     /// Calls `message` for each message that the chunk completes, in order, with its compression flag.

@@ -14,11 +14,11 @@ package struct GRPCStatus: Error, Hashable, Sendable, CustomStringConvertible {
 
     package var isOK: Bool { code == .ok }
 
-    /// The form that Go clients print, and that a watch gives as the reason for its end.
+    /// The status as Go clients print it. A watch's `cancel_reason` uses the same format.
     package var description: String { "rpc error: code = \(code.name) desc = \(message)" }
 }
 
-/// Status codes by number. Numbers outside the table are kept, and count as unknown.
+/// A gRPC status code. Unrecognised numbers are preserved, and are treated like UNKNOWN.
 package struct GRPCCode: RawRepresentable, Hashable, Sendable, CustomStringConvertible {
     package var rawValue: UInt32
 

@@ -7,7 +7,7 @@ package enum GRPCTimeout {
     ]
     private static let digitsMax = 8
 
-    /// Nil when it is not a valid timeout. The longest is 292 years.
+    /// Parses the header into nanoseconds; nil if it is invalid. The result saturates at `Int64.max` (292 years).
     package static func parse(_ header: some RandomAccessCollection<UInt8>) -> Int64? {
         guard let letter = header.last, let unit = units.first(where: { $0.letter == letter }) else { return nil }
         let digits = header.dropLast()

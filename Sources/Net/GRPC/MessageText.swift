@@ -1,4 +1,4 @@
-// The grpc-message header carries any text in printable ASCII. `%` and all other bytes are written as %XX.
+// Percent-encoding for the grpc-message header: `%` and all bytes outside printable ASCII are written as %XX.
 
 package enum GRPCMessageText {
     package static func encode(_ text: String) -> [UInt8] {

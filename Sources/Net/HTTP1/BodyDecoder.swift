@@ -108,7 +108,7 @@ struct BodyDecoder: Sendable {
         guard !digits.isEmpty, digits.count <= 15 else { throw .chunk }
         let rest = line[digits.count...].drop(while: HTTPGrammar.isBlank)
         if rest.isEmpty {
-            guard digits.count == line.count else { throw .chunk }  // blanks and nothing after them
+            guard digits.count == line.count else { throw .chunk }  // trailing spaces are allowed only before an extension
         } else {
             guard rest.first == 0x3b, rest.allSatisfy(HTTPGrammar.isFieldContent) else { throw .chunk }
         }

@@ -1,4 +1,4 @@
-// Collects what `HTTPRequestParser` finds into whole requests, for servers whose requests have small bodies.
+// Assembles the events of `HTTPRequestParser` into complete requests, for servers whose requests have small bodies.
 //
 //     var parser = BufferingRequestParser(limits)
 //     try parser.feed(bytes) { request in ... }      // called for each complete request, in order
@@ -15,8 +15,7 @@ package struct BufferingRequestParser: Sendable {
     /// Whether the client waits for a "100 Continue" before it sends the body.
     package var expectsContinue: Bool { head?.expectsContinue == true && body.isEmpty }
 
-    /// Takes bytes and calls `complete` for each complete request. If `complete` returns false, this stops early. Returns how many
-    /// bytes were used.
+    /// Parses `bytes` and calls `complete` for each complete request, stopping if it returns false. Returns the number of bytes consumed.
     @discardableResult
     package mutating func feed(_ bytes: RawSpan, _ complete: (HTTPRequest) -> Bool) throws(HTTPError) -> Int {
         var position = 0

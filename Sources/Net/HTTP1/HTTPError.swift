@@ -70,7 +70,7 @@ package enum HTTPError: Error, Equatable, Sendable, CustomStringConvertible {
     }
 }
 
-/// Limits on what a peer can make us keep in memory. This module never stores bodies; their limit protects whoever collects them.
+/// Size limits that bound the memory a peer can consume. This module never buffers bodies; the body limit protects callers that do.
 package struct HTTPLimits: Sendable, Equatable {
     package var lineBytesMax = 32 << 10
     package var headBytesMax = 64 << 10

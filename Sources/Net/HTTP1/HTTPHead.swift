@@ -17,7 +17,7 @@ package enum HTTPFraming: Sendable, Equatable {
 
 package struct HTTPRequestHead: Equatable, Sendable {
     package var method: String
-    /// The target as it was sent. `HTTPTarget` parses it.
+    /// The request target (path and query), exactly as it was sent. `HTTPTarget` parses it.
     package var target: String
     package var version: HTTPVersion
     package var fields: HTTPFields
@@ -41,7 +41,7 @@ package struct HTTPRequestHead: Equatable, Sendable {
         version == .http11 && framing != .none && fields.list("expect", contains: "100-continue")
     }
 
-    /// The protocols to which the client offers to switch; empty when it does not.
+    /// The protocols in the request's Upgrade header; empty if the client requests no upgrade.
     package var upgrades: [String] {
         version == .http11 && fields.list("connection", contains: "upgrade") ? fields.list("upgrade") : []
     }

@@ -1,4 +1,4 @@
-// A request as handlers see it, whichever version of HTTP it came with.
+// An HTTP request as passed to handlers, independent of the HTTP version.
 
 import Primitives
 

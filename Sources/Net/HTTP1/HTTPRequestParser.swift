@@ -8,7 +8,7 @@
 //         case .end(let trailers): …       // stop pulling until the response is sent, to keep pipelined requests waiting
 //         }
 //     }
-//     // bytes before `position` are done with
+//     // the bytes before `position` have been consumed
 
 import Primitives
 
@@ -37,7 +37,7 @@ package struct HTTPRequestParser: Sendable {
         }
     }
 
-    /// Must be called when the connection has ended. Within a request that is an error.
+    /// Must be called when the connection has ended. Throws if that happened in the middle of a request.
     package mutating func finish() throws(HTTPError) { _ = try parser.finish() }
 
     private static func head(_ line: [UInt8], _ fields: HTTPFields) throws(HTTPError) -> HTTPRequestHead {
@@ -66,7 +66,7 @@ package struct HTTPRequestParser: Sendable {
     }
 }
 
-/// Recognises from its first bytes which protocol a cleartext connection speaks.
+/// Detects from the first bytes of a cleartext connection whether it uses HTTP/1 or HTTP/2.
 package enum HTTPPreface {
     package enum Verdict: Equatable { case http1, http2, undecided }
 

@@ -5,7 +5,7 @@ import Primitives
 
 package struct HTTPResponseParser {
     package enum Event: Equatable {
-        /// A head with status 1xx, which is followed by another one.
+        /// A 1xx response head. The final response follows.
         case informational(HTTPResponseHead)
         case head(HTTPResponseHead)
         case body(Range<Int>)
@@ -42,7 +42,7 @@ package struct HTTPResponseParser {
         }
     }
 
-    /// Must be called when the connection has ended. Returns `end` when that is how the body ends, and nil between messages.
+    /// Must be called when the connection has ended. Returns `.end` if that completes the body, and nil if no response was in progress.
     package mutating func finish() throws(HTTPError) -> Event? {
         if isUpgraded { return nil }
         return try parser.finish() ? .end(trailers: []) : nil

@@ -1,4 +1,4 @@
-// Splits the target of a request into path and query, and decodes percent signs. `/v3/kv/range?x=1`, `http://host/path`, `*`.
+// Splits a request target (`/v3/kv/range?x=1`, `http://host/path` or `*`) into path and query, and percent-decodes them.
 
 package struct HTTPTarget: Equatable, Sendable {
     /// The decoded path, which begins with `/` or is `*`. Dot segments are kept, because routes are compared as a whole.
@@ -22,7 +22,7 @@ package struct HTTPTarget: Equatable, Sendable {
         rawQuery = String(decoding: bytes[split...].dropFirst(), as: UTF8.self)
     }
 
-    /// The path without empty, `.` and `..` segments, but with a final slash. etcd redirects other paths to this form.
+    /// Normalizes a path: removes empty, `.` and `..` segments, and keeps a trailing slash. etcd redirects other paths to this form.
     package static func cleaned(_ path: String) -> String {
         var kept: [Substring] = []
         let parts = path.split(separator: "/", omittingEmptySubsequences: false)
@@ -37,7 +37,7 @@ package struct HTTPTarget: Equatable, Sendable {
         return "/" + kept.joined(separator: "/") + (endsWithSlash ? "/" : "")
     }
 
-    /// The names and values in order. As in Go's servers, pairs with an invalid escape or a `;` are left out.
+    /// The query parameters, in order. As in Go's servers, pairs with an invalid escape or a `;` are omitted.
     package var query: [(name: String, value: String)] {
         rawQuery.utf8.split(separator: 0x26).compactMap { pair in
             if pair.contains(0x3b) { return nil }

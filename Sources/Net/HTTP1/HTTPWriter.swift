@@ -1,5 +1,5 @@
-// Writes messages as bytes. Content-Length and Transfer-Encoding follow from the head's framing; callers do not write them, so a
-// head and its body cannot disagree.
+// Serializes HTTP/1.1 messages. Content-Length and Transfer-Encoding are derived from the head's `framing` and never set by callers, so
+// they always match the body.
 
 import Primitives
 
@@ -33,7 +33,7 @@ package enum HTTPWriter {
         bytes.append(contentsOf: "\r\n".utf8)
     }
 
-    /// Appends a chunk whose content is created in place. Its length is only known afterwards, so it always has eight digits.
+    /// Appends a chunk whose content `make` writes in place. The size is not known in advance, so a fixed eight digits are reserved for it.
     package static func appendChunk(to bytes: inout [UInt8], _ make: (inout [UInt8]) -> Void) {
         let start = bytes.count
         bytes.append(contentsOf: "00000000\r\n".utf8)
@@ -73,7 +73,7 @@ package enum HTTPWriter {
         bytes.append(contentsOf: "\r\n".utf8)
     }
 
-    /// Values may contain text from outside, such as error messages. Characters that could begin a new line become blanks.
+    /// Appends a header value with control characters replaced by spaces, so that untrusted text cannot inject a header.
     private static func appendClean(_ value: String, to bytes: inout [UInt8]) {
         for byte in value.utf8 { bytes.append(HTTPGrammar.isFieldContent(byte) ? byte : 0x20) }
     }

@@ -7,7 +7,7 @@ struct MessageParser: Sendable {
     private enum State: Sendable {
         case startLine
         case fields
-        /// The head was returned, and the rules for the body are known.
+        /// The head has been delivered, and the body is being decoded.
         case body(BodyDecoder)
     }
 
@@ -60,7 +60,7 @@ struct MessageParser: Sendable {
     /// Ends the body without an event, for 1xx responses and upgrades.
     mutating func skipBody() { reset() }
 
-    /// Must be called when the connection has ended. True when that properly ends a body; false between messages.
+    /// Must be called when the connection has ended. Returns true if that completes the body, and false if no message was in progress.
     mutating func finish() throws(HTTPError) -> Bool {
         if isBetweenMessages { return false }
         guard case .body(let decoder) = state, decoder.endsWithConnection else { throw .truncated }
@@ -68,10 +68,10 @@ struct MessageParser: Sendable {
         return true
     }
 
-    /// True when this was the empty line that ends the head.
+    /// Adds a line to the head. Returns true for the empty line that ends the head.
     private mutating func addHeadLine(_ line: [UInt8], _ limits: HTTPLimits) throws(HTTPError) -> Bool {
         if case .startLine = state {
-            // Some clients send an empty line after a body. The limit on the head also applies to these lines.
+            // Skip empty lines before the start line; some clients send one after a body. They count towards the head's size limit.
             if line.isEmpty { return false }
             startLine = line
             state = .fields

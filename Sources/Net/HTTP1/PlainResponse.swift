@@ -1,4 +1,4 @@
-// A response of the plain HTTP endpoints, before it is written to a connection.
+// A complete in-memory response of a non-gRPC HTTP endpoint, such as /health.
 
 package struct PlainResponse: Equatable, Sendable {
     package var status: Int
@@ -50,10 +50,10 @@ package struct PlainResponse: Equatable, Sendable {
 
             etcd received your request, but the Host header was unrecognized.
 
-            Two ways out: serve clients over TLS, where this check is not made, or allow the host name in the settings:
+            To fix this, either serve clients over TLS, where this check does not apply, or allow the host name:
               etcd --host-whitelist "\(host)"
 
-            The check keeps web pages from reaching this server through a DNS name of their own (CVE-2018-5702).
+            The check protects this server against DNS rebinding attacks from web pages (CVE-2018-5702).
 
 
             """)

@@ -1,9 +1,9 @@
-// Builds HTTP/1.1 responses from what handlers return.
+// Serializes HTTP/1.1 responses for the server's handlers.
 
 import Primitives
 
 package enum ResponseWriter {
-    /// The status line and the headers with the empty line at the end. `length`: nil when the body follows in chunks.
+    /// Appends the status line, the headers and the terminating empty line. `length` is nil for a chunked body.
     package static func head(
         status: Int, headers: [(name: String, value: String)], date: String, length: Int?, close: Bool,
         into output: inout [UInt8]

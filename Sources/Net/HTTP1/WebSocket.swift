@@ -70,12 +70,12 @@ package struct WebSocketParser: Sendable {
         case message([UInt8], isText: Bool)
         case ping([UInt8])
         case pong
-        /// The peer sends no more. The code is nil when it gave none.
+        /// The peer sent a close frame, with its status code if it included one.
         case close(UInt16?)
     }
 
     private let messageBytesMax: Int
-    /// The head of the frame that is being read, as far as it has arrived.
+    /// The bytes received so far of the current frame's header.
     private var head: [UInt8] = []
     private var frame: Frame?
     /// The message whose frames are being joined.
@@ -96,10 +96,10 @@ package struct WebSocketParser: Sendable {
 
     package init(messageBytesMax: Int) { self.messageBytesMax = messageBytesMax }
 
-    /// The bytes kept of an unfinished message.
+    /// The number of buffered bytes of the incomplete message.
     package var heldBytes: Int { message.count }
 
-    /// Returns the next event; nil when more bytes are needed. Nothing follows a close.
+    /// Returns the next event; nil if more bytes are needed, and always after a close frame.
     package mutating func next(_ bytes: RawSpan, _ at: inout Int) throws(WebSocketError) -> Event? {
         while !isOver {
             if frame == nil {
@@ -123,7 +123,7 @@ package struct WebSocketParser: Sendable {
         let length = try WebSocketParser.length(head)
         guard let opcode = WebSocket.Opcode(rawValue: head[0] & 0x0f) else { unreachable("the opcode was validated before") }
         guard opcode.isControl || length <= messageBytesMax - message.count else {
-            throw WebSocketError(closeCode: 1009, description: "a message of more than \(messageBytesMax) bytes")
+            throw WebSocketError(closeCode: 1009, description: "message is larger than \(messageBytesMax) bytes")
         }
         let m = head.count - 4
         frame = Frame(
@@ -143,15 +143,15 @@ package struct WebSocketParser: Sendable {
     private func validateHeader(_ first: UInt8, _ second: UInt8) throws(WebSocketError) {
         guard first & 0x70 == 0 else { throw .violation("reserved bits are set") }
         guard let opcode = WebSocket.Opcode(rawValue: first & 0x0f) else { throw .violation("unknown opcode \(first & 0x0f)") }
-        guard second & 0x80 != 0 else { throw .violation("a client's frame is not masked") }
+        guard second & 0x80 != 0 else { throw .violation("client frame is not masked") }
         switch opcode {
         case .close, .ping, .pong:
-            guard first & 0x80 != 0 else { throw .violation("a control frame in fragments") }
-            guard second & 0x7f <= WebSocket.controlBytesMax else { throw .violation("a control frame that is too long") }
+            guard first & 0x80 != 0 else { throw .violation("control frame is fragmented") }
+            guard second & 0x7f <= WebSocket.controlBytesMax else { throw .violation("control frame is too long") }
         case .continuation:
-            guard messageIsText != nil else { throw .violation("a continuation frame without a preceding message") }
+            guard messageIsText != nil else { throw .violation("continuation frame has no preceding message") }
         case .text, .binary:
-            guard messageIsText == nil else { throw .violation("a new message before the previous one ended") }
+            guard messageIsText == nil else { throw .violation("new message started before the previous one ended") }
         }
     }
 
@@ -159,15 +159,15 @@ package struct WebSocketParser: Sendable {
         let short = head[1] & 0x7f
         guard short >= 126 else { return Int(short) }
         let digits = head[2..<(short == 126 ? 4 : 10)]
-        guard digits.first! < 0x80 || short == 126 else { throw .violation("a length with its first bit set") }
+        guard digits.first! < 0x80 || short == 126 else { throw .violation("frame length has its most significant bit set") }
         let length = digits.reduce(UInt64(0)) { $0 << 8 | UInt64($1) }
-        guard length > (short == 126 ? 125 : 0xffff) else { throw .violation("a length that takes more bytes than it needs") }
+        guard length > (short == 126 ? 125 : 0xffff) else { throw .violation("frame length is not minimally encoded") }
         return Int(clamping: length)
     }
 
     // MARK: Payloads
 
-    /// True when the frame is complete.
+    /// Consumes payload bytes of the current frame. Returns true when the frame is complete.
     private mutating func readPayload(_ bytes: RawSpan, _ at: inout Int) -> Bool {
         guard var frame else { return false }
         let count = min(frame.left, bytes.byteCount - at)
@@ -205,7 +205,7 @@ package struct WebSocketParser: Sendable {
             message = []
             messageIsText = nil
             guard !isText || WebSocketParser.isUTF8(whole) else {
-                throw WebSocketError(closeCode: 1007, description: "a text that is not UTF-8")
+                throw WebSocketError(closeCode: 1007, description: "text message is not valid UTF-8")
             }
             return .message(whole, isText: isText)
         case .ping:
@@ -222,14 +222,14 @@ package struct WebSocketParser: Sendable {
 
     private func closeCode() throws(WebSocketError) -> UInt16? {
         if control.isEmpty { return nil }
-        guard control.count >= 2 else { throw .violation("a close code of one byte") }
+        guard control.count >= 2 else { throw .violation("close code is truncated") }
         let code = UInt16(control[0]) << 8 | UInt16(control[1])
         switch code {
         case 1000...1003, 1007...1014, 3000...4999: break
-        default: throw .violation("close code \(code)")
+        default: throw .violation("invalid close code \(code)")
         }
         guard WebSocketParser.isUTF8(Array(control[2...])) else {
-            throw WebSocketError(closeCode: 1007, description: "a reason that is not UTF-8")
+            throw WebSocketError(closeCode: 1007, description: "close reason is not valid UTF-8")
         }
         return code
     }

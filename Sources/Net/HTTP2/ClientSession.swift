@@ -1,6 +1,6 @@
-// The client's side of HTTP/2, based on nghttp2: requests in, bytes out; bytes in, events out. It has no socket. It is the
-// counterpart of ServerSession and follows the same rules: events come during `receive` (and, when a request cannot be sent, during
-// `send`), and only `consume` reopens the windows.
+// The client side of HTTP/2, based on nghttp2. It does no I/O: the owner feeds it received bytes and fetches the bytes to send. As in
+// `ServerSession`, events are delivered during `receive` (and during `send`, if a request cannot be sent), and flow-control windows are
+// replenished only by `consume`.
 //
 //     let slot = session.request(head)          a stream; its body is added with `write`, ended with `endBody`
 //     owner.responseStarted(slot)               :status and the head's fields are there
@@ -19,7 +19,7 @@ package protocol ClientSessionOwner: AnyObject {
     func streamClosed(_ slot: Int, errorCode: UInt32, refused: Bool)
     /// Called for the peer's first SETTINGS, and for all later ones.
     func settingsReceived()
-    /// Called when the peer accepts no more streams. Streams above the last one that it names are closed automatically as refused.
+    /// Called when the peer sends GOAWAY. Streams above its last stream ID are closed automatically, as refused.
     func goAwayReceived(errorCode: UInt32, text: String)
     func pingAcknowledged()
     /// Called when more of a request body was sent and the stream's queue has drained to `ClientSession.Limits.lowWater`.
@@ -31,7 +31,7 @@ package protocol ClientSessionOwner: AnyObject {
         package var streamWindow: Int32 = 1 << 20
         package var connectionWindow: Int32 = 1 << 24
         package var maxHeadBytes = 1 << 20
-        /// A producer that was stopped by a long queue continues when it is down to this many bytes.
+        /// The low watermark: a writer that was paused by backpressure resumes when the send queue has drained to this many bytes.
         package var lowWater = 32 * 1024
 
         package init() {}
@@ -107,7 +107,7 @@ package protocol ClientSessionOwner: AnyObject {
 
     // MARK: Streams
 
-    /// Opens a stream. Nil when this connection takes no more streams, so that another one is needed.
+    /// Opens a stream and returns its slot. Nil if this connection accepts no more streams; the caller must then open a new connection.
     package func request(_ head: RequestHead, tag: UInt64 = 0, object: AnyObject? = nil) -> Int? {
         guard !isFinished, !receivedGoAway else { return nil }
         let slot = streams.allocate()
@@ -116,7 +116,7 @@ package protocol ClientSessionOwner: AnyObject {
         unsafe provider.source.ptr = UnsafeMutableRawPointer(stream)
         unsafe provider.read_callback = readRequestBody
         let id = unsafe head.withNameValues { fields, count in
-            // The number of the slot plus one, so that the first slot is not a null pointer.
+            // The user data is the slot index plus one, so that slot 0 is not a null pointer.
             unsafe nghttp2_submit_request(
                 session, nil, fields, count, &provider, UnsafeMutableRawPointer(bitPattern: slot + 1))
         }
@@ -181,7 +181,7 @@ package protocol ClientSessionOwner: AnyObject {
         unsafe nghttp2_session_consume_stream(session, streams.pointer(slot).pointee.streamID, count)
     }
 
-    /// Ends a stream early. `streamClosed` is called when the frame was sent.
+    /// Resets a stream. `streamClosed` is called once the RST_STREAM frame has been sent.
     package func reset(_ slot: Int, _ errorCode: UInt32 = NGHTTP2_CANCEL.rawValue) {
         unsafe nghttp2_submit_rst_stream(
             session, UInt8(NGHTTP2_FLAG_NONE.rawValue), streams.pointer(slot).pointee.streamID, errorCode)
@@ -222,7 +222,7 @@ package protocol ClientSessionOwner: AnyObject {
 
     fileprivate func headersComplete(_ slot: Int) {
         let stream = unsafe streams.pointer(slot)
-        // Heads with a 1xx status come before the real one and are ignored.
+        // Ignore trailers, and informational (1xx) responses, which precede the final one.
         if unsafe stream.pointee.headSeen || (100..<200).contains(stream.pointee.httpStatus) { return }
         guard unsafe stream.pointee.httpStatus > 0 else { return reset(slot, NGHTTP2_PROTOCOL_ERROR.rawValue) }
         unsafe stream.pointee.headSeen = true
@@ -247,8 +247,8 @@ package protocol ClientSessionOwner: AnyObject {
         streams.deallocate(slot)
     }
 
-    /// Closes a request that was never sent, because of a GOAWAY or because the connection has run out of stream numbers. nghttp2
-    /// does not know its slot, so it is searched for.
+    /// Closes a request that was never sent, because of a GOAWAY or because the connection has run out of stream IDs. nghttp2 has no user
+    /// data for such a stream, so its slot is found by a linear search.
     fileprivate func notSent(_ streamID: Int32) {
         for slot in 0..<streams.slotCount {
             let stream = unsafe streams.pointer(slot)
@@ -304,7 +304,7 @@ package protocol ClientSessionOwner: AnyObject {
 }
 
 extension ClientStream {
-    /// Stores the fields that a gRPC client needs separately. The rest goes to `fields`, to be found by name.
+    /// Stores a response header. Those that gRPC needs get their own properties; all others go to `fields`.
     fileprivate mutating func addField(_ name: RawSpan, _ value: RawSpan) {
         if name.byteCount > 0 && name[byte: 0] == 0x3a {
             guard named(name, ":status"), !headSeen else { return }
@@ -328,7 +328,7 @@ extension ClientStream {
     }
 }
 
-/// The callbacks for nghttp2, made once for the process. They only find the session and pass the event on.
+/// The nghttp2 callback table, shared by all sessions. Each callback forwards its event to the `ClientSession`.
 @safe private final class ClientCallbacks: @unchecked Sendable {
     // Written once in init and only read afterwards, so it is safe to share.
     static let shared = ClientCallbacks()
@@ -399,7 +399,7 @@ private func received(_ frame: UnsafePointer<nghttp2_frame>, _ session: ClientSe
     }
 }
 
-/// The one place where a C callback's context becomes the session again: it was made from the live session, unretained.
+/// Converts a C callback's user pointer back to its session. The pointer is unretained; the session is alive during every callback.
 @inline(__always)
 private func with<R>(_ user: UnsafeMutableRawPointer?, _ body: (ClientSession) -> R) -> R {
     unsafe Unmanaged<ClientSession>.fromOpaque(user.unsafelyUnwrapped)._withUnsafeGuaranteedRef { body($0) }

@@ -8,8 +8,7 @@ package struct ClientStream {
     package var serial: UInt64 = 0
     package var isOpen = false
 
-    // The head of the response. Headers and trailers are in the same list, because a call that fails early has its status in the
-    // head.
+    // The response's headers and trailers. They are stored together, because a call that fails early sends its status in the headers.
     package var httpStatus = 0
     package var grpcStatus: [UInt8] = []
     package var grpcMessage: [UInt8] = []
@@ -17,7 +16,7 @@ package struct ClientStream {
     package var fields = FieldList()
     var headBytes = 0
     package internal(set) var headSeen = false
-    /// The peer has sent everything.
+    /// The peer has ended its side of the stream (END_STREAM).
     package internal(set) var remoteEnded = false
 
     /// A value for the owner's own use.
@@ -26,7 +25,7 @@ package struct ClientStream {
     /// The bytes of a message that has not arrived completely.
     package var inbound: [UInt8] = []
 
-    // The request's body, of which everything from `outboundStart` on is still waiting.
+    // The request body. The bytes from `outboundStart` on have not been sent yet.
     package var outbound: [UInt8] = []
     var outboundStart = 0
     /// Nothing more will be added to `outbound`.

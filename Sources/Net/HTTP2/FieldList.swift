@@ -4,9 +4,9 @@
 import Primitives
 
 package struct FieldList: Sendable {
-    /// The size of the two lengths before each name.
+    /// The size of a record's prefix: the name length and the value length, four bytes each.
     static let headerBytes = 8
-    /// Larger heads are charged to `StreamMemoryBudget` separately.
+    /// Header lists larger than this are charged to `StreamMemoryBudget` separately.
     static let largeBytes = 2048
 
     @usableFromInline var bytes: [UInt8] = []
@@ -17,12 +17,12 @@ package struct FieldList: Sendable {
 
     mutating func removeAll() { bytes.removeAll(keepingCapacity: bytes.capacity <= 4096) }
 
-    /// Returns where the value is stored.
+    /// Appends a field, and returns the byte range of its value.
     @discardableResult
     mutating func append(_ name: RawSpan, _ value: RawSpan) -> Range<Int32> {
         let (nameCount, valueCount) = (UInt32(truncatingIfNeeded: name.byteCount), UInt32(truncatingIfNeeded: value.byteCount))
         bytes.append(addingCapacity: 8 + name.byteCount + value.byteCount) { output in
-            // Two little-endian words.
+            // The name length and the value length, each as a little-endian 32-bit integer.
             output.append(bigEndian: (UInt64(valueCount) << 32 | UInt64(nameCount)).byteSwapped)
             output.append(name)
             output.append(value)
@@ -31,7 +31,7 @@ package struct FieldList: Sendable {
         return end - Int32(truncatingIfNeeded: value.byteCount)..<end
     }
 
-    /// Copies these fields into this list's memory.
+    /// Replaces the contents with a copy of `other`, reusing this list's buffer.
     mutating func assign(_ other: FieldList) {
         bytes.removeAll(keepingCapacity: true)
         bytes.append(other.bytes.rawSpan)
@@ -45,7 +45,7 @@ package struct FieldList: Sendable {
         bytes.append(records)
     }
 
-    /// Reserves space for the lengths of a field that is appended in parts. They are filled in later.
+    /// Reserves space for the name and value lengths of a field that is appended in parts. `setLengths` fills them in later.
     mutating func appendLengths() {
         bytes.append(addingCapacity: FieldList.headerBytes) { $0.append(bigEndian: 0) }
     }
@@ -57,7 +57,7 @@ package struct FieldList: Sendable {
         }
     }
 
-    /// The length of the name in the record that begins here.
+    /// The name length of the encoded field at the start of `record`.
     static func nameLength(_ record: RawSpan) -> Int { word(record, 0) }
 
     static func word(_ record: RawSpan, _ at: Int) -> Int {
@@ -94,7 +94,7 @@ package struct FieldList: Sendable {
         return nil
     }
 
-    /// Whether the first value of the field equals this one. False when there is none.
+    /// Whether the first field called `name` has this value; false if there is no such field.
     package func has(_ name: StaticString, _ value: [UInt8]) -> Bool {
         var at = 0
         while at < bytes.count {

@@ -24,7 +24,7 @@ struct FrameHeader: Equatable {
     var flags: UInt8
     var streamID: Int32
 
-    /// Reads the header from at least nine bytes. The highest bit of the stream number has no meaning.
+    /// Parses the nine bytes at offset `at`. The reserved top bit of the stream ID is ignored.
     @inline(__always)
     init(_ bytes: RawSpan, at: Int) {
         length = Int(bytes[byte: at]) << 16 | Int(bytes[byte: at + 1]) << 8 | Int(bytes[byte: at + 2])
@@ -38,7 +38,7 @@ struct FrameHeader: Equatable {
 }
 
 extension RawSpan {
-    /// Four bytes, most significant first.
+    /// Reads a big-endian 32-bit integer.
     @inline(__always)
     func word(at: Int) -> UInt32 {
         UInt32(self[byte: at]) << 24 | UInt32(self[byte: at + 1]) << 16 | UInt32(self[byte: at + 2]) << 8 | UInt32(self[byte: at + 3])
@@ -46,7 +46,7 @@ extension RawSpan {
 }
 
 extension OutputSpan where Element == UInt8 {
-    /// The caller has reserved the space.
+    /// Appends a frame header. The caller must have reserved the space.
     @inline(__always)
     @_lifetime(self: copy self)
     mutating func appendFrame(_ type: UInt8, flags: UInt8, stream: Int32, length: Int) {
@@ -57,7 +57,7 @@ extension OutputSpan where Element == UInt8 {
 }
 
 extension [UInt8] {
-    /// Appends a frame with a payload of up to two words.
+    /// Appends a frame whose payload is one or two 32-bit integers.
     mutating func appendFrame(_ type: UInt8, flags: UInt8 = 0, stream: Int32 = 0, word: UInt32, _ second: UInt32? = nil) {
         append(addingCapacity: FrameHeader.size + 8) { output in
             output.appendFrame(type, flags: flags, stream: stream, length: second == nil ? 4 : 8)

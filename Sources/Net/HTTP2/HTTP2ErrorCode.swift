@@ -1,4 +1,4 @@
-// The error codes of RFC 9113, section 7, with their names from there.
+// The HTTP/2 error codes (RFC 9113, section 7).
 
 package enum HTTP2ErrorCode {
     package static let noError: UInt32 = 0

@@ -1,6 +1,6 @@
-// Decompresses headers (RFC 7541): decodes a block into a list of fields, and updates the connection's table on the way. An invalid
-// block ends the connection, because the tables of both sides may differ from then on. A list that is too long does not: the block
-// is read to its end to keep the table right, and the fields that do not fit are dropped.
+// HPACK decoding (RFC 7541): decodes a header block into a list of fields and updates the connection's dynamic table. An invalid block is a
+// connection error, because the two sides' tables may differ afterwards. An oversized header list is not: the whole block is still decoded
+// to keep the table in sync, and the excess fields are dropped.
 
 import Primitives
 
@@ -22,8 +22,7 @@ package struct HeaderDecoder {
 
     package init(tableBytesMax: Int = 4096) { table = HeaderTable(limit: tableBytesMax) }
 
-    /// Appends all fields of a complete block. False when they take more than `bytesMax`, counted as in the table. Then `fields` is
-    /// incomplete.
+    /// Appends all fields of a complete header block. Returns false, leaving `fields` incomplete, if their HPACK size exceeds `bytesMax`.
     package mutating func decode(
         _ block: RawSpan, into fields: inout FieldList, bytesMax: Int
     ) throws(HPACKError) -> Bool {
@@ -50,7 +49,7 @@ package struct HeaderDecoder {
 
     private func indexed(_ index: Int, _ fields: inout FieldList, _ left: inout Int) throws(HPACKError) {
         let size = try recordBytes(index) - FieldList.headerBytes + HeaderTable.overhead
-        // One byte here can expand to kilobytes, so fields above the limit are not even copied.
+        // An indexed field takes one byte but can expand to kilobytes, so check the limit before copying it.
         guard left >= size else {
             left = -1
             return
@@ -100,7 +99,7 @@ package struct HeaderDecoder {
         return FieldList.nameLength(table[index - StaticHeaders.count - 1])
     }
 
-    /// Appends an existing field, or only its first bytes.
+    /// Appends the table entry at `index` to `fields`, truncated to `end` bytes.
     private func appendRecord(_ index: Int, to fields: inout FieldList, upTo end: Int = .max) {
         if index <= StaticHeaders.count {
             let records = StaticHeaders.records

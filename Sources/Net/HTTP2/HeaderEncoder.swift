@@ -41,12 +41,12 @@ enum HeaderEncoder {
 
 /// Encodes the headers and trailers of gRPC responses, and tracks which fields are already in the peer's dynamic table.
 struct GRPCResponseHeaderEncoder {
-    /// The largest size of any block here.
+    /// An upper bound on the size of the header blocks that this encoder produces.
     static let bytesMax = 32
 
     /// Whether the dynamic table is used. It is disabled for good if the peer requests less than the initial size.
     private var isIndexing = true
-    /// The next block must begin by emptying the table.
+    /// The next header block must begin with a size update that clears the peer's dynamic table.
     private(set) var clearsTable = false
     private var headIsKnown = false
     private var trailersAreKnown = false
@@ -58,13 +58,13 @@ struct GRPCResponseHeaderEncoder {
         clearsTable = true
     }
 
-    /// Must be called before a block without table entries.
+    /// Prepends the pending table size update, if any, to a header block that was encoded elsewhere.
     mutating func begin(_ block: inout [UInt8]) {
         if clearsTable { block.insert(0x20, at: 0) }
         clearsTable = false
     }
 
-    /// Appends `:status: 200` and `content-type: application/grpc`.
+    /// The encoded size of the response headers: `:status: 200` and `content-type: application/grpc`.
     @inline(__always)
     var headBytes: Int { headIsKnown ? 2 : fullHead.count }
 
@@ -81,7 +81,7 @@ struct GRPCResponseHeaderEncoder {
         clearsTable = false
     }
 
-    /// Appends `grpc-status: 0`.
+    /// The encoded size of the trailer `grpc-status: 0`.
     @inline(__always)
     var trailerBytes: Int { trailersAreKnown ? 1 : fullTrailers.count }
 

@@ -4,7 +4,7 @@
 import Primitives
 
 enum StaticHeaders {
-    /// The indices go from 1 to 61.
+    /// The number of entries in the static table, which has the indices 1 to 61.
     static let count = fields.count
 
     static let records = makeRecords()
@@ -48,7 +48,7 @@ enum StaticHeaders {
 package struct HeaderTable {
     package static let overhead = 32
 
-    /// The size that the peer may use at most.
+    /// The maximum table size that the peer may set.
     package let limit: Int
     package private(set) var bytesMax: Int
     package private(set) var size = 0
@@ -67,13 +67,13 @@ package struct HeaderTable {
 
     package var count: Int { places.count - first }
 
-    /// The record of the field that was added this many fields ago.
+    /// The entry at this position, counted from the newest, which is 0.
     subscript(_ age: Int) -> RawSpan {
         @_lifetime(borrow self)
         get { records.rawSpan.extracting(places[places.count - 1 - age]) }
     }
 
-    /// The record must not be part of this table's own bytes, because they move.
+    /// Adds an entry, evicting old ones as needed. `record` must not point into this table's storage, which may be moved.
     mutating func insert(_ record: RawSpan) {
         generation += 1
         let need = record.byteCount - FieldList.headerBytes + HeaderTable.overhead

@@ -10,9 +10,9 @@ package struct HuffmanCode: Sendable {
 
     /// Indexed by the next eight bits. The high byte is the symbol and the low byte is the length; 0 means that the code is longer.
     private let short: [UInt16]
-    /// Codes of length `i` are less than this value, when they are aligned to the top of 32 bits.
+    /// For each code length, the exclusive upper bound of the codes of that length, left-aligned in 32 bits.
     private let ends: [UInt64]
-    /// The difference between a code of length `i` and its place in `symbols`.
+    /// For each code length, the value to add to a code to get its index in `symbols`.
     private let offsets: [Int]
     /// The symbols, sorted by the length of their codes and then by value. 256 marks the end of a string and is not allowed.
     private let symbols: [UInt16]
@@ -53,7 +53,7 @@ package struct HuffmanCode: Sendable {
     }
 
     private func decode(_ bytes: RawSpan, into output: inout OutputSpan<UInt8>) -> Bool {
-        // The next `count` bits, aligned to the top and followed by zeros.
+        // The bit buffer: `count` unread bits, left-aligned and followed by zeros.
         var bits: UInt64 = 0
         var count = 0
         var at = 0
@@ -81,7 +81,7 @@ package struct HuffmanCode: Sendable {
         return (symbols[Int(bits >> UInt64(32 - length)) + offsets[length]], length)
     }
 
-    /// A string is padded with fewer than eight ones.
+    /// Whether the remaining bits are valid padding: fewer than eight bits, all ones.
     private static func isPadding(_ bits: UInt64, _ count: Int) -> Bool {
         count == 0 || count < 8 && bits >> UInt64(64 - count) == 1 << UInt64(count) - 1
     }

@@ -1,8 +1,8 @@
-// Checks the head of a request as HTTP/2 demands. A head that fails ends its stream with PROTOCOL_ERROR.
+// Validates request headers as HTTP/2 requires. Invalid headers reset the stream with PROTOCOL_ERROR. The rules:
 //
-//   - pseudo-headers first, known ones only, each once; :method, :scheme and :path are there, the path absolute
-//   - names in lower case, of token characters; values without NUL, CR, LF
-//   - no fields that belong to one HTTP/1 connection; te only with trailers
+//   - pseudo-headers come first, are known, and occur once; :method, :scheme and an absolute :path are required
+//   - names are lower-case tokens; values contain no NUL, CR or LF
+//   - HTTP/1 connection headers are forbidden; the only allowed value of `te` is "trailers"
 //   - the body length matches content-length
 
 import Glibc
@@ -39,7 +39,7 @@ package struct ParsedRequestHead: Sendable {
 
     init() {}
 
-    /// Reads a whole head.
+    /// Parses and validates a request's complete header list.
     init(_ fields: FieldList) {
         let bytes = fields.bytes.rawSpan
         var at = 0
@@ -126,7 +126,7 @@ package struct ParsedRequestHead: Sendable {
 }
 
 extension FieldList {
-    /// Whether the fields may follow a body. All of them must have names, and none may begin with a colon.
+    /// Whether the fields are valid trailers: no name is empty, and none is a pseudo-header.
     var areTrailers: Bool {
         var isGood = true
         forEach { name, _ in if name.isEmpty || name.first == 0x3a { isGood = false } }

@@ -22,7 +22,7 @@ package struct RequestHead: Sendable {
         return RequestHead(fields: fields + metadata)
     }
 
-    /// These secrets are not compressed, because the length of a compressed header could confirm a guess.
+    /// Headers with secrets are excluded from HPACK indexing, because their compressed size could confirm an attacker's guess.
     private static let secrets: Set<String> = ["authorization", "token", "cookie"]
 
     /// Calls `body` with the fields. nghttp2 copies what it needs.

@@ -5,7 +5,7 @@ import Primitives
 
 struct RequestHeadCache {
     private struct Entry {
-        /// The table's generation after the block was decoded without changing the table.
+        /// The HPACK table's generation when the block was decoded. The entry is valid only while that is unchanged.
         var generation: UInt64 = .max
         var block: [UInt8] = []
         var fields = FieldList()
@@ -22,7 +22,7 @@ struct RequestHeadCache {
     private var entries: [Entry] = []
     private var oldest = 0
 
-    /// Fills in the head for a known block. False when the block is unknown.
+    /// Copies the cached result for `block` into `fields` and `places`. Returns false on a cache miss.
     @inline(__always)
     func find(_ block: RawSpan, _ generation: UInt64, _ fields: inout FieldList, _ places: inout ParsedRequestHead) -> Bool {
         for i in 0..<entries.count where entries[i].generation == generation && entries[i].isFor(block) {
@@ -33,7 +33,7 @@ struct RequestHeadCache {
         return false
     }
 
-    /// Remembers a valid head whose block did not change the table.
+    /// Caches a valid request head. Decoding its block must not have changed the HPACK table.
     mutating func insert(_ block: RawSpan, _ generation: UInt64, _ fields: FieldList, _ places: ParsedRequestHead) {
         guard block.byteCount <= RequestHeadCache.blockBytesMax, fields.bytes.count <= RequestHeadCache.fieldBytesMax else { return }
         let at: Int

@@ -4,7 +4,7 @@
 // All sessions of a loop share one pool. Its size is bounded, so that a burst of large responses does not pin memory.
 
 package final class ResponseBufferPool {
-    /// Smaller buffers stay with their streams, and larger ones are rare.
+    /// The capacities of the buffers that are pooled. Smaller buffers stay with their streams, and larger ones are too rare to keep.
     package static let bufferBytes = 16_384..<(2 << 20)
     package static let bytesMax = 8 << 20
 

@@ -46,7 +46,7 @@ package struct ResponseHead: Sendable {
         if case .grpc = form { true } else { false }
     }
 
-    /// Appends the head as a header block that does not use the table.
+    /// Appends the fields as an HPACK block, without using the dynamic table.
     func appendBlock(to block: inout [UInt8]) {
         switch form {
         case .grpc: ResponseHead.fields([(":status", "200"), ("content-type", "application/grpc")]).appendBlock(to: &block)

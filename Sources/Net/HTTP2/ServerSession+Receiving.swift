@@ -13,7 +13,7 @@ struct FrameReaderState {
     var hasReceivedSettings = false
     /// A frame that has not arrived completely, with its header. It is never a DATA frame.
     var pending: [UInt8] = []
-    /// The header of that frame, once it is complete.
+    /// The header of the frame in `pending`. Valid once its nine bytes have arrived.
     var pendingHeader: FrameHeader { FrameHeader(pending.rawSpan, at: 0) }
     /// How many bytes of an unknown frame are still to be skipped.
     var skipped = 0
@@ -27,7 +27,7 @@ struct FrameReaderState {
     var dataEnds = false
     var emptyFrames = 0
 
-    // The stream whose header block continues in the next frame; nothing else may come before it. 0 when there is none.
+    // The stream whose header block awaits a CONTINUATION frame, or 0. No other frame is allowed in between.
     var blockStream: Int32 = 0
     var block: [UInt8] = []
     var blockEnds = false
@@ -43,9 +43,9 @@ extension ServerSession {
         return !isFinished
     }
 
-    /// Feeds bytes from `start` and returns the offset at which it stopped. It stops at the next request once more than `queueMax` response
-    /// bytes are ready to send, and at the next request or message after `stepsMax` steps (a small call takes three). It consumes at least
-    /// one frame, and all bytes after a fatal connection error.
+    /// Feeds bytes from `start`, and returns the offset at which it stopped. It stops early in two cases: before a new request if more than
+    /// `queueMax` response bytes are ready to send, and before a new request or message after `stepsMax` parsing steps (a small call takes
+    /// three). It consumes at least one frame, and all bytes after a fatal connection error.
     package func receive(_ bytes: RawSpan, from start: Int, untilQueued queueMax: Int, stepsMax: Int = .max) -> Int {
         if control.count > limits.controlBytesMax { fail(HTTP2ErrorCode.enhanceYourCalm, "flood") }
         var (at, steps) = (start, 0)
@@ -74,7 +74,7 @@ extension ServerSession {
         return header.type == FrameHeader.Kind.headers || orMessage && header.type == FrameHeader.Kind.data && header.length > 0
     }
 
-    /// Reads from the start of a frame.
+    /// Reads the frame that starts at `at`, and returns the offset after the consumed bytes.
     @inline(__always)
     private func readFrame(_ bytes: RawSpan, _ at: Int) -> Int {
         let have = bytes.byteCount - at - FrameHeader.size
@@ -135,7 +135,7 @@ extension ServerSession {
         var frame: [UInt8] = []
         swap(&frame, &reading.pending)
         handleFrame(header, frame.rawSpan.extracting(FrameHeader.size..<FrameHeader.size + header.length))
-        // Only the memory of small frames is kept, because they are frequent.
+        // Keep the buffer for reuse only if it is small; large frames are rare.
         guard frame.capacity <= 4096 else { return }
         frame.removeAll(keepingCapacity: true)
         swap(&frame, &reading.pending)
@@ -158,7 +158,7 @@ extension ServerSession {
         return false
     }
 
-    /// Handles frames whose payload can be processed in parts.
+    /// Starts a frame that is consumed incrementally instead of buffered: DATA, or an unknown type. Returns false for all others.
     @inline(__always)
     private func startsInChunks(_ header: FrameHeader) -> Bool {
         if header.type == FrameHeader.Kind.data {
@@ -254,7 +254,7 @@ extension ServerSession {
         if ends && isCurrent(slot, serial) { ended(slot) }
     }
 
-    /// False when this ends the stream or the connection.
+    /// Decodes and validates a request's headers. Returns false if the stream was reset or the connection failed.
     @inline(__always)
     private func decodeHead(_ slot: Int, _ block: RawSpan) -> Bool {
         let stream = unsafe streams.pointer(slot)
@@ -302,7 +302,7 @@ extension ServerSession {
         ended(slot)
     }
 
-    /// Trailers must be decoded to keep the header table correct, and to refuse invalid fields. Nil when the connection has failed.
+    /// Decodes trailers, which keeps the HPACK table in sync, and returns whether they are valid. Nil after a connection error.
     private func decodeTrailers(_ block: RawSpan) -> Bool? {
         trailers.removeAll()
         do throws(HPACKError) {
@@ -549,7 +549,7 @@ extension ServerSession {
         }
     }
 
-    /// Runs once for several changes, because it visits every open stream.
+    /// Applies a changed INITIAL_WINDOW_SIZE to every open stream. That is expensive, so several changes are applied together.
     private func applyWindowChange() {
         let change = pendingWindowChange
         pendingWindowChange = 0

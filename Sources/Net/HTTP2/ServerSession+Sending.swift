@@ -54,7 +54,7 @@ extension ServerSession {
         unsafe stream.pointee.counted = now
     }
 
-    /// Called when the stream may have something to send.
+    /// Adds the stream to the send queue, unless it is already queued.
     @inline(__always)
     func schedule(_ slot: Int, _ stream: UnsafeMutablePointer<ServerStream>) {
         if unsafe stream.pointee.waits == .notQueued { unsafe readyToSend.append(slot, .readyToSend, &streams) }
@@ -155,13 +155,13 @@ extension ServerSession {
         }
     }
 
-    /// What follows when the queue is empty.
+    /// How the stream ends after its queued body bytes have been sent.
     private enum End {
         /// More data may come.
         case open
         case ok
         case status
-        /// The stream ends with its body.
+        /// The last DATA frame ends the stream; there are no trailers.
         case body
 
         @inline(__always)
@@ -175,7 +175,7 @@ extension ServerSession {
         }
     }
 
-    /// Accounts for a sent chunk of the body, and queues the stream again according to what it waits for.
+    /// Updates the counters after a DATA frame, and requeues the stream if it has more to send.
     @inline(__always)
     private func sent(_ count: Int, of waiting: Int, _ slot: Int, _ stream: UnsafeMutablePointer<ServerStream>) {
         if count > 0 {
@@ -194,7 +194,7 @@ extension ServerSession {
             return
         }
         unsafe stream.pointee.outbound.dropSentPrefix(&stream.pointee.outboundStart)
-        // Without a window the stream waits for a WINDOW_UPDATE.
+        // If the stream's window is exhausted, a WINDOW_UPDATE will requeue it.
         guard unsafe stream.pointee.sendWindow > 0 else { return }
         if sendWindow > 0 {
             unsafe readyToSend.append(slot, .readyToSend, &streams)

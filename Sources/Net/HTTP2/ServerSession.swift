@@ -1,5 +1,5 @@
-// The server's side of HTTP/2 (RFC 9113): bytes in, events to the owner, bytes out. It has no socket. Frames and header compression
-// are our own code, because a general library was the most expensive part of a small call.
+// The server side of HTTP/2 (RFC 9113). It does no I/O: the owner feeds it received bytes, handles its events, and fetches the bytes to
+// send. Framing and HPACK are implemented here, because a general-purpose library dominated the cost of a small call.
 //
 //     receive -> frame by frame (ServerSession+Receiving) -> events
 //     respond -> the stream is scheduled (ServerSession+Sending) -> send
@@ -38,7 +38,7 @@ package final class ServerSession {
         package var maxHeadBytes = 64 * 1024
         /// The maximum number of CONTINUATION frames per header block.
         package var continuationsMax = 8
-        /// A producer that waits for a long queue resumes when the queue is down to this many bytes.
+        /// The low watermark: a writer that was paused by backpressure resumes when the send queue has drained to this many bytes.
         package var lowWater = 32 * 1024
         /// The maximum number of queued response bytes across all streams. Above it, new requests get REFUSED_STREAM, so clients can retry.
         package var queuedBytesMax = 64 << 20
@@ -50,9 +50,9 @@ package final class ServerSession {
         package var acknowledgementsMax = 1_000
         /// The maximum number of unsent bytes in control frames.
         package var controlBytesMax = 1 << 20
-        /// How many settings one frame may contain.
+        /// The maximum number of settings in one SETTINGS frame.
         package var settingsMax = 32
-        /// How many empty DATA frames may follow each other.
+        /// The maximum number of consecutive empty DATA frames.
         package var emptyFramesMax = 10_000
         /// The burst and rate limits for SETTINGS frames, each of which may affect all streams. A client sends them at the start, and
         /// whenever it raises its bandwidth estimate.
@@ -79,9 +79,9 @@ package final class ServerSession {
     var largeHeads = 0
     package private(set) var nextSerial: UInt64
     package private(set) var openStreams = 0
-    /// The number of body bytes that wait on all streams.
+    /// The total number of unsent response body bytes of all streams.
     package internal(set) var queuedBytes = 0
-    /// The highest stream that was accepted. Later ones that came after a GOAWAY are ignored.
+    /// The highest accepted stream ID. Streams that the peer opens after a GOAWAY are ignored, and do not count.
     package private(set) var highestStreamID: Int32 = 0
     var highestSeenID: Int32 = 0
 
@@ -90,7 +90,7 @@ package final class ServerSession {
     var decoder = HeaderDecoder()
     var heads = RequestHeadCache()
     var trailers = FieldList()
-    /// The connection's window: the bytes received, and those that have been processed.
+    /// Connection-level flow control: the bytes received and the bytes processed that have not been credited back to the peer.
     var received: Int32 = 0
     var consumed: Int32 = 0
     var resets: FrameRateLimiter
@@ -108,13 +108,13 @@ package final class ServerSession {
     var blockedOnConnection = StreamQueue()
     var sendWindow = 65_535
     var peerStreamWindow = 65_535
-    /// The peer has changed the initial window, and the open streams have not been adjusted yet.
+    /// The change in the peer's INITIAL_WINDOW_SIZE that has not been applied to the open streams yet.
     var pendingWindowChange = 0
     var drainedStreams: [(slot: Int, serial: UInt64)] = []
-    /// The number of times that any stream was served for sending.
+    /// Incremented whenever a stream gets to send. The owner uses it to detect activity between pings.
     package internal(set) var sendCount: UInt64 = 0
 
-    /// Streams get serials from `firstSerial` upwards.
+    /// Creates a session whose streams get serial numbers from `firstSerial` upwards.
     package init(
         owner: any ServerSessionOwner, limits: Limits = Limits(), firstSerial: UInt64 = 1,
         spares: ResponseBufferPool = ResponseBufferPool(),
@@ -160,11 +160,11 @@ package final class ServerSession {
         unsafe body(&pointer(toStream: slot).pointee)
     }
 
-    /// Swift 6.3 crashes when `streams` itself is usable from other modules.
+    /// An accessor for `withStream`. It exists because marking `streams` as `@usableFromInline` crashes the Swift 6.3 compiler.
     @usableFromInline
     func pointer(toStream slot: Int) -> UnsafeMutablePointer<ServerStream> { unsafe streams.pointer(slot) }
 
-    /// The path of a request, borrowed.
+    /// Calls `body` with the request's `:path`, without copying it.
     package func withPath<R>(_ slot: Int, _ body: (RawSpan) -> R) -> R {
         let stream = unsafe streams.pointer(slot)
         let path = unsafe stream.pointee.places.path
@@ -177,8 +177,7 @@ package final class ServerSession {
         if unsafe stream.pointee.outbound.isEmpty { unsafe stream.pointee.outbound = spares.take() }
     }
 
-    /// Call this before queuing more of a large response while its queue is short, so that the same few hundred kilobytes of memory are
-    /// reused.
+    /// Call this before queuing the next chunk of a large response. It compacts the stream's buffer, so that the same memory is reused.
     package func expectMore(_ slot: Int) {
         let stream = unsafe streams.pointer(slot)
         expectLargeResponse(slot)
@@ -211,7 +210,7 @@ package final class ServerSession {
         return slot
     }
 
-    /// The last event that the owner receives for a stream.
+    /// Notifies the owner that the stream has closed, which is its last event, and frees its slot.
     func close(_ slot: Int, _ errorCode: UInt32) {
         unsafe owner.streamClosed(slot, errorCode: errorCode)
         let stream = unsafe streams.pointer(slot)
@@ -260,7 +259,7 @@ package final class ServerSession {
         streamBudget.release(kilobytes)
     }
 
-    /// Releases the memory that many streams needed. Called when none is open.
+    /// Frees the stream slots left over from a burst of streams. Does nothing while a stream is open.
     package func shrink() {
         guard openStreams == 0, granted > 64 else { return }
         unsafe streams.removeAll()

@@ -10,13 +10,13 @@ package struct ServerStream {
     /// Unique within the session. It distinguishes the stream from earlier ones in the same slot.
     package internal(set) var serial: UInt64 = 0
     package internal(set) var isOpen = false
-    /// The peer has sent everything.
+    /// The peer has ended its side of the stream (END_STREAM).
     package internal(set) var remoteEnded = false
 
     // The head of the request: all fields in the order of arrival, including pseudo-headers.
     package internal(set) var head = FieldList()
-    /// Other modules read its fields directly, as in `stream.places.isPost`. With getters on this struct, the compiler would copy the whole
-    /// stream several times per call.
+    /// The parsed request headers. Other modules read its fields directly, because getters on `ServerStream` would make the compiler copy
+    /// the whole stream several times per call.
     package internal(set) var places = ParsedRequestHead()
     /// The kilobytes charged to the memory budget for a large head.
     var headKilobytes = 0
@@ -31,7 +31,7 @@ package struct ServerStream {
     var credit: Int32 = 0
     /// While a large message arrives, processed bytes are not returned to the window.
     package internal(set) var keepsWindow = false
-    /// Negative when the peer has made its windows smaller in the meantime.
+    /// The stream's flow-control window for sending. It can become negative if the peer lowers INITIAL_WINDOW_SIZE.
     var sendWindow = 0
 
     // The send queue that the stream is in, and its neighbours there.
@@ -41,7 +41,7 @@ package struct ServerStream {
 
     enum SendQueue { case notQueued, readyToSend, blockedOnConnection }
 
-    /// For the owner's use: the handler, its progress, and its deadline.
+    /// State for the session's owner: the handler's index, its progress, the call's deadline, and an attached object.
     package var route: Int32 = -1
     package var tag: UInt64 = 0
     package var deadline: UInt64 = 0
@@ -49,14 +49,14 @@ package struct ServerStream {
 
     /// The bytes reserved for a large incoming message.
     package var reservedBytes = 0
-    /// The bytes of a message that has not arrived completely, and since when it has been incomplete.
+    /// The buffered part of an incomplete message, and the time since which it has been incomplete.
     package var inbound: [UInt8] = []
     package var arrivingSince: UInt64 = 0
 
-    // The body of the response, of which everything from `outboundStart` on is still waiting.
+    // The response body. The bytes from `outboundStart` on have not been sent yet.
     package var outbound: [UInt8] = []
     var outboundStart = 0
-    /// How many queued bytes the session has counted for this stream.
+    /// This stream's share of the session's `queuedBytes`.
     var counted = 0
     package internal(set) var headSent = false
     /// The response head, until it is sent.
@@ -73,7 +73,7 @@ package struct ServerStream {
         case onlyBlock
     }
 
-    /// What follows the body and ends the stream.
+    /// The trailers that end the stream after the body; nil until the response is complete.
     package var trailers: Trailers?
     /// The owner has paused because the queue is long, and wants a callback when it has drained.
     package var wantsWritable = false

@@ -1,12 +1,12 @@
-// Finds a stream's slot by its number: a hash table with open addressing and one word for each stream. The hash depends on a secret
-// of the process, so that a peer, which chooses the numbers, cannot make them all collide.
+// Maps stream IDs to slots: an open-addressing hash table with one 64-bit word per stream. The hash has a random per-process key, so that a
+// peer cannot choose stream IDs that collide.
 
 import Primitives
 
 struct StreamIndex {
     private static let secret = UInt64.random(in: .min ... .max) | 1
 
-    /// The upper half of each cell is the stream number, the lower half its slot. 0 means free, because no stream has that number.
+    /// Each cell has the stream ID in its upper half and the slot in its lower half. 0 marks a free cell, because no stream has the ID 0.
     private var cells: [UInt64] = []
     private var mask = 0
     private var shift: UInt64 = 0
@@ -28,7 +28,7 @@ struct StreamIndex {
         return nil
     }
 
-    /// The number must not be in the index yet.
+    /// Adds a stream, whose ID must not be in the index yet.
     mutating func insert(_ streamID: Int32, _ slot: Int) {
         if 2 * (count + 1) > cells.count { grow() }
         put(UInt64(UInt32(bitPattern: streamID)) << 32 | UInt64(truncatingIfNeeded: slot))

@@ -1,8 +1,8 @@
 // The memory budget for the streams of all sessions on a loop. Opening a stream costs a client about twenty bytes and the server a
 // kilobyte, or more with a large head. Legitimate clients may open thousands of streams, so memory is limited rather than their number:
 //
-//   - one session: 128 MiB, which are a hundred thousand streams with ordinary heads
-//   - all together: 1 GiB; when that is in use, a session still gets as much as a busy client needs
+//   - per session: 128 MiB, enough for a hundred thousand streams with ordinary headers
+//   - in total: 1 GiB; beyond that, each session is still guaranteed 1 MiB, enough for a busy client
 //
 // The limit is checked once for every sixteen streams.
 

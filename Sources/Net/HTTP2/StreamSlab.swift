@@ -1,5 +1,5 @@
-// The streams of one session: plain structs in chunks that never move, found by slot number, with a free list. A slot that is
-// reused keeps the memory of its buffers.
+// A slab allocator for the streams of one session. Streams have stable addresses and are identified by slot index. A reused slot keeps the
+// capacity of its buffers.
 
 import Primitives
 

@@ -1,4 +1,4 @@
-// Translates the names of cipher suites from Go's, which --cipher-suites takes, to OpenSSL's.
+// Translates Go's cipher suite names, which --cipher-suites accepts, to OpenSSL's.
 
 package enum CipherSuiteNames {
     package struct Unknown: Error, Equatable, CustomStringConvertible {
@@ -7,8 +7,8 @@ package enum CipherSuiteNames {
         package var description: String { "unexpected TLS cipher suite \"\(name)\"" }
     }
 
-    /// OpenSSL's list of TLS 1.2 suites for these names, in their order. The names of TLS 1.3 suites have no effect, because all
-    /// three are always enabled. RC4 is accepted as well, but OpenSSL does not have it.
+    /// Returns OpenSSL's names for the TLS 1.2 suites in `names`, in order. TLS 1.3 suites are accepted but ignored, because all three are
+    /// always enabled. RC4 suites are ignored too, because OpenSSL does not provide them.
     package static func openSSLNames(_ names: [String]) throws(Unknown) -> [String] {
         var result: [String] = []
         for name in names {
@@ -29,7 +29,7 @@ package enum CipherSuiteNames {
         "ECDHE-RSA-AES256-GCM-SHA384", "ECDHE-ECDSA-CHACHA20-POLY1305", "ECDHE-RSA-CHACHA20-POLY1305",
     ]
 
-    /// An empty string means that the name is accepted but has no effect.
+    /// Maps Go's names to OpenSSL's. An empty string marks a suite that is accepted but ignored.
     private static let table: [String: String] = [
         "TLS_RSA_WITH_RC4_128_SHA": "",
         "TLS_RSA_WITH_3DES_EDE_CBC_SHA": "DES-CBC3-SHA",

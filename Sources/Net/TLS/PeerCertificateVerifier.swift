@@ -66,7 +66,7 @@ enum PeerCertificateVerifier {
 /// names passes; otherwise one of its names must match. The check needs the resolver, which blocks, so it is not part of the
 /// handshake. Call it on a thread that may wait, before using anything the peer sends.
 package enum PeerAddressCheck {
-    /// `forward` and `reverse` resolve names to addresses, and addresses to names.
+    /// Whether the certificate's names match the address `remote`. `forward` and `reverse` perform the DNS lookups.
     package static func accepts(
         dnsNames: [String], ipAddresses: [[UInt8]], remote: [UInt8], reverse: ([UInt8]) -> [String],
         forward: (String) -> [[UInt8]]
@@ -92,7 +92,7 @@ package enum PeerAddressCheck {
         return "x509: certificate is valid for \(peer.ipAddresses.map(IPAddressText.format).joined(separator: ", ")), not \(remoteHost)"
     }
 
-    /// Decides without a resolver; nil when one is needed.
+    /// Checks the address against the certificate without DNS. Returns nil if the result depends on a DNS lookup.
     package static func acceptsWithoutNames(_ peer: TLSPeer, remoteHost: String) -> Bool? {
         guard let remote = IPAddressText.parse(remoteHost) else { return false }
         let accepted = accepts(
@@ -100,7 +100,7 @@ package enum PeerAddressCheck {
         return accepted || peer.dnsNames.isEmpty ? accepted : nil
     }
 
-    /// Decides with the system's resolver. Blocks.
+    /// Checks the address against the certificate, with blocking DNS lookups where needed.
     package static func accepts(_ peer: TLSPeer, remoteHost: String) -> Bool {
         guard let remote = IPAddressText.parse(remoteHost) else { return false }
         return accepts(

@@ -31,7 +31,7 @@ package struct TLSConfiguration: Sendable, Equatable {
     }
 
     package var role: Role
-    /// Required for servers; clients present it on request. The whole chain is in one PEM file, leaf first.
+    /// The PEM file with the certificate chain, leaf first. Required for servers; clients present it if the server requests one.
     package var certificateFile = ""
     package var keyFile = ""
     /// PEM bundles with trusted CAs; empty for the system's own.
@@ -44,9 +44,9 @@ package struct TLSConfiguration: Sendable, Equatable {
     package var allowedHosts: [String] = []
     package var minimumVersion = TLSVersion.tls12
     package var maximumVersion: TLSVersion?
-    /// The suites by their names in Go; empty for the defaults.
+    /// The cipher suites, by their Go names; empty for the defaults.
     package var cipherSuites: [String] = []
-    /// The application protocols in order of preference. If empty, the extension is neither sent nor read.
+    /// The ALPN protocols in order of preference. If empty, ALPN is not used.
     package var applicationProtocols: [String] = []
     /// Clients verify this name instead of the host to which they connect.
     package var serverName = ""
@@ -60,7 +60,7 @@ package struct TLSConfiguration: Sendable, Equatable {
         configuration.certificateFile = certificate
         configuration.keyFile = key
         configuration.trustedCAFiles = trustedCA.map { [$0] } ?? []
-        // As in etcd, naming a CA means that clients need certificates.
+        // As in etcd, setting a trusted CA makes client certificates mandatory by default.
         configuration.verification = requireClientCertificate ?? (trustedCA != nil) ? .required : .none
         configuration.applicationProtocols = ["h2", "http/1.1"]
         return configuration
@@ -99,7 +99,7 @@ package struct TLSConfiguration: Sendable, Equatable {
             && !CipherSuiteNames.allowsHTTP2(cipherSuites)
         {
             throw .configuration(
-                "the cipher suites lack one that HTTP/2 needs: add TLS_ECDHE_RSA_WITH_AES_128_GCM_SHA256 or "
+                "HTTP/2 requires a cipher suite that is not configured: add TLS_ECDHE_RSA_WITH_AES_128_GCM_SHA256 or "
                     + "TLS_ECDHE_ECDSA_WITH_AES_128_GCM_SHA256")
         }
     }

@@ -9,7 +9,7 @@ import Linux
 import Primitives
 
 package final class TLSContext: Sendable {
-    /// The sizes and times of the files, in their order.
+    /// The inode, size and timestamps of each file, used to detect changes.
     private struct FileState: Equatable, Sendable {
         var parts: [Int64] = []
     }
@@ -22,7 +22,7 @@ package final class TLSContext: Sendable {
         /// Why the last reload failed; nil after a successful one.
         var failure: TLSError?
         var reloads = 0
-        /// When the files were last checked for open connections, in monotonic nanoseconds.
+        /// When the files were last checked for changes on behalf of established connections, in monotonic nanoseconds.
         var checkedAt: UInt64 = 0
     }
 
@@ -31,7 +31,7 @@ package final class TLSContext: Sendable {
     private let state: Mutex<State>
     private let report: @Sendable (TLSContextEvent) -> Void
 
-    /// Reads the files, and names the file in every error. `report` is called after reloads, on the thread that creates a session.
+    /// Loads the files; errors name the affected file. `report` is called after each reload attempt, on the thread that triggered it.
     package init(
         _ configuration: TLSConfiguration, report: @escaping @Sendable (TLSContextEvent) -> Void = { _ in }
     ) throws(TLSError) {
@@ -61,10 +61,10 @@ package final class TLSContext: Sendable {
     /// The certificate presented to peers, for metrics and expiry warnings.
     package var certificate: Certificate? { state.withLock { $0.material.certificate } }
 
-    /// How often new files were loaded.
+    /// The number of successful reloads.
     package var reloads: Int { state.withLock { $0.reloads } }
 
-    /// Why the files on disk are not in use; nil when they are.
+    /// The error of the last reload; nil if the current files are in use.
     package var reloadFailure: TLSError? { state.withLock { $0.failure } }
 
     /// Whether the revocation list was non-empty at the last reload.
@@ -79,7 +79,7 @@ package final class TLSContext: Sendable {
         return state.withLock { $0.material.caRemovals != material.caRemovals }
     }
 
-    /// `chain`: the chain that was verified when the connection began.
+    /// Whether a chain that was verified at the handshake still contains a currently trusted CA.
     func trusts(_ chain: [Certificate]) -> Bool {
         let trusted = state.withLock { $0.material.caSet }
         // Without a bundle the system's CAs apply, and only a new handshake can check those.
@@ -150,7 +150,7 @@ package enum TLSContextEvent: Sendable, CustomStringConvertible {
     package var description: String {
         switch self {
         case .reloaded: "certificates were reloaded"
-        case .rejected(let error): "new certificate files are not used, and the old ones stay in use: \(error)"
+        case .rejected(let error): "cannot reload the certificate files; the previous certificates stay in use: \(error)"
         }
     }
 }

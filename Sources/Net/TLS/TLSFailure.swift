@@ -1,4 +1,4 @@
-// Why a TLS connection ended, as a value: tests compare cases, logs print the text.
+// The reason why a TLS connection failed.
 
 package enum TLSFailure: Error, Equatable, Sendable, CustomStringConvertible {
     /// The first bytes were not TLS. Either a cleartext client uses a TLS port, or the other way round.
@@ -21,7 +21,7 @@ package enum TLSFailure: Error, Equatable, Sendable, CustomStringConvertible {
         case wrongHost(wanted: String)
         case commonName(found: String, allowed: [String])
         case hostNotAllowed(allowed: [String])
-        /// For a peer that connected to us: neither an address nor a name in its certificate matches its address.
+        /// The source address of an incoming connection matches none of the names and addresses in its certificate.
         case remoteAddress(String)
         case wrongUsage
         case chain(String)
@@ -37,9 +37,9 @@ package enum TLSFailure: Error, Equatable, Sendable, CustomStringConvertible {
                 "client certificate authentication failed: common name \"\(found)\" is not one of the allowed: "
                     + allowed.joined(separator: ", ")
             case .hostNotAllowed(let allowed):
-                "client certificate authentication failed: certificate is for none of the allowed hosts: \(allowed.joined(separator: ", "))"
+                "client certificate authentication failed: certificate matches none of the allowed hosts: \(allowed.joined(separator: ", "))"
             case .remoteAddress(let address): "certificate does not match the remote address \(address)"
-            case .wrongUsage: "certificate is not meant for this use (extended key usage)"
+            case .wrongUsage: "certificate's extended key usage does not allow this use"
             case .chain(let reason): reason
             }
         }

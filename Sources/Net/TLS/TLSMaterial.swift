@@ -1,4 +1,4 @@
-// Certificate, key, CAs and revocation list, read together and turned into one SSL_CTX. It never changes; new files make a new one.
+// An immutable SSL_CTX with the certificate, key, CAs and revocation list from which it was built. Each reload creates a new instance.
 
 import COpenSSL
 import Crypto
@@ -9,18 +9,18 @@ import Primitives
 @safe final class TLSMaterial: @unchecked Sendable {
     let configuration: TLSConfiguration
     let revocation: RevocationList?
-    /// The certificate that peers see.
+    /// The certificate that is presented to peers.
     let certificate: Certificate?
     /// The fingerprints of the CAs in the trust bundles; empty if the system's CAs are trusted or verification is off.
     let caSet: Set<[UInt8]>
-    /// The number of reloads of this context, up to this one, that removed a CA.
+    /// How many reloads so far have removed a CA. Sessions compare it to detect that their peer's CA may no longer be trusted.
     let caRemovals: Int
     private let owned: OwnedContext
     var context: OpaquePointer { unsafe owned.pointer }
-    /// The protocols with the length prefixes that the extension needs.
+    /// The ALPN protocol list in wire format, with a length prefix before each name.
     private let protocols: [UInt8]
 
-    /// `former`: the material that this one replaces.
+    /// Loads the files. `former` is the instance that this one replaces in a reload.
     init(_ configuration: TLSConfiguration, after former: TLSMaterial? = nil) throws(TLSError) {
         try configuration.check()
         self.configuration = configuration
@@ -136,7 +136,7 @@ import Primitives
         }
     }
 
-    /// Returns the first of our protocols that the client also offers.
+    /// Selects the ALPN protocol: the first configured one that the client also offers. Returns its position in `offered`.
     fileprivate func choose(_ offered: UnsafeBufferPointer<UInt8>) -> (offset: Int, count: Int)? {
         for wanted in configuration.applicationProtocols {
             var at = 0

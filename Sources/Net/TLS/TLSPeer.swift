@@ -6,9 +6,9 @@ package struct TLSPeer: Sendable {
     package var commonName: String
     package var dnsNames: [String]
     package var ipAddresses: [[UInt8]]
-    /// Most significant byte first.
+    /// The certificate's serial number, big-endian.
     package var serial: [UInt8]
-    /// Seconds since 1970.
+    /// The certificate's expiry time, in seconds since 1970.
     package var notAfter: Int64
     /// Whether the chain was checked against the trusted CAs.
     package var isVerified: Bool

@@ -17,9 +17,9 @@ import Primitives
 
     package private(set) var state = State.handshaking
     package private(set) var reason: TLSFailure?
-    /// The newest ticket, with which a client can shorten its next handshake with the same server.
+    /// The latest session ticket, with which a client can resume the session on its next connection to the same server.
     package internal(set) var ticket: TLSTicket?
-    /// The name or address that a client verifies.
+    /// For a client: the host name or address for which the server's certificate must be valid.
     let wantedHost: String?
 
     private let material: TLSMaterial
@@ -29,7 +29,7 @@ import Primitives
     private let ssl: OpaquePointer
     private var refusal: TLSFailure.Certificate?
 
-    // The buffer for the BIO, which is valid only during a call of this session.
+    // The buffers that the BIO reads and writes. They are valid only during a call to one of this session's methods.
     private var input: UnsafeRawBufferPointer?
     private var inputStart = 0
     private var pending: [UInt8] = []
@@ -82,13 +82,13 @@ import Primitives
 
     // MARK: Bytes
 
-    /// Clients must call this first. For servers it does nothing until bytes arrive.
+    /// Starts the handshake. A client must call this first; for a server it does nothing until bytes arrive.
     package func start(cipher: inout [UInt8]) {
         withCipherBuffer(&cipher) { handshake() }
     }
 
-    /// Takes ciphertext from the peer. Appends plaintext to `plain` and everything to be sent to `cipher`. False when the session
-    /// is over: send `cipher` and then close the connection. All of `bytes` is used.
+    /// Consumes all of `bytes`, which is ciphertext from the peer. Appends plaintext to `plain`, and bytes to send to `cipher`. Returns
+    /// false when the session is over: the caller must then send `cipher` and close the connection.
     package func receive(_ bytes: RawSpan, plain: inout [UInt8], cipher: inout [UInt8]) -> Bool {
         guard state == .handshaking || state == .established else { return false }
         unsafe bytes.withUnsafeBytes { buffer in
@@ -128,7 +128,7 @@ import Primitives
         state = .closed
     }
 
-    /// Called when the connection ended without closing the session.
+    /// Called when the connection ended without a TLS close_notify.
     package func ended() {
         if state == .handshaking {
             reason = .ended
@@ -164,12 +164,12 @@ import Primitives
         }
     }
 
-    /// Interprets the result of an unsuccessful call: wait, end, or failure.
+    /// Handles an unsuccessful OpenSSL call, which means that more input is needed, the peer closed the session, or an error occurred.
     private func fail(_ result: Int32) {
         switch unsafe SSL_get_error(ssl, result) {
         case SSL_ERROR_WANT_READ, SSL_ERROR_WANT_WRITE: return
         case SSL_ERROR_ZERO_RETURN:
-            // Also closes our side, so that the peer knows that nothing is missing.
+            // Reply with our own close_notify, so that the peer knows that no data was truncated.
             _ = unsafe SSL_shutdown(ssl)
             state = .closed
         default:
@@ -231,12 +231,12 @@ import Primitives
     /// The failure, for logs.
     package var failure: String? { reason?.description }
 
-    /// The name in a verified certificate; nil without one.
+    /// The common name of the peer's verified certificate; nil without one.
     package var peerCommonName: String? {
         material.configuration.verification == .required ? peerCertificate()?.commonName : nil
     }
 
-    /// The issuer of that certificate, as its subject reads.
+    /// The issuer name of the peer's verified certificate; nil without one.
     package var peerIssuer: String? {
         material.configuration.verification == .required ? peerCertificate()?.issuer : nil
     }
@@ -246,7 +246,7 @@ import Primitives
         material.configuration.verification == .required && peerCertificate()?.units.contains(Certificate.hostUnit) == true
     }
 
-    /// Uses the current revocation list, not the one from the beginning of the connection.
+    /// Whether the peer's certificate is on the current revocation list, which may be newer than the handshake.
     package var isRevoked: Bool {
         guard let context, state == .established, context.hasRevocations, let leaf = peerCertificate() else { return false }
         return context.revokes(leaf)
@@ -284,13 +284,13 @@ import Primitives
 
     // MARK: OpenSSL callbacks
 
-    /// Returns the session of an SSL object. It outlives every call of that object.
+    /// Returns the `TLSSession` that owns an OpenSSL `SSL` object. The session outlives all callbacks of that object.
     static func of(_ ssl: OpaquePointer?) -> TLSSession? {
         guard let ssl = unsafe ssl, let data = unsafe SSL_get_ex_data(ssl, 0) else { return nil }
         return unsafe Unmanaged<TLSSession>.fromOpaque(data).takeUnretainedValue()
     }
 
-    /// Copies input for OpenSSL. 0 when there is none now.
+    /// Copies pending ciphertext into OpenSSL's buffer. Returns the number of bytes; 0 if there is none.
     fileprivate func readInput(_ destination: UnsafeMutablePointer<CChar>, _ capacity: Int) -> Int {
         guard let input = unsafe input else { return 0 }
         let count = min(capacity, input.count - inputStart)
@@ -338,16 +338,15 @@ import Primitives
     }
 }
 
-/// A server's ticket for resuming a session.
-// Reference counted by OpenSSL, and not changed by those who hold it.
+/// A TLS session ticket, for resuming a session. Sendable because it is never modified, and OpenSSL's reference counting is thread-safe.
 @safe package final class TLSTicket: @unchecked Sendable {
     let pointer: OpaquePointer
     init(owned pointer: OpaquePointer) { unsafe self.pointer = pointer }
     deinit { unsafe SSL_SESSION_free(pointer) }
 
-    /// The server's certificate from the beginning of the session.
+    /// The certificate that the server presented in the original handshake.
     var certificate: Certificate? { unsafe SSL_SESSION_get0_peer(pointer).map { unsafe Certificate(shared: $0) } }
 
-    /// Whether that certificate has expired. `now`: in seconds since 1970.
+    /// Whether the server's certificate has expired. `now` is in seconds since 1970.
     package func isExpired(now: Int64) -> Bool { certificate.map { $0.notAfter < now } ?? true }
 }

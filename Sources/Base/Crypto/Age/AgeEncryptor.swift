@@ -33,7 +33,7 @@ package final class AgeEncryptor {
         }
     }
 
-    /// Must be called once, at the end.
+    /// Encrypts the last chunk. Must be called exactly once, after all input.
     package func finish(into output: inout [UInt8]) {
         begin(&output)
         close(isLast: true, &output)
@@ -60,7 +60,7 @@ package final class AgeDecryptor {
 
     package init(_ identities: [AgeIdentity]) { self.identities = identities }
 
-    /// Appends only data that has been verified.
+    /// Decrypts more input. Only chunks that pass authentication are appended to `output`.
     package func decrypt(_ bytes: RawSpan, into output: inout [UInt8]) throws(AgeError) {
         pending.append(bytes)
         if box == nil { box = try begin() }
@@ -118,7 +118,7 @@ package final class AgeDecryptor {
 
     init(_ key: [UInt8]) {
         self.key = key
-        guard let context = unsafe EVP_CIPHER_CTX_new() else { unreachable("there is no memory for a cipher") }
+        guard let context = unsafe EVP_CIPHER_CTX_new() else { unreachable("cannot allocate a cipher context") }
         unsafe self.context = context
     }
 

@@ -45,7 +45,7 @@ struct AgeHeader {
 
     // MARK: Reading
 
-    /// Returns nil if more bytes are needed. `count` is the offset at which the payload begins.
+    /// Parses the header. Returns nil if more bytes are needed. `count` is the offset at which the payload begins.
     static func read(_ bytes: [UInt8]) throws(AgeError) -> (header: AgeHeader, count: Int)? {
         let first = Array(version.utf8) + [0x0a]
         guard bytes.prefix(first.count).elementsEqual(first.prefix(bytes.count)) else {
@@ -71,7 +71,7 @@ struct AgeHeader {
         return nil
     }
 
-    /// Reads lines of 64 characters, followed by a shorter one, which may be empty.
+    /// Decodes a stanza's body: base64 lines of 64 characters, ended by a shorter (possibly empty) line. Nil if more bytes are needed.
     private static func body(_ bytes: [UInt8], _ at: inout Int) throws(AgeError) -> [UInt8]? {
         var body: [UInt8] = []
         while let end = bytes[at...].firstIndex(of: 0x0a) {
@@ -128,7 +128,7 @@ package enum AgeError: Error, Equatable, Sendable, CustomStringConvertible {
             "no key can decrypt the file, which is encrypted to \(recipients) recipient(s); keys tried: "
                 + (tried.isEmpty ? "none" : tried.joined(separator: ", "))
         case .damaged(let chunk): "the file is damaged at byte \(chunk * UInt64(ChaCha20Poly1305.chunkBytes)) of its content"
-        case .truncated: "the file ends early"
+        case .truncated: "the encrypted file is truncated"
         }
     }
 }

@@ -52,8 +52,8 @@ package struct AgeIdentity: Sendable, CustomStringConvertible {
             case .openToOthers(let path, let mode):
                 "\(path) can be read by others (mode \(String(mode, radix: 8))); run: chmod 600 \(path)"
             case .badLine(let path, let line):
-                "\(path), line \(line), is not a key; want AGE-SECRET-KEY-1... as `age-keygen` writes it (not one with a passphrase)"
-            case .empty(let path): "\(path) holds no key; want a line AGE-SECRET-KEY-1..."
+                "\(path), line \(line), is not a key; expected AGE-SECRET-KEY-1... from `age-keygen`, without a passphrase"
+            case .empty(let path): "\(path) holds no key; expected a line that begins with AGE-SECRET-KEY-1"
             }
         }
     }
@@ -79,7 +79,7 @@ enum X25519 {
         var found = [UInt8](repeating: 0, count: 32)
         var count = 32
         let isDone = unsafe key != nil && EVP_PKEY_get_raw_public_key(key, &found, &count) == 1
-        invariant(isDone && count == 32, "32 bytes are a key: \(OpenSSLErrors.take())")
+        invariant(isDone && count == 32, "cannot derive an X25519 public key: \(OpenSSLErrors.take())")
         return found
     }
 

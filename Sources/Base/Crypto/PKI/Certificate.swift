@@ -21,7 +21,7 @@ import Primitives
 
     deinit { unsafe X509_free(pointer) }
 
-    /// All certificates in a PEM file, in the order of the file. `source` names it in errors.
+    /// Parses all certificates in a PEM file, in order. `source` is the name used in error messages.
     package static func chain(pem: [UInt8], source: String = "certificate") throws(PKIError) -> [Certificate] {
         ERR_clear_error()
         var all: [Certificate] = []
@@ -72,8 +72,8 @@ import Primitives
     /// Whether this CA may only issue certificates for certain names.
     package var hasNameConstraints: Bool { unsafe X509_get_ext_by_NID(pointer, NID_name_constraints, -1) >= 0 }
 
-    /// The organizational unit in host certificates (members and agents), which never identify a user. Intermediate CAs on hosts can only
-    /// issue certificates with this unit.
+    /// The organizational unit (OU) that marks a certificate as a host's (member or agent), so that it never authenticates a user.
+    /// Intermediate CAs on hosts can only issue certificates with this OU.
     package static let hostUnit = "covey host"
 
     private func subjectEntries(_ kind: Int32) -> [String] {
@@ -124,7 +124,7 @@ import Primitives
 
     package var dnsNames: [String] { alternativeNames(GEN_DNS).map { String(decoding: $0, as: UTF8.self) } }
 
-    /// The addresses, with four or sixteen bytes each.
+    /// The IP addresses among the subject alternative names, four or sixteen bytes each.
     package var ipAddresses: [[UInt8]] { alternativeNames(GEN_IPADD) }
 
     private func alternativeNames(_ kind: Int32) -> [[UInt8]] {
@@ -166,6 +166,6 @@ import Primitives
         return unsafe X509_check_host(pointer, bare, bare.utf8.count, flags, nil) == 1
     }
 
-    /// The remaining validity in seconds; negative after the end.
+    /// The seconds until the certificate expires; negative if it has expired.
     package func secondsLeft(now: Int64) -> Int64 { notAfter - now }
 }

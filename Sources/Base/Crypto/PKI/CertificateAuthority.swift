@@ -15,7 +15,7 @@ package struct CertificateProfile: Sendable, Equatable {
     package var commonName = ""
     package var organizations: [String] = []
     package var units: [String] = []
-    /// DNS names and IP addresses.
+    /// The subject alternative names: DNS names and IP addresses.
     package var hosts: [String] = []
     package var usages: [Usage] = [.server, .client]
     package var isCA = false
@@ -125,7 +125,9 @@ enum CertificateBuilder {
         return certificate
     }
 
-    static func failure(_ what: String) -> PKIError { .library(what: "cannot make a certificate (\(what))", reason: OpenSSLErrors.take()) }
+    static func failure(_ what: String) -> PKIError {
+        .library(what: "cannot create a certificate (\(what))", reason: OpenSSLErrors.take())
+    }
 
     static func setSerial(_ integer: UnsafeMutablePointer<ASN1_INTEGER>?, _ bytes: [UInt8]) {
         let number = unsafe BN_bin2bn(bytes, Int32(bytes.count), nil)
@@ -143,7 +145,7 @@ enum CertificateBuilder {
         if !commonName.isEmpty { add("CN", commonName) }
     }
 
-    /// The hash that matches the strength of the key; none for Ed25519, which has its own.
+    /// The signature digest that matches the key's strength; nil for Ed25519, which has a built-in digest.
     static func digest(for key: PrivateKey) -> OpaquePointer? {
         if key.isEd25519 { return nil }
         guard key.isEC else { return unsafe EVP_sha256() }

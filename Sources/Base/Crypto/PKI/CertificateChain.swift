@@ -40,7 +40,7 @@ package enum CertificateChain {
         let rules = unsafe X509_STORE_CTX_get0_param(context)
         unsafe X509_VERIFY_PARAM_set_time(rules, Int(time))
         unsafe X509_VERIFY_PARAM_set_purpose(rules, purpose)
-        // As in a handshake, everything in the bundle is trusted, root or not.
+        // Trust every certificate in the bundle, even one that is not a root, as the TLS handshake does.
         unsafe X509_VERIFY_PARAM_set_flags(rules, UInt(X509_V_FLAG_PARTIAL_CHAIN))
         guard unsafe SelfIssuedVerifier.verify(context, purpose: purpose) != 1 else { return nil }
         let code = unsafe X509_STORE_CTX_get_error(context)

@@ -32,7 +32,7 @@ package enum DetachedSignature {
     }
 }
 
-/// A public Ed25519 key on one line: `ed25519:` and its 32 bytes in base64.
+/// Converts an Ed25519 public key to and from its one-line text form: `ed25519:` followed by its 32 bytes in base64.
 package enum PublicKeyText {
     private static let prefix = "ed25519:"
     /// The DER prefix before the 32 key bytes in an Ed25519 SubjectPublicKeyInfo (RFC 8410).
@@ -47,7 +47,7 @@ package enum PublicKeyText {
         return prefix + Base64.encode(Array(der.dropFirst(12)))
     }
 
-    /// Nil when the text is not such a key.
+    /// Parses a public key; nil if the text is not a valid `ed25519:` key.
     package static func key(_ text: String) -> PrivateKey? {
         guard text.hasPrefix(prefix), let bytes = Base64.decode(text.dropFirst(prefix.count).utf8), bytes.count == 32 else {
             return nil

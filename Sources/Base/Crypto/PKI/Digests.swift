@@ -11,13 +11,13 @@ package enum HMACSHA256 {
         // An empty key is allowed, but a null pointer is not.
         let place = key.isEmpty ? [0] : key
         let isDone = unsafe HMAC(EVP_sha256(), place, Int32(key.count), bytes, bytes.count, &code, &count) != nil
-        invariant(isDone && count == 32, "HMAC-SHA-256 is always there")
+        invariant(isDone && count == 32, "OpenSSL provides HMAC-SHA-256")
         return code
     }
 }
 
 package enum ConstantTime {
-    /// The comparison always takes the same time, wherever the bytes differ.
+    /// Compares in constant time, so that timing does not reveal where the bytes differ.
     package static func equal(_ a: [UInt8], _ b: [UInt8]) -> Bool {
         unsafe a.count == b.count && CRYPTO_memcmp(a, b, a.count) == 0
     }

@@ -3,7 +3,7 @@
 import Glibc
 
 package enum IPAddressText {
-    /// Four or sixteen bytes; nil when the text is not an address. A zone (`%eth0`) is not part of it.
+    /// Returns the address as four or sixteen bytes; nil if the text is not an IP address. A zone suffix (`%eth0`) is ignored.
     package static func parse(_ text: String) -> [UInt8]? {
         let plain = String(text.prefix { $0 != "%" })
         var four = [UInt8](repeating: 0, count: 4)

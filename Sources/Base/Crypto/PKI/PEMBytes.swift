@@ -13,7 +13,7 @@ enum PEMBytes {
         }
     }
 
-    /// Returns what `body` has written; nil when it failed. Like OpenSSL's functions, `body` returns 1 for success.
+    /// Calls `body` with a memory BIO and returns the bytes that it wrote; nil on failure. As in OpenSSL, `body` returns 1 for success.
     static func written(_ body: (OpaquePointer) -> Int32) -> [UInt8]? {
         let bio = unsafe BIO_new(BIO_s_mem())
         defer { unsafe BIO_free(bio) }
@@ -35,7 +35,7 @@ enum PEMBytes {
         return bytes
     }
 
-    // A valid address for empty input, which is never read. OpenSSL would take a null pointer as an error, or use strlen.
+    // A non-null address for empty input; it is never dereferenced. OpenSSL treats a null pointer as an error, or calls strlen on it.
     private static var emptyByte: UnsafeRawPointer { unsafe UnsafeRawPointer(bitPattern: 16)! }
 
     /// Whether the text contains a PEM block of this kind. OpenSSL's error for a missing block differs between releases, so it is not used.

@@ -32,7 +32,7 @@ package enum PKIError: Error, Equatable, Sendable, CustomStringConvertible {
             "private key \(key) does not belong to certificate \(certificate); use a matching certificate and key"
         case .malformedRevocationList(let source, let reason): "\(source) is not a certificate revocation list: \(reason)"
         case .malformedRequest(let reason): "certificate signing request cannot be used: \(reason)"
-        case .unsupportedKey(let algorithm): "a key for \(algorithm) is needed"
+        case .unsupportedKey(let algorithm): "the key is not usable with \(algorithm)"
         case .library(let what, let reason): "\(what): \(reason)"
         }
     }

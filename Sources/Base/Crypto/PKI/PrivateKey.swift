@@ -1,4 +1,4 @@
-// A key pair, or only its public half. It is immutable and freed with the last reference.
+// An asymmetric key: a key pair, or only a public key. It is immutable.
 
 import COpenSSL
 import Linux
@@ -32,7 +32,7 @@ import Primitives
         return unsafe PrivateKey(owned: pointer)
     }
 
-    /// Reads a key in PKCS#8, PKCS#1 or SEC1. `source` names it in errors.
+    /// Parses a PEM key in PKCS#8, PKCS#1 or SEC1 format. `source` is the name used in error messages.
     package convenience init(pem: [UInt8], source: String = "key") throws(PKIError) {
         ERR_clear_error()
         // The empty password keeps OpenSSL from asking for one on the terminal.
@@ -61,7 +61,7 @@ import Primitives
         return first.publicKey
     }
 
-    /// Reads a file. With `mustBePrivate`, a file that every user can read is refused.
+    /// Loads a PEM key from a file. With `mustBePrivate`, a world-readable file is rejected.
     package static func load(_ path: String, mustBePrivate: Bool = false) throws(PKIError) -> PrivateKey {
         let file = try PKIFile.readWithMode(path)
         if mustBePrivate && file.mode & 0o004 != 0 { throw .openToOthers(path: path, mode: file.mode & 0o777) }

@@ -7,7 +7,7 @@
 import COpenSSL
 
 package enum SelfIssuedVerifier {
-    /// Like `X509_verify_cert`, but also accepts these certificates. The CA must be allowed to issue certificates for `purpose`.
+    /// Like `X509_verify_cert`, but also accepts a leaf whose subject equals its CA's. The CA must be allowed to issue for `purpose`.
     package static func verify(_ context: OpaquePointer, purpose: Int32) -> Int32 {
         guard let leaf = unsafe X509_STORE_CTX_get0_cert(context), let issuer = unsafe findIssuer(of: leaf, context, purpose) else {
             return unsafe X509_verify_cert(context)
@@ -45,7 +45,7 @@ package enum SelfIssuedVerifier {
             guard let issuer = unsafe covey_certificates_at(found, index) else { continue }
             guard unsafe X509_check_issued(issuer, leaf) == X509_V_OK else { continue }
             guard unsafe X509_check_purpose(issuer, purpose, 1) > 0 else { continue }
-            // Name constraints can only be checked along a whole chain.
+            // Skip CAs with name constraints: OpenSSL checks those only for a full chain, and here the leaf is verified alone.
             guard unsafe X509_get_ext_by_NID(issuer, NID_name_constraints, -1) < 0 else { continue }
             guard unsafe X509_cmp_timeframe(rules, X509_get0_notBefore(issuer), X509_get0_notAfter(issuer)) == 0 else { continue }
             if unsafe X509_verify(leaf, X509_get0_pubkey(issuer)) == 1 { return unsafe Certificate(shared: issuer) }

@@ -43,7 +43,7 @@ import Primitives
         unsafe self.init(owned: pointer)
         guard unsafe X509_REQ_verify(pointer, X509_REQ_get0_pubkey(pointer)) == 1 else {
             ERR_clear_error()
-            throw .malformedRequest(reason: "its signature was not made with its key")
+            throw .malformedRequest(reason: "its signature does not match its public key")
         }
     }
 

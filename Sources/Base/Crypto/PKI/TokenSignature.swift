@@ -148,7 +148,7 @@ private enum JWTSignature {
 
     private static func setPadding(_ algorithm: TokenAlgorithm, _ options: OpaquePointer?) -> Bool {
         guard algorithm.isPSS else { return true }
-        // The salt is as long as the digest (RFC 7518, 3.5). When verifying, OpenSSL finds out its length.
+        // The salt is as long as the digest (RFC 7518, 3.5).
         return unsafe EVP_PKEY_CTX_set_rsa_padding(options, RSA_PKCS1_PSS_PADDING) == 1
             && EVP_PKEY_CTX_set_rsa_pss_saltlen(options, RSA_PSS_SALTLEN_DIGEST) == 1
     }
@@ -163,7 +163,7 @@ private enum JWTSignature {
     }
 }
 
-/// Converts ECDSA signatures between ASN.1 (OpenSSL) and two plain numbers (tokens).
+/// Converts ECDSA signatures between OpenSSL's ASN.1 form and JWT's raw form (r followed by s).
 private enum ECSignature {
     static func raw(der: [UInt8], half: Int) -> [UInt8] {
         let parsed = unsafe der.withUnsafeBufferPointer { bytes in

@@ -1,5 +1,5 @@
-// Reads the envelope of a log entry without decoding the request: its header, its kind and the location of its bytes. The body can then be
-// decoded as the view or message of that kind, without being copied first.
+// Reads the envelope of a Raft entry without decoding the request inside: its header, its request type, and the location of its bytes. The
+// caller can then decode `body` as that type, without copying it.
 //
 //     let entry = try InternalRaftRequestView(decoding: data)
 //     switch entry.kindField {
@@ -13,7 +13,7 @@ package struct InternalRaftRequestView: ~Escapable {
     package var hasHeader = false
     /// The field number of the request; 0 when there is none. See `InternalRaftRequest.KindField`.
     package var kindField: UInt32 = 0
-    /// The encoded request in that field.
+    /// The encoded request, whose type `kindField` identifies.
     package var body: RawSpan
 
     @_lifetime(copy bytes)
@@ -40,7 +40,7 @@ package struct InternalRaftRequestView: ~Escapable {
 }
 
 extension InternalRaftRequest {
-    /// The field numbers of the requests.
+    /// The protobuf field number of each request type.
     package enum KindField {
         package static let v2: UInt32 = 2
         package static let range: UInt32 = 3

@@ -76,7 +76,7 @@ package struct AccessLogBatch: Sendable {
         return callers.count - 1
     }
 
-    /// `failure` is the error returned to the client; empty on success. Returns false if the batch is full.
+    /// Appends a record; returns false if the batch is full. `failure` is the error returned to the client, or empty on success.
     package mutating func append(_ record: AccessLogRecord, keys: AccessLogKeys, user: Bytes = [], failure: Bytes = []) -> Bool {
         guard bytes.count + Self.headBytes + keys.bytes.count + 2 * Self.textBytesMax <= Self.bytesMax else { return false }
         append(record, keys.bytes.rawSpan, leftOut: keys.leftOut, user.rawSpan, failure.rawSpan)

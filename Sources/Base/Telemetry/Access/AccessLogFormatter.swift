@@ -7,7 +7,7 @@
 
 import Primitives
 
-/// Not thread-safe. It caches the formatted timestamp, which consecutive lines often share.
+/// Formats access records as JSON lines. Not thread-safe: it caches the formatted timestamp, which consecutive lines often share.
 package struct AccessLogFormatter {
     /// The maximum length of a line. A backward search relies on this bound to find the start of a line.
     package static let lineBytesMax = 32 << 10
@@ -155,8 +155,8 @@ package enum AccessLogKeyEscaping {
         return true
     }
 
-    /// A byte that needs escaping ends up with its top bit set: it was set already, or a subtraction borrows, or an addition carries. A
-    /// borrow may spill into the next byte, but only if some byte needs escaping anyway.
+    /// Checks eight bytes at once with bit tricks. A byte that needs escaping ends up with its top bit set: it was set already, or a
+    /// subtraction borrows, or an addition carries. A borrow can affect the next byte, but only if some byte needs escaping anyway.
     private static func arePlain(_ bytes: UInt64) -> Bool {
         let ones: UInt64 = 0x0101_0101_0101_0101
         func hasZero(_ value: UInt64) -> UInt64 { (value &- ones) & ~value }

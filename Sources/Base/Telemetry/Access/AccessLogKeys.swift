@@ -28,7 +28,7 @@ package struct AccessLogKeys: Sendable {
 
     package init() {}
 
-    /// Keeps the capacity for the next request.
+    /// Removes all keys, but keeps the buffer's capacity for the next request.
     package mutating func removeAll() {
         bytes.removeAll(keepingCapacity: true)
         leftOut = 0

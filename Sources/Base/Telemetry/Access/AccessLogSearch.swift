@@ -33,7 +33,7 @@ package struct AccessLogSearch: Sendable {
     package struct SearchResult: Sendable, Equatable {
         /// The matching line; nil if there is none.
         package var line: JSONValue?
-        /// When the oldest line was written; nil in an empty log.
+        /// The timestamp of the oldest line in the log; nil if the log is empty.
         package var since: String?
 
         package init(line: JSONValue? = nil, since: String? = nil) {

@@ -52,7 +52,7 @@ package final class AccessLogWriter: Sendable {
         var text: Bytes = []
         /// The number of lost records that have already been reported in the log.
         var reportedLostCount = 0
-        /// The last write may have ended within a line.
+        /// The last write failed, and may have left a partial line.
         var isTorn = false
     }
 

@@ -35,7 +35,7 @@ package final class BlockingHTTPClient {
 
     deinit { client.stop() }
 
-    /// Nil when the text is not the URL of a server. A path is not allowed.
+    /// Parses an http or https URL without a path; nil for any other text.
     package static func origin(_ url: String) -> HTTPOrigin? {
         let isTLS = url.hasPrefix("https://")
         guard isTLS || url.hasPrefix("http://") else { return nil }
@@ -56,7 +56,7 @@ package final class BlockingHTTPClient {
         request.inactivityTimeout = inactivityTimeout
         let listener = ResponseCollector(loop)
         _ = client.send(request, to: origin, listener)
-        // A local connection may be refused immediately; the loop would then never be stopped.
+        // Run the loop only if the request has not already failed; otherwise nothing would ever stop it.
         if listener.result == nil { loop.run() }
         return listener.result ?? .failure(.stopped)
     }

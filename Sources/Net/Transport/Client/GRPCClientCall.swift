@@ -3,7 +3,7 @@
 import GRPC
 import Primitives
 
-/// Receives the results of a call: first the messages, then the end, once.
+/// Receives the results of a call: any number of messages, followed by exactly one `ended`.
 package protocol GRPCCallReceiver: AnyObject {
     func message(_ bytes: RawSpan)
     /// Called when the send queue has drained.
@@ -44,7 +44,7 @@ package final class GRPCClientCall {
     var receiver: (any GRPCCallReceiver)?
     var deframer: GRPCDeframer
     var isGzip = false
-    /// Bytes that were received, but whose window has not been returned to the server yet.
+    /// The bytes received while paused, whose flow-control credit has not been returned to the server yet.
     var withheld = 0
     private(set) var isPaused = false
     var sendingIsOver = false
@@ -58,14 +58,14 @@ package final class GRPCClientCall {
     /// Whether the call has ended, was cancelled, or was lost with its connection.
     package var isOver: Bool { receiver == nil }
 
-    /// Sends messages that already have their frames. Returns the number of queued bytes.
+    /// Queues messages that already have gRPC frame headers. Returns the number of queued bytes.
     @discardableResult
     package func send(framed bytes: [UInt8]) -> Int {
         guard !isOver, !sendingIsOver else { return 0 }
         return connection.send(self, bytes)
     }
 
-    /// Called when the client has sent its last message.
+    /// Half-closes the stream: the client sends no more messages.
     package func finishSending() {
         guard !isOver, !sendingIsOver else { return }
         connection.finishSending(self)
@@ -78,7 +78,7 @@ package final class GRPCClientCall {
         connection.abandon(self)
     }
 
-    /// While paused, the server can send at most one window. A message that has begun to arrive is still delivered.
+    /// Pauses or resumes receiving. While paused, the server can send at most one flow-control window; that data is still delivered.
     package func setPaused(_ pause: Bool) {
         guard pause != isPaused, !isOver else { return }
         isPaused = pause

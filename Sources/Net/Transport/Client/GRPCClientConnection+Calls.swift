@@ -6,7 +6,7 @@ import Primitives
 import Zlib
 
 extension GRPCClientConnection {
-    /// Starts a call. Nil when this connection takes no more calls, so that another one is needed.
+    /// Starts a call. Returns nil if this connection accepts no more calls; the caller must then use another connection.
     package func start(_ head: GRPCCallHead, _ receiver: any GRPCCallReceiver) -> GRPCClientCall? {
         guard state == .ready, closeReason == nil else { return nil }
         let request = RequestHead.grpc(
@@ -44,7 +44,7 @@ extension GRPCClientConnection {
         dialler.markDirty(self)
     }
 
-    /// The call in a slot. Only `start` assigns an object to a stream.
+    /// Returns the call of the stream in `slot`. The downcast is safe, because only `start` attaches objects to streams.
     private func call(_ slot: Int) -> GRPCClientCall? {
         session.withStream(slot) { stream in
             stream.object.map { unsafe unsafeDowncast($0, to: GRPCClientCall.self) }

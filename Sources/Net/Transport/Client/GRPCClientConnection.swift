@@ -1,4 +1,4 @@
-// One outgoing connection: a socket, TLS if wanted, and an HTTP/2 session with its calls.
+// An outgoing gRPC connection: a socket, optional TLS, and an HTTP/2 session with its calls.
 //
 //   connecting -> securing -> greeting -> ready -> draining -> closed
 //        |            |           |         |          |          ^
@@ -7,7 +7,7 @@
 // `greeting` ends with the server's SETTINGS, so a port that accepts connections but sends nothing, or uses another protocol, never becomes
 // ready. Error texts match those of Go's gRPC clients, because operators search for them.
 //
-// A connection always ends in `flush`, never inside a callback of the session, which must outlive the bytes it works on.
+// A connection is torn down only in `flush`, never inside a session callback, because the session is still processing input then.
 
 import GRPC
 import Glibc
@@ -108,7 +108,7 @@ package final class GRPCClientConnection: EventHandler {
         dialError("\(address.isUnix ? "unix" : "tcp") \(address)", reason)
     }
 
-    /// `target`: "tcp 127.0.0.1:2379", or only "tcp" when the name could not be resolved.
+    /// Builds Go's dial error. `target` is for example "tcp 127.0.0.1:2379", or only "tcp" if the name could not be resolved.
     package static func dialError(_ target: String, _ reason: String) -> GRPCStatus {
         connectionError("transport: Error while dialing: dial \(target): \(reason)")
     }
@@ -172,7 +172,7 @@ package final class GRPCClientConnection: EventHandler {
     }
 
     private func deliver(_ bytes: RawSpan) {
-        if !session.receive(bytes) { lost("the server broke the HTTP/2 protocol") }
+        if !session.receive(bytes) { lost("the server violated the HTTP/2 protocol") }
     }
 
     /// Reports a lost connection, with an error that depends on the connection's state.
@@ -201,7 +201,7 @@ package final class GRPCClientConnection: EventHandler {
 
     private func writeOut() {
         guard drainBacklog(), state != .securing else { return }
-        // Borrows the dialler's buffer for this call, because a span of it cannot outlive a borrowed property.
+        // Move the dialler's buffer into a local variable, because a span of a class property could not outlive the access.
         var output: [UInt8] = []
         swap(&output, &dialler.output)
         while closing == nil {
@@ -212,7 +212,7 @@ package final class GRPCClientConnection: EventHandler {
         swap(&output, &dialler.output)
     }
 
-    /// Writes the bytes, and keeps those that the socket does not take. True when all were written.
+    /// Writes the bytes, and adds those that the socket does not accept to the backlog. Returns true if all were written.
     private func write(_ plain: RawSpan) -> Bool {
         if let tls {
             guard tls.encrypt(plain, cipher: &backlog) else {
@@ -227,7 +227,7 @@ package final class GRPCClientConnection: EventHandler {
         return false
     }
 
-    /// True when no bytes are waiting any more.
+    /// Writes the backlog to the socket. Returns true if it is empty afterwards.
     private func drainBacklog() -> Bool {
         guard backlogStart < backlog.count else { return true }
         let sent = unsafe backlog.withUnsafeBytes { bytes in
@@ -241,7 +241,7 @@ package final class GRPCClientConnection: EventHandler {
         return true
     }
 
-    /// Returns how many bytes the socket took; -1 when the connection is gone.
+    /// Returns the number of bytes written; -1 if the connection is lost.
     private func writeSome(_ bytes: UnsafeRawBufferPointer) -> Int {
         var done = 0
         while done < bytes.count {

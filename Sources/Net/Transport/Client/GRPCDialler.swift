@@ -25,7 +25,7 @@ package final class GRPCDialler {
         /// The `:authority` of calls.
         package var authority = ""
         package var userAgent = "covey"
-        /// How long it may take from the first packet to the server's first HTTP/2 frame; zero for no limit.
+        /// The timeout in nanoseconds from the start of connecting to the server's first HTTP/2 frame; zero for none.
         package var connectTimeout: UInt64 = 5_000_000_000
         /// The server is pinged when calls are open and nothing was received for this long; 0 for never.
         package var keepaliveTime: UInt64 = 10_000_000_000
@@ -77,7 +77,7 @@ package final class GRPCDialler {
     }
 
     private func flush() {
-        // While this runs, more may become pending, because calls end and others start in their place.
+        // Repeat, because flushing can end calls, and their callbacks can start new ones.
         while !dirty.isEmpty {
             let now = dirty
             dirty.removeAll(keepingCapacity: true)

@@ -61,7 +61,7 @@ package enum HTTPClientError: Error, Equatable, Sendable, CustomStringConvertibl
     }
 }
 
-/// A request's body that is too large to keep in memory.
+/// A streaming source for a request body that is too large to keep in memory.
 package protocol HTTP1BodySource: AnyObject {
     /// Appends the next chunk of the body, at most a few hundred KiB.
     func produce(into output: inout Bytes) -> HTTP1BodyProgress
@@ -92,7 +92,7 @@ package struct HTTP1ClientRequest {
     package var timeout: UInt64 = 0
     /// The request fails if no byte is sent or received for this long; zero for no limit.
     package var inactivityTimeout: UInt64 = 0
-    /// The request may use a kept connection, and is sent again if the server has closed it.
+    /// Whether the request may use a pooled connection. It is retried on a new one if the server has closed that connection.
     package var usesPool = true
     /// The response is read even during long loop iterations; see `EventLoop.serveUrgent`.
     package var isUrgent = false
@@ -155,10 +155,10 @@ package final class HTTP1Client {
     package struct Limits: Sendable {
         /// The time limit for resolving, connecting and the TLS handshake together.
         package var connectTimeout: UInt64 = 2_000_000_000
-        /// Shorter than the server's, because members close idle connections after five seconds.
+        /// How long an idle connection stays in the pool. This must be below the five seconds after which members close idle connections.
         package var idleTimeout: UInt64 = 4_000_000_000
         package var idlePerOrigin = 8
-        /// The address of this host from which to connect. Without it, the kernel chooses one.
+        /// The source address for outgoing connections. If nil, the kernel chooses one.
         package var ownAddress: SocketAddress?
         package var parser = HTTPLimits()
 
@@ -169,7 +169,7 @@ package final class HTTP1Client {
     let limits: Limits
     let tls: TLSContext?
     let resolver: DNSResolver
-    /// Shared by the connections of the client.
+    /// The read buffer, shared by all connections of this client.
     var input = [UInt8](repeating: 0, count: 65536)
     private var connections: [ObjectIdentifier: HTTP1ClientConnection] = [:]
     private var idle: [HTTPOrigin: [HTTP1ClientConnection]] = [:]

@@ -153,13 +153,13 @@ final class HTTP1ClientConnection: EventHandler {
         updateInterest()
     }
 
-    /// Sends as much of the body as the socket takes.
+    /// Sends as much of a streamed body as the socket accepts.
     func sendBody() {
         guard state == .busy, !isProducing, let source else { return }
         isProducing = true
         defer { isProducing = false }
         var rounds = 0
-        // The loop calls again when the socket can take more.
+        // Send a bounded number of chunks. The loop calls this again when the socket is writable.
         while self.source != nil, backlog.count == backlogStart, rounds < 16 {
             rounds += 1
             var progress = HTTP1BodyProgress.wait
@@ -177,7 +177,7 @@ final class HTTP1ClientConnection: EventHandler {
         updateInterest()
     }
 
-    /// The body has more to send, and only the socket holds it up.
+    /// The body source has more data ready, so sending resumes as soon as the socket is writable.
     private var wantsMore = false
 
     // MARK: Reading
@@ -229,7 +229,7 @@ final class HTTP1ClientConnection: EventHandler {
     }
 
     private func deliver(_ bytes: RawSpan) {
-        // A server should not send anything without a request. Some send status 408 when they close.
+        // Close the connection if data arrives without a request. Some servers send a 408 before they close an idle connection.
         guard state == .busy else { return close() }
         var at = 0
         do throws(HTTPError) {
@@ -296,7 +296,7 @@ final class HTTP1ClientConnection: EventHandler {
 
     // MARK: Writing
 
-    /// False when some bytes still wait, or the connection is gone.
+    /// Writes `plain`, encrypted if TLS is in use. Returns false if some bytes remain in the backlog or the connection is lost.
     private func writePlain() -> Bool {
         let plain = plain
         if let tls {
@@ -315,7 +315,7 @@ final class HTTP1ClientConnection: EventHandler {
         return sent == plain.count
     }
 
-    /// True when no bytes are waiting.
+    /// Writes the backlog to the socket. Returns true if it is empty afterwards.
     private func drain() -> Bool {
         guard backlogStart < backlog.count else { return state != .closed }
         let sent = unsafe backlog.withUnsafeBytes { bytes in
@@ -329,7 +329,7 @@ final class HTTP1ClientConnection: EventHandler {
         return true
     }
 
-    /// Nil when the connection is gone.
+    /// Returns the number of bytes written; nil if the connection is closed.
     private func writeSome(_ bytes: UnsafeRawBufferPointer) -> Int? {
         guard state != .closed else { return nil }
         var done = 0

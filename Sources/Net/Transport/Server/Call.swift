@@ -20,7 +20,7 @@ package protocol CallObserver: AnyObject {
     func cancelled(_ call: Call)
 }
 
-/// The service's side of one streaming call. It is created when the call starts and released when the call is over.
+/// The server-side handler of one streaming call. It is created when the call starts and released when the call ends.
 package protocol StreamHandler: AnyObject {
     /// Called for each client message. The bytes are valid only during the call.
     func message(_ message: RawSpan)
@@ -29,7 +29,7 @@ package protocol StreamHandler: AnyObject {
     /// Called when the call ends without `finish`, because it was cancelled, missed its deadline or lost its connection. Nothing
     /// can be sent any more.
     func cancelled()
-    /// Called when the queue is down to 32 KiB again, after `send` had filled it beyond `HTTPServer.Limits.highWater`.
+    /// Called when the send queue has drained to 32 KiB, after `send` had filled it beyond `HTTPServer.Limits.highWater`.
     func writable()
 }
 
@@ -37,7 +37,7 @@ package protocol StreamHandler: AnyObject {
 package protocol HTTPBodyReceiver: AnyObject {
     /// The bytes are valid only during the call.
     func received(_ bytes: RawSpan)
-    /// Called when the body is complete. Only now can the connection take another request.
+    /// Called when the body is complete. The connection reads no further request before that.
     func ended()
     /// The connection broke, or the body is malformed. No more callbacks follow, and no response can be sent.
     func failed()
@@ -48,9 +48,9 @@ package struct PeerIdentity: Sendable, Equatable {
     package var address: String
     /// The name in the verified client certificate; nil without one.
     package var commonName: String?
-    /// The issuer of that certificate.
+    /// The issuer of the verified client certificate; nil without one.
     package var issuer: String?
-    /// The certificate belongs to a host of the cluster.
+    /// Whether the certificate identifies a cluster host rather than a user.
     package var isHost = false
     package var isTLS: Bool
 
@@ -74,7 +74,7 @@ package struct PeerIdentity: Sendable, Equatable {
 /// The deadline, peer and metadata of a call. Valid only while the handler is being invoked.
 package struct CallContext {
     package let call: Call
-    /// Monotonic nanoseconds; zero when there is none.
+    /// The call's deadline on the monotonic clock, in nanoseconds; zero if it has none.
     package let deadline: UInt64
     let source: Source
 
@@ -98,7 +98,7 @@ package struct CallContext {
         }
     }
 
-    /// Nil when the request has only the headers that every call has.
+    /// Calls `body` with the request's headers. Returns nil without calling it if the request has no custom metadata.
     @inline(__always)
     func withMetadata<Result>(_ body: (FieldList) -> Result?) -> Result? {
         switch source {
@@ -117,7 +117,7 @@ package struct CallContext {
         metadata(name).map { String(decoding: $0, as: UTF8.self) }
     }
 
-    /// True when the request has only the headers that every call has, so that no lookup is needed.
+    /// Whether the request has only the standard gRPC headers, so that metadata lookups can be skipped.
     package var hasNoMetadata: Bool { withMetadata { _ in false } ?? true }
 
     /// All fields except the pseudo-headers; none when `hasNoMetadata`.

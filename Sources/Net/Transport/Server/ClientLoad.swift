@@ -21,7 +21,7 @@ struct ConnectionLoad {
     var sentBytes: UInt64 = 0
 }
 
-/// The counters at the previous sample, keyed by each connection's first serial number.
+/// The counters of all connections at one point in time. Each connection is keyed by its `firstSerial`, which is never reused.
 struct ConnectionCounterSample {
     var at: UInt64 = 0
     var loads: [UInt64: ConnectionLoad] = [:]

@@ -10,7 +10,7 @@ struct ConnectionMigration {
     private var streaming: [Call] = []
     private var starts: [UInt64: UInt64] = [:]
 
-    /// Nil if the connection cannot be moved right now.
+    /// Detaches the connection from the main loop. Returns nil if it cannot be moved right now.
     init?(_ connection: ServerConnection, leaving distant: ConnectionProxy) {
         let server = connection.server
         guard let session = connection.session, let socket = connection.detach(distant) else { return nil }
@@ -28,7 +28,7 @@ struct ConnectionMigration {
             distant.streams[slot].submitted = queued
             if objects?.handler != nil { streaming.append(call) }
             starts[call.serial] = server.starts.removeValue(forKey: call.serial)
-            // A response whose length is still being computed is not sending yet, and its source requests the notification itself.
+            // A large response that still waits for its total length is not sending yet. It will request a writable notification itself.
             let isSending = queued > server.limits.highWater && session.withStream(slot) { $0.headSent }
             if session.awaitsWritable(slot) || isSending { awaitingWritable.append(call) }
         }
@@ -40,7 +40,7 @@ struct ConnectionMigration {
     /// The calls whose writable notification must be requested again after the move.
     private(set) var awaitingWritable: [Call] = []
 
-    /// Called on the I/O thread.
+    /// Attaches the connection to its new loop. Runs on the I/O thread.
     func arrive(at loop: IOLoop) {
         let server = loop.server
         guard let session = connection.session else { return }

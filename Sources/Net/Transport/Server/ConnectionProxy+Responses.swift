@@ -1,5 +1,5 @@
-// Responses for a connection on an I/O thread become commands to that thread. Small messages are encoded directly into the batch; large
-// ones keep the array in which they were built.
+// Turns responses into commands for the I/O thread that owns the connection. Small messages are encoded directly into the command batch;
+// large ones are passed in their own array.
 
 import GRPC
 import Primitives
@@ -83,7 +83,7 @@ extension ConnectionProxy: CallConnection {
         var chunk: [UInt8] = []
         let isLast = try make(&chunk)
         runOnIOThread(call, bytes: chunk.count) { [chunk] server in
-            // Only the closure could fail.
+            // `appendRemainder` only rethrows the closure's errors, and this closure never throws.
             try? server.appendRemainder(call) { (output) throws(GRPCStatus) in
                 output += chunk
                 return isLast

@@ -7,7 +7,7 @@ import Primitives
 
 final class ConnectionProxy {
     struct Stream {
-        /// Zero when the call was cancelled.
+        /// The call's serial number; zero after it was cancelled.
         var serial: UInt64 = 0
         var needsResponse = false
         var objects: CallHandlers?
@@ -21,7 +21,7 @@ final class ConnectionProxy {
     let ioLoop: IOLoopHandle
     let index: Int32
     let peer: PeerIdentity
-    /// Indexed by slot.
+    /// The state of each call, indexed by its HTTP/2 stream's slot.
     var streams: [Stream] = []
     /// The metadata of the call whose handler is running; empty if it has none.
     private(set) var head = FieldList()
@@ -142,7 +142,7 @@ final class ConnectionProxy {
         streams[slot].sent = max(streams[slot].sent, count)
         guard hasRoom else { return }
         streams[slot].awaitsWritable = false
-        // More data was submitted after the notification was requested.
+        // More data was submitted since the notification was requested, and the queue is still long, so request another.
         if queuedBytes(call) > server.limits.highWater / 2 { return notifyWritable(call) }
         let objects = streams[slot].objects
         objects?.handler?.writable()

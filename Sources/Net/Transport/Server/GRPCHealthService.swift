@@ -100,7 +100,7 @@ package final class GRPCHealthService {
 
         func sendStatus(_ status: Status) { health.server.send(call) { GRPCHealthService.append(status, to: &$0) } }
 
-        // A watch continues after its request has ended; the client stops it.
+        // A health watch continues after the client half-closes the stream, until the client cancels it.
         func halfClosed() {}
         func writable() {}
         func cancelled() { health.watchers.removeAll { $0 === self } }

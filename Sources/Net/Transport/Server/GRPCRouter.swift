@@ -1,4 +1,4 @@
-// Finds the handler of a method. The table is filled at start and read-only while serving.
+// Maps gRPC method paths to handlers. The table is filled at startup and is read-only while serving.
 //
 //     router.unary("/etcdserverpb.KV/Put") { context, message in ... server.reply(context.call) { response.append(to: &$0) } }
 //     router.stream("/etcdserverpb.Watch/Watch") { context in WatchStream(...) }
@@ -22,8 +22,8 @@ package final class GRPCRouter {
 
     private(set) var handlers: [(path: String, handler: Handler)] = []
     private var pathBytes: [[UInt8]] = []
-    /// An open-addressing table of indices into `handlers`; -1 for a free place. Its size is a power of two, and at least half of
-    /// it is free.
+    /// An open-addressing hash table of indices into `handlers`; -1 marks an empty bucket. Its size is a power of two, and it is at most
+    /// half full.
     private var places = [Int32](repeating: -1, count: 16)
     private var services: Set<String> = []
     /// Handles plain HTTP, that is, every request that is not gRPC.
@@ -60,7 +60,7 @@ package final class GRPCRouter {
         places[at] = index
     }
 
-    /// This runs once for each call. It takes a few nanoseconds, where a dictionary of byte arrays would take a hundred.
+    /// Returns the index of the handler for `path`. The custom table takes a few nanoseconds per call; a `Dictionary` would take a hundred.
     func find(_ path: RawSpan) -> Int32? {
         var at = hash(path)
         while true {

@@ -17,9 +17,9 @@ final class HTTP1Exchange {
     private var gathered: HTTPRequest?
     /// The receiver of the body that is being read.
     private var receiver: (any HTTPBodyReceiver)?
-    /// The owner of the connection after an upgrade, when the data is no longer HTTP.
+    /// After a protocol upgrade (WebSocket), the receiver of all further input.
     private var upgraded: (any HTTPBodyReceiver)?
-    /// The head of a request was passed on, but its end has not arrived.
+    /// A request's head has been dispatched, but its body is not complete yet.
     private var isInMessage = false
     private var keepsConnection = true
     private var isHead = false
@@ -35,7 +35,7 @@ final class HTTP1Exchange {
     var output: [UInt8] = []
     private(set) var isOver = false
     var observer: (any CallObserver)?
-    /// The current response is unbounded, and ends when the client closes its side.
+    /// The current response has no end of its own; it lasts until the client closes its side of the connection.
     var endsWithInput = false
 
     init(connection: ServerConnection) {
@@ -119,7 +119,7 @@ final class HTTP1Exchange {
         }
     }
 
-    /// Whether to stop reading, because enough requests wait behind the current one, or because a receiver is busy.
+    /// Whether to stop reading the socket, because too many pipelined bytes are buffered or the body's receiver has paused.
     var isFull: Bool { isPaused || waiting.count > HTTP1Exchange.waitingMax }
     private static let waitingMax = 16 * 1024
 

@@ -1,11 +1,11 @@
-// Limits the resources of all connections together, and chooses what to evict when a limit is reached: never a client that has just sent
-// something, always the one that has held the most, or held it longest, without using it.
+// Limits the total resources of all connections, and chooses what to evict when a limit is reached. Recently active clients are spared;
+// eviction targets the connections that hold the most resources, or have left them unused the longest.
 //
-// - File descriptors: connections that never made a request are closed first, then those without an open call, least recently active first.
-// If one address has more than half of all connections, only its connections are closed; to admit a different address, even those with open
-// calls.
-// - Incomplete messages and bodies: those of a connection that holds far more than others are dropped or, if there is no such connection,
-// those that have been incomplete longest.
+// - File descriptors: connections that never made a request are closed first, then idle ones, least recently active first. If one address
+// has more than half of all connections, only its connections are closed. To admit a client from another address, even its connections with
+// open calls are closed.
+// - Incomplete messages and bodies: those of a connection that buffers far more than the others are dropped. If there is no such
+// connection, the oldest incomplete messages are dropped.
 // - Unread responses: the connections with the most unread bytes are closed.
 
 import GRPC

@@ -30,13 +30,13 @@ package final class HTTPServer {
         package var bodyBytesMax = 8 << 20
         /// How many bytes of incomplete messages and bodies all connections of the loop may hold together.
         package var unfinishedBytesMax = 256 << 20
-        /// The limit for one connection, unless a single message may be longer.
+        /// The limit on incomplete messages and bodies per connection. It is raised if the maximum message size requires it.
         package var unfinishedShareMax = 48 << 20
         /// The total size of the large messages that one connection may send concurrently. A single message may exceed it.
         package var largeMessagesMax = 24 << 20
         /// The limit for response bytes that clients have not read, across all connections of the loop.
         package var unsentBytesMax = 512 << 20
-        /// How long a message or body may take to arrive after it has begun, plus a second for each 16 KiB.
+        /// The base timeout for receiving a whole message or body. It is extended by a second for each 16 KiB received.
         package var arrivalTimeout: UInt64 = 60_000_000_000
         /// The metadata that handlers of gRPC calls read, in lower case; nil for all. Other metadata in a large head is dropped.
         package var metadataRead: [String]?
@@ -44,7 +44,7 @@ package final class HTTPServer {
         package var highWater = 64 * 1024
         /// How long a partially sent response may continue after its deadline. Clients normally cancel such calls themselves.
         package var lateResponseTimeout: UInt64 = 1_000_000_000
-        /// How long an idle HTTP/1.1 connection is kept; zero for ever.
+        /// How long an idle HTTP/1.1 connection is kept; zero for no limit.
         package var idleTimeout: UInt64 = 0
         /// A peer that reads none of its waiting bytes for this long is disconnected; zero for never.
         package var writeTimeout: UInt64 = 0
@@ -55,7 +55,7 @@ package final class HTTPServer {
     package let loop: EventLoop
     package let router: GRPCRouter
     package let limits: Limits
-    /// The numbers of calls by method, for metrics. Counting costs two increments for each call.
+    /// The call counters of one method, for metrics. They cost two increments per call.
     package struct CallCounts: Sendable {
         package var started: UInt64 = 0
         package var succeeded: UInt64 = 0
@@ -68,7 +68,7 @@ package final class HTTPServer {
     var sentBytes: UInt64 = 0
 
     package struct Totals: Sendable {
-        /// By method.
+        /// The call counters, indexed by method.
         package var calls: [CallCounts] = []
         /// The bytes of gRPC messages, without their framing.
         package var receivedBytes: UInt64 = 0
@@ -144,7 +144,7 @@ package final class HTTPServer {
         callCounts[Int(method)].started &+= 1
     }
 
-    /// Counts a successful call that `countStart` has counted before.
+    /// Counts a successful call. `countStart` must have been called for it.
     @inline(__always)
     func countSuccess(_ method: Int32) { callCounts[Int(method)].succeeded &+= 1 }
 
@@ -209,8 +209,8 @@ package final class HTTPServer {
 
     // MARK: Connections
 
-    /// Adds I/O threads for HTTP/2 connections. Must be called before the first connection. With `takeNew`, every new connection moves to
-    /// them; otherwise only the busiest ones do, when this loop is overloaded.
+    /// Adds I/O threads for HTTP/2 connections. Must be called before the first connection. With `takeNew`, every new connection is moved
+    /// to an I/O thread; otherwise only the busiest ones are, when this loop is overloaded.
     package func addLoops(_ count: Int, takeNew: Bool) throws(SystemError) {
         invariant(loops == nil && connectionsSeen == 0, "loops are added before the first connection")
         if count > 0 { loops = try IOLoopGroup(count, for: self, takesAll: takeNew) }
@@ -225,7 +225,7 @@ package final class HTTPServer {
     /// Decides after the TLS handshake whether a peer is admitted, immediately or later. Until then its requests are not read.
     package typealias Admission = (_ peer: PeerIdentity, _ decide: @escaping (Bool) -> Void) -> Void
 
-    /// Takes over an accepted socket. `takesCleartext`: the first byte decides whether the connection uses TLS.
+    /// Takes ownership of an accepted socket. With `takesCleartext`, TLS is optional and is detected from the first byte.
     package func add(
         _ descriptor: Int32, tls: (any TransportSecurity)? = nil, takesCleartext: Bool = false, grpcOnly: Bool = false,
         httpOnly: Bool = false, admission: Admission? = nil
@@ -272,7 +272,7 @@ package final class HTTPServer {
         if isDraining && connectionCount == 0 { finishDrain() }
     }
 
-    /// Reserves the serial numbers for one connection.
+    /// Reserves a range of call serial numbers for a new connection, and returns its start.
     func nextSerials() -> UInt64 {
         connectionsSeen += 1
         return connectionsSeen << 32
@@ -296,7 +296,7 @@ package final class HTTPServer {
 
     /// Writes queued data. This also happens at the end of each loop iteration.
     package func flush() {
-        // While this runs, more may become pending, because handlers may write again.
+        // Repeat, because flushing can run handlers that queue more output.
         while !dirty.isEmpty {
             let now = dirty
             dirty.removeAll(keepingCapacity: true)
@@ -460,14 +460,14 @@ package final class HTTPServer {
         current(call)?.upgrade(call, headers: headers, receiver)
     }
 
-    /// Returns the number of queued bytes; nil when the connection is gone.
+    /// Sends bytes on an upgraded connection. Returns the number of queued bytes; nil if the connection is closed.
     @discardableResult
     package func sendUpgraded(_ call: Call, _ bytes: [UInt8]) -> Int? { current(call)?.sendUpgraded(call, bytes) }
 
-    /// Closes the connection after its queued data.
+    /// Closes an upgraded connection once its queued data has been sent.
     package func endUpgraded(_ call: Call) { current(call)?.endUpgraded(call) }
 
-    /// Pauses or resumes reading the body of an HTTP/1.1 request. At most 256 KiB more may have been read.
+    /// Pauses or resumes reading the body of an HTTP/1.1 request. Up to 256 KiB of further data may already have been read.
     package func pauseBody(_ call: Call, _ paused: Bool) { current(call)?.pauseBody(paused) }
 
     /// Closes the connection of a call at once.
@@ -487,7 +487,7 @@ package final class HTTPServer {
         }
     }
 
-    /// Deadlines are rarely reached. So they are only checked when the earliest one may have passed.
+    /// Fails the calls whose deadline has passed. Deadlines are rarely reached, so there is only one timer, for the earliest.
     private func sweepDeadlines() {
         earliestDeadline = .max
         deadlineTimer = nil

@@ -10,7 +10,7 @@ import HTTP2
 import Linux
 import Primitives
 
-/// Serves one unary method directly on an I/O thread, where possible.
+/// Serves calls of one unary method directly on an I/O thread, without involving the main server, when it can.
 package protocol IOLoopService: AnyObject {
     var method: String { get }
     /// Returns false if the call must go to the main server. Otherwise the service responds, or forwards the call later.
@@ -31,7 +31,7 @@ package final class IOLoop: @unchecked Sendable {
     /// The bytes of events that the main server has not processed, and the connections paused because there are too many.
     private var pendingEventBytes = 0
     private var paused: Set<Int32> = []
-    /// Calls that wait for a writable notification, with the bytes submitted when it was requested.
+    /// The calls that wait for a writable notification, each with the total bytes submitted when the notification was requested.
     private var awaited: [Call: Int] = [:]
 
     init(_ loop: EventLoop, _ limits: HTTPServer.Limits, _ post: IOLoopChannel, wake: @escaping @Sendable () -> Void) {
@@ -41,7 +41,7 @@ package final class IOLoop: @unchecked Sendable {
         server.relay = self
     }
 
-    /// Registers the main server's methods under the same route numbers, and forwards to the same observers.
+    /// Registers a forwarding handler for each of the main server's methods, under the same index, and forwards observer events too.
     func mirror(_ first: HTTPServer) {
         for (route, (path, handler)) in first.router.handlers.enumerated() {
             if case .stream = handler {
@@ -146,7 +146,8 @@ package final class IOLoop: @unchecked Sendable {
 
     func endIteration() {
         service?.endIteration()
-        // Send before flushing: calls then do not wait for socket writes, and a client that has a response finds it in the metrics.
+        // Send events to the main server before writing to sockets. New calls then do not wait for socket writes, and the metrics already
+        // include a response when its client receives it.
         send()
         server.flush()
         if !events.items.isEmpty || !remarks.isEmpty { send() }
@@ -212,7 +213,7 @@ final class RelayedStream: StreamHandler {
 
     func message(_ message: RawSpan) { loop.emit(call, .message(loop.append(message)), bytes: message.byteCount) }
     func halfClosed() { loop.emit(call, .halfClosed) }
-    // The I/O loop reports these two events itself, for all kinds of calls.
+    // These do nothing, because `IOLoop` itself reports cancellation and writability for all calls.
     func cancelled() {}
     func writable() {}
 }

@@ -15,7 +15,7 @@ final class IOLoopGroup {
     let handles: [IOLoopHandle]
     /// Whether every connection is moved as soon as possible.
     let takesAll: Bool
-    /// Indexed by connection index, which a connection keeps when it moves.
+    /// The proxies of the moved connections, by connection index. A connection keeps its index when it moves.
     var connections: [ConnectionProxy?] = []
     /// The connections to move at the end of this loop iteration.
     var leaving: [Int32] = []
@@ -24,7 +24,7 @@ final class IOLoopGroup {
     init(_ count: Int, for server: HTTPServer, takesAll: Bool) throws(SystemError) {
         self.server = server
         self.takesAll = takesAll
-        // The I/O threads share a second memory budget, but each must fit two connections with messages of the maximum size.
+        // The I/O threads divide a memory budget of their own, but each gets enough for two connections with maximum-size messages.
         var limits = server.limits
         limits.unfinishedBytesMax = min(limits.unfinishedBytesMax, max(limits.unfinishedBytesMax / count, 2 * limits.share))
         limits.unsentBytesMax /= min(count, 4)
@@ -50,7 +50,7 @@ final class IOLoopGroup {
         for connection in connections { connection?.closed() }
     }
 
-    /// Called once a second.
+    /// Called once a second. Offloads connections if the main thread was more than 50 % busy.
     func tick() {
         let now = (time: Clock.monotonic(), running: Clock.ofThread())
         defer { seen = now }
@@ -68,7 +68,8 @@ final class IOLoopGroup {
         return used.prefix(min((used.count + 1) / 2, Self.movedMax)).count { move($0.index) }
     }
 
-    /// The handover command is sent after this returns, when this thread no longer references the connection.
+    /// Moves a connection to the I/O thread with the fewest connections. The handover command is sent only after this returns, when this
+    /// thread no longer references the connection.
     private func move(_ index: Int32) -> Bool {
         guard !server.isDraining, let connection = server.connections[Int(index)],
             let handle = handles.min(by: { $0.connectionCount < $1.connectionCount })

@@ -116,7 +116,7 @@ final class IOLoopHandle {
         taken = 0
     }
 
-    /// Returns the I/O thread's counters, after notifying the observers of everything that they include.
+    /// Returns the I/O thread's counters. Pending observer events are delivered first, so that all metrics agree with the counters.
     func totals() -> HTTPServer.Totals {
         let (totals, remarks) = post.content.withLock { content in
             defer { content.remarks = [] }

@@ -15,10 +15,10 @@ struct LargeMessageLimiter {
         var length: Int
     }
 
-    /// The bytes of permitted messages that have not arrived yet.
+    /// The total size of the admitted messages that are still arriving.
     private var bytes = 0
     private var waiting = Deque<Message>()
-    /// An upper bound on the waiting streams that have closed. They are removed when they reach the front, or when there are many.
+    /// An upper bound on the entries in `waiting` whose stream has closed. They are removed lazily: at the front, or when there are many.
     private var closedWaiters = 0
 
     /// Admits a message, or queues it and returns false.
@@ -37,14 +37,14 @@ struct LargeMessageLimiter {
         invariant(bytes >= 0, "\(bytes) bytes of large messages")
     }
 
-    /// Returns the next message that may arrive now.
+    /// Admits and returns the next waiting message, if the budget allows it.
     mutating func next(max: Int) -> Message? {
         guard let first = waiting.first, fits(first.length, max) else { return nil }
         bytes += first.length
         return waiting.removeFirst()
     }
 
-    /// Called when a waiting message is no longer wanted.
+    /// Called when the stream of a waiting message has closed. Once many have, removes all entries for which `isWanted` is false.
     mutating func forget(_ isWanted: (Message) -> Bool) {
         closedWaiters += 1
         guard closedWaiters > 32, closedWaiters > waiting.count / 2 else { return }
@@ -69,14 +69,14 @@ extension ServerConnection {
     private func admitLarge(_ message: LargeMessageLimiter.Message, _ session: ServerSession, rest: Int) {
         session.withStream(message.slot) { stream in
             stream.reservedBytes = message.length
-            // The time allowed for its arrival starts now.
+            // Restart the receive timeout, so that time spent waiting for admission does not count.
             stream.arrivingSince = 0
         }
         session.admitLargeMessage(message.slot, rest: rest)
         server.markDirty(self)
     }
 
-    /// Called when a stream has received its message, or ends without it, so that others may follow.
+    /// Releases a stream's reservation when its message is complete or the stream ends, and admits waiting messages.
     func endLarge(_ slot: Int, _ session: ServerSession) {
         let (length, isWaiting) = session.withStream(slot) { stream in
             defer { stream.reservedBytes = 0 }

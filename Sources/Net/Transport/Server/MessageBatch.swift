@@ -8,15 +8,15 @@ import Linux
 
 /// A batch of events from an I/O thread to the main server, in order. Immutable once posted.
 final class IOEventBatch: @unchecked Sendable {
-    /// Ranges index into `bytes`. A head is empty if the call has no metadata.
+    /// The type of an event. Ranges are offsets into `bytes`. `head` holds the call's metadata, and is empty if it has none.
     enum Kind {
         case unary(route: Int32, deadline: UInt64, head: Range<Int>, message: Range<Int>)
         case stream(route: Int32, deadline: UInt64, head: Range<Int>)
         case message(Range<Int>)
         case halfClosed
-        /// An index into `requests`: either the head alone or the whole request.
+        /// A plain HTTP request, by its index in `requests`. Unless `isWhole` is set, only its head has arrived.
         case http(Int, isWhole: Bool)
-        /// The total response bytes sent for the call. `hasRoom` is true in the reply to `IOCommandBatch.Kind.requestWritable`.
+        /// The total response bytes sent for the call. `hasRoom` is true if this is the writable notification that was requested.
         case sent(Int, hasRoom: Bool)
         /// The call ended without a response from the main server.
         case ended
@@ -24,7 +24,7 @@ final class IOEventBatch: @unchecked Sendable {
         case closed
     }
 
-    /// Consecutive items of one connection.
+    /// A range of consecutive events in the batch that belong to one connection.
     struct Run {
         let connection: Int32
         var items: Range<Int>
@@ -42,7 +42,7 @@ final class IOEventBatch: @unchecked Sendable {
 
 /// A batch of commands from the main server to an I/O thread, to be executed in order.
 struct IOCommandBatch: Sendable {
-    /// Ranges index into `bytes`.
+    /// The type of a command. Ranges are offsets into `bytes`.
     enum Kind {
         case reply(Range<Int>)
         case send(Range<Int>)

@@ -14,7 +14,7 @@ extension ServerConnection {
         case calls
     }
 
-    /// The connection's activity, and roughly since when. Bytes that do not form a request do not make an unused connection more recent.
+    /// The connection's activity, and roughly since when. An unused connection keeps its opening time, even if it sends stray bytes.
     var use: (use: Activity, since: UInt64) {
         switch wire {
         case .unknown: (.none, openedAt)
@@ -61,7 +61,7 @@ extension ServerConnection {
         }
     }
 
-    /// Ends every message that has not arrived completely.
+    /// Fails every request whose message or body is incomplete, to free its memory.
     func dropUnfinished() {
         switch wire {
         case .unknown: break

@@ -6,11 +6,11 @@ import HTTP2
 import Linux
 import Primitives
 
-/// Special routes, numbered below zero.
+/// Special route numbers for streams without a gRPC handler. Real routes are not negative.
 private let routeUnanswerable: Int32 = -1
 private let routeHTTP: Int32 = -2
 
-/// The objects that a stream needs while a streaming or observed call lives. A plain unary call needs none.
+/// The handler objects attached to a stream for a streaming or observed call. A plain unary call needs none.
 final class CallHandlers {
     var handler: (any StreamHandler)?
     var observer: (any CallObserver)?
@@ -45,7 +45,7 @@ extension ServerConnection: ServerSessionOwner {
             ($0.places.isGRPC, $0.places.isPost, !$0.places.timeout.isEmpty)
         }
         guard isGRPC else { return startHTTP(slot, session) }
-        guard allowsGRPC else { return finish(call(slot, session), GRPCStatus(.unimplemented, "this listener serves no gRPC")) }
+        guard allowsGRPC else { return finish(call(slot, session), GRPCStatus(.unimplemented, "this listener does not serve gRPC")) }
         let route = session.withPath(slot) { server.router.find($0) } ?? routeUnanswerable
         session.withStream(slot) { $0.route = route }
         guard route >= 0 else {
@@ -201,7 +201,7 @@ extension ServerConnection: ServerSessionOwner {
                 stream.tag = 1
                 return (stream.serial, again, stream.deadline)
             }
-            guard !again else { return }  // a second message on a unary call
+            guard !again else { return }  // ignore a second message on a unary call
             let call = Call(connection: index, slot: Int32(slot), serial: serial)
             handler(CallContext(call: call, deadline: deadline, source: .local(self)), message)
         case .stream:
@@ -221,7 +221,7 @@ extension ServerConnection: ServerSessionOwner {
         if cut { return refuse(slot, session, GRPCDeframer.truncated) }
         switch server.router.handlers[Int(route)].handler {
         case .unary:
-            if tag == 0 { finish(call(slot, session), GRPCStatus(.internal, "the call ended without a message")) }
+            if tag == 0 { finish(call(slot, session), GRPCStatus(.internal, "the unary call ended without a request message")) }
         case .stream: session.withStream(slot) { $0.objects?.handler }?.halfClosed()
         }
     }
@@ -309,7 +309,7 @@ extension ServerConnection: ServerSessionOwner {
         }
     }
 
-    /// Returns how many bytes wait for the client.
+    /// Queues one message of a streaming response. Returns the number of bytes queued for the client.
     @inline(__always)
     func send(_ call: Call, _ encode: (inout [UInt8]) -> Void) -> Int {
         guard let session else { return queuedBytes(call) }
@@ -332,7 +332,7 @@ extension ServerConnection: ServerSessionOwner {
         return queued
     }
 
-    /// Sends a message together with the successful end of its call.
+    /// Sends the response of a unary call, followed by an OK status.
     @inline(__always)
     func reply(_ call: Call, _ encode: (inout [UInt8]) -> Void) {
         guard let session else { return }
@@ -497,7 +497,7 @@ extension ServerConnection: ServerSessionOwner {
         server.router.http?(request, call(slot, session), peer)
     }
 
-    /// The request, as far as it has arrived.
+    /// Builds the request from the stream's headers and the body received so far.
     private func request(_ slot: Int, _ session: ServerSession) -> HTTPRequest {
         session.withStream(slot) { stream in
             var request = HTTPRequest(

@@ -37,9 +37,9 @@ final class ServerConnection: SocketOwner, CallConnection {
     private var firstBytes: [UInt8] = []
     private(set) var isClosed = false
     private var closesAfterFlush = false
-    /// Everything was sent, and the socket closes when the peer has read it.
+    /// All output has been sent, and the socket lingers until the peer has read it.
     private var isEnding = false
-    /// Called once TLS is established. Incoming data waits for its decision.
+    /// Decides whether to admit the peer once TLS is established. Incoming data is buffered until it has decided.
     var admission: HTTPServer.Admission?
     private var isHeld = false
     private var heldBytes: [UInt8] = []
@@ -64,7 +64,7 @@ final class ServerConnection: SocketOwner, CallConnection {
     private var pingSentAt: UInt64 = 0
     private var lastPing: UInt64 = 0
     private var pingStrikes = 0
-    /// The session's `sendCount` at the last ping.
+    /// The session's `sendCount` at the last ping, used to detect whether data was sent between two pings.
     private var sendCountAtPing: UInt64 = 0
 
     /// The serial number of the last request. Each connection has its own range, so a `Call` that outlives its connection never matches a
@@ -208,7 +208,7 @@ final class ServerConnection: SocketOwner, CallConnection {
         if share.iteration != server.loop.iterations { share = (server.loop.iterations, Clock.monotonic()) }
         var at = start
         while !isClosed && !isEnding {
-            // The socket is full, so everything has to wait anyway.
+            // If the socket is already full, an early flush cannot help, so there is no limit.
             let queuedMax = socket.waitingBytes > 0 ? .max : ServerConnection.queuedSoonMax
             at = session.receive(bytes, from: at, untilQueued: queuedMax, stepsMax: 3 * FairScheduler.callsPerClockRead)
             if at < bytes.byteCount && session.queuedBytes > queuedMax { flush() }
@@ -278,7 +278,7 @@ final class ServerConnection: SocketOwner, CallConnection {
         guard !isClosed, !isEnding else { return }
         guard socket.drain() else { return updateInterest() }
         if case .http2(let session) = wire {
-            // Borrows the server's buffer for this call, because a span of it cannot outlive a borrowed property.
+            // Move the server's buffer into a local variable, because a span of a class property could not outlive the access.
             var output: [UInt8] = []
             swap(&output, &server.output)
             while true {
@@ -425,7 +425,7 @@ final class ServerConnection: SocketOwner, CallConnection {
         if case .http1(let exchange) = wire { exchange.isFull } else { hasPostponed || needsBackpressure }
     }
 
-    /// The number of bytes that wait inside the protocol.
+    /// The number of response bytes queued in the HTTP layer, not yet passed to the socket.
     private var protocolQueue: Int {
         switch wire {
         case .http2(let session): session.queuedBytes
@@ -434,7 +434,7 @@ final class ServerConnection: SocketOwner, CallConnection {
         }
     }
 
-    /// The number of bytes that the socket has not taken yet.
+    /// The number of bytes in the socket's backlog, which the kernel has not accepted yet.
     var backlogBytes: Int { socket.waitingBytes }
 
     func endAfterFlush() {

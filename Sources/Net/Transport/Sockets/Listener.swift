@@ -18,12 +18,12 @@ package final class Listener: EventHandler {
     private let report: (String) -> Void
     /// Closes other connections to free a descriptor for a new one from this address. Returns false if none can be closed.
     private let makeRoom: (SocketAddress?) -> Bool
-    /// Connections with descriptors from this number on are refused.
+    /// New connections are refused if their file descriptor is at least this number.
     private let descriptorLimit: Int32
     private var registration: EventLoop.Registration?
     private var lastReport: UInt64 = 0
 
-    /// `accepted` takes over each new descriptor. `paused`: connections wait in the kernel until `resume` is called.
+    /// `accepted` takes ownership of each new descriptor. With `paused`, connections wait in the kernel's backlog until `resume`.
     package init(
         _ address: SocketAddress, loop: EventLoop, options: Socket.ListenOptions = Socket.ListenOptions(),
         paused: Bool = false, share: DescriptorLimit.ConnectionKind = .clients,
@@ -60,12 +60,12 @@ package final class Listener: EventHandler {
         for _ in 0..<Self.acceptedMax {
             let connection = covey_accept(descriptor)
             if connection >= 0 {
-                // Other connections may wait behind a refused one.
+                // Keep accepting even if this connection is refused, because others may be queued behind it.
                 if let kept = keepBelowLimit(connection, &refused) { accepted(kept) }
                 continue
             }
             switch errno {
-            // All descriptors of the process or the machine are in use. Ending a connection now lets the next one in.
+            // The process or the machine is out of descriptors. Evict a connection, so that the next accept can succeed.
             case EMFILE, ENFILE, ENOBUFS, ENOMEM:
                 _ = makeRoom(nil)
                 return pauseAccepting()
@@ -94,7 +94,7 @@ package final class Listener: EventHandler {
         if lastReport == 0 || loop.now > lastReport + 10_000_000_000 {
             lastReport = loop.now
             report(
-                "connections to \(address) are refused: all \(descriptorLimit) file descriptors for them are in use; "
+                "refusing connections to \(address): all \(descriptorLimit) file descriptors available for connections are in use; "
                     + "raise the limit (LimitNOFILE=), or find the client that holds so many connections")
         }
         guard let registration else { return }

@@ -2,20 +2,20 @@
 //
 //     readable -> [TLS] -> owner                    owner -> [TLS] -> socket
 //
-// Output that the socket does not take waits in `backlog`. Only the loop of its connection calls its functions.
+// Output that the kernel does not accept waits in `backlog`. Only the thread of the connection's loop may call its methods.
 
 import Glibc
 import Linux
 import Primitives
 
 final class ServerSocket: EventHandler {
-    /// The number of the connection, by which handshakes are spread over their threads.
+    /// The connection's index, used to distribute TLS handshakes across the pool's threads.
     let number: Int32
     private let descriptor: Int32
     private let loop: EventLoop
     private let input: InputBuffer
     private var tls: (any TransportSecurity)?
-    /// No bytes have arrived yet, and the first one will show whether they are TLS.
+    /// TLS is optional, and no bytes have arrived yet. The first byte decides whether the connection uses it.
     private var takesCleartext: Bool
     /// Retained until the socket is closed.
     private var owner: (any SocketOwner)?
@@ -32,8 +32,8 @@ final class ServerSocket: EventHandler {
     private var isClosed = false
     private var readsPaused = false
     private var inputEnded = false
-    /// Everything was sent, and the peer has until this time to read it. If the socket were closed while input is unread, the
-    /// kernel would send a reset, which can overtake the last bytes, for example an error page.
+    /// While closing, the time until which the socket lingers so that the peer can read the last bytes; otherwise 0. Closing with unread
+    /// input would make the kernel send a reset, which can discard those bytes, for example an error response.
     private var lingersUntil: UInt64 = 0
     /// A handshake thread currently owns `tls`. Incoming data stays in the socket meanwhile.
     private var isHandshakeOffloaded = false
@@ -88,7 +88,7 @@ final class ServerSocket: EventHandler {
     }
 
     private func endOfInput() {
-        // Everything was sent and read. An open socket would be reported as readable again and again.
+        // The peer closed a lingering socket, so close it now. Otherwise epoll would keep reporting it as readable.
         if lingersUntil != 0 { return notifyOwner(.gone) }
         inputEnded = true
         notifyOwner(.inputEnded)
@@ -102,7 +102,7 @@ final class ServerSocket: EventHandler {
         let span = bytes.rawSpan.extracting(0..<count)
         if takesCleartext {
             takesCleartext = false
-            // This byte begins a TLS handshake. No HTTP request begins with it.
+            // 0x16 begins a TLS handshake record, and never an HTTP request.
             if span[byte: 0] != 0x16 {
                 tls = nil
                 notifyOwner(.cleartext)
@@ -125,7 +125,7 @@ final class ServerSocket: EventHandler {
         deliverDecrypted(plain, tls, wasEstablished: wasEstablished, peer, shouldContinue: shouldContinue)
     }
 
-    /// Whether the peer has closed its side and everything before that was read. May be called from any thread.
+    /// Whether the peer has closed its side and no unread data remains. May be called from any thread.
     var inputHasEnded: Bool {
         var byte: UInt8 = 0
         return unsafe recv(descriptor, &byte, 1, Int32(MSG_PEEK | MSG_DONTWAIT)) == 0
@@ -162,7 +162,8 @@ final class ServerSocket: EventHandler {
 
     var waitingBytes: Int { backlog.count - backlogStart }
 
-    /// Sends bytes, and keeps what does not leave at once. False when more should wait until `canSendMore`.
+    /// Writes the bytes, and adds what the kernel does not accept to the backlog. Returns false if the caller should wait for
+    /// `canSendMore`.
     func write(_ plain: RawSpan) -> Bool {
         if let tls {
             guard tls.encrypt(plain, cipher: &backlog) else {
@@ -206,7 +207,7 @@ final class ServerSocket: EventHandler {
         return false
     }
 
-    /// Returns how many bytes the socket took; -1 when the connection is gone.
+    /// Returns the number of bytes written; -1 if the connection is lost.
     private func writeSome(_ bytes: UnsafeRawBufferPointer) -> Int {
         var done = 0
         while done < bytes.count {
@@ -228,7 +229,7 @@ final class ServerSocket: EventHandler {
     }
 
     func read(_ isWanted: Bool) {
-        // A lingering socket always reads.
+        // A lingering socket keeps reading, to discard input and to detect the peer's close.
         if lingersUntil != 0 { return }
         readsPaused = !isWanted
         updateInterest()
@@ -282,14 +283,14 @@ final class ServerSocket: EventHandler {
         guard !isHandshakeOffloaded, let tls else { return }
         if tls.isRevoked { return notifyOwner(.gone) }
         guard tls.isDistrusted else { return }
-        // The owner has had a second to finish its open calls.
+        // The owner was notified at the previous tick, and has had a second to finish its open calls.
         if isDistrusted { return notifyOwner(.gone) }
         isDistrusted = true
         notifyOwner(.distrusted)
     }
 }
 
-/// Shared by all sockets of a loop, because only one of them reads at a time.
+/// The read buffer that all sockets of a loop share, because only one of them reads at a time.
 final class InputBuffer {
     var bytes = [UInt8](repeating: 0, count: 65536)
 }

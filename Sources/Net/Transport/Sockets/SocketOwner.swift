@@ -23,11 +23,11 @@ enum SocketEvent: Sendable {
     case refused(reason: String, serverName: String)
     /// The peer has closed its TLS session, so nothing more can be sent to it.
     case tlsEnded
-    /// The peer sends no more, but may still read.
+    /// The peer has half-closed the connection: it sends no more, but may still read.
     case inputEnded
     /// The CA of the peer's certificate was trusted at the handshake, but no longer is.
     case distrusted
-    /// The connection is over.
+    /// The connection is closed or broken.
     case gone
 }
 

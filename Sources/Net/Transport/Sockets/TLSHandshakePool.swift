@@ -69,7 +69,7 @@ package final class TLSHandshakePool: Sendable {
         }
     }
 
-    /// Calls the socket on its loop when the step is done.
+    /// Runs a handshake step on a pool thread, and then calls `finishHandshakeStep` on the socket's loop.
     func run(_ step: Step, _ mailbox: Mailbox) {
         queues[Int(step.socket.number) % queues.count].push(
             (

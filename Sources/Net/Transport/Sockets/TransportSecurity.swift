@@ -3,10 +3,10 @@
 import Crypto
 import TLS
 
-/// TLS as a connection uses it: an engine between the socket and the protocol.
+/// A TLS engine that converts between the socket's ciphertext and the connection's plaintext.
 package protocol TransportSecurity: AnyObject {
-    /// Takes ciphertext from the peer. Appends plaintext to `plain`, and ciphertext to be sent to `cipher`. False when the session
-    /// is over.
+    /// Consumes ciphertext from the peer. Appends plaintext to `plain`, and bytes to send to `cipher`. Returns false when the session is
+    /// over.
     func receive(_ bytes: RawSpan, plain: inout [UInt8], cipher: inout [UInt8]) -> Bool
     /// Encrypts `plain` and appends the result to `cipher`.
     func encrypt(_ plain: RawSpan, cipher: inout [UInt8]) -> Bool
@@ -16,7 +16,7 @@ package protocol TransportSecurity: AnyObject {
     var negotiatedProtocol: String? { get }
     var peerCommonName: String? { get }
     var peerIssuer: String? { get }
-    /// The peer's certificate belongs to a host, and does not name a user.
+    /// Whether the peer's certificate identifies a cluster host rather than a user.
     var peerIsHost: Bool { get }
     /// The certificate was revoked after the connection began.
     var isRevoked: Bool { get }

@@ -1,11 +1,11 @@
-/// A client certificate that the server has verified. A CA can be removed only when no client depends on it, and only the server can
-/// observe that.
+/// A summary of a verified client certificate. The server tracks these so that a CA rotation can check that no client still uses the old
+/// CA.
 package struct VerifiedClientCertificate: Sendable, Hashable {
     package var subject: String
     package var issuer: String
     /// The subject of the trusted CA at the end of the certificate's chain.
     package var ca: String
-    /// Seconds since 1970.
+    /// The certificate's expiry time, in seconds since 1970.
     package var notAfter: Int64
 
     package init(subject: String, issuer: String, ca: String, notAfter: Int64) {
@@ -14,8 +14,7 @@ package struct VerifiedClientCertificate: Sendable, Hashable {
 }
 
 package protocol CertificateObserver: AnyObject {
-    /// Called when a connection from `address` begins. The returned number is passed back when it ends; nil when that is not
-    /// needed.
+    /// Called when a client connects from `address`. Returns an ID to pass to `ended` when it disconnects, or nil to skip that call.
     func began(_ certificate: VerifiedClientCertificate, from address: String) -> Int?
     func ended(_ number: Int)
 }

@@ -6,7 +6,7 @@ import Linux
 import Primitives
 
 enum ProxyCommandLine {
-    /// Parses `words`, which must begin with `name`, and calls `serve` with the flag values of the `start` command and the words.
+    /// Parses the command line `words`, which must begin with `name`. For `start`, calls `serve` with the flag values and `words`.
     static func run(
         _ name: String, _ start: Command, _ words: [String], calledAs program: String,
         _ serve: (OptionValues, [String]) -> Int32

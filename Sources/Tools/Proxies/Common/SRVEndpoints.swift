@@ -14,14 +14,14 @@ enum SRVEndpoints {
         var weight: Int
     }
 
-    /// The flags that say where to find the endpoints.
+    /// The flags for DNS SRV discovery.
     static let options = [
         Option("discovery-srv", .text, "DNS domain used to bootstrap initial cluster"),
         Option("discovery-srv-name", .text, "service name to query when using DNS discovery"),
         Option("insecure-discovery", .bool, default: "false", "accept insecure SRV records"),
     ]
 
-    /// Nil when no domain was given.
+    /// Looks up the endpoints; nil if --discovery-srv is not set.
     static func find(_ values: OptionValues) throws(NotFound) -> [Endpoint]? {
         let domain = values.text("discovery-srv")
         guard !domain.isEmpty else { return nil }
@@ -38,8 +38,8 @@ enum SRVEndpoints {
         }
         if found.isEmpty {
             throw NotFound(
-                description: "no SRV records of \(domain) for clients"
-                    + (takesCleartext ? "" : "; those of cleartext services count only with --insecure-discovery"))
+                description: "no SRV records for etcd clients found in \(domain)"
+                    + (takesCleartext ? "" : "; records for non-TLS endpoints are used only with --insecure-discovery"))
         }
         return found
     }

@@ -13,8 +13,8 @@ enum SelfForwardingCheck {
                 let addresses = try? SocketAddress.resolve(host: host, port: port),
                 let same = addresses.first(where: { leads($0.host, to: own.host) })
             else { continue }
-            return "endpoint \(bare) (\(same.host)) is the proxy's own listen address, \(own): each connection would open "
-                + "the next one. Give the addresses of members with --endpoints"
+            return "endpoint \(bare) (\(same.host)) is the proxy's own listen address, \(own), so the proxy would forward "
+                + "to itself in a loop. Set --endpoints to the members' addresses"
         }
         return nil
     }

@@ -17,7 +17,7 @@ final class EndpointSync {
     private var endpoints: [String]
     private let changed: ([String]) -> Void
 
-    /// `interval`: in nanoseconds; zero to keep using the members of --endpoints.
+    /// `interval` is in nanoseconds. Zero disables syncing, so that the proxy keeps using --endpoints.
     init(_ proxy: GRPCProxy, every interval: UInt64, from endpoints: [String], _ logger: Logger, changed: @escaping ([String]) -> Void) {
         self.proxy = proxy
         self.interval = interval
@@ -36,7 +36,7 @@ final class EndpointSync {
             switch response {
             case .failure(let status): logger.warn("failed to fetch the member list", ["error": .text(status.message)])
             case .success(let bytes):
-                // An unreadable response changes nothing.
+                // Keep the current endpoints if the response cannot be decoded.
                 if let list = try? MemberListResponse(decoding: bytes) { follow(list.members) }
             }
             start()

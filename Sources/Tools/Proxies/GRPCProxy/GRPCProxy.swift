@@ -29,7 +29,7 @@ final class GRPCProxy {
         return lastID
     }
 
-    /// Registers every method that clients use. `members`: answers MemberList in place of a member.
+    /// Registers a forwarding handler for every etcd method. If `members` is given, it serves MemberList instead of the cluster.
     func register(_ router: GRPCRouter, members: ((_ call: Call) -> Void)?) {
         for method in RPC.all where !method.path.hasPrefix("/covey.") {
             if namespace != nil, !ProxyNamespace.allowedMethods.contains(method.path) {
@@ -90,7 +90,7 @@ final class GRPCProxy {
         pool.submit(nextID(), lookup, check)
     }
 
-    /// Sends a request of the proxy itself to a member, and calls `done` once.
+    /// Sends a request that originates in the proxy to a member, and calls `done` once with the result.
     func call(
         _ method: MethodDescriptor, _ message: some WireMessage, seconds: Int, _ done: @escaping (Result<[UInt8], GRPCStatus>) -> Void
     ) {
@@ -127,7 +127,7 @@ final class GRPCProxy {
         return bytes
     }
 
-    /// A malformed request is not retried. The member reports the decoding error.
+    /// Whether the request is idempotent, and so may be retried. A malformed one is not; the member reports the decoding error.
     private static func isSafe(_ method: MethodDescriptor, _ message: RawSpan) -> Bool {
         switch method.path {
         case RPC.KV.txn.path: (try? TxnRequest(decoding: message)).map { RetryRules.isSafe(method, $0) } ?? false

@@ -1,4 +1,4 @@
-// One call on its way through the proxy, from a client's connection to a member's and back.
+// Forwards unary and streaming calls from a client to a member, and relays the responses.
 
 import CoveyClient
 import GRPC

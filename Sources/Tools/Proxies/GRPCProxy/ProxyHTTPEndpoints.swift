@@ -18,7 +18,7 @@ final class ProxyHTTPEndpoints {
     private static let healthKey = Array("a".utf8)
 
     private let proxy: GRPCProxy
-    /// Connects to the proxy itself through its advertised address; nil without one.
+    /// A client for the proxy's own advertised address, used by /proxy/health; nil if no address is advertised.
     private let own: GRPCProxy?
     private let http: HTTP1Client
     /// The URLs of the members.
@@ -33,7 +33,7 @@ final class ProxyHTTPEndpoints {
         self.metrics = metrics
     }
 
-    /// `server`: the server to which the call belongs.
+    /// Serves one HTTP request. `server` is the server that received it: the main one, or the one for --metrics-addr.
     func serve(_ request: HTTPRequest, _ call: Call, on server: HTTPServer) {
         func respond(_ response: PlainResponse) {
             let body = request.method == "HEAD" ? [] : Array(response.body.utf8)
@@ -49,7 +49,7 @@ final class ProxyHTTPEndpoints {
                 Self.watches(own) { respond(Self.health($0)) }
             }
         case "/metrics":
-            // A member's metrics name the key prefixes of all tenants.
+            // Do not relay a member's metrics to a namespaced client: they reveal the key prefixes of all tenants.
             guard proxy.namespace == nil else { return respond(.text(403, "a proxy with --namespace serves only /proxy/metrics")) }
             relay(respond)
         case "/proxy/metrics": respond(Self.metrics(metrics.render()))

@@ -17,7 +17,7 @@ final class ProxyMembers {
     private let proxy: GRPCProxy
     private let advertised: String
     private let name: String
-    /// The prefix with a slash at the end; empty when there is no list.
+    /// The value of --resolver-prefix with a trailing slash; empty if proxies do not register.
     private let directory: String
     private let ttl: Int64
     private let logger: Logger
@@ -42,7 +42,7 @@ final class ProxyMembers {
             case .failure(let status): proxy.server.finish(call, status)
             case .success(let bytes):
                 guard let range = try? RangeResponse(decoding: bytes) else {
-                    return proxy.server.finish(call, GRPCStatus(.internal, "the list of proxies cannot be read"))
+                    return proxy.server.finish(call, GRPCStatus(.internal, "cannot decode the list of registered proxies"))
                 }
                 let members = range.kvs.compactMap { Self.member($0.value) }
                 reply(call, members.isEmpty ? [alone] : members)
@@ -83,7 +83,7 @@ final class ProxyMembers {
         }
     }
 
-    /// Renews the lease three times within its lifetime.
+    /// Renews the lease every third of its TTL.
     private func keep(_ lease: Int64) {
         proxy.pool.loop.schedule(after: UInt64(max(ttl, 1)) * 333_000_000) { [self] in
             proxy.call(RPC.Lease.leaseKeepAlive, LeaseKeepAliveRequest(id: lease), seconds: Self.timeoutSeconds) { [self] response in

@@ -8,15 +8,15 @@ import Protobuf
 struct ProxyNamespace {
     let prefix: [UInt8]
 
-    /// Nil without a prefix; then messages are neither decoded nor changed.
+    /// Returns nil for an empty prefix. The proxy then forwards messages without decoding them.
     init?(_ text: String) {
         if text.isEmpty { return nil }
         prefix = Array(text.utf8)
     }
 
-    /// Methods whose keys are rewritten below, or that neither name keys nor change the cluster. Any other method is refused,
-    /// including those added later. The proxy checks the requests of Alarm and LeaseRevoke as well. Compact changes no current key, and
-    /// a Kubernetes API server needs it.
+    /// The methods allowed in a namespace: those whose keys are rewritten, and those that neither name keys nor change the cluster. All
+    /// others, including future ones, are refused. Alarm and LeaseRevoke requests get additional checks. Compact is allowed because it
+    /// changes no current key, and the Kubernetes API server needs it.
     static let allowedMethods = Set(
         [
             RPC.KV.range, RPC.KV.rangeStream, RPC.KV.put, RPC.KV.deleteRange, RPC.KV.txn, RPC.Watch.watch,
@@ -30,7 +30,7 @@ struct ProxyNamespace {
         GRPCStatus(.permissionDenied, "covey: \(what) reaches outside the namespace of this proxy; send it to a member directly")
     }
 
-    /// The request to send to the member; nil when the method has no keys.
+    /// Returns the request with the prefix added to its keys; nil if the method has no keys.
     func request(_ path: String, _ message: RawSpan) throws(WireError) -> [UInt8]? {
         switch path {
         case RPC.KV.range.path, RPC.KV.rangeStream.path: addingPrefix(try RangeRequest(decoding: message)).encoded()
@@ -56,7 +56,7 @@ struct ProxyNamespace {
         return message.encoded()
     }
 
-    /// The response to send to the client.
+    /// Returns the response with the prefix removed from its keys; nil if the method has no keys.
     func response(_ path: String, _ message: RawSpan) throws(WireError) -> [UInt8]? {
         switch path {
         case RPC.KV.range.path: return removingPrefix(try RangeResponse(decoding: message)).encoded()
@@ -95,7 +95,7 @@ struct ProxyNamespace {
         return (prefix + key, end == [0] ? prefixEnd : prefix + end)
     }
 
-    /// The first key after all those with the prefix; "\0", which means everything, when there is none.
+    /// The range end that covers all keys with the prefix; "\0" (no upper bound) if no key is greater.
     private var prefixEnd: [UInt8] {
         var end = prefix
         while let last = end.popLast() {

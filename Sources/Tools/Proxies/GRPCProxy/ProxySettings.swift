@@ -26,7 +26,7 @@ struct ProxySettings {
     var cluster: ClientConfiguration
     /// Nil for cleartext.
     var tls: TLSConfiguration?
-    /// True with --auto-tls, whose certificate nobody else can verify.
+    /// True with --auto-tls. Clients cannot verify the resulting self-signed certificate.
     var isSelfSigned: Bool
     var messageBytesMax: Int
     var concurrentStreamsMax: UInt32
@@ -35,7 +35,7 @@ struct ProxySettings {
     var keepaliveTimeout: UInt64
     /// How often the proxy asks for the cluster's members, in nanoseconds; zero for never.
     var syncInterval: UInt64
-    /// The flags that have no effect here, with the consequences.
+    /// A warning for each flag that was set but has no effect in Covey's proxy.
     var notices: [String] = []
 
     init(_ values: OptionValues) throws {
@@ -72,10 +72,10 @@ struct ProxySettings {
     private static func cluster(_ values: OptionValues) throws -> ClientConfiguration {
         let found = try SRVEndpoints.find(values)
         let endpoints = found?.map { ($0.isSecure ? "https://" : "http://") + $0.address } ?? values.list("endpoints")
-        guard !endpoints.isEmpty else { throw Refusal("no endpoints found; name members with --endpoints") }
+        guard !endpoints.isEmpty else { throw Refusal("no endpoints found; set --endpoints to the members' addresses") }
         let (certificate, key, ca) = (values.text("cert"), values.text("key"), values.text("cacert"))
         guard certificate.isEmpty == key.isEmpty else {
-            throw Refusal("--cert and --key must both be given: the certificate shown to members, and its key")
+            throw Refusal("--cert and --key must both be given; the proxy presents this certificate to members")
         }
         var configuration = ClientConfiguration(endpoints: endpoints)
         let skipsVerification = values.bool("insecure-skip-tls-verify")
@@ -88,7 +88,7 @@ struct ProxySettings {
             // With a common name, members would authenticate every client of the proxy as that user.
             let name = try Certificate.load(certificate).first?.commonName ?? ""
             guard name.isEmpty else {
-                throw Refusal("cert has non empty Common Name (\(name)): \(certificate); clients would all be that user")
+                throw Refusal("cert has non empty Common Name (\(name)): \(certificate); every client would be authenticated as that user")
             }
         }
         configuration.sendBytesMax = Int(clamping: values.integer("max-send-bytes"))
@@ -122,7 +122,7 @@ struct ProxySettings {
     private static func tls(_ values: OptionValues) throws -> TLSConfiguration? {
         var (certificate, key) = (values.text("cert-file"), values.text("key-file"))
         guard certificate.isEmpty == key.isEmpty else {
-            throw Refusal("--cert-file and --key-file must both be given: the certificate shown to clients, and its key")
+            throw Refusal("--cert-file and --key-file must both be given; the proxy presents this certificate to clients")
         }
         if certificate.isEmpty {
             guard values.bool("auto-tls") else { return nil }
@@ -144,12 +144,12 @@ struct ProxySettings {
 
     private static func notices(_ values: OptionValues) -> [String] {
         let meaning = [
-            "enable-pprof": "this runtime has no such profiles; use perf",
-            "experimental-serializable-ordering": "serializable reads may go back in time when a lagging member serves them",
-            "experimental-leasing-prefix": "reads are not served from leased keys; every read goes to a member",
-            "experimental-enable-grpc-logging": "calls are not logged one by one",
+            "enable-pprof": "Covey has no Go pprof profiles; use perf",
+            "experimental-serializable-ordering": "serializable reads may return an older revision when a lagging member serves them",
+            "experimental-leasing-prefix": "the proxy has no leasing cache; every read goes to a member",
+            "experimental-enable-grpc-logging": "individual calls are not logged",
             "permit-without-stream":
-                "members are probed while calls are in flight; an idle connection that broke is found by the next call",
+                "keepalive pings are sent only while calls are in flight; a broken idle connection is detected by the next call",
         ]
         return meaning.keys.sorted().filter { values.isSet($0) }.map { "--\($0) has no effect here: \(meaning[$0]!)" }
     }

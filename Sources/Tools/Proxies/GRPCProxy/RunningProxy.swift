@@ -1,4 +1,4 @@
-// A running proxy: its listeners and the parts behind them, from start to end.
+// A running gRPC proxy. It creates, starts and stops the listeners, servers and connection pools.
 
 import CLI
 import CoveyClient
@@ -75,7 +75,7 @@ final class RunningProxy {
         logger.info("listening for gRPC proxy client requests", ["address": .text(settings.listenAddress)])
         if let url = settings.metricsURL {
             if url.isSecure && tls == nil {
-                throw ProxySettings.Refusal("--metrics-addr is https: give --cert-file and --key-file, or --auto-tls")
+                throw ProxySettings.Refusal("an https --metrics-addr needs --cert-file and --key-file, or --auto-tls")
             }
             logger.info("gRPC proxy listening for metrics", ["address": .text("\(url.host):\(url.port)")])
             for address in try url.addresses() {
@@ -106,7 +106,7 @@ final class RunningProxy {
             })
     }
 
-    /// Accepts no more connections, and gives open calls a moment to end.
+    /// Stops accepting connections, and gives open calls up to two seconds to finish.
     func stop(_ done: @escaping () -> Void) {
         guard !listeners.isEmpty else { return done() }
         for listener in listeners { listener.stop() }
@@ -143,7 +143,7 @@ extension ClientConfiguration {
         endpoints.map { $0.contains("://") ? $0 : (tls == nil ? "http://" : "https://") + $0 }
     }
 
-    /// Nil for cleartext.
+    /// Creates the TLS context for these ALPN protocols; nil if TLS is not configured.
     fileprivate func tlsContext(_ protocols: [String]) throws(TLSError) -> TLSContext? {
         guard let files = tls else { return nil }
         var wanted = TLSConfiguration.client(

@@ -1,11 +1,11 @@
-// Copies bytes between two sockets. Each direction has one buffer, which is refilled only when the other side has taken it, so a
-// slow reader stops the writer and memory does not grow. When one side ends, the end is passed on after its last bytes.
+// Copies bytes between two sockets. Each direction has one buffer, which is refilled only after it has been written out, so a slow reader
+// applies backpressure and memory is bounded. An EOF is forwarded as a half-close after the last bytes.
 
 import CLinux
 import Glibc
 import Linux
 
-/// Reports once how an attempt to connect has ended.
+/// Waits for a non-blocking connect to complete, and reports its result once.
 final class PendingConnect: EventHandler {
     private let loop: EventLoop
     private let descriptor: Int32
@@ -40,7 +40,7 @@ final class ProxiedConnection {
         var written = 0
         var hasEnded = false
         var isShut = false
-        /// Each side keeps the pair alive, and the loop keeps the sides alive until the pair closes.
+        /// The connection that this side belongs to. The loop retains the sides, and so the connection, until it closes.
         var pair: ProxiedConnection?
 
         init(_ descriptor: Int32) { self.descriptor = descriptor }
@@ -97,7 +97,7 @@ final class ProxiedConnection {
         return true
     }
 
-    /// Whether any bytes arrived; nil when the connection is broken.
+    /// Reads from `source` into the buffer of `target`. Returns whether any bytes arrived; nil if the connection is broken.
     private func fill(_ target: Side, from source: Side) -> Bool? {
         var got = 0
         target.waiting = unsafe [UInt8](unsafeUninitializedCapacity: Self.chunkBytes) { buffer, count in

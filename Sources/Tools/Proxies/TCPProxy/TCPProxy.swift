@@ -42,7 +42,9 @@ final class TCPProxy {
         }
         let name = order.targets[index].name
         let tried = tried.union([index])
-        guard let (host, port) = HostPort.split(name) else { return failed(index, client, tried, "it is not host:port") }
+        guard let (host, port) = HostPort.split(name) else {
+            return failed(index, client, tried, "the endpoint is not of the form host:port")
+        }
         resolver.resolve(host: host, port: port) { [weak self] response in
             guard let self else { return }
             switch response {
