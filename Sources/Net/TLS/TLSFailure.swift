@@ -37,7 +37,7 @@ package enum TLSFailure: Error, Equatable, Sendable, CustomStringConvertible {
                 "client certificate authentication failed: common name \"\(found)\" is not one of the allowed: "
                     + allowed.joined(separator: ", ")
             case .hostNotAllowed(let allowed):
-                "client certificate authentication failed: certificate matches none of the allowed hosts: \(allowed.joined(separator: ", "))"
+                "client certificate authentication failed: certificate matches no allowed host: \(allowed.joined(separator: ", "))"
             case .remoteAddress(let address): "certificate does not match the remote address \(address)"
             case .wrongUsage: "certificate's extended key usage does not allow this use"
             case .chain(let reason): reason

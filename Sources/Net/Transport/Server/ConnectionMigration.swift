@@ -18,11 +18,11 @@ struct ConnectionMigration {
         self.socket = socket
         for slot in 0..<session.slotCount where session.withStream(slot, { $0.isOpen }) {
             let call = connection.call(slot, session)
-            let (objects, needsResponse, queued) = session.withStream(slot) { stream in
+            let (objects, isResponseComplete, queued) = session.withStream(slot) { stream in
                 defer { stream.object = nil }
                 return (stream.objects, stream.trailers != nil, stream.queuedBytes)
             }
-            if needsResponse { continue }
+            if isResponseComplete { continue }
             distant.open(call)
             distant.streams[slot].objects = objects
             distant.streams[slot].submitted = queued

@@ -151,7 +151,7 @@ extension ConnectionProxy: CallConnection {
     }
 
     private func responded(_ call: Call) {
-        streams[Int(call.slot)].needsResponse = true
+        streams[Int(call.slot)].isResponseComplete = true
         // Move the objects out first, because a handler may call the server from its deinit.
         let objects = streams[Int(call.slot)].objects.take()
         withExtendedLifetime(objects) { ioLoop.sendIfLarge() }

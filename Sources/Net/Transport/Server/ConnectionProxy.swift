@@ -9,7 +9,7 @@ final class ConnectionProxy {
     struct Stream {
         /// The call's serial number; zero after it was cancelled.
         var serial: UInt64 = 0
-        var needsResponse = false
+        var isResponseComplete = false
         var objects: CallHandlers?
         /// The response bytes submitted to the I/O thread, and those confirmed as sent. The difference counts as queued.
         var submitted = 0
@@ -46,7 +46,7 @@ final class ConnectionProxy {
 
     func isCurrent(_ call: Call) -> Bool { Int(call.slot) < streams.count && streams[Int(call.slot)].serial == call.serial }
 
-    func lacksResponse(_ call: Call) -> Bool { isCurrent(call) && !streams[Int(call.slot)].needsResponse }
+    func lacksResponse(_ call: Call) -> Bool { isCurrent(call) && !streams[Int(call.slot)].isResponseComplete }
 
     func open(_ call: Call) {
         let slot = Int(call.slot)
@@ -151,7 +151,7 @@ final class ConnectionProxy {
 
     private func cancel(_ call: Call) {
         guard isCurrent(call) else { return }
-        streams[Int(call.slot)].needsResponse = true
+        streams[Int(call.slot)].isResponseComplete = true
         // The serial is cleared last, because the handler and observer may still query the call's peer.
         let objects = streams[Int(call.slot)].objects.take()
         objects?.handler?.cancelled()

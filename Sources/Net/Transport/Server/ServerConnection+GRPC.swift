@@ -88,8 +88,8 @@ extension ServerConnection: ServerSessionOwner {
     func requestBody(_ slot: Int, _ bytes: RawSpan) {
         guard let session else { return }
         session.consume(slot, bytes.byteCount)
-        let (route, needsResponse) = session.withStream(slot) { ($0.route, $0.trailers != nil) }
-        if needsResponse { return }
+        let (route, isResponseComplete) = session.withStream(slot) { ($0.route, $0.trailers != nil) }
+        if isResponseComplete { return }
         if route == routeHTTP { return gatherHTTP(slot, session, bytes) }
         guard route >= 0 else { return }
         messages(slot, session, route, bytes)
@@ -101,8 +101,8 @@ extension ServerConnection: ServerSessionOwner {
         let serial = session.withStream(slot) { $0.serial }
         var at = 0
         while at < bytes.byteCount && session.isCurrent(slot, serial) {
-            let (gathered, needsResponse) = session.withStream(slot) { ($0.inbound.count, $0.trailers != nil) }
-            if needsResponse { return }
+            let (gathered, isResponseComplete) = session.withStream(slot) { ($0.inbound.count, $0.trailers != nil) }
+            if isResponseComplete { return }
             if gathered == 0 && bytes.byteCount - at >= GRPCFraming.headerSize {
                 let length = messageLength(bytes, at)
                 guard accepts(slot, session, flag: bytes[byte: at], length: length) else { return }
@@ -212,10 +212,10 @@ extension ServerConnection: ServerSessionOwner {
 
     func requestEnded(_ slot: Int) {
         guard let session else { return }
-        let (route, tag, needsResponse, cut) = session.withStream(slot) {
+        let (route, tag, isResponseComplete, cut) = session.withStream(slot) {
             ($0.route, $0.tag, $0.trailers != nil, !$0.inbound.isEmpty)
         }
-        if needsResponse { return }
+        if isResponseComplete { return }
         if route == routeHTTP { return deliverHTTP(slot, session) }
         guard route >= 0 else { return }
         if cut { return refuse(slot, session, GRPCDeframer.truncated) }
@@ -228,12 +228,12 @@ extension ServerConnection: ServerSessionOwner {
 
     func streamClosed(_ slot: Int, errorCode: UInt32) {
         guard let session else { return }
-        let (needsResponse, held, route, isLarge) = session.withStream(slot) {
+        let (isResponseComplete, held, route, isLarge) = session.withStream(slot) {
             ($0.trailers != nil, $0.inbound.count, $0.route, $0.keepsWindow)
         }
         if held > 0 { server.release(held, of: self) }
         if isLarge { endLarge(slot, session) }
-        if !needsResponse || route == routeHTTP { abandon(slot, session) }
+        if !isResponseComplete || route == routeHTTP { abandon(slot, session) }
     }
 
     /// Called when the connection is gone.
@@ -246,12 +246,12 @@ extension ServerConnection: ServerSessionOwner {
 
     private func abandon(_ slot: Int, _ session: ServerSession) {
         let call = call(slot, session)
-        let (route, objects, needsResponse) = session.withStream(slot) { stream in
-            let needsResponse = stream.trailers != nil
+        let (route, objects, isResponseComplete) = session.withStream(slot) { stream in
+            let isResponseComplete = stream.trailers != nil
             stream.trailers = ServerStream.Trailers.none
-            return (stream.route, stream.objects, needsResponse)
+            return (stream.route, stream.objects, isResponseComplete)
         }
-        if needsResponse { return }
+        if isResponseComplete { return }
         server.relay?.ended(call)
         if route >= 0 {
             server.observeFailure?(route, .cancelled)
