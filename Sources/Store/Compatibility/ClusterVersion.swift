@@ -1,5 +1,5 @@
-// Versions as members compare them: only major and minor count, the patch is just carried along. The text is `major.minor.patch`. A
-// pre-release or build part may follow; its order does not matter here.
+// An etcd version, written `major.minor.patch`. Cluster decisions use only major and minor (`release`). A pre-release or build suffix is
+// accepted when parsing, and ignored.
 
 package struct ClusterVersion: Hashable, Comparable, Sendable, CustomStringConvertible {
     package var major: Int
@@ -26,7 +26,7 @@ package struct ClusterVersion: Hashable, Comparable, Sendable, CustomStringConve
         (a.major, a.minor, a.patch) < (b.major, b.minor, b.patch)
     }
 
-    /// The version without its patch number. Versions of clusters always have this form.
+    /// This version with its patch number set to 0. A cluster's version always has this form.
     package var release: ClusterVersion { ClusterVersion(major, minor) }
 
     package var description: String { "\(major).\(minor).\(patch)" }
@@ -52,8 +52,8 @@ package struct ClusterVersion: Hashable, Comparable, Sendable, CustomStringConve
         guard let current else { return candidate ?? ClusterVersion(3, 0) }
         guard let candidate else { return nil }
         if let target = downgradeTarget?.release {
-            // A downgrade needs a request, goes down by one release, and starts only when every member is at most one release above
-            // the target.
+            // A requested downgrade takes effect only if the target is one minor version below both the cluster version and the oldest
+            // member's version.
             return target == current.release.oneBelow && target == candidate.oneBelow ? target : nil
         }
         return current < candidate ? candidate : nil

@@ -10,17 +10,17 @@
 package struct CompatibilityVersion: Hashable, Comparable, Sendable, CustomStringConvertible {
     /// The minor version, such as 3.6.0.
     package let version: ClusterVersion
-    /// The last patch release whose fixes are all included. A server with this compatibility version reports it as its version.
+    /// The etcd patch release that this server reports as its version: the newest one whose fixes are all included.
     package let release: ClusterVersion
-    /// Whether the store contains its own version, and responses report it.
+    /// Whether the store records a storage version, and responses report it (etcd 3.6 and later).
     package let hasStorageVersion: Bool
-    /// How the log records the first version of a new cluster.
+    /// The API ("v2 API" or "v3 API") that the server's log output names when it sets a new cluster's first version.
     package let initialVersionAPI: String
     /// Whether a downgrade response writes the version as 3.6 instead of 3.6.0.
     package let shortensVersions: Bool
     /// Whether the JSON gateway behaves like grpc-gateway v2, whose errors and rules differ from v1's.
     package let hasSecondGateway: Bool
-    /// The default for the number of applied entries between two snapshots of raft.
+    /// The default of --snapshot-count: how many entries are applied between two Raft snapshots.
     package let snapshotCount: UInt64
     /// Whether the bootstrap entries of a new cluster's log omit their id field, which is zero.
     package var omitsBootstrapID: Bool { self >= .v3_7 }
@@ -38,7 +38,7 @@ package struct CompatibilityVersion: Hashable, Comparable, Sendable, CustomStrin
     /// All compatibility versions, oldest first.
     package static let all = [v3_5, v3_6, v3_7]
     package static let newest = v3_7
-    /// The default for a new cluster. Members of 3.5 to 3.7 can join it, and the tools behave like those of this release.
+    /// The default for a new cluster. Members of etcd 3.5 to 3.7 can join such a cluster, and the tools behave like those of 3.5.
     package static let standard = v3_5
 
     /// The lowest compatibility version that can be in a cluster with this version.
@@ -82,10 +82,10 @@ extension ClusterVersion {
     /// Whether all members of a cluster with this version validate a logged transaction's top-level ranges before applying its writes.
     package var checksLoggedRanges: Bool { self >= CompatibilityVersion.v3_7.version }
 
-    /// Whether a logged transaction with a nested put is refused under NOSPACE. Most releases before 3.7 apply and acknowledge it, so
-    /// refusing it would lose their write (docs/spec/apply.md).
+    /// Whether applying a transaction with a nested put fails during a NOSPACE alarm. Most etcd releases before 3.7 apply and acknowledge
+    /// it, so refusing it in a mixed cluster would lose an acknowledged write (docs/spec/apply.md).
     package var refusesNestedPutsAtApply: Bool { self >= CompatibilityVersion.v3_7.version }
 
-    /// The version that a member's store contains while the cluster has this version; nil when it contains none.
+    /// The storage version that members record in their stores at this cluster version; nil before 3.6, which has none.
     package var storageVersion: ClusterVersion? { self >= CompatibilityVersion.v3_6.version ? release : nil }
 }

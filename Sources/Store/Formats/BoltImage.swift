@@ -11,7 +11,7 @@ package struct BoltImage {
     private let fileBytes: Int
     private let read: (Int, Int) throws(BoltDamage) -> Bytes
 
-    /// `read` must report its own errors as a BoltDamage.
+    /// Opens a file of `fileBytes` bytes. `read` returns a range of the file, and must throw I/O errors as `BoltDamage`.
     package init(fileBytes: Int, read: @escaping (_ offset: Int, _ count: Int) throws(BoltDamage) -> Bytes)
         throws(BoltDamage)
     {
@@ -31,8 +31,8 @@ package struct BoltImage {
         }
     }
 
-    /// The first meta page says how long pages are, and so where the second one begins. If the first is damaged, the usual page
-    /// sizes are tried.
+    /// Returns the newest valid meta page. The offset of the second one is the page size recorded in the first; if the first is damaged,
+    /// the usual page sizes are tried.
     private static func chooseMeta(
         _ fileBytes: Int, _ read: (Int, Int) throws(BoltDamage) -> Bytes
     ) throws(BoltDamage) -> BoltMeta {
@@ -87,8 +87,8 @@ package struct BoltImage {
         }
     }
 
-    /// `pagesLeft`: the most pages that the tree can still have. Without this limit, a damaged tree that leads back to itself would
-    /// be visited forever.
+    /// Visits the subtree at page `id` in key order. `pagesLeft` limits the number of pages visited, so that a damaged tree with a cycle
+    /// cannot cause an endless loop.
     private func walk(
         page id: UInt64, depth: Int, _ order: inout KeyOrder, _ pagesLeft: inout UInt64, lower: Bytes?, upper: Bytes?,
         _ visit: Visit
@@ -232,7 +232,7 @@ struct KeyOrder {
         any = true
     }
 
-    /// The key in a branch may be less than its child's first key, but not less than any earlier key.
+    /// Throws unless a branch page's key is greater than every leaf key visited so far. It may be less than its child's first key.
     func require(atLeast key: Bytes, page: UInt64) throws(BoltDamage) {
         guard !any || last.rawSpan.compare(key.rawSpan) < 0 else {
             throw BoltDamage(page: page, "a branch key is not greater than the keys of the previous page")

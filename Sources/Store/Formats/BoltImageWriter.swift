@@ -1,8 +1,8 @@
 // Writes a bbolt file in one pass and in file order, holding one page per tree level. A snapshot can therefore be streamed while it
 // is made.
 //
-// The metas at the front name the root and the number of pages, so the same code runs twice over the same pairs: first a
-// `BoltPlan` that only counts (sizes decide where pages end), then the writer, which checks that it arrives at the plan.
+// The meta pages at the start of the file contain the root page and the page count, so two passes over the same pairs are needed. The first
+// (`BoltPlan`) only counts pages; the second writes them, and checks that it produces the same layout.
 //
 //   var plan = BoltPlan()                                  var writer = BoltImageWriter(plan.finished())
 //   plan.open(bucket)                                      writer.open(bucket)
@@ -13,7 +13,7 @@
 
 import Primitives
 
-/// The result of the counting pass.
+/// The page layout of a bbolt file, computed by `BoltPlan` before the file is written.
 package struct BoltLayout: Equatable, Sendable {
     package var pages: UInt64
     package var root: UInt64
@@ -81,7 +81,7 @@ private struct BoltPageDraft: Sendable {
 
     var elements: [Element] = []
     var data: Bytes = []
-    /// The size including the header and the elements.
+    /// The encoded size of the page so far, including its header and element headers.
     var bytes = Bolt.headerBytes
 
     func size(with keyBytes: Int, _ valueBytes: Int) -> Int { bytes + Bolt.elementBytes + keyBytes + valueBytes }
@@ -133,7 +133,8 @@ private struct BoltPageDraft: Sendable {
 }
 
 private struct BoltBuilder: Sendable {
-    /// A level of the tree. Its second-to-last page is not written until the last page has two children.
+    /// One level of the B+tree under construction. A full page is held back until the next page has two children, because it may have to
+    /// give one of its own to that page.
     struct Level: Sendable {
         var held: BoltPageDraft?
         var draft = BoltPageDraft()
@@ -144,7 +145,7 @@ private struct BoltBuilder: Sendable {
     var output: Bytes = []
     private var nextPage: UInt64 = 2
     private var levels: [Level] = [Level()]
-    /// The flags of the current leaf elements, which are either pairs or the root's buckets.
+    /// The bbolt flags for the leaf elements being written: 0 for key-value pairs, `bucketFlag` for the bucket records in the root.
     private var elementFlags: UInt32 = 0
     private var openBucket: Bytes?
     private var treeStart: UInt64 = 0
@@ -230,7 +231,7 @@ private struct BoltBuilder: Sendable {
         if levels.count == level { levels.append(Level()) }
         let draft = levels[level].draft
         if draft.elements.count >= 2, draft.size(with: keyBytes, 0) > pageBytes {
-            // The page that was kept back is now followed by a full one, so it can be written.
+            // The current page is full, so the page held back before it can be written now.
             if let held = levels[level].held { emitBranch(level, held) }
             levels[level].held = draft
             levels[level].draft = BoltPageDraft()
@@ -265,7 +266,7 @@ private struct BoltBuilder: Sendable {
                 level += 1
                 continue
             }
-            // No page was ever kept back here, so this is the top level. It has a single page, or a single leaf below it.
+            // No page was held back at this level, so it is the top one. Its only page is the root, unless that has just one child.
             let draft = levels[level].draft
             invariant(level + 1 == levels.count, "level \(level) of \(levels.count) has one page")
             if draft.elements.count == 1 { return draft.elements[0].child }

@@ -57,7 +57,7 @@ enum Bolt {
     }
 }
 
-/// The root of the file. There are two copies; the valid one with the higher transaction number counts.
+/// A bbolt meta page, which points to the root of the file. A file has two; the valid one with the higher transaction ID is current.
 package struct BoltMeta: Equatable, Sendable {
     package var pageBytes: Int
     package var root: UInt64
@@ -73,7 +73,7 @@ package struct BoltMeta: Equatable, Sendable {
         self.transaction = transaction
     }
 
-    /// The encoded page with this number.
+    /// Encodes this meta page as page `id` (0 or 1) of the file.
     func encoded(asPage id: UInt64) -> Bytes {
         var body: Bytes = []
         body.appendLittleEndian(Bolt.magic)
@@ -104,7 +104,7 @@ package struct BoltMeta: Equatable, Sendable {
     }
 }
 
-/// One page with its overflow pages. Every element has been checked to lie inside it.
+/// One bbolt page, including its overflow pages. The element accessors check that each element lies inside it.
 struct BoltPage {
     let bytes: Bytes
     let id: UInt64

@@ -2,12 +2,12 @@
 // for images whose writer recorded where each bucket's pages are (`BoltTree`), because a page does not name its bucket.
 // `BoltImageWriter` records it.
 //
-// A reader with the whole file would check it by walking the trees. This one checks instead that pages arrive without a gap, that
-// every pair lies in its bucket's pages and in order, and that their number is what the writer counted.
+// A reader with the whole file would validate it by walking the trees. This one checks instead that no page is missing, that each bucket's
+// keys ascend and lie in its page range, and that each bucket has as many pairs as the writer counted.
 
 import Primitives
 
-/// A bucket's pages, and the number of pairs in them. Small buckets lie inside the root's pages and have none of their own.
+/// The page range of one bucket in a bbolt image, and its number of pairs. Small buckets are stored inline in the root and have no range.
 package struct BoltTree: Equatable, Sendable {
     package var bucket: String
     package var pages: Range<UInt64>
@@ -24,7 +24,7 @@ package struct BoltTree: Equatable, Sendable {
         trees.map { "\($0.bucket)=\($0.pages.lowerBound)-\($0.pages.upperBound):\($0.pairs)" }.joined(separator: ",")
     }
 
-    /// Nil unless the text is such a list in the order of the pages.
+    /// Parses the output of `text`; nil if it is malformed or the page ranges do not ascend.
     package static func parse(_ text: String) -> [BoltTree]? {
         var trees: [BoltTree] = []
         for part in text.isEmpty ? [] : text.split(separator: ",", omittingEmptySubsequences: false) {
@@ -43,18 +43,18 @@ package struct BoltTree: Equatable, Sendable {
 package struct BoltStream {
     package typealias Visit = (_ bucket: String, _ key: RawSpan, _ value: RawSpan) throws(BoltDamage) -> Void
 
-    /// A pair lies in one page with its overflow pages. No server accepts larger ones.
+    /// The size limit for a page with its overflow pages. One pair must fit, and no server accepts a pair this large.
     private static let pageBytesMax = 512 << 20
 
     private let trees: [BoltTree]
     private var meta: BoltMeta?
-    /// The bytes of incomplete pages that have arrived.
+    /// Received bytes that do not form a complete page yet.
     private var pending: Bytes = []
     private var nextPage: UInt64 = 0
     private var tree = 0
     private var pairs: UInt64 = 0
     private var order = KeyOrder()
-    /// The buckets in the order in which the root names them.
+    /// The names of the buckets found in the root so far, in order.
     package private(set) var buckets: [String] = []
 
     package init(_ trees: [BoltTree]) { self.trees = trees }
@@ -79,7 +79,7 @@ package struct BoltStream {
         for tree in trees where !buckets.contains(tree.bucket) { throw BoltDamage("bucket \(tree.bucket) is not in the root") }
     }
 
-    /// The size of the page that begins here with its overflow pages, once all of them have arrived.
+    /// The size of the page at offset `at` in `pending`, including its overflow pages; nil until all of it has arrived.
     private mutating func pageBytes(_ at: Int) throws(BoltDamage) -> Int? {
         let rest = pending.count - at
         guard rest >= Bolt.headerBytes + Bolt.metaBytes else { return nil }
@@ -107,7 +107,7 @@ package struct BoltStream {
         while tree < trees.count, page.id >= trees[tree].pages.upperBound { try closeTree() }
         let isInTree = tree < trees.count && trees[tree].pages.contains(page.id)
         if isInTree && nextPage > trees[tree].pages.upperBound { throw BoltDamage(page: page.id, "it runs into the next bucket") }
-        // Branches only say where the leaves are, and the leaves arrive in order anyway.
+        // Branch pages are skipped: they only point to leaves, and the leaves arrive in key order anyway.
         guard page.isLeaf else { return }
         for i in 0..<page.count {
             let (isBucket, key, value) = try page.leafElement(i)
@@ -131,7 +131,7 @@ package struct BoltStream {
         try visit(bucket, span.extracting(key), span.extracting(value))
     }
 
-    /// Handles an element of the root: a bucket whose pairs are in the record itself, or one whose pages have already arrived.
+    /// Handles one bucket record of the root. Visits the pairs of an inline bucket; for any other, checks that its pages have arrived.
     private mutating func bucket(
         _ page: BoltPage, _ key: Range<Int>, _ value: Range<Int>, _ visit: Visit
     ) throws(BoltDamage) {

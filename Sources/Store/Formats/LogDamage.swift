@@ -7,15 +7,15 @@ package struct LogDamage: Error, Equatable, CustomStringConvertible {
     package enum Kind: Equatable, Sendable {
         case truncated(needed: Int, have: Int)
         case checksum(expected: UInt32, found: UInt32)
-        /// A checksum record does not match the end of the previous segment.
+        /// The checksum record at the start of a segment differs from the previous segment's final checksum.
         case chain(expected: UInt32, found: UInt32)
         case malformed(String)
-        /// Something that looks like an incomplete write comes before data that was synced later.
+        /// A record looks like a torn write, but data that was synced later follows it, so it must be corruption.
         case syncedDataAfter(offset: Int)
         case identity(expected: LogIdentity, found: LogIdentity)
         case noIdentity
         case gap(after: LogIndex, found: LogIndex)
-        /// A committed entry was replaced, or an entry was replaced in the same term.
+        /// The log overwrites a committed entry, or has two different entries with the same index and term.
         case rewritten(index: LogIndex)
         case missingSegment(sequence: UInt64)
         case noSegments

@@ -12,7 +12,7 @@ package struct ProtoFields: ~Escapable {
 
     package enum Value {
         case number(UInt64)
-        /// The range of the bytes in the message that was given to `init`.
+        /// A length-delimited field: the range of its payload within the message.
         case bytes(Range<Int>)
     }
 

@@ -7,7 +7,7 @@
 import Primitives
 
 package struct SnapFile: Equatable, Sendable {
-    /// The membership as JSON, which etcd needs.
+    /// The cluster membership as JSON, which etcd reads from the snapshot.
     package var data: Bytes?
     package var index: LogIndex
     package var term: Term

@@ -23,7 +23,7 @@ package struct SnapshotStatus: Equatable, Sendable {
     /// The storage version of 3.6 and later; empty in older files.
     package var version: String
 
-    /// Checks the whole database and computes its status. `seeing` is called for each record in the bucket `key`.
+    /// Validates the whole database and computes its status. `seeing` is called with each record of the `key` bucket.
     package init(
         _ image: BoltImage, seeing: (_ revision: RawSpan, _ pair: RawSpan) throws(BoltDamage) -> Void = { _, _ in }
     ) throws(BoltDamage) {

@@ -3,8 +3,8 @@
 import Primitives
 
 extension WALEncoder {
-    /// Encodes the identity and the empty snapshot record, followed by the entries, the hard state, and a record for the snapshot that
-    /// covers them.
+    /// Encodes a first segment: the member and cluster IDs, the empty snapshot record, then the given entries, hard state and snapshot
+    /// record.
     package static func firstSegment(
         _ identity: LogIdentity, _ entries: [LogEntry] = [], _ state: LogState? = nil, snapshot: LogSnapshot? = nil
     ) -> Bytes {

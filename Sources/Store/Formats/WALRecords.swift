@@ -30,10 +30,10 @@ package struct LogIdentity: Equatable, Sendable, CustomStringConvertible {
 
     package var description: String { "member \(member) of cluster \(cluster)" }
 
-    /// Reads the identity from the beginning of a segment, since every segment contains it. Nil when this one does not.
+    /// Reads the member and cluster IDs from the metadata record at the start of a segment; nil if there is no valid one.
     package init?(segment head: Bytes) {
         var reader = WALSegmentReader(head, file: "", isLast: true, continuing: nil)
-        // Other damage is found when the whole segment is read.
+        // Errors are ignored here; damage is reported later, when the whole segment is replayed.
         while let record = try? reader.next() {
             guard record.kind == .metadata else { continue }
             guard let found = try? reader.identity(record) else { return nil }
@@ -86,12 +86,14 @@ package struct LogSnapshot: Equatable, Sendable {
     }
 }
 
-/// A secret number that marks the log's own records. No client knows it, so no client can forge such a record inside a value.
+/// A random number, chosen per WAL, that is written at the start of each flush. Clients never see it, so they cannot forge a flush boundary
+/// inside a value and mislead crash recovery (see `WALTail`).
 package struct LogStamp: Equatable, Sendable {
-    /// Field 15 with eight bytes. It is in the place of a snapshot's ConfState, where other readers skip unknown fields.
+    /// The protobuf tag of the marker (field 15, fixed64). It is stored inside a snapshot record's ConfState, where etcd skips unknown
+    /// fields.
     private static let tag: UInt8 = 15 << 3 | 1
     private static let byteCount = 9
-    /// The beginning of the record of an empty snapshot: index 0, term 0, and the length.
+    /// The bytes that precede the random number in its snapshot record: index 0, term 0, the ConfState's length, and `tag`.
     private static let head: Bytes = [0x08, 0, 0x10, 0, 0x1a, UInt8(byteCount), tag]
 
     package let bytes: Bytes
@@ -100,7 +102,7 @@ package struct LogStamp: Equatable, Sendable {
         bytes = [LogStamp.tag] + (0..<8).map { UInt8(truncatingIfNeeded: number >> (8 * UInt64($0))) }
     }
 
-    /// Reads the data of a snapshot record; nil when it contains no stamp.
+    /// Extracts the flush marker from the data of a snapshot record; nil for an ordinary snapshot record.
     init?(recordData data: RawSpan) {
         guard data.byteCount == LogStamp.head.count - 1 + LogStamp.byteCount else { return nil }
         let found = Bytes(data)
@@ -109,7 +111,7 @@ package struct LogStamp: Equatable, Sendable {
     }
 }
 
-/// Appends framed records to a buffer and carries the checksum chain.
+/// Appends framed WAL records to a buffer, and maintains the running CRC that links them.
 package struct WALEncoder: Sendable {
     private var crc: CRC32C
     private var head: Bytes = []
@@ -117,7 +119,7 @@ package struct WALEncoder: Sendable {
     /// The checksum of everything encoded so far.
     package var checksum: UInt32 { crc.value }
 
-    /// A new log begins with 0. An existing one continues with the checksum of its reader.
+    /// `checksum`: 0 for a new log; to append to an existing log, the final checksum from replaying it.
     package init(continuing checksum: UInt32 = 0) { crc = CRC32C(checksum) }
 
     /// Appends a checksum record, which begins every segment and every flush of Covey's own log (see `WALTail`).
@@ -166,13 +168,13 @@ package struct WALEncoder: Sendable {
         append(.snapshot, payload: nil, to: &buffer)
     }
 
-    /// Follows the checksum record at the beginning of a flush (see `WALTail`). Other readers treat it as another record of the empty
-    /// snapshot.
+    /// Appends the flush marker, which follows the checksum record at the start of a flush (see `WALTail`). etcd reads it as a harmless
+    /// snapshot record at index 0.
     package mutating func append(_ stamp: LogStamp, to buffer: inout Bytes) {
         append(LogSnapshot(confState: stamp.bytes), to: &buffer)
     }
 
-    /// The data of the record consists of `head` and `payload`.
+    /// Appends one record whose data is `head` followed by `payload`, and updates the running checksum.
     private mutating func append(_ kind: WALRecordKind, payload: Bytes?, to buffer: inout Bytes) {
         crc.update(head)
         if let payload { crc.update(payload) }
@@ -204,7 +206,7 @@ package struct WALEncoder: Sendable {
     }
 }
 
-/// The length word in front of a record.
+/// Encodes and decodes the 8-byte length field that precedes each WAL record.
 package enum WALFrame {
     package static let wordBytes = 8
 
@@ -214,7 +216,7 @@ package enum WALFrame {
         return padding == 0 ? word : word | (0x80 | padding) << 56
     }
 
-    /// The length of the record and of its padding. Nil when they do not fit into an Int.
+    /// Decodes a length field into the sizes of the record and of its padding.
     package static func parse(_ word: UInt64) -> (recordBytes: Int, padding: Int) {
         let padding = word >> 63 == 0 ? 0 : Int((word >> 56) & 7)
         return (Int(word & 0x00ff_ffff_ffff_ffff), padding)

@@ -4,7 +4,7 @@
 import Primitives
 
 package struct WALReplay: Sendable {
-    /// Entries up to this one are in a snapshot and are skipped.
+    /// The snapshot from which the replay starts. Entries up to its index are skipped.
     package let start: LogSnapshot
     package private(set) var identity: LogIdentity?
     package private(set) var state: LogState?
@@ -13,7 +13,7 @@ package struct WALReplay: Sendable {
     private var termAtStart: Term?
     /// All snapshot records so far, in order.
     package private(set) var snapshots: [LogSnapshot] = []
-    /// The index of the last entry, even if the snapshot contains it.
+    /// The index of the last entry read, even if the snapshot covers that entry.
     package private(set) var lastIndex: LogIndex = 0
     package private(set) var checksum: UInt32?
     /// The random marker that Covey writes with each flush, so that recovery can distinguish real flush boundaries from records forged
@@ -28,12 +28,12 @@ package struct WALReplay: Sendable {
 
     package init(from start: LogSnapshot) { self.start = start }
 
-    /// Starts reading a segment of `count` bytes. Continue with `while let wanted = try advance() { supply(those bytes) }`.
+    /// Starts reading a segment of `count` bytes. Then call `advance`, and `supply` the byte range it returns, until it returns nil.
     package mutating func begin(_ file: String, count: Int, isLast: Bool, windowBytes: Int = WALSegmentReader.windowBytes) {
         reader = WALSegmentReader(file, count: count, isLast: isLast, continuing: checksum, stamp: stamp, windowBytes: windowBytes)
     }
 
-    /// Reads a segment that is in memory. With any `windowBytes` the result is the same.
+    /// Replays a segment that is entirely in memory. `windowBytes` sets the chunk size and does not affect the result.
     package mutating func read(
         _ bytes: Bytes, file: String, isLast: Bool, windowBytes: Int = WALSegmentReader.windowBytes
     ) throws(LogDamage) {
@@ -43,10 +43,10 @@ package struct WALReplay: Sendable {
 
     package mutating func supply(_ bytes: Bytes) { reader?.supply(bytes) }
 
-    /// Reads as far as possible. Returns the range that is needed next; nil at the end of the segment.
+    /// Replays the records supplied so far. Returns the byte range to `supply` next; nil at the end of the segment.
     package mutating func advance() throws(LogDamage) -> Range<Int>? {
         guard var reader else { unreachable("no segment was begun") }
-        // The reader is moved out, so that its window has a single owner and is not copied.
+        // Take the reader out of the property, so that its buffer is uniquely referenced and is not copied on write.
         self.reader = nil
         while let record = try reader.next() { try take(record, reader) }
         if let wanted = reader.wanted {
@@ -73,8 +73,8 @@ package struct WALReplay: Sendable {
             snapshots.append(snapshot)
             guard snapshot.index == start.index else { return }
             guard snapshot.term == start.term else { throw notFound(reader.file, record.offset) }
-            // A snapshot received from another member invalidates earlier entries that do not lead up to it. A local snapshot's record
-            // always follows the entry at its index.
+            // If the log has no entry matching the snapshot, the snapshot came from the leader and replaces all entries read so far. (The
+            // record of a local snapshot always follows the entry at its index.)
             if start.index > 0, termAtStart != start.term { entries.removeAll() }
             startFound = true
         }

@@ -1,4 +1,4 @@
-// Reads one segment record by record and decides what its end means.
+// Reads one WAL segment record by record, and classifies its end as clean, torn by a crash, or damaged:
 //
 //   length word 0, zeros behind      the end
 //   the file ends inside a record,
@@ -6,8 +6,8 @@
 //   its sectors is all zeros         in the last segment: a torn write (the end; truncate it); elsewhere damage
 //   anything else                    damage
 //
-// Only unsynced data can be torn. A record that looks torn but has synced data behind it is therefore damage: cutting there would
-// drop acknowledged writes. `WALTail` distinguishes the two.
+// Only unsynced data can be torn. A record that looks torn but is followed by synced data is therefore damage: truncating there would drop
+// acknowledged writes. `WALTail` distinguishes the two.
 //
 // The caller supplies the segment in chunks, so a segment of any size takes little memory:
 //
@@ -56,11 +56,11 @@ package struct WALSegmentReader: Sendable {
     package private(set) var checksum: UInt32?
     /// The WAL's random flush marker (see `LogStamp`); nil until a flush that has one has been read.
     package private(set) var stamp: LogStamp?
-    /// End of the last good record.
+    /// The offset in the segment just after the last valid record.
     package private(set) var validEnd = 0
-    /// Set when `next` has returned nil because there is nothing left to read.
+    /// How the segment ended; nil until `next` has reached the end.
     package private(set) var end: End?
-    /// The bytes that `supply` must provide before `next` is called again.
+    /// The byte range of the segment that the caller must pass to `supply` before calling `next` again.
     package private(set) var wanted: Range<Int>?
 
     /// How many bytes are requested at once, unless a record is longer.
@@ -69,7 +69,7 @@ package struct WALSegmentReader: Sendable {
     private var window: Bytes = []
     private var windowStart = 0
     private let windowBytes: Int
-    /// The bytes from the last record up to here are known to be zeros.
+    /// The segment is known to contain only zeros from `validEnd` up to this offset.
     private var zeroEnd = 0
 
     /// The smallest unit that a disk writes completely or not at all.
@@ -93,7 +93,7 @@ package struct WALSegmentReader: Sendable {
         window = bytes
     }
 
-    /// Takes the requested bytes, which replace the previous ones.
+    /// Provides the bytes requested in `wanted`. They replace the previously buffered bytes.
     package mutating func supply(_ bytes: Bytes) {
         guard let wanted, bytes.count == wanted.count else { unreachable("\(bytes.count) bytes for a window of \(wanted as Any)") }
         window = bytes
@@ -101,7 +101,7 @@ package struct WALSegmentReader: Sendable {
         self.wanted = nil
     }
 
-    /// Whether the window contains a part of the segment. If not, the part is requested.
+    /// Returns true if this range of the segment is buffered. Otherwise requests it through `wanted`, and returns false.
     private mutating func ensureWindow(_ part: Range<Int>) -> Bool {
         if part.lowerBound >= windowStart && part.upperBound <= windowStart + window.count { return true }
         let start = part.lowerBound
@@ -150,7 +150,7 @@ package struct WALSegmentReader: Sendable {
         return record
     }
 
-    /// Where a part of the segment is within the window.
+    /// Converts a range of the segment to a range in the buffer `window`.
     private func place(_ part: Range<Int>) -> Range<Int> { part.lowerBound - windowStart..<part.upperBound - windowStart }
 
     private func isZero(_ part: Range<Int>) -> Bool { window.rawSpan.isZero(place(part)) }
@@ -171,7 +171,7 @@ package struct WALSegmentReader: Sendable {
         return nil
     }
 
-    /// A bad record counts as incomplete when one of its sectors was never written.
+    /// Treats an invalid record as a torn write if one of its sectors is all zeros (never written); otherwise throws.
     private mutating func tornIfUnwritten(
         _ kind: LogDamage.Kind, _ recordBytes: Int, _ frameBytes: Int
     ) throws(LogDamage) -> WALRecord? {
@@ -208,16 +208,16 @@ package struct WALSegmentReader: Sendable {
 }
 
 extension WALSegmentReader {
-    // The kind of a record is outside its checksum, so the data must have exactly the fields of its kind.
+    // The checksum does not cover a record's type, so these decoders require exactly the fields of that type.
 
-    /// The values inside a record's data.
+    /// Decodes the member and cluster IDs from a metadata record.
     package func identity(_ record: WALRecord) throws(LogDamage) -> LogIdentity {
         let fields = try fields(record, required: 2)
         return LogIdentity(member: MemberID(fields.numbers.0), cluster: ClusterID(fields.numbers.1))
     }
 
     package func entry(_ record: WALRecord) throws(LogDamage) -> LogEntry {
-        // 3.7 omits the type of an entry when it is 0. The term and the index are never 0.
+        // etcd 3.7 omits an entry's type field when it is 0. The term and the index are never 0, so they are always present.
         let fields = try fields(record, required: 3, mayLack: 1, bytesField: 4)
         guard fields.numbers.0 <= 2 else { throw undecodable(record) }
         return LogEntry(
@@ -239,7 +239,8 @@ extension WALSegmentReader {
         var bytes: Bytes?
     }
 
-    /// Reads the number fields 1 to `required`, of which one may be missing and then is 0, and an optional field with bytes.
+    /// Decodes a record's integer fields 1 to `required`, and the optional bytes field `bytesField`. Field `mayLack` may be absent, and is
+    /// then 0.
     private func fields(
         _ record: WALRecord, required: Int, mayLack: Int = 0, bytesField: Int = 0
     ) throws(LogDamage) -> Fields {

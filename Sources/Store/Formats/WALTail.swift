@@ -1,20 +1,20 @@
 // Distinguishes a torn write from damage to data that was already synced.
 //
-// Our own log opens every flush with a checksum record, and a flush begins only when the previous one is on disk. A checksum record
-// behind a hole therefore proves that the hole lies in synced data.
+// Covey starts every flush with a checksum record, and starts a flush only when the previous one is on disk. A checksum record after an
+// invalid record therefore proves that the invalid one had been synced.
 //
-// The bytes after a hole may also be the middle of a client's value, and a client can write fake records there with matching checksums. A
-// member that trusted them would refuse to start after the next power loss. The log's own checksum records are therefore followed by a
-// stamp (`LogStamp`): a random number chosen when the log was created, which no response reveals. Logs of etcd and of Covey's first
-// releases have no stamp; there, a checksum record is trusted if the next record continues its checksum.
+// However, the bytes after an invalid record may be the middle of a client's value, which can contain forged records with valid checksums.
+// A member that trusted them would refuse to start after a power loss. Each real checksum record is therefore followed by a marker
+// (`LogStamp`): a random number chosen when the log was created, which clients never see. Logs of etcd and of Covey's first releases have
+// no marker; there, a checksum record is trusted if the next record continues its checksum.
 //
-// A record's length can be damaged too. That is detected if the record is complete when parsed by its own fields, or, without a stamp, if
-// its stated length overlaps valid records.
+// A record's length field can be damaged too. That is detected if the record is complete when parsed by its own fields, or, in a log
+// without a marker, if its stated length overlaps valid records.
 
 import Primitives
 
 package enum WALTail {
-    /// Reads a well-formed record at `offset`. Its checksum has not been compared with the previous ones yet.
+    /// Parses the record at `offset`; nil if it is malformed. Does not verify its checksum.
     static func record(in bytes: Bytes, at offset: Int) -> WALRecord? {
         guard offset + WALFrame.wordBytes <= bytes.count else { return nil }
         let word = bytes.rawSpan.littleEndian64(at: offset)
@@ -39,7 +39,7 @@ package enum WALTail {
             kind: kind, checksum: checksum, offset: offset, recordBytes: recordBytes, padding: padding, data: data)
     }
 
-    /// The offset of a checksum record after `offset` that begins a flush.
+    /// Searches after `offset` for the start of a later flush, which proves that the bytes before it were synced. Returns its offset.
     static func syncedMark(in bytes: Bytes, after offset: Int, _ stamp: LogStamp?) -> Int? {
         for position in candidates(in: bytes, from: offset + 8, to: bytes.count) {
             guard let record = record(in: bytes, at: position), record.kind == .crc,
@@ -66,7 +66,7 @@ package enum WALTail {
         record.kind == .snapshot ? LogStamp(recordData: bytes.rawSpan.extracting(record.data)) : nil
     }
 
-    /// Whether the frame at `frame` contains a record that continues `checksum`, but has a different length from the stated one.
+    /// Whether only the length field at offset `frame` is damaged: the record after it has a valid checksum, but a different length.
     static func hasWrongLength(_ bytes: Bytes, at frame: Int, continuing checksum: UInt32) -> Bool {
         let offset = frame + WALFrame.wordBytes
         guard offset < bytes.count else { return false }
@@ -87,7 +87,7 @@ package enum WALTail {
         return chain.value == following.checksum
     }
 
-    /// Frames begin at multiples of eight with a length word that is not zero.
+    /// The offsets at which a record could start: multiples of eight that hold a nonzero length field.
     private static func candidates(in bytes: Bytes, from start: Int, to end: Int) -> some Sequence<Int> {
         let first = (start + 7) / 8 * 8
         return stride(from: first, to: max(first, min(end, bytes.count - 7)), by: 8).lazy

@@ -14,13 +14,13 @@ import Primitives
     @safe private var txn: OpaquePointer?
     private var pendingChanges = 0
     private var pendingBytes = 0
-    /// The size of a transaction. It must always fit into the free half of the map.
+    /// The most bytes written in one transaction. They must fit into LMDB's memory map, which is kept at least half free.
     private let bytesPerCommit: Int
 
     /// The most changes in one transaction, because LMDB keeps its pages in memory.
     private static let changesPerCommit = 20_000
 
-    /// `path` must not exist. `sums`: whether its records get checksums, which older releases cannot read.
+    /// Starts building a store at `path`, which must not exist. `sums`: whether records get checksums, which older releases cannot read.
     package init(_ path: String, sums: Bool = true, mapBytes: Int = StoreOptions().mapBytes) throws(StoreError) {
         self.path = path
         bytesPerCommit = min(64 << 20, mapBytes / 16)
@@ -40,7 +40,7 @@ import Primitives
         }
     }
 
-    /// `append`: the key is greater than all others in its table.
+    /// Adds a record. Set `append` only if the key is greater than all others in its table; LMDB then skips the search.
     package func put(_ table: StoreTable, _ key: RawSpan, _ value: RawSpan, append: Bool = false) throws(StoreError) {
         guard key.byteCount > 0 else { throw .damaged(path: building, what: "table \(table.bucketName) would have an empty key") }
         let environment = try open()
@@ -108,7 +108,7 @@ import Primitives
         guard fsync(descriptor) == 0 else { throw .failed(call: "fsync", path: directory, code: errno) }
     }
 
-    /// Removes what an interrupted load left. If that fails, creating the directory reports why.
+    /// Deletes the files of an interrupted load. Errors are ignored here, because the following `mkdir` then fails and reports them.
     private static func remove(_ directory: String) {
         for name in ["data.mdb", "lock.mdb"] { _ = unsafe unlink(directory + "/" + name) }
         _ = unsafe rmdir(directory)

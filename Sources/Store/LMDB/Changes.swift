@@ -1,12 +1,12 @@
-// Applies the changes of batches in a write transaction.
+// Applies a `StoreBatch` inside an LMDB write transaction.
 
 import CLMDB
 import MVCC
 import Primitives
 
 extension LMDBEnvironment {
-    /// Returns LMDB's error for the first failed change, or success.
-    /// `forgotten`: receives the batch's compacted tombstones.
+    /// Applies the batch's operations, and returns MDB_SUCCESS or LMDB's code for the first failure. The batch's compacted tombstones are
+    /// appended to `forgotten`.
     func apply(_ batch: StoreBatch, _ txn: OpaquePointer, _ forgotten: inout Bytes) -> Int32 {
         let bytes = batch.bytes.rawSpan
         for operation in batch.operations {
@@ -54,7 +54,7 @@ extension LMDBEnvironment {
         return code == MDB_NOTFOUND ? MDB_SUCCESS : code
     }
 
-    /// Long keys are stored in lists, so the whole list is rewritten.
+    /// Puts or deletes (nil `value`) a key that is too long for LMDB. Such keys share one record (see `LongKeys`), which is rewritten.
     private func change(_ txn: OpaquePointer, _ table: StoreTable, _ key: RawSpan, _ value: RawSpan?) -> Int32 {
         let prefix = key.extracting(first: LongKeys.prefixBytes)
         var old = unsafe MDB_val()

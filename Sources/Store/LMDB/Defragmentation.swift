@@ -31,12 +31,12 @@ package enum DefragmentationError: Error, Equatable, Sendable, CustomStringConve
     }
 }
 
-/// One pass over the store. Used on the store's thread only. Releasing it before `replaceSource` removes the copy.
+/// One run of online defragmentation. Used only on the store's thread. If it is released before `replaceSource`, the copy is deleted.
 final class Defragmentation {
     private static let copyFile = "defrag.mdb"
-    /// LMDB derives this name from that of the data file.
+    /// The lock file of the copy. LMDB derives this name from the data file's.
     private static let copyLockFile = copyFile + "-lock"
-    /// The copy must leave space for the store's own commits and for a WAL segment of 64 MB: running out there stops the member.
+    /// The free disk space that the copy must leave for normal commits and a 64 MB WAL segment, because ENOSPC there stops the member.
     private static let reservedBytesMax = 128 << 20
     private static let reservedBytesMin = 1 << 20
 
@@ -45,7 +45,7 @@ final class Defragmentation {
     private let sliceBytes: Int
     /// The next record to copy; nil when all tables are copied.
     private var position: (table: StoreTable, key: Bytes)? = (StoreTable.allCases[0], [])
-    /// Batches that the source has committed since the last slice.
+    /// Batches committed to the source since the last slice was copied. They still have to be applied to the copy.
     private var missed: [StoreBatch] = []
 
     init(_ source: LMDBEnvironment, sliceBytes: Int) throws(DefragmentationError) {
@@ -58,16 +58,16 @@ final class Defragmentation {
                 source.path, mapBytes: source.mapBytes, creating: true, sums: source.hasChecksums, damage: source.damage,
                 fileName: Defragmentation.copyFile)
         } catch {
-            // The first error is the one to report. The next pass or start removes what is left.
+            // Ignore a cleanup failure and report the original error. The next defragmentation or startup removes any leftover files.
             try? Defragmentation.removeCopy(in: source.path)
             throw .copyFailed(error)
         }
     }
 
-    // If this fails, the next pass or start tries again and reports the error.
+    // If removing the copy fails, the next defragmentation or startup tries again and reports the error.
     deinit { try? Defragmentation.removeCopy(in: source.path) }
 
-    /// Removes the files of an unfinished pass.
+    /// Removes the files of an unfinished defragmentation.
     static func removeCopy(in directory: String) throws(StoreError) {
         for path in [directory + "/" + copyFile, directory + "/" + copyLockFile] {
             guard unsafe unlink(path) == 0 || errno == ENOENT else { throw .failed(call: "remove", path: path, code: errno) }
@@ -82,7 +82,7 @@ final class Defragmentation {
     /// Copies one slice and syncs it. Returns true when the copy is complete; nothing may be committed to the source after that.
     func copySlice(index: SavedIndexRecord.State) throws(DefragmentationError) -> Bool {
         try Defragmentation.checkSpace(source)
-        // The copy advances faster than the writers append, so that it ends under any load.
+        // Copy twice as much as was written since the last slice, in addition, so that the copy finishes under any write load.
         let budget = sliceBytes + 2 * missed.reduce(0) { $0 + $1.memoryBytes }
         do throws(StoreError) {
             if case .fail(let errno) = Failpoint.storeDefragCopy.hit() { throw .failed(call: "write", path: copyPath, code: errno) }
@@ -106,9 +106,10 @@ final class Defragmentation {
 
     private var copyPath: String { source.path + "/" + Defragmentation.copyFile }
 
-    /// A small store needs less than the full reserve, so that it can be defragmented on a disk that is nearly full.
+    /// Throws if free disk space is below the reserve. The reserve is smaller for a small store, so that it can be defragmented on a nearly
+    /// full disk.
     private static func checkSpace(_ source: LMDBEnvironment) throws(DefragmentationError) {
-        // Some file systems do not report their free space. A write to the copy then fails with ENOSPC.
+        // Some file systems do not report their free space. Skip the check there; a full disk then fails a write with ENOSPC.
         guard let free = DiskSpace.freeBytes(source.path) else { return }
         let used: Int
         do throws(StoreError) {
@@ -120,7 +121,7 @@ final class Defragmentation {
         if free < needed { throw .notEnoughSpace(freeBytes: free, neededBytes: needed) }
     }
 
-    /// Repeats the changes to keys that were already copied. Later keys are copied in their new state.
+    /// Applies recent commits to the keys that are already in the copy. The other keys will be copied later, with those changes included.
     private func applyMissed(_ txn: OpaquePointer) throws(StoreError) {
         for batch in missed {
             let bytes = batch.bytes.rawSpan
@@ -134,7 +135,7 @@ final class Defragmentation {
                     guard isCopied(table, bytes.extracting(key)) else { continue }
                     code = unsafe copy.delete(txn, table, bytes.extracting(key))
                 case .clear(let table): code = unsafe mdb_drop(txn, copy.dbi(table), 0)
-                // `complete` takes these from the source.
+                // Skipped here, because `complete` copies all compacted tombstones from the source.
                 case .compactedTombstone: break
                 }
                 try check(code, "write", copyPath)
@@ -148,7 +149,7 @@ final class Defragmentation {
         return table == position.table ? key.compare(position.key.rawSpan) < 0 : table.rawValue < position.table.rawValue
     }
 
-    /// Appending in key order fills each page completely.
+    /// Copies about `budget` bytes of records. They are appended in key order, which fills each page completely.
     private func copyRecords(_ txn: OpaquePointer, budget: Int) throws(StoreError) {
         let reader = try source.acquireReader()
         defer { source.release(reader) }
@@ -181,7 +182,7 @@ final class Defragmentation {
         }
     }
 
-    /// Compares the record counts, which reveals records that a damaged page has hidden, and carries over the saved index.
+    /// Finishes the copy: transfers the saved index's records, and compares record counts to detect records hidden by a damaged page.
     private func complete(_ txn: OpaquePointer, index: SavedIndexRecord.State) throws(StoreError) {
         let forgotten = try SavedIndexRecord.compactedTombstones(source)
         try check(unsafe SavedIndexRecord.note(index, forgotten: forgotten, copy, txn), "write", copyPath)

@@ -4,12 +4,12 @@ import CLMDB
 import Primitives
 
 extension LMDBEnvironment {
-    /// Calls `body` for each transaction that freed pages, starting with the given one, until it returns false. The list contains
-    /// the number of pages, followed by the pages themselves.
+    /// Calls `body` with the pages freed by each transaction from `first` on, until it returns false. `list` is LMDB's raw array: the page
+    /// count, followed by the page numbers.
     private func eachFreed(
         _ txn: OpaquePointer, from first: Int, _ body: (_ transaction: Int, _ list: RawSpan, _ count: Int) -> Bool
     ) throws(StoreError) {
-        // The list is in table 0, which LMDB allows read transactions to use.
+        // LMDB keeps its free list in database 0, which read transactions may open.
         var cursor: OpaquePointer?
         try check(unsafe mdb_cursor_open(txn, 0, &cursor), "list free pages", path)
         defer { unsafe mdb_cursor_close(cursor) }

@@ -23,8 +23,8 @@ package enum ImageLoadError: Error, CustomStringConvertible, Sendable {
 }
 
 package enum ImageLoad {
-    /// Builds a store in `directory` from the image at `path`, after removing the remains of an interrupted load. `check` sees each
-    /// record and may report a problem; `adding` writes records that the image lacks, or replaces some.
+    /// Builds a store in `directory` from the bbolt file at `path`, after removing the files of an interrupted load. `check` validates each
+    /// record and returns a problem or nil; `adding` may add or replace records afterwards.
     package static func load(
         _ path: String, into directory: String, sums: Bool = true, leavingOut tables: Set<StoreTable> = [],
         check: (StoreTable, _ key: RawSpan, _ value: RawSpan) -> String? = { _, _, _ in nil },

@@ -1,5 +1,5 @@
-// The file of a saved index, in the store's directory. It starts with an ID that the store also records (`SavedIndexRecord`), and each
-// chunk has a checksum. The file therefore needs no sync: both a file torn by a power loss and the file of another store are detected.
+// The file in the store's directory that holds a saved key index. It starts with an ID that the store also records (`SavedIndexRecord`),
+// and each chunk has a checksum. The file therefore needs no fsync: a torn file, or another store's file, is detected when it is read.
 //
 //     chunk = { byte count u64 LE, crc32c u64 LE, the bytes }
 
@@ -30,7 +30,7 @@ package final class IndexFile: SavedIndexWriter, SavedIndexReader, @unchecked Se
 
     static func remove(_ directory: String) { for path in [path(directory), newPath(directory)] { _ = unsafe unlink(path) } }
 
-    /// Zero when there is none.
+    /// The size of the saved index file in `directory`; 0 if there is none.
     static func byteCount(_ directory: String) -> Int {
         var status = stat()
         return unsafe stat(path(directory), &status) == 0 ? Int(status.st_size) : 0
@@ -95,14 +95,14 @@ package final class IndexFile: SavedIndexWriter, SavedIndexReader, @unchecked Se
 
     // MARK: Reading
 
-    /// Nil if there is no file with this ID.
+    /// Opens the saved index file for reading; nil if it is missing or its ID is not `number`.
     static func open(_ directory: String, number: Bytes) -> IndexFile? {
         let path = path(directory)
         let descriptor = unsafe covey_open(path, O_RDONLY, 0)
         guard descriptor >= 0 else { return nil }
         let file = IndexFile(path, descriptor, number)
         var found = Bytes(repeating: 0, count: number.count)
-        // The memory is the array's own.
+        // Safe: `read` writes only within the array's own storage.
         let isRead = unsafe found.withUnsafeMutableBytes { unsafe file.read(into: $0) }
         return isRead && found == number ? file : nil
     }

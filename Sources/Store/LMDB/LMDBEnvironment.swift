@@ -1,5 +1,5 @@
-// One LMDB environment with a table for each StoreTable. It opens the files, refuses those that are not ours, hands out read
-// transactions, and grows.
+// Wraps one LMDB environment, with a database for each `StoreTable`. It opens and validates the files, pools read transactions, and grows
+// the memory map.
 //
 // The map is virtual address space, so it is large from the start. If it is ever too small, it can be replaced only while no
 // transaction uses it. Readers are therefore counted, and growth waits until the count is zero.
@@ -11,17 +11,17 @@ import MVCC
 import Primitives
 
 package struct StoreOptions: Sendable {
-    /// The initial address space for the file, which is doubled when necessary.
+    /// The initial size of LMDB's memory map (virtual address space). It is doubled when necessary.
     package var mapBytes = 16 << 30
-    /// How many changes are committed together when several batches are waiting.
+    /// The most operations in one LMDB transaction when several queued batches are committed together.
     package var operationsPerCommitMax = 10_000
-    /// With more waiting bytes than this, `isBacklogged` is true.
+    /// When the queued batches exceed this many bytes, `isBacklogged` is true.
     package var backlogBytesMax = 64 << 20
-    /// A saved index smaller than this is used for one start only, because rebuilding it costs no more than keeping it valid.
+    /// A saved key index smaller than this is discarded after one start, because rebuilding it is as cheap as keeping it valid.
     package var keptIndexBytesMin = 32 << 20
-    /// How much a defragmentation copies between two commits.
+    /// How many bytes a defragmentation copies in one step, between two regular commits.
     package var defragmentationSliceBytes = 4 << 20
-    /// Receives the damage that reads detect.
+    /// The handler that is notified when a read finds corrupt data.
     package var damage = DamageReporter()
 
     package init() {}
@@ -30,7 +30,7 @@ package struct StoreOptions: Sendable {
 // Safe to share: the environment's pointer and table handles never change; LMDB allows read transactions from any thread
 // (MDB_NOTLS) and the one write transaction stays on the thread that began it; the rest is behind the mutex.
 @safe final class LMDBEnvironment: @unchecked Sendable {
-    /// Since format 2 there is a checksum behind each value. A store of format 1 stays as it is until it is copied.
+    /// The known store formats. Format 2 adds a checksum after each value. A store keeps format 1 until it is rewritten.
     static let formats = ["1", "2"]
     static let formatKey = Bytes("covey.format".utf8)
     static let dataFile = "data.mdb"
@@ -51,9 +51,8 @@ package struct StoreOptions: Sendable {
     }
     private let readerPool: Mutex<ReaderPool>
 
-    /// Opens the environment in an existing directory, or creates it there. `sums`: whether a new one gets checksums.
-    /// `fileName`: a data file other than the usual one, which gets a lock file of its own.
-    /// `library`: only tests pass another version than the loaded one.
+    /// Opens or creates the environment in an existing directory. `sums`: whether a new store gets record checksums. `fileName`: a data
+    /// file to use instead of data.mdb, with its own lock file. `library`: the LMDB version to check; only tests override it.
     init(
         _ path: String, mapBytes: Int, creating: Bool, sums: Bool = true, damage: DamageReporter = DamageReporter(), flags: UInt32 = 0,
         fileName: String? = nil, library: LMDBVersion = .loaded
@@ -106,7 +105,7 @@ package struct StoreOptions: Sendable {
 
     // MARK: Opening
 
-    /// LMDB would take an empty file for a new store and overwrite it.
+    /// Throws if the data file is missing or empty. LMDB would treat an empty file as a new store and overwrite it.
     private static func checkFile(_ file: String) throws(StoreError) {
         var status = stat()
         guard unsafe stat(file, &status) == 0 else {
@@ -116,7 +115,7 @@ package struct StoreOptions: Sendable {
         if status.st_size == 0 { throw .damaged(path: file, what: "it is empty") }
     }
 
-    /// Reading a mapped page beyond the end of the file raises SIGBUS, so the length is checked without the map.
+    /// Throws if the file is truncated. This uses `pread`, because reading a mapped page beyond the end of the file raises SIGBUS.
     private func checkLength(_ file: String) throws(StoreError) {
         let pages = try StorePages(file, bypassingCache: false)
         do throws(PageDamage) { _ = try pages.newestCompleteMetaPage() } catch { throw .damaged(path: file, what: "\(error)") }
@@ -186,7 +185,7 @@ package struct StoreOptions: Sendable {
         return unsafe txn
     }
 
-    /// A reader of the committed state. Return it with `release`.
+    /// Returns a read transaction on the latest committed state, from the pool if possible. Give it back with `release`.
     func acquireReader() throws(StoreError) -> ReadTransaction {
         try readerPool.withLock { gate throws(StoreError) in
             while let reader = gate.idle.popLast() {
@@ -216,7 +215,7 @@ package struct StoreOptions: Sendable {
     /// The transaction ID of the oldest active reader.
     var oldestReader: Int? { readerPool.withLock { $0.states.min() } }
 
-    /// Doubles the map. Returns false if a reader is active. There must be no open write transaction.
+    /// Doubles the size of the memory map. Returns false if a reader is active. There must be no open write transaction.
     func grow() throws(StoreError) -> Bool {
         try readerPool.withLock { gate throws(StoreError) in
             guard gate.states.isEmpty else { return false }
@@ -260,7 +259,7 @@ package struct StoreOptions: Sendable {
     }
 }
 
-/// Runs `body` with LMDB's form of a byte view. LMDB reads keys and values and does not write through the pointer.
+/// Calls `body` with an `MDB_val` that points to `bytes`. The pointer is mutable only for LMDB's API, which never writes through it.
 @inline(__always)
 func withValue<Result>(_ bytes: RawSpan, _ body: (inout MDB_val) -> Result) -> Result {
     unsafe bytes.withUnsafeBytes { buffer in

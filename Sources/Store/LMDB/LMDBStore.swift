@@ -4,9 +4,9 @@
 //   let store = try LMDBStore.open(path) { number, error in mailbox.post(...) }
 //   store.submit(batch)                              returns at once
 //
-// Batches are committed in order on the store's thread; those that wait together share a transaction. A batch is reported when it
-// is completely on the disk: LMDB syncs the data first and then writes the page that makes it visible. After an error nothing more
-// is committed, and every later batch is reported with that error.
+// Batches are committed in order on the store's thread; queued batches share a transaction. The completion is called once a batch is
+// durable: LMDB syncs the data first and then writes the meta page that makes it visible. After an error nothing more is committed, and
+// every later batch completes with that error.
 
 import CLMDB
 import Glibc
@@ -17,10 +17,11 @@ import Primitives
 import struct Synchronization.Atomic
 
 package final class LMDBStore: OrderedStore, Sendable {
-    /// Called on the store's thread, in order. All batches up to the number are durable, or will never be if there is an error.
+    /// Called on the store's thread after each batch, in order. Without an error, all batches up to `number` are durable. With one, this
+    /// batch and all later ones have failed.
     package typealias Completion = @Sendable (_ number: UInt64, _ error: StoreError?) -> Void
 
-    /// Called on the store's thread.
+    /// Called on the store's thread when a defragmentation ends, with nil on success.
     package typealias DefragmentationCompletion = @Sendable (DefragmentationError?) -> Void
 
     package let path: String
@@ -38,7 +39,7 @@ package final class LMDBStore: OrderedStore, Sendable {
         return unsafe stat(path, &status) == 0
     }
 
-    /// False also for a store that cannot be opened.
+    /// Whether the store at `path` has the old format without record checksums. False if it cannot be opened.
     package static func lacksChecksums(_ path: String) -> Bool {
         guard let environment = try? LMDBEnvironment(path, mapBytes: StoreOptions().mapBytes, creating: false) else { return false }
         return !environment.hasChecksums
@@ -72,7 +73,7 @@ package final class LMDBStore: OrderedStore, Sendable {
         thread = BackgroundThread(name: "store") { committer.run() }
     }
 
-    /// Commits submitted batches, then closes the store. No view may exist any more.
+    /// Commits the queued batches, then closes the store. All views must have been released.
     deinit {
         committer.queue.close()
         thread.join()
@@ -80,13 +81,13 @@ package final class LMDBStore: OrderedStore, Sendable {
 
     package func view() -> any StoreView {
         do { return try LMDBView(committer.environment) } catch {
-            // This only fails without memory or without free reader slots.
+            // Opening a view fails only if memory or LMDB's reader slots are exhausted.
             unreachable("\(error)")
         }
     }
 
-    /// Like `view`, but first waits up to 100 ms if the map must grow. For threads that open views back to back, which would otherwise
-    /// never leave the store without readers.
+    /// Like `view`, but first waits up to 100 ms while the memory map needs to grow. The map can grow only when no view is open, so threads
+    /// that open views continuously must use this.
     package func viewAfterGrowth() -> any StoreView {
         var timeout = 100
         while timeout > 0, committer.waitsForReaders.load(ordering: .relaxed) {
@@ -96,7 +97,7 @@ package final class LMDBStore: OrderedStore, Sendable {
         return view()
     }
 
-    /// Like `view`, but returns nil while the map is waiting to grow. For callers that have a fallback.
+    /// Like `view`, but returns nil while the memory map is waiting to grow. For callers that have a fallback.
     package func viewUnlessGrowing() -> (any StoreView)? { committer.waitsForReaders.load(ordering: .relaxed) ? nil : view() }
 
     package func submit(_ batch: StoreBatch) {
@@ -104,17 +105,18 @@ package final class LMDBStore: OrderedStore, Sendable {
         committer.queue.push(.batch(batch))
     }
 
-    /// Repacks everything submitted so far into a new file, while commits and reads go on. A request that arrives during a pass is
-    /// served by the next one.
+    /// Starts an online defragmentation, which copies the data into a new file while commits and reads continue. If one is already running,
+    /// another follows it.
     package func defragment(_ done: @escaping DefragmentationCompletion) { committer.queue.push(.defragment(done)) }
 
-    /// Fails all requests for defragmentation. Call this and `waitUntilCommitted` before moving the directory or calling `saveIndex`.
+    /// Cancels the running and queued defragmentations. Call this and `waitUntilCommitted` before moving the directory or calling
+    /// `saveIndex`.
     package func cancelDefragmentation() { committer.queue.push(.cancelDefragmentation) }
 
-    /// Releases the pages of the file that were read into memory. Runs on the store's thread.
+    /// Reduces resident memory by releasing the mapped pages of the data file. Runs on the store's thread.
     package func releaseMappedPages() { committer.queue.push(.releaseMappedPages) }
 
-    /// Frees memory on the store's thread, between two commits. An additional thread could compete with the member's thread for a CPU.
+    /// Frees large buffers on the store's thread, between two commits, so that the member's thread does not pause for it.
     package func free(_ memory: consuming RetiredBuffers) { committer.queue.push(.free(RetiredBuffersBox(memory))) }
 
     /// Reports how long each commit took, in nanoseconds. The observer is called on the store's thread.
@@ -127,7 +129,7 @@ package final class LMDBStore: OrderedStore, Sendable {
 
     // MARK: The saved index
 
-    /// Saves what `body` writes as the index for the next start. No batch may be pending.
+    /// Saves the key index for the next start; `body` writes its content. All batches must have been committed.
     package func saveIndex(_ body: (any SavedIndexWriter) -> Void) throws(StoreError) {
         let file = try beginIndex()
         body(file)
@@ -135,11 +137,11 @@ package final class LMDBStore: OrderedStore, Sendable {
         try committer.use(file)
     }
 
-    /// Creates the file for an index that is saved while the store is in use. Any thread may write it, and must then call `finish`.
+    /// Creates the file for a key index that is saved while the store is in use. Any thread may write it, and must then call `finish`.
     package func beginIndex() throws(StoreError) -> IndexFile { try IndexFile.create(path) }
 
-    /// Adopts a saved index and maintains it from then on. Everything up to the saved revision must have been submitted. Calls `done` on
-    /// the store's thread.
+    /// Makes `index` the store's saved key index, and keeps it valid across later commits. All batches up to the index's revision must have
+    /// been submitted. Calls `done` on the store's thread.
     package func use(_ index: IndexFile, _ done: @escaping @Sendable (StoreError?) -> Void) { committer.queue.push(.index(index, done)) }
 
     package func savedIndex() -> SavedIndexFile? {
@@ -163,7 +165,7 @@ package final class LMDBStore: OrderedStore, Sendable {
     }
 
     package var committedBatch: UInt64 { committer.committed.load(ordering: .acquiring) }
-    /// Never less than the used size, however well the file system compresses.
+    /// The disk space of the data file. At least `usedBytes`, even on a file system that compresses.
     package var allocatedBytes: Int { max(committer.allocated.load(ordering: .relaxed), usedBytes) }
     package var openReads: Int { committer.environment.openReads }
     package var usedBytes: Int { committer.used.load(ordering: .relaxed) }
@@ -174,7 +176,7 @@ package final class LMDBStore: OrderedStore, Sendable {
     /// How much memory the uncommitted batches take.
     package var waitingBytes: Int { committer.queuedBytes.load(ordering: .relaxed) }
 
-    /// Too many batches are waiting. Apply no more entries until some are committed.
+    /// Whether too many bytes are queued for commit. The caller must then stop applying entries until some are committed.
     package var isBacklogged: Bool { committer.isBacklogged }
 
     var environment: LMDBEnvironment { committer.environment }
@@ -191,17 +193,17 @@ package final class LMDBStore: OrderedStore, Sendable {
     /// The error that stopped the store; nil while it works.
     package var failure: StoreError? { committer.failure.withLock { $0 } }
 
-    /// The last committed state as a file that etcd's tools can restore; see `SnapshotImage`. Without `digest` it is only the
-    /// database, as members send it to each other.
+    /// Returns the last committed state as a snapshot file that etcd's tools can restore (see `SnapshotImage`). Without `digest` the
+    /// trailing SHA-256 is omitted, as when members send snapshots to each other.
     package func snapshot(digest: Bool = true) throws(StoreError) -> SnapshotImage {
         try SnapshotImage(committer.environment, hashes: digest)
     }
 }
 
-/// The defragmentation requests of a store. It belongs to the store's thread.
+/// The running and queued defragmentation requests. Used only on the store's thread.
 private struct DefragmentationRequests {
     var pass: Defragmentation?
-    /// Called when `pass` ends.
+    /// The completions to call when the running defragmentation (`pass`) ends.
     var active: [LMDBStore.DefragmentationCompletion] = []
     var waiting: [LMDBStore.DefragmentationCompletion] = []
 
@@ -229,22 +231,22 @@ private enum Task: Sendable {
     case index(IndexFile, _ done: @Sendable (StoreError?) -> Void)
 }
 
-/// Holds buffers for the store's thread to take out and free, whichever thread releases the task last.
+/// Carries large buffers to the store's thread, which empties the box. They are thus freed there, whichever thread releases the box last.
 private final class RetiredBuffersBox: Sendable {
     let memory: Mutex<RetiredBuffers?>
 
     init(_ memory: consuming RetiredBuffers) { self.memory = Mutex(memory) }
 }
 
-/// A closure must not be the value of a mutex itself: each `withLock` would wrap it in further thunks, until calling it overflows
-/// the stack.
+/// Wraps the commit callback in a struct. A closure stored directly in a `Mutex` gains a reabstraction thunk on each `withLock`, until
+/// calling it overflows the stack.
 private struct CommitObserver {
     var observe: (@Sendable (UInt64) -> Void)?
 }
 
-/// The store's thread.
+/// Runs on the store's thread: commits queued batches, and performs defragmentation and other queued tasks.
 private final class Committer: Sendable {
-    /// Replaced by a defragmentation. Readers that began earlier keep the previous one.
+    /// The current environment. A defragmentation replaces it; readers that began earlier keep using the previous one.
     private let current: Mutex<LMDBEnvironment>
     let queue = BlockingQueue<Task>()
     let queuedBytes = Atomic<Int>(0)
@@ -272,7 +274,7 @@ private final class Committer: Sendable {
 
     var isBacklogged: Bool { queuedBytes.load(ordering: .relaxed) >= options.backlogBytesMax }
 
-    /// Queried for every write. Without pinned pages it costs one atomic load.
+    /// The size of freed pages that an old reader keeps from being reused. Read for every write, so the usual case is one atomic load.
     var pinnedBytes: Int {
         let bytes = pinned.load(ordering: .relaxed)
         guard bytes > 0, let oldest = environment.oldestReader, oldest <= pinnedState.load(ordering: .relaxed) else { return 0 }
@@ -289,7 +291,8 @@ private final class Committer: Sendable {
 
     func run() {
         var requests = DefragmentationRequests()
-        // Closing a replaced file frees all its blocks, which can take seconds. That must not happen on a reader's thread.
+        // Environments replaced by a defragmentation are kept here until unused, and closed on this thread. Closing one frees all its disk
+        // blocks, which could block a reader's thread for seconds.
         var replaced: [LMDBEnvironment] = []
         while let tasks = nextTasks(isBusy: !requests.isEmpty, isPolling: !replaced.isEmpty) {
             var batches: [StoreBatch] = []
@@ -298,7 +301,7 @@ private final class Committer: Sendable {
                 case .batch(let batch): batches.append(batch)
                 case .defragment(let done): requests.waiting.append(done)
                 case .cancelDefragmentation: requests.cancel()
-                // Only this thread moves the map, so its address cannot change now.
+                // Safe here: only this thread remaps the file, so the mapping's address cannot change during the call.
                 case .releaseMappedPages: MappedPages.release(of: environment.path + "/" + LMDBEnvironment.dataFile, .data)
                 case .free(let spent): spent.memory.withLock { $0 = nil }
                 case .index(let file, let done):
@@ -325,7 +328,7 @@ private final class Committer: Sendable {
             rest = rest.dropFirst(group.count)
             finish(group)
         }
-        // If a commit has failed, the pass ends before its next slice.
+        // This is harmless even if a commit has failed: the defragmentation then ends before it copies anything more.
         pass?.sourceCommitted(batches)
     }
 
@@ -386,7 +389,7 @@ private final class Committer: Sendable {
         let (bytes, state) = try environment.pinnedBytes()
         pinned.store(bytes, ordering: .relaxed)
         pinnedState.store(state, ordering: .relaxed)
-        // Grow the map early, while there are no readers, so that commits rarely find it full.
+        // Grow the memory map once it is half full, if no reader is active, so that commits rarely find it full.
         allocated.store(environment.allocatedBytes(), ordering: .relaxed)
         if environment.extentBytes() > environment.mapBytes / 2 { _ = try environment.grow() }
     }
@@ -399,8 +402,8 @@ private final class Committer: Sendable {
             try use(file)
             return nil
         } catch {
-            // The saved index is optional, but after any failed commit the store must not be written again. A full map is the exception: it
-            // grows with the next batch.
+            // Failing to save the index is harmless, but a failed commit must stop all further writes. MDB_MAP_FULL is the exception,
+            // because the next batch grows the map.
             if case .failed(call: "commit", _, let code) = error, code != MDB_MAP_FULL { failure.withLock { $0 = error } }
             return error
         }
@@ -454,7 +457,7 @@ private final class Committer: Sendable {
         return code
     }
 
-    /// Doubles a full map. Waits for the readers, which finish at the end of their loop iteration.
+    /// Doubles the memory map after MDB_MAP_FULL. Waits until all readers have finished, which they do at the end of their loop iteration.
     private func grow() throws(StoreError) {
         if case .fail(let errno) = Failpoint.storeGrow.hit() {
             throw .failed(call: "grow", path: environment.path, code: errno)

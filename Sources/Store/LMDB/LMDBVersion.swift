@@ -3,7 +3,7 @@
 // `RecordFinder`, `LeafPrefetcher`, `PageLayout`, `StorePages` and the free-list reader parse LMDB's pages directly. That layout is not
 // part of LMDB's API, and the library is linked dynamically, so two checks protect them:
 //
-//     the library   `Environment` refuses to create or open a store with a library that is not `isSupported`
+//     the library   `LMDBEnvironment` refuses to create or open a store with a library that is not `isSupported`
 //     the file      `StorePages` refuses a meta page whose data format is not `dataFormat`; opening a store reads both meta pages
 //
 // Before accepting another version, compare its MDB_page, MDB_node, MDB_db and MDB_meta with the description in `StorePages`.
@@ -17,7 +17,7 @@ struct LMDBVersion: Equatable, Sendable, CustomStringConvertible {
     /// The version of the library that this process has loaded, which may differ from the headers that Covey was built with.
     static let loaded: LMDBVersion = {
         var (major, minor, patch): (Int32, Int32, Int32) = (0, 0, 0)
-        // The call only stores a number through each pointer.
+        // Safe: `mdb_version` only writes one integer through each pointer.
         _ = unsafe mdb_version(&major, &minor, &patch)
         return LMDBVersion(major: major, minor: minor, patch: patch)
     }()

@@ -1,4 +1,4 @@
-// A StoreView on a read transaction. Values are borrowed straight from the map.
+// A `StoreView` backed by an LMDB read transaction. Values are borrowed directly from the memory map, without copying.
 
 import CLMDB
 import Glibc
@@ -10,11 +10,11 @@ package final class LMDBView: StoreView {
     private let reader: ReadTransaction
     /// False if the reader is borrowed from an owner that outlives this view.
     private let ownsReader: Bool
-    /// The number of lookups until the view tries the cursor's next record before searching. That finds consecutively written keys at a
-    /// tenth of the cost of a search. A view with a single lookup never tries it.
+    /// How many more lookups use a normal search before the view tries the cursor's next record first. Trying the next record finds
+    /// consecutive keys at a tenth of the cost of a search. Starts at 1, so that a view with a single lookup never tries it.
     private var step = 1
     private static let stepsAfterMiss = 16
-    /// Whether the keys of the last batched lookup were not adjacent.
+    /// Whether the last batched lookup found its keys scattered over the table. If so, the next one uses a `RecordFinder`.
     private var isScattered = false
     private var finder: (table: StoreTable, finder: RecordFinder?)?
     private static let foundTogetherMin = 4
@@ -101,13 +101,13 @@ package final class LMDBView: StoreView {
         return made
     }
 
-    /// Whether the cursor's next record has this key.
+    /// Advances the cursor by one record, and returns whether that record has `key`.
     @unsafe
     private func isNext(_ key: RawSpan, _ cursor: OpaquePointer, _ value: inout MDB_val) -> Bool {
         var found = unsafe MDB_val()
         guard unsafe mdb_cursor_get(cursor, &found, &value, MDB_NEXT) == MDB_SUCCESS else { return false }
         let next = unsafe span(found)
-        // Nearly all keys are those of revisions, which are compared without a loop.
+        // Fast path: nearly all keys are 17-byte revision keys, which are compared without a loop.
         guard key.byteCount == RevisionKey.putCount, next.byteCount == RevisionKey.putCount else { return next.elementsEqual(key) }
         return next.eightBytes(at: 0) == key.eightBytes(at: 0) && next.eightBytes(at: 8) == key.eightBytes(at: 8)
             && next[byte: 16] == key[byte: 16]
@@ -127,7 +127,7 @@ package final class LMDBView: StoreView {
     package func count(_ table: StoreTable) -> Int {
         switch table {
         case .authUsers, .authRoles:
-            // Long keys share records in these tables, so the keys have to be counted.
+            // In these tables several long keys can share one LMDB record (see `LongKeys`), so LMDB's record count would be wrong.
             var count = 0
             scan(table, from: [], to: nil) { _, _ in
                 count += 1
@@ -152,10 +152,10 @@ package final class LMDBView: StoreView {
     }
 }
 
-/// Walks a table in key order, one pair per call. Lists of long keys are taken apart on the way. Call `finish` at the end.
+/// Iterates over a table in key order, one pair per call, unpacking records that hold several long keys. Call `finish` at the end.
 ///
-/// A damaged page can hide records. So the walk checks the layout of the pages that it passes, and the number of records if it covers the
-/// whole table. It reports a mismatch as damage, and ends there.
+/// A damaged page can hide records. The scan therefore validates each page that it visits, and the record count if it covers the whole
+/// table. On a mismatch it reports damage and stops.
 @safe final class TableScan {
     private let reader: ReadTransaction
     private let table: StoreTable
@@ -163,12 +163,13 @@ package final class LMDBView: StoreView {
     @safe private let cursor: OpaquePointer
     private var started = false
     private var records = 0
-    /// The address of the current leaf, and the pages above it that were checked.
+    /// The address of the current leaf page, and the last page validated at each level of the tree.
     private var leaf: UInt = 0
     private var checkedPath: [Int] = []
-    /// Only for revisions: the other tables are always walked completely.
+    /// Used to validate the path to each leaf. Nil except for the key table: other tables are always scanned whole and checked by their
+    /// count.
     private let finder: RecordFinder?
-    /// Masks an address down to the start of its page. Zero if the store's pages are larger than the system's, and so are not aligned.
+    /// The mask that rounds an address down to the start of its LMDB page. Zero if LMDB's pages are larger than the OS's, and so unaligned.
     private let pageMask: UInt
     private var pairs: [LongKeys.Pair] = []
     private var nextPair = 0
@@ -183,7 +184,7 @@ package final class LMDBView: StoreView {
     /// A scan that reads more than this releases the pages it has passed, and prefetches the following ones.
     private static let residentBytesMax = 16 << 20
     private static let aheadBytes: UInt = 16 << 20
-    /// Read-ahead starts after this many bytes, because the scan will then probably continue.
+    /// Read-ahead starts after a scan has read this many bytes, because such a scan will probably continue.
     private static let shortBytes = 1 << 20
 
     init(_ reader: ReadTransaction, _ table: StoreTable, from: Bytes) {
@@ -205,7 +206,7 @@ package final class LMDBView: StoreView {
     private func releasePages() {
         let page = UInt(sysconf(Int32(_SC_PAGESIZE)))
         let start = touched.low / page * page
-        // All values of a table are in the same read-only map, so everything between two of them is as well.
+        // Safe: all values lie in the same read-only mapping, so the whole range between two of them is mapped.
         if touched.high > start, let first = unsafe UnsafeMutableRawPointer(bitPattern: start) {
             _ = unsafe madvise(first, Int(touched.high - start), MADV_DONTNEED)
         }
@@ -220,13 +221,13 @@ package final class LMDBView: StoreView {
         let isNear = place < awaited + TableScan.aheadBytes
         let start = isNear ? awaited : place / TableScan.aheadBytes * TableScan.aheadBytes
         awaited = start + TableScan.aheadBytes
-        // After a jump it is not known yet whether the scan continues from there.
+        // After a jump to a distant address, do not prefetch yet: the scan may not continue from there.
         if isNear, let first = unsafe UnsafeMutableRawPointer(bitPattern: start) {
             _ = unsafe madvise(first, Int(TableScan.aheadBytes), MADV_WILLNEED)
         }
     }
 
-    /// False at the end, or when `body` returned false.
+    /// Calls `body` with the next pair. Returns false at the end of the table, or if `body` returned false.
     @inline(__always)
     func next(_ body: (_ key: RawSpan, _ value: RawSpan) -> Bool) -> Bool {
         if nextPair < pairs.count { return nextLong(body) }
@@ -264,7 +265,7 @@ package final class LMDBView: StoreView {
         return body(found, content)
     }
 
-    /// Checks the path to the first record, because LMDB would skip its page if damage hides that record.
+    /// Validates the pages on the path to the scan's first key. If damage hid that record, LMDB would silently start at a later page.
     private func checkStart() -> Bool {
         let start = from
         return checkPath(to: start.rawSpan)
@@ -275,7 +276,7 @@ package final class LMDBView: StoreView {
         return finder.isPathConsistent(to: key, checked: &checkedPath)
     }
 
-    /// `page`: the address of the page in the map on which LMDB has found `key`.
+    /// Validates the leaf page at address `page`, on which the scan has just found `key`, and the branch pages above it.
     @unsafe @inline(never)
     private func enterLeaf(_ page: UInt, _ key: RawSpan) -> Bool {
         leaf = page

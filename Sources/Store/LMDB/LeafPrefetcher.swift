@@ -7,7 +7,7 @@ import MVCC
 import Primitives
 
 final class LeafPrefetcher {
-    /// 4,096 pages (16 MiB) in flight keep a disk busy.
+    /// The most leaf pages to prefetch ahead of the scan. 4,096 pages (16 MiB) are enough to keep a disk busy.
     private static let most = 4_096
     private static let atOnce = 1_024
 
@@ -17,7 +17,7 @@ final class LeafPrefetcher {
     private var ahead = 0
     private var page: UInt = 0
 
-    /// `key`: the scan's current position.
+    /// Starts prefetching after `key`, the scan's current position.
     init(_ finder: RecordFinder, _ key: RawSpan) {
         self.finder = finder
         path = key.byteCount >= 8 ? finder.path(to: key) : []
@@ -53,7 +53,7 @@ final class LeafPrefetcher {
         _ = unsafe madvise(UnsafeMutableRawPointer(mutating: finder.map + run.lowerBound), run.count, MADV_WILLNEED)
     }
 
-    /// The next leaf; nil at the end of the table.
+    /// The offset of the next leaf page in the memory map; nil at the end of the table.
     func next() -> Int? {
         while let (page, next) = path.last {
             let child = finder.child(page, next)

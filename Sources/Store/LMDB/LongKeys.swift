@@ -17,7 +17,7 @@ enum LongKeys {
         var value: Bytes
     }
 
-    /// Stops at the first malformed entry.
+    /// Decodes a list of key-value pairs, stopping at the first malformed one.
     static func decode(_ list: RawSpan) -> [Pair] {
         var pairs: [Pair] = []
         var offset = 0
@@ -47,7 +47,7 @@ enum LongKeys {
         return list
     }
 
-    /// Returns the list with the key set to the value, or without the key.
+    /// Returns the encoded list with `key` set to `value`, or with `key` removed if `value` is nil.
     static func changed(_ list: RawSpan, _ key: RawSpan, _ value: RawSpan?) -> Bytes {
         var pairs = decode(list)
         let key = Bytes(key)

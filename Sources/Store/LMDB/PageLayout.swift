@@ -1,6 +1,6 @@
-// Record checksums cannot show that a record is absent, and one flipped bit in a page's `lower` field hides its last records. LMDB
-// keeps the nodes of a page packed against its end, so the nodes that the page lists must exactly fill the space from `upper` on.
-// `StorePages` describes the format.
+// Detects records that are missing from an LMDB page, which record checksums cannot do: one flipped bit in the page's `lower` field hides
+// its last records. LMDB packs nodes at the end of a page, so the listed nodes must exactly fill the space from `upper` on. `StorePages`
+// describes the format.
 
 import Primitives
 

@@ -11,7 +11,7 @@ final class ReadAhead<Reader: StoreChunkReader>: Sendable {
     private let chunks = BlockingQueue<Reader.Chunk>()
     private let isOver = Atomic<Bool>(false)
 
-    /// The longest wait, in nanoseconds, between two calls of `waiting`.
+    /// While no chunk is ready, `run` calls its `waiting` callback at this interval, in nanoseconds.
     private static var timeout: UInt64 { 5_000_000 }
 
     func run(_ reader: Reader, _ store: LMDBStore, waiting: () -> Void, _ take: (Reader.Chunk) -> Bool) {
@@ -25,7 +25,7 @@ final class ReadAhead<Reader: StoreChunkReader>: Sendable {
             for chunk in some where shouldContinue { shouldContinue = take(chunk) }
         }
         isOver.store(true, ordering: .relaxed)
-        // The thread may be blocked until the last chunk is taken.
+        // Drain the queue first: the reading thread may be blocked until its last chunk is taken.
         _ = chunks.takeWaiting()
         thread.join()
     }
@@ -40,7 +40,7 @@ final class ReadAhead<Reader: StoreChunkReader>: Sendable {
 }
 
 extension LMDBStore {
-    /// Reading less than this takes some milliseconds, and is not worth a thread.
+    /// A store up to this size is read on the calling thread, because that takes only milliseconds.
     private static let smallBytes = 16 << 20
 
     package func read<Reader: StoreChunkReader>(_ reader: Reader, waiting: () -> Void, _ take: (Reader.Chunk) -> Bool) {

@@ -5,7 +5,7 @@ import CLMDB
 import MVCC
 import Primitives
 
-// Safe to share: one view, and so one thread, uses a reader at a time. The environment's pool hands it to the next.
+// Safe to share: only one thread uses a read transaction at a time, and the environment's pool passes it on under a mutex.
 @safe final class ReadTransaction: @unchecked Sendable {
     @safe let txn: OpaquePointer
     private let tables: [MDB_dbi]
@@ -17,7 +17,7 @@ import Primitives
     /// If set, damage only sets `hasMetDamage` and is not reported. The caller must then discard what it has read.
     var suppressesDamageReports = false
     private(set) var hasMetDamage = false
-    /// A cursor is removed from here while it is in use, so that a scan within a scan gets its own.
+    /// One cached cursor per table. It is taken out while in use, so that a nested scan opens its own.
     @safe private var cursors: [OpaquePointer?]
     private var stale = [Bool](repeating: false, count: StoreTable.allCases.count)
 
@@ -51,7 +51,7 @@ import Primitives
         unsafe mdb_txn_abort(txn)
     }
 
-    /// A finder for this transaction; nil for an empty table.
+    /// Returns a `RecordFinder` for batched lookups in `table` within this transaction; nil if the table is empty.
     func finder(_ table: StoreTable) -> RecordFinder? {
         guard let main = unsafe try? environment.main(txn) else { return nil }
         return unsafe RecordFinder(
@@ -60,14 +60,14 @@ import Primitives
 
     var pageBytes: Int { environment.pageBytes }
 
-    /// The number of records that the table should have.
+    /// The table's record count according to LMDB's statistics.
     func entries(_ table: StoreTable) -> Int {
         var stat = MDB_stat()
         mustSucceed(unsafe mdb_stat(txn, dbi(table), &stat), "count")
         return Int(stat.ms_entries)
     }
 
-    /// Reports damage other than a checksum mismatch. The damage handler may not return.
+    /// Reports damage other than a checksum mismatch. The damage handler may exit the process.
     func reportDamage(_ what: String) {
         hasMetDamage = true
         if !suppressesDamageReports { damage.found(StoreDamage(path, what: what)) }
@@ -96,7 +96,7 @@ import Primitives
         if unsafe cursors[i] == nil { unsafe cursors[i] = unsafe cursor } else { unsafe mdb_cursor_close(cursor) }
     }
 
-    /// The value of a record that LMDB has found, without its checksum.
+    /// Verifies a stored record's checksum and returns the value without it. A mismatch is reported as damage.
     @inline(__always)
     @_lifetime(copy stored)
     func content(_ table: StoreTable, _ key: RawSpan, _ stored: RawSpan) -> RawSpan {
@@ -105,14 +105,14 @@ import Primitives
         return damaged(table, key, stored)
     }
 
-    /// Like `content`, but returns nil on a checksum mismatch. For a record that the caller can look up again.
+    /// Like `content`, but returns nil on a checksum mismatch without reporting it, so that the caller can retry the lookup through LMDB.
     @inline(__always)
     @_lifetime(copy stored)
     func intact(_ table: StoreTable, _ key: RawSpan, _ stored: RawSpan) -> RawSpan? {
         hasChecksums ? RecordChecksum.verified(table, key, stored) : stored
     }
 
-    /// Reports the damage. Returns the damaged bytes if the damage handler returns.
+    /// Reports a checksum mismatch. If the damage handler does not exit the process, returns the damaged value.
     @inline(never)
     @_lifetime(copy stored)
     private func damaged(_ table: StoreTable, _ key: RawSpan, _ stored: RawSpan) -> RawSpan {
@@ -121,8 +121,8 @@ import Primitives
         return stored.extracting(first: max(0, stored.byteCount - RecordChecksum.byteCount))
     }
 
-    /// Reading an open store fails only if memory has run out or the file was damaged meanwhile. No correct response is possible then, so
-    /// the process ends.
+    /// Ends the process unless `code` is MDB_SUCCESS. A read fails only if memory has run out or the file is damaged, and no correct
+    /// response is possible then.
     func mustSucceed(_ code: Int32, _ call: String) {
         if code == MDB_SUCCESS { return }
         let error = StoreError.failed(call: call, path: path, code: code)

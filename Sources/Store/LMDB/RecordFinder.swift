@@ -25,11 +25,11 @@ import Primitives
     private static let valueOverflows: UInt16 = 1
     private static let treeBytes = 48
     private static let lineBytes = 64
-    /// The CPU cannot prefetch sixteen whole values at once. The first cache lines of each are prefetched early, and the rest while the
-    /// previous value is read. The hardware prefetcher takes over for longer values.
+    /// How many cache lines of each value are prefetched as soon as it is found; the CPU cannot prefetch sixteen whole values at once. Up
+    /// to `linesMost` more follow while the previous value is read, and the hardware prefetcher handles the rest.
     private static let firstLines = 2
     private static let linesMost = 24
-    /// The map begins at a multiple of this.
+    /// The OS page size. The memory map's address is a multiple of it.
     static let systemPageBytes = sysconf(Int32(_SC_PAGESIZE))
 
     private struct Search {
@@ -38,7 +38,7 @@ import Primitives
         var prefix: UInt64
         var value = 0
         var valueBytes = -1
-        /// Where the record is on its page.
+        /// The record's position among the nodes of its leaf page; negative until it is found.
         var place = -2
         /// The range of children that the interleaved binary search has narrowed down to.
         var low = 0
@@ -57,9 +57,10 @@ import Primitives
         let name = Bytes(table.bucketName.utf8)
         let code = unsafe withValue(name.rawSpan) { key in unsafe mdb_get(txn, main, &key, &record) }
         guard code == MDB_SUCCESS, let tree = unsafe record.mv_data, unsafe record.mv_size == RecordFinder.treeBytes else { return nil }
-        // A store from a machine with larger pages is not aligned to its page size, so the start of a page cannot be computed.
+        // If LMDB's pages are larger than the OS's (a file from another machine), they are not aligned, and the code below cannot find a
+        // page's start.
         guard pageBytes <= RecordFinder.systemPageBytes else { return nil }
-        // The record is on a page, and each page begins with its number.
+        // Derive the map's base address: the table's record lies on some page, and each page starts with its own page number.
         let place = Int(bitPattern: tree) & (pageBytes - 1)
         let page = unsafe UnsafeRawPointer(tree) - place
         let number = unsafe page.load(as: Int.self)
@@ -106,7 +107,7 @@ import Primitives
         return neighbours > count / 2
     }
 
-    /// Each step of a binary search has a cache miss. While one search waits for its next key, the others compare theirs.
+    /// Moves all searches down one tree level. Their binary searches are interleaved, so that one's cache miss overlaps the others' work.
     private func descendTogether(_ searches: inout InlineArray<16, Search>, _ count: Int, _ keys: RawSpan, _ keyBytes: Int) {
         for i in 0..<count {
             let page = searches[i].page
@@ -140,7 +141,7 @@ import Primitives
 
     private func page(_ number: Int) -> Int { number > 1 && number < pageCount ? number &* pageBytes : 0 }
 
-    /// The number of records or children on a page; 0 when it is not of this kind.
+    /// The number of nodes (records or children) on a page; 0 if the page is not of type `kind`.
     func count(_ page: Int, _ kind: UInt16) -> Int {
         let lower = Int(number16(page &+ 12))
         guard number16(page &+ 10) & 7 == kind, lower >= RecordFinder.headBytes, lower <= pageBytes else { return 0 }
@@ -154,7 +155,7 @@ import Primitives
         return offset &+ 8 &+ Int(number16(page &+ offset &+ 6)) <= pageBytes ? offset : nil
     }
 
-    /// Less than zero when the node's key comes before this one.
+    /// Compares the node's key with `key`: negative if the node's key sorts first, 0 if they are equal.
     private func compare(_ node: Int, _ prefix: UInt64, _ key: RawSpan) -> Int {
         let count = Int(number16(node &+ 6))
         if count >= 8 {
@@ -201,8 +202,8 @@ import Primitives
         return path
     }
 
-    /// Whether the pages from the root to the leaf that may have a key of at least eight bytes are consistent.
-    /// - Parameter checked: the last page checked on each level, which is skipped.
+    /// Validates the layout of each page from the root to the leaf for `key`, which must have at least eight bytes.
+    /// - Parameter checked: the last page validated at each level, which is not validated again.
     func isPathConsistent(to key: RawSpan, checked: inout [Int]) -> Bool {
         if checked.isEmpty { checked = [Int](repeating: 0, count: depth) }
         let prefix = key.eightBytes(at: 0).bigEndian
@@ -223,8 +224,8 @@ import Primitives
         for i in 0..<min(count, 4) { prefetchNode(page, count <= 4 ? i : count / 4 &* i) }
     }
 
-    /// `i` must be less than the page's count. The node is not validated, because that would wait for it; prefetching any address is
-    /// harmless.
+    /// Prefetches node `i` of a page; `i` must be less than the page's node count. The node's offset is not validated, because prefetching
+    /// a wrong address is harmless.
     private func prefetchNode(_ page: Int, _ i: Int) { prefetch(page &+ Int(number16(page &+ RecordFinder.headBytes &+ 2 &* i))) }
 
     private func prefetchValue(_ search: Search, lines: Range<Int>) {

@@ -6,7 +6,8 @@ import MVCC
 import Primitives
 
 extension LMDBStore {
-    /// The records of the key table with from <= key < to, for another member. Nil if they are damaged here too, or exceed `bytesMax`.
+    /// Encodes the revision records with from <= key < to, to repair another member. Nil if they are damaged here too, or exceed
+    /// `bytesMax`.
     package func revisions(from: Bytes, to: Bytes, bytesMax: Int) throws(StoreError) -> Bytes? {
         try environment.revisions(from: from, to: to, bytesMax: bytesMax)
     }
@@ -21,7 +22,7 @@ extension LMDBEnvironment {
         var (bytes, isUsable) = (0, true)
         let walk = TableScan(reader, .key, from: from)
         while walk.next({ key, value in
-            // Damage in the record that ends the range does not matter.
+            // Stop at the first record past the range. It is not returned, so it may be damaged.
             if key.compare(to.rawSpan) >= 0 { return false }
             bytes += key.byteCount + value.byteCount
             isUsable = bytes <= bytesMax && (takesDamaged || !reader.hasMetDamage)
@@ -37,13 +38,13 @@ extension DamagedRevisions {
     /// The key range [from, to) to request from another member.
     package var range: (from: Bytes, to: Bytes) { ((after.map { $0 + [0] }) ?? [], before ?? (keys.last ?? []) + [0]) }
 
-    /// Whether the response has exactly the damaged revisions. It does not if only one of the two members has compacted a revision.
+    /// Whether another member's records (`list`) are exactly the damaged revisions. False if only one member has compacted some of them.
     package func isRepaired(by list: Bytes) -> Bool { LongKeys.decode(list.rawSpan).map(\.key) == keys }
 }
 
-/// For a store that is not open, and whose structure `StoreVerifier` has found intact.
+/// Repairs revisions in a store that is not open. `StoreVerifier` must have found its page structure intact.
 package enum RevisionRepair {
-    /// The same as `LMDBStore.revisions`. Members that are damaged in different places repair each other with it.
+    /// Like `LMDBStore.revisions`, for a store that is not open. This lets members whose damage is in different places repair each other.
     package static func revisions(in directory: String, from: Bytes, to: Bytes, bytesMax: Int) throws(StoreError) -> Bytes? {
         try LMDBEnvironment(directory, mapBytes: StoreOptions().mapBytes, creating: false).revisions(from: from, to: to, bytesMax: bytesMax)
     }

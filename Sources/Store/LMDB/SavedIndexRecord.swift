@@ -1,5 +1,5 @@
-// The store's record of its saved index. It is written in the same transactions as the data, so it is correct after any crash and in any
-// copy of the store:
+// The LMDB records that show whether the saved key index (`IndexFile`) is valid. They are written in the same transactions as the data, so
+// they are correct after any crash and in any copy of the store:
 //
 //     covey.index           the index's ID, and the ID of the last transaction
 //     covey.forgotten.N     the tombstones that transaction N compacted after the index was saved (`StoreBatch.recordCompactedTombstone`)
@@ -13,7 +13,7 @@ import Primitives
 enum SavedIndexRecord {
     /// The state of the saved index, as the store's writer tracks it.
     enum State {
-        /// An earlier saved index may exist but was not adopted. The next commit removes it.
+        /// A saved index may exist on disk, but this process is not keeping it valid. The next commit removes it.
         case unused
         case none
         case kept(Bytes)
@@ -84,7 +84,7 @@ enum SavedIndexRecord {
 
     // MARK: Writing
 
-    /// Updates the records. Every write transaction calls this before it commits.
+    /// Updates the saved index's records in `txn`. Every write transaction must call this before it commits, or the index becomes invalid.
     static func note(_ state: State, forgotten: Bytes, _ environment: LMDBEnvironment, _ txn: OpaquePointer) -> Int32 {
         guard let dbi = unsafe try? environment.main(txn) else { return MDB_CORRUPTED }
         switch state {

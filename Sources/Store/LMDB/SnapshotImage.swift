@@ -3,9 +3,9 @@
 //   let image = try store.snapshot()               counts the pages: one pass over the store
 //   while let chunk = image.next(32 << 10) { ... } the second pass, in chunks
 //
-// Both passes read one transaction, so they see the same data whatever is committed meanwhile. They block nobody; the file just
-// cannot reuse pages that were freed since. Memory: one page for each tree level, and the chunk. Do not use it on a network loop's
-// thread, because reading may have to wait for the disk. Use it from one thread, and release it when done.
+// Both passes use one read transaction, so they see the same data despite concurrent commits. They block no writer, but LMDB cannot reuse
+// pages freed in the meantime. Memory use is one page per tree level, plus the chunk. Reading may wait for the disk, so do not use this on
+// a network thread. Use it from one thread, and release it when done.
 
 import Digest
 import Formats
@@ -59,10 +59,10 @@ package final class SnapshotImage {
         environment.release(reader)
     }
 
-    /// The same transaction, for lookups. Release it before the image.
+    /// A view of the same data as the snapshot, for lookups. Release it before this object.
     package var view: any StoreView { LMDBView(environment, lent: reader) }
 
-    /// Returns at least one and at most `bytesMax` bytes; nil after the digest.
+    /// Returns the next chunk of the snapshot file, of 1 to `bytesMax` bytes; nil at the end.
     package func next(_ bytesMax: Int) -> Bytes? {
         invariant(bytesMax > 0, "the chunk size is positive")
         if writer.output.count - taken < bytesMax, taken > 0 {
@@ -77,7 +77,7 @@ package final class SnapshotImage {
         return chunk
     }
 
-    /// Hashes the image while it is created. The digest follows the last page.
+    /// Produces more of the image and adds it to the SHA-256. After the last page, appends the digest.
     private func step(_ bytesMax: Int) {
         let before = writer.output.count
         advance(bytesMax)
@@ -88,7 +88,7 @@ package final class SnapshotImage {
         invariant(sent + writer.output.count - taken == fileBytes, "the snapshot is as long as was counted")
     }
 
-    /// Adds some pairs, or ends a table.
+    /// Writes pairs until the output has grown by `bytesMax`, or the current table ends.
     private func advance(_ bytesMax: Int) {
         guard let table else {
             writer.finish()

@@ -4,13 +4,14 @@ import MVCC
 import Primitives
 
 package enum StoreCopy {
-    /// `sums`: whether the new store gets checksums. Damaged records are not copied, because they would look good afterwards.
+    /// Copies the store at `path` to `new`, with record checksums if `sums` is set. Throws on a damaged record, which would otherwise get a
+    /// valid checksum in the copy.
     package static func write(_ path: String, to new: String, sums: Bool) throws(StoreError) {
         let store = try LMDBStore.open(path)
         let view = store.view()
         let load = try BulkLoad(new, sums: sums)
         for table in StoreTable.allCases {
-            // In these tables, long names share records, so later pairs may change earlier records.
+            // Append mode is unsafe for users and roles: long names share one record (see `LongKeys`), which a later pair may rewrite.
             let appends = table != .authUsers && table != .authRoles
             var failure: StoreError?
             view.scan(table, from: [], to: nil) { key, value in

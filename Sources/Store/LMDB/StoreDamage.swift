@@ -1,6 +1,6 @@
-// How a read handles corrupt bytes. The reader can neither wait for a repair nor return them, so the code that opens the store supplies a
-// handler. A member that can fetch the data from its peers exits at once. Tools examine the whole store before they open it, or check
-// `seen` before they trust their result.
+// Reporting of corruption found by reads. A read can neither wait for a repair nor return corrupt bytes, so the code that opens the store
+// supplies a handler. A member that can fetch the data from its peers exits at once. Tools verify the whole store before they open it, or
+// check `seen` before they trust their result.
 
 import Linux
 import MVCC
@@ -31,7 +31,7 @@ package final class DamageReporter: Sendable {
     private let list = Mutex<[StoreDamage]>([])
     private let act: @Sendable (StoreDamage) -> Void
 
-    /// `act` is called on the reading thread. If it returns, the damaged bytes are used.
+    /// `act` is called on the reading thread for each finding. If it returns instead of exiting, the read continues with the damaged bytes.
     package init(_ act: @escaping @Sendable (StoreDamage) -> Void = { _ in }) { self.act = act }
 
     /// The first distinct findings, up to `seenMax`.

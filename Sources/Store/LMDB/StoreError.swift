@@ -1,4 +1,4 @@
-// Why a store cannot be opened, or commits nothing more.
+// The errors that prevent a store from opening, or stop it from committing.
 
 import CLMDB
 import Glibc

@@ -52,7 +52,7 @@ final class StorePages {
     private var nextWindow = 0
     private var fileBytes = 0
     private(set) var pageBytes = 4096
-    /// Called for each page that is read as part of a tree. Returns false if the page is free or was already visited.
+    /// Called for each tree page that is read. It returns false to flag a page that is in the free list or was already visited.
     var visit: (_ page: Int, _ count: Int) -> Bool = { _, _ in true }
 
     init(_ path: String, bypassingCache: Bool) throws(StoreError) {
@@ -142,7 +142,7 @@ final class StorePages {
 
     /// The meta page of a transaction, or the newest one. Nil if that meta page has been overwritten.
     func metaPage(of transaction: Int? = nil) throws(PageDamage) -> MetaPage? {
-        // LMDB refuses the file unless both are valid.
+        // Both meta pages must be valid, because LMDB refuses the file otherwise.
         let both = [try readMetaPage(0), try readMetaPage(1)]
         guard let transaction else { return both.max { $0.transaction < $1.transaction } }
         return both[transaction & 1].transaction == transaction ? both[transaction & 1] : nil
@@ -207,7 +207,7 @@ final class StorePages {
             flags: number16(bytes, offset + 4) & 0x7f)
     }
 
-    /// The tree of each table.
+    /// Reads the root of each table's B+tree, by table name.
     func tables(_ mark: MetaPage) throws(PageDamage) -> [String: Tree] {
         var found: [String: Tree] = [:]
         try walk(mark.tables) { name, value, isTree in
@@ -225,7 +225,7 @@ final class StorePages {
 
     /// Calls `body` for each record whose key is not before `from`, in order, until it returns false. A walk over the whole tree
     /// also checks the number of records.
-    /// - Parameter numbers: the keys are numbers of eight bytes, and are in their order.
+    /// - Parameter numbers: whether the keys are 8-byte integers in numeric order, as in LMDB's free list.
     func walk(_ tree: Tree, from: Bytes = [], numbers: Bool = false, _ body: Visitor) throws(PageDamage) {
         guard tree.flags == (numbers ? StorePages.integerKeys : 0) else { throw PageDamage(page: 0, what: "names a tree with wrong flags") }
         var count: UInt64 = 0
@@ -263,11 +263,11 @@ final class StorePages {
             let key = bytes.rawSpan.extracting(place)
             let size = UInt64(number16(bytes, node)) | UInt64(number16(bytes, node + 2)) << 16
             if depth > 1 {
-                // Everything below this child is before the next one's key.
+                // Skip this child if `from` is at or after the next child's key, because all of this child's keys are smaller.
                 if !from.isEmpty, i + 1 < count, !isBefore(from.rawSpan, bytes.rawSpan.extracting(keyOfNode(bytes, i + 1)), numbers) {
                     continue
                 }
-                // The first key of a branch is not kept.
+                // LMDB stores no key for the first child of a branch page, so there is nothing to check for it.
                 if i > 0, let last, !isBefore(last.rawSpan, key, numbers) { throw PageDamage(page: page, what: "is out of order") }
                 let child = size | UInt64(number16(bytes, node + 4)) << 32
                 guard try walk(child, depth - 1, from, numbers, &last, body) else { return false }
@@ -292,7 +292,7 @@ final class StorePages {
         return true
     }
 
-    /// Where the key of a node is.
+    /// The byte range of node `i`'s key within the page.
     private func keyOfNode(_ bytes: Bytes, _ i: Int) -> Range<Int> {
         let node = Int(number16(bytes, StorePages.headBytes + 2 * i))
         return node + 8..<node + 8 + Int(number16(bytes, node + 6))
@@ -312,7 +312,7 @@ final class StorePages {
         return try read(page, StorePages.headBytes + size)
     }
 
-    /// True when `a` comes first.
+    /// Whether key `a` sorts before key `b`, as integers if `numbers` is set.
     private func isBefore(_ a: RawSpan, _ b: RawSpan, _ numbers: Bool) -> Bool {
         if numbers, a.byteCount == 8, b.byteCount == 8 { return a.number(0, UInt64.self) < b.number(0, UInt64.self) }
         return a.compare(b) < 0
@@ -332,7 +332,7 @@ final class StorePages {
 }
 
 extension RawSpan {
-    /// Traps if the number is not within the bytes.
+    /// Reads a little-endian integer at `offset`. Traps if it is out of bounds.
     @inline(__always)
     func number<Number: FixedWidthInteger & BitwiseCopyable>(_ offset: Int, _: Number.Type) -> Number {
         invariant(offset >= 0 && offset + MemoryLayout<Number>.size <= byteCount, "offset \(offset) is in a page")

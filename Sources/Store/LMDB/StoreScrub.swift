@@ -5,10 +5,10 @@ import MVCC
 import Primitives
 
 package struct ScrubProgress: Sendable, Equatable {
-    /// Where the next step begins.
+    /// The table and key at which the next scrub step starts.
     package var table = StoreTable.alarm
     package var from: Bytes = []
-    /// The size of what the last step has read.
+    /// The bytes and records that the last step verified.
     package var bytes = 0
     package var records = 0
     /// True when the step has read the last record.
@@ -36,7 +36,8 @@ package final class StoreScrub: @unchecked Sendable {
         // A defragmentation or a snapshot may have replaced the file, and this reader does not protect the new file's pages.
         let isSameFile = try pages.isSameFile(as: environment.descriptor())
         do throws(PageDamage) {
-            // Two commits later the reader's meta page is overwritten. The step then makes no progress.
+            // The reader's meta page is overwritten after two more commits. In that case, or if the file was replaced, return without
+            // progress.
             guard isSameFile, let mark = try pages.metaPage(of: reader.state) else {
                 var same = start
                 (same.bytes, same.records, same.isAtEnd) = (0, 0, false)

@@ -4,7 +4,7 @@
 import MVCC
 import Primitives
 
-/// Damaged revisions between two good ones.
+/// A run of consecutive damaged revision records, and the intact keys on either side of it.
 package struct DamagedRevisions: Sendable, Equatable {
     /// The last intact key before the damage; nil at the start of the table.
     package var after: Bytes?
@@ -18,16 +18,16 @@ package struct StoreDamageReport: Sendable, Equatable {
     package var revisions: [DamagedRevisions] = []
     /// Damage that can only be repaired by replacing the whole store.
     package var otherDamage: String?
-    /// Why one of the damaged revisions cannot be decoded.
+    /// The decoding error of the first damaged revision that cannot be decoded; nil if all can.
     var undecodable: String?
-    /// The member records that were readable.
+    /// The intact records of the `members` table.
     package var members: [Bytes] = []
-    /// Without checksums only the structure of the file can be verified.
+    /// Whether the records have checksums. If not, only the file's page structure was verified.
     package var hasChecksums = true
 
     package var isGood: Bool { revisions.isEmpty && otherDamage == nil }
 
-    /// Why no member could start on the store even with new checksums; nil when an operator can accept the damage.
+    /// Why `covey util accept-damage` cannot make this store usable; nil if it can.
     package var unacceptable: String? { otherDamage ?? undecodable }
 
     /// What is wrong, in one line.
@@ -45,7 +45,7 @@ package enum StoreVerifier {
     /// With more damaged ranges than this, fetching a whole store is quicker and safer.
     private static let placesMax = 1000
 
-    /// `alive`: a progress callback, called periodically because a large store takes a while.
+    /// Verifies the store in `directory`. `alive` is called periodically to signal progress, because a large store takes a while.
     package static func run(_ directory: String, alive: () -> Void = {}) -> StoreDamageReport {
         var findings = StoreDamageReport()
         do throws(StoreError) {
@@ -97,7 +97,7 @@ package enum StoreVerifier {
         return number > 0
     }
 
-    /// A page that is both free and in use would be overwritten by the next commit.
+    /// Adds the free pages to `taken`, so that a page that is both free and in use is detected. The next commit would overwrite it.
     private static func markFree(_ pages: StorePages, _ mark: StorePages.MetaPage, _ taken: inout PageSet) throws(PageDamage) {
         for page in try pages.freePages(mark) {
             guard page > 1, taken.add(page, 1) else { throw PageDamage(page: page, what: "appears twice in the list of free pages") }
@@ -107,7 +107,7 @@ package enum StoreVerifier {
     private static func examine(
         _ table: StoreTable, _ tree: StorePages.Tree, _ pages: StorePages, _ findings: inout StoreDamageReport, _ alive: () -> Void
     ) throws(PageDamage) {
-        // The memory of these bytes is used again for each record.
+        // The last intact key. Its buffer is reused for each record.
         var last: Bytes = []
         var open: DamagedRevisions?
         var wrong: Bytes?

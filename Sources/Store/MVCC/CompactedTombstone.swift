@@ -9,13 +9,13 @@ struct CompactedTombstone: Sendable {
     var revision: Revision
     var key: [UInt8]
 
-    /// Sorted by revision, the order in which a start replays them.
+    /// Compacted deletions sorted by revision, the order in which they are replayed at startup.
     struct List: Sendable {
         fileprivate var items: [CompactedTombstone] = []
         private var next = 0
 
-        /// Moves the deletions that precede the stored revision into `run`; all of them if `stored` is nil. Skips a deletion that the store
-        /// itself still has.
+        /// Adds to `run` the deletions older than the revision key `stored`, or all remaining ones if `stored` is nil. A deletion at
+        /// exactly that revision is skipped, because its tombstone is still in the store.
         mutating func move(before stored: RawSpan?, to run: inout RevisionRun) {
             if next == items.count { return }
             var end: Revision?
@@ -29,8 +29,8 @@ struct CompactedTombstone: Sendable {
         }
     }
 
-    /// Decodes the list. Omits deletions that the saved index already contains, and those that are not compacted yet: a copy of the store
-    /// may be older than the list.
+    /// Decodes the recorded deletions, keeping only those after revision `saved` and below `compacted`. The saved index already contains
+    /// the earlier ones, and the store still has the tombstones of the later ones.
     static func list(_ bytes: [UInt8], after saved: Int64, below compacted: Int64) -> List {
         var (list, found) = (List(), [CompactedTombstone]())
         var offset = 0

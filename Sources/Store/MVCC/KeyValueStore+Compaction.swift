@@ -1,5 +1,5 @@
-// Compaction. As soon as one is accepted, history below its revision cannot be read any more. Obsolete records are then deleted in
-// steps, as many at a time as the owner allows.
+// Compaction. As soon as one is accepted, history below its revision cannot be read any more. Obsolete records are then deleted
+// incrementally, by calls to `compactionStep`.
 //
 // Compaction never scans. A superseded revision is queued together with the revision that superseded it, and a tombstone goes into a second
 // queue. Compacting at C removes from the front of the queues everything superseded at or below C, and the tombstones below C (also those
@@ -57,12 +57,12 @@ extension KeyValueStore {
         return true
     }
 
-    /// Removes the first element of its queue, and removes the revision that it refers to from the index.
+    /// Dequeues `garbage`, which must be first in its compaction queue, and removes its version from the index. Returns that version.
     func drop(_ garbage: Garbage, _ isTombstone: Bool) -> KeyVersion {
         if isTombstone { tombstones.removeFirst() } else { superseded.removeFirst() }
         let index = index
         let latest = index.entries.latest(garbage.entry)
-        // The store is about to lose its only record of this deletion, but the saved index still contains the deleted key.
+        // Record the deletion separately: its tombstone is about to leave the store, but the saved index still contains the key.
         if isTombstone, isRestored, garbage.main > savedRevision {
             batch.recordCompactedTombstone(garbage.revision, index.key(garbage.entry))
         }
@@ -74,14 +74,14 @@ extension KeyValueStore {
         return index.entries.dropOldest(garbage.entry)
     }
 
-    /// Whether everything left to delete is pinned by a read. The compaction continues when the read ends.
+    /// Whether the compaction is waiting for a long-running read that has pinned the remaining revisions. It continues when the read ends.
     package var isCompactionBlocked: Bool {
         guard isCompacting, compactionHash == nil, pinned.lowest < compactedRevision else { return false }
         return nextGarbage(limit: pinned.lowest) == nil && nextGarbage(limit: compactedRevision) != nil
     }
 
-    /// Returns the older of the first elements of both queues, if the compaction and `limit` have reached it. A deletion is in both
-    /// queues, and the pair that it deleted comes first.
+    /// The next revision to delete: the older of the two compaction queues' heads; nil if neither may be deleted at revision `limit`. A
+    /// deleted key is in both queues, and its last value is deleted before its tombstone.
     func nextGarbage(limit: Int64) -> (Garbage, isTombstone: Bool)? {
         let pair = superseded.first.flatMap { $0.main <= limit ? $0 : nil }
         let tombstone = tombstones.first.flatMap { $0.main < compactedRevision && $0.main <= limit ? $0 : nil }

@@ -5,14 +5,14 @@
 // counts only when it is the newest of its key at R and not a tombstone. A tombstone exactly at C never counts. When no key is
 // alive at R, the records at or below C that the compaction kept do count.
 //
-// The index decides whether a record is the newest, so the hash does not depend on how far the deletion has come.
+// Whether a record is the newest is looked up in the index, so the hash does not depend on the progress of a running compaction.
 
 import Primitives
 
 /// The hash of a store at a revision.
 package struct StoreHash: Sendable, Equatable {
     package var hash: UInt32
-    /// The compacted revision on which the hash depends.
+    /// The store's compacted revision when the hash was computed. Hashes are comparable only if it is equal.
     package var compactRevision: Int64
     /// The revision that was hashed.
     package var revision: Int64
@@ -25,7 +25,7 @@ package struct HashJob: Sendable {
     /// Whether the hash is computed for a compaction. Later compactions cannot invalidate it, because deletion waits for it.
     fileprivate var isForCompaction = false
     fileprivate var crc = CRC32C()
-    /// The revision of the last record that was read.
+    /// The revision key at which the next step resumes.
     fileprivate var position: [UInt8] = []
     fileprivate var keepsNothing: Bool?
 
@@ -44,8 +44,8 @@ extension KeyValueStore {
         return HashJob(revision == 0 ? currentRevision : revision, compacted: compactedRevision)
     }
 
-    /// Continues with about `budget` small records. Nil while there is more to do. If a compaction happens in between, the hash starts
-    /// again, or fails when its revision is gone.
+    /// Hashes about `budget` more small records. Returns the hash, or nil if there is more to do. After a compaction between two steps, the
+    /// job restarts, or throws if its revision was compacted.
     package func hashStep(_ job: inout HashJob, budget: Int) throws(KeyValueError) -> StoreHash? {
         if job.compacted != compactedRevision && !job.isForCompaction {
             if job.revision > 0 && job.revision < compactedRevision { throw .compacted }
@@ -88,8 +88,8 @@ extension KeyValueStore {
         StoreHash(hash: job.crc.value, compactRevision: job.compacted, revision: job.revision)
     }
 
-    /// A record is hashed if it is the newest of its key at this revision: the requested one, or the compacted one when no key
-    /// exists at the requested one.
+    /// The revision at which to decide whether a compacted record is its key's newest, and so is hashed. It is the requested revision, or
+    /// the compacted one if no key exists at the requested revision.
     private func keepRevision(_ job: inout HashJob) -> Int64 {
         if job.keepsNothing == nil {
             var scan = index.scanAll()
@@ -107,7 +107,7 @@ extension KeyValueStore {
 
     // MARK: Hashes of compactions
 
-    /// The number of hashes that are remembered.
+    /// How many hashes of recent compactions are kept.
     private static var rememberedMax: Int { 10 }
 
     /// The hash from the compaction at `revision`; nil when there is none.
@@ -116,7 +116,7 @@ extension KeyValueStore {
     }
 
     func beginCompactionHash(_ revision: Int64) {
-        // Like etcd's members, this only hashes when the previous compaction was finished.
+        // As in etcd, skip the hash if the previous compaction has not finished.
         guard remembersCompactionHashes, !isCompacting else {
             compactionHash = nil
             return

@@ -8,13 +8,13 @@
 
 import Primitives
 
-/// Why a store cannot be used.
+/// The invalid record that prevents loading a store.
 package enum RestoreError: Error, Equatable, Sendable, CustomStringConvertible {
     case badRevisionKey([UInt8])
     case badKeyValue(Revision)
     case outOfOrder(Revision)
     case badCompactionRecord(String)
-    /// A bad record of any table but that of revisions.
+    /// An invalid record in any table other than the key table, with its key.
     case badRecord(StoreTable, [UInt8])
 
     package var description: String { "the store is damaged: \(cause). Replace the member from a healthy one, or restore a backup." }
@@ -40,7 +40,7 @@ struct CompactionQueueBuilder {
         if let before = change.before, !before.isTombstone { superseded.append(KeyValueStore.Garbage(version.revision, change.entry)) }
     }
 
-    /// Appends everything to the queues. Each call must bring newer revisions than the previous one.
+    /// Sorts the collected revisions and appends them to the compaction queues. They must be newer than everything already queued.
     consuming func move(to superseded: inout PagedList<KeyValueStore.Garbage>, _ tombstones: inout PagedList<KeyValueStore.Garbage>) {
         for garbage in self.superseded.sorted(by: { $0.revision < $1.revision }) { superseded.append(garbage) }
         for garbage in self.tombstones.sorted(by: { $0.revision < $1.revision }) { tombstones.append(garbage) }
@@ -83,7 +83,7 @@ extension KeyValueStore {
         if let saved, finished > saved.finishedCompaction { dropCompacted(finished) }
         compactedRevision = max(scheduled, finished)
         finishedCompaction = finished
-        // Another server's compaction may have deleted the newest record.
+        // The newest record may be gone if etcd compacted it away, so the current revision is at least the compacted one.
         currentRevision = max(currentRevision, 1, compactedRevision)
         if let leases {
             for (key, lease) in leases.sorted(by: { $0.key.rawSpan.compare($1.key.rawSpan) < 0 }) { attach(key, lease) }

@@ -3,7 +3,8 @@
 import Primitives
 
 extension KeyValueStore {
-    /// The number of keys in a range at a revision (.max for now). The current number needs two descents, a past one an iteration.
+    /// Counts the keys in a range at revision `main` (.max for the current state). The current count takes logarithmic time; a past one
+    /// needs a scan.
     func count(_ key: RawSpan, _ end: RawSpan, at main: Int64) -> Int {
         if end.byteCount == 0 { return index.version(of: key, at: main) == nil ? 0 : 1 }
         let isOpen = KeyValueStore.isOpenEnd(end)
@@ -17,7 +18,7 @@ extension KeyValueStore {
         return total
     }
 
-    /// The number of keys in a range now. `end`: as in `range`.
+    /// The current number of keys in a range. `end` is interpreted like etcd's `range_end`.
     package func count(from key: RawSpan, to end: RawSpan) -> Int { count(key, end, at: .max) }
 
     /// Returns the next key that exists at a revision, with its version at that time.

@@ -1,9 +1,9 @@
 // Write transactions. All changes between `beginWrite` and `endWrite` share one new revision, and reads see them at once.
 //
-// A transaction that changes very many keys may yield (`yieldPoint`), so that the owner can serve other requests. The owner sets
+// A transaction that changes very many keys may yield (`yieldPoint`), so that the member can serve other requests. The member sets
 // `hidesUncommitted` meanwhile: all reads then run at `currentRevision` and do not see the unfinished changes.
 //
-// One put costs: an index descent, the stored bytes (the one copy of key and value), three small appends.
+// A put costs one index search, one copy of its key and value, and three small appends.
 
 import Primitives
 
@@ -17,7 +17,7 @@ extension KeyValueStore {
         hasOwnChanges = false
     }
 
-    /// Ends the transaction. True when it has changed something. The change then has the revision `currentRevision`.
+    /// Ends the write transaction. Returns true if it changed anything, in which case `currentRevision` was incremented.
     @discardableResult
     package func endWrite() -> Bool {
         invariant(isWriting, "a transaction that is closed was opened")
@@ -32,10 +32,11 @@ extension KeyValueStore {
     /// The revision that reads see. Inside a transaction that has changed something, this is already the new one.
     package var visibleRevision: Int64 { isInsideWrite && !changes.isEmpty ? currentRevision + 1 : currentRevision }
 
-    /// Whether the caller is part of the write transaction.
+    /// Whether the running code is inside the write transaction, and not a request served while that transaction has yielded.
     var isInsideWrite: Bool { isWriting && !hidesUncommitted }
 
-    /// The revision at which the caller must read the index to see the current state. .max selects the newest versions, which is fastest.
+    /// The revision at which reads see the current state. Normally .max, the fast path; `currentRevision` while an unfinished write is
+    /// hidden.
     var newest: Int64 { hidesUncommitted ? currentRevision : .max }
 
     /// Writes a new version of a key.
@@ -68,7 +69,7 @@ extension KeyValueStore {
         put(key, value, lease: parts.lease)
     }
 
-    /// Deletes all keys of a range in order, and returns their number. `end`: as in `range`.
+    /// Deletes all keys of a range in key order, and returns their number. `end` is interpreted like etcd's `range_end`.
     package func deleteRange(_ key: RawSpan, _ end: RawSpan) -> Int {
         invariant(isWriting, "deletes are inside a transaction")
         operations.deletes += 1
@@ -103,7 +104,7 @@ extension KeyValueStore {
         noteDeleted(index.delete(key, revision), revision, place)
     }
 
-    /// Call this before updating the index, because `key` may be borrowed from the index.
+    /// Adds a tombstone for `key` to the batch. Call this before updating the index, because `key` may be borrowed from the index.
     private func writeTombstone(_ key: RawSpan) -> (Revision, place: (key: Range<Int>, stored: Range<Int>)) {
         yieldPoint.step()
         noteOwn(key)
@@ -123,7 +124,7 @@ extension KeyValueStore {
     /// changes.
     @inline(__always)
     private func noteOwn(_ key: RawSpan) {
-        // "covey.io"
+        // The constant is "covey.io" as a little-endian integer.
         if key.byteCount >= 8, key.eightBytes(at: 0).littleEndian == 0x6f69_2e79_6576_6f63 { hasOwnChanges = true }
     }
 

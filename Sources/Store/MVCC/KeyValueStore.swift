@@ -21,7 +21,7 @@ package enum KeyValueError: Error, Equatable, Sendable {
     case compacted
     /// The requested revision is greater than the current one.
     case future
-    /// A put should keep the value or lease of a key that does not exist, or an operation contains no request.
+    /// A put with ignore_value or ignore_lease names a key that does not exist, or a transaction has an empty operation.
     case keyNotFound
     /// A put names a lease that does not exist.
     case leaseNotFound
@@ -44,7 +44,7 @@ package struct OperationCounts: Sendable {
 }
 
 package final class KeyValueStore {
-    /// A change by the last write transaction. `withChange` finds its bytes in the current batch.
+    /// One put or deletion made by the last write transaction. Use `withChange` to read its key and stored bytes.
     package struct Change: Sendable {
         package var revision: Revision
         package var isDelete: Bool
@@ -57,9 +57,9 @@ package final class KeyValueStore {
         var batch: UInt64
     }
 
-    /// A revision that a compaction will delete: the oldest one in the history of `entry`. In `superseded` it is a pair that was
-    /// replaced or deleted at `main`, and it can go once `main` is compacted. In `tombstones` it is the tombstone of `main` itself,
-    /// and it can go when it is below the compacted revision, even if the key was written again.
+    /// An item of a compaction queue; it stands for the oldest version of the key at `entry`. In `superseded`, that version was overwritten
+    /// or deleted at revision `main`, and is removed once `main` is compacted. In `tombstones`, it is the tombstone written at `main`, and
+    /// is removed once the compacted revision is above `main`.
     struct Garbage {
         var main: Int64
         var sub: UInt32
@@ -78,31 +78,31 @@ package final class KeyValueStore {
     package internal(set) var currentRevision: Int64 = 1
     /// Revisions below this one cannot be read; -1 before the first compaction.
     package internal(set) var compactedRevision: Int64 = -1
-    /// The last compaction that was finished. Its record may not be in the store yet.
+    /// The revision of the last finished compaction. It may not be committed to the store yet.
     package internal(set) var finishedCompaction: Int64 = -1
 
-    /// The changes for the next commit. The owner adds whatever must be committed atomically with them, such as the consistent index.
+    /// The writes for the next commit. Callers add whatever must be committed atomically with them, such as the consistent index.
     package var batch: StoreBatch
 
     /// The changes of the current or last write transaction, in the order of execution.
     package internal(set) var changes: [Change] = []
-    /// A very long former change list. The next commit returns it as `RetiredBuffers`, to be freed on another thread.
+    /// A very large `changes` array of an earlier transaction. `batchCommitted` returns it, so that another thread can free it.
     var spentChanges: [Change]?
     /// Whether `changes` includes keys that start with covey.io, which the member itself interprets.
     var hasOwnChanges = false
     package internal(set) var isWriting = false
-    /// Set while a long write transaction has yielded and the owner serves other requests. Those see the state before it (see `newest`).
+    /// Set while a long write transaction has yielded so that other requests can be served. Their reads do not see its changes.
     package var hidesUncommitted = false
-    /// Called after a transaction has made its changes and while it can still yield, for work that must visit all of the changes.
+    /// Called at the end of each write transaction that changed something, while it can still yield, for work that visits all its changes.
     package var beforeEndOfWrite: (() -> Void)?
 
-    /// Whether compactions remember the hash at their revision, so that members can compare it. Each time this reads everything
-    /// below the compacted revision.
+    /// Whether each compaction computes and keeps the hash at its revision, so that members can compare hashes to detect corruption.
+    /// Computing it reads all records up to that revision.
     package var remembersCompactionHashes = false
     package internal(set) var rememberedHashes: [StoreHash] = []
 
     let store: any OrderedStore
-    /// The yield point. Operations on many keys call it once per key.
+    /// Called once per key by long operations, so that the member can service Raft in between.
     package let yieldPoint: YieldPoint
     /// The number of operations since the start, for metrics.
     package var operations = OperationCounts()
@@ -115,10 +115,10 @@ package final class KeyValueStore {
     /// Set while the index is published to other threads (`IndexView`). Calling it retracts the view.
     var retractHandler: (() -> Void)?
 
-    /// Replaced pairs, and tombstones, each in the order in which a compaction reaches them.
+    /// The compaction queues: overwritten or deleted versions, and tombstones, each sorted by the revision at which they become obsolete.
     var superseded = PagedList<Garbage>()
     var tombstones = PagedList<Garbage>()
-    /// Stored revisions without a key. The next compaction at or above them deletes them.
+    /// Records without a key, as written by a restore with --bump-revision. A compaction at or above their revision deletes them.
     var orphans: [(revision: Revision, isTombstone: Bool)] = []
     /// The revisions pinned by long-running reads.
     let pinned = PinnedRevisions()
@@ -126,14 +126,14 @@ package final class KeyValueStore {
     /// The hash that a compaction computes before it deletes anything.
     var compactionHash: HashJob?
     var isRestored = false
-    /// The revision of the saved index that the store keeps; .max when it keeps none.
+    /// The revision of the key index that is saved on disk and kept valid; .max if there is none.
     package internal(set) var savedRevision: Int64 = .max
     /// The number of revisions written since the index was saved; all revisions if there is no saved index.
     package internal(set) var unsavedRevisions = 0
     /// Whether opening the store read every record, and so verified all checksums.
     package let hasReadAll: Bool
 
-    // Reused memory, which is empty between calls.
+    // Scratch buffers, reused between calls to avoid allocations.
     private var revisionKey = [UInt8](repeating: 0, count: RevisionKey.putCount)
     var scratch: [UInt8] = []
     var gatheredKeys: [UInt8] = []
@@ -147,7 +147,7 @@ package final class KeyValueStore {
         try self.init(store, yieldPoint: yieldPoint, runsOf: RevisionRunReader.revisionsMost, attach: attach)
     }
 
-    /// `runsOf`: see `restore`.
+    /// Like the other initializer, with the number of revisions that are sorted and inserted at a time (`runsOf`). Tests lower it.
     init(
         _ store: any OrderedStore, yieldPoint: YieldPoint = YieldPoint(), runsOf: Int,
         attach: (_ key: [UInt8], _ lease: Int64) -> Void = { _, _ in }
@@ -169,14 +169,14 @@ package final class KeyValueStore {
     /// The memory of the index, and how much of it is in use.
     package var indexAllocatedBytes: Int { index.arena.allocatedBytes }
     package var indexUsedBytes: Int { index.arena.usedBytes }
-    /// The number of revisions that may not be durable yet, and the size of the submitted batches with them.
+    /// The number of revisions that may not be durable yet, and the size of the batches that hold them.
     package var pendingRevisions: Int { pending.count }
     package var pendingBytes: Int { pending.submittedBytes + batch.bytes.count }
 
     // MARK: Batches
 
-    /// Returns the batch to submit next. The store shares the batch's bytes, and changing the returned value would copy them. Add
-    /// everything through `batch` before this call.
+    /// Ends the current batch and returns it for submission. Do not modify the result: it shares its buffer with the pending revisions, and
+    /// would be copied. Add records through `batch` beforehand.
     package func takeBatch() -> StoreBatch {
         invariant(!isWriting, "a batch is taken between transactions")
         retractIndex()
@@ -186,7 +186,7 @@ package final class KeyValueStore {
         return taken
     }
 
-    /// Called when all batches up to this number are durable. Every later view shows them.
+    /// Called when all batches up to `number` are durable. Returns large buffers, if any, which the caller should free on another thread.
     @discardableResult
     package func batchCommitted(_ number: UInt64) -> RetiredBuffers? {
         cachedView = nil
@@ -199,7 +199,8 @@ package final class KeyValueStore {
     /// Releases the store view that the reads of this loop iteration have shared.
     package func releaseView() { cachedView = nil }
 
-    /// Retracts the published view. The owner also calls this before it changes any other state that it published with the view.
+    /// Withdraws the `IndexView` that other threads are reading, if any. Call this before changing the index or any state published with
+    /// it.
     package func retractIndex() { if retractHandler != nil { retractHandler.take()?() } }
 
     /// The store view shared by the reads of this loop iteration.
@@ -212,17 +213,17 @@ package final class KeyValueStore {
 
     // MARK: Stored bytes
 
-    /// Gives access to the stored bytes of a revision.
+    /// Calls `body` with the encoded KeyValue of a revision, from a pending batch or from the store.
     func withStored(_ revision: Revision, _ body: (RawSpan) -> Void) {
         guard let item = pending.find(revision) else { return fetch(revision, body) }
         let bytes = item.batch == batch.number ? batch.bytes : pending.bytes(item.batch)
         body(bytes.rawSpan.extracting(item.stored))
     }
 
-    /// Appends the stored bytes of a revision.
+    /// Appends the encoded KeyValue of a revision to `bytes`.
     func appendStored(_ revision: Revision, to bytes: inout [UInt8]) { withStored(revision) { bytes.append($0) } }
 
-    /// Appends the stored bytes of a revision as a field: tag, length and bytes.
+    /// Appends the encoded KeyValue of a revision as a length-delimited protobuf field with `tag`.
     func appendStored(_ revision: Revision, field tag: UInt8, to bytes: inout [UInt8]) {
         if let item = pending.find(revision) {
             if item.batch == batch.number {
@@ -235,10 +236,10 @@ package final class KeyValueStore {
         fetch(revision) { FieldWriter.bytes(tag, $0, &bytes) }
     }
 
-    /// Revisions from this one on are read from `pending`.
+    /// The oldest revision that may not be durable yet. It and all later revisions are read from memory (`pending`).
     var firstPending: Revision { pending.firstRevision ?? Revision(main: .max) }
 
-    /// Appends the stored bytes of revisions that are not pending as fields.
+    /// Looks up the concatenated revision `keys` in the store, and appends each KeyValue as a protobuf field. None may be pending.
     func appendStored(keys: RawSpan, field tag: UInt8, to bytes: inout [UInt8]) {
         var missing = 0
         view.get(.key, each: RevisionKey.putCount, of: keys) {
@@ -291,7 +292,7 @@ package final class KeyValueStore {
         }
     }
 
-    /// Gives access to the key and the stored bytes of a change. They are valid until the next transaction begins.
+    /// Calls `body` with a change's key and encoded KeyValue. Use it before the next transaction begins.
     package func withChange(_ change: Change, _ body: (_ key: RawSpan, _ stored: RawSpan) -> Void) {
         let bytes = change.batch == batch.number ? batch.bytes : pending.bytes(change.batch)
         body(bytes.rawSpan.extracting(change.key), bytes.rawSpan.extracting(change.stored))
@@ -312,7 +313,7 @@ package final class KeyValueStore {
             revision: version.revision)
     }
 
-    /// Appends the current KeyValue of a key as a field. False when the key does not exist.
+    /// Appends a key's current KeyValue as a protobuf field with `tag`. Returns false if the key does not exist.
     package func appendCurrent(_ key: RawSpan, field tag: UInt8, to bytes: inout [UInt8]) -> Bool {
         guard let version = index.version(of: key, at: newest) else { return false }
         appendStored(version.revision, field: tag, to: &bytes)

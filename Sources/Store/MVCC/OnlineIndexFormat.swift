@@ -31,7 +31,7 @@ package struct IndexSaveCursor {
     fileprivate var from: [UInt8] = []
     package fileprivate(set) var isFinished = false
 
-    /// The number of revisions that this saved index has and the previous one lacks.
+    /// The number of revisions written between the previous saved index and this one.
     fileprivate let revisions: Int
 
     fileprivate init(_ hold: RevisionPin, revisions: Int, _ head: [UInt64], _ orphans: [UInt64]) {
@@ -82,7 +82,8 @@ enum OnlineIndexFormat {
         walk.last.removeLast(walk.last.count - shared)
         walk.last.append(key.extracting(shared..<key.byteCount))
 
-        // A key that was changed after the saved revision gets its details from the store, when the next start replays that change.
+        // For a key changed after the saved revision, omit the create revision, version and lease: startup reads them from the later
+        // record.
         let hasDetails = isLatest && !latest.isTombstone && (latest.version != 1 || latest.createRevision != latest.revision.main)
         let lease = isLatest && !latest.isTombstone ? lease(key) : 0
         FieldWriter.varint(
@@ -179,7 +180,8 @@ private struct Varints: ~Escapable {
 }
 
 extension KeyValueStore {
-    /// Begins to save the index as it is now. Pass the walk to `save` until it is finished, and keep it until the file is in use.
+    /// Starts saving the index as of the current revision. Pass the cursor to `save` until it is finished. Keep the cursor until the store
+    /// has adopted the file, because it pins the revision.
     package func beginIndexSave() -> IndexSaveCursor {
         var orphans: [UInt64] = []
         for orphan in self.orphans {
@@ -192,13 +194,13 @@ extension KeyValueStore {
         return IndexSaveCursor(RevisionPin(currentRevision, pinned), revisions: unsavedRevisions, head, orphans)
     }
 
-    /// Called when the store has adopted the saved index. Until then it must have kept everything committed during the save.
+    /// Called when the store has adopted the saved index file, to record the revision at which it was saved.
     package func didSaveIndex(_ walk: IndexSaveCursor) {
         savedRevision = walk.revision
         unsavedRevisions -= walk.revisions
     }
 
-    /// Saves the next keys.
+    /// Encodes up to `keysMost` more keys into the cursor. `lease` returns the lease ID of a key.
     package func save(_ walk: inout IndexSaveCursor, keysMost: Int, lease: (RawSpan) -> Int64) {
         let index = index
         var scan = walk.from.isEmpty ? index.scanAll() : index.scan(from: walk.from.rawSpan, to: RawSpan(), isOpen: true)

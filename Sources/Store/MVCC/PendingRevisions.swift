@@ -1,5 +1,5 @@
-// The list of revisions that are written but not yet known to be durable. Readers find them here, and only here. The bytes lie in
-// the batches that carry them, so nothing is stored twice.
+// The revisions that are written but not yet known to be durable. Reads take them from here, never from the store. Their records stay in
+// the buffers of their batches, so nothing is copied.
 //
 //     batches    | 7 (submitted) | 8 (submitted) | 9 (being filled, belongs to KeyValueStore) |
 //     revisions  | 100.0  101.0  |  102.0 102.1  |  103.0 ...                                  |
@@ -22,13 +22,13 @@ struct PendingRevisions {
         var revision: Revision
         var isTombstone: Bool
         var batch: UInt64
-        /// Where the stored bytes are in the batch.
+        /// The range of the encoded KeyValue within the batch's buffer.
         var stored: Range<Int>
     }
 
     private var items = PagedList<Item>()
-    /// The bytes of submitted batches, numbered consecutively. They are released one by one, because under continuous writes the queue is
-    /// never empty.
+    /// The buffers of submitted batches, in batch order. Each is released as soon as its batch is durable, because under continuous writes
+    /// the queue never becomes empty.
     private var submitted = Deque<(number: UInt64, bytes: [UInt8])>()
     private(set) var submittedBytes = 0
 
@@ -45,7 +45,7 @@ struct PendingRevisions {
         submittedBytes += bytes.count
     }
 
-    /// Called when everything up to this batch is durable.
+    /// Drops the revisions of all batches up to `number`, which are now durable. Returns a large buffer for another thread to free, if any.
     mutating func drop(through number: UInt64) -> RetiredBuffers? {
         var large: RetiredBuffers?
         while let first = submitted.first, first.number <= number {
@@ -57,7 +57,7 @@ struct PendingRevisions {
         return large
     }
 
-    /// Nil when the revision is not pending, because the store has it.
+    /// Looks up a pending revision; nil if it is older than all of them, and so must be read from the store.
     func find(_ revision: Revision) -> Item? {
         guard let first = firstRevision, first <= revision else { return nil }
         // Most transactions change one key, so the difference of the revisions is a good first guess.
@@ -79,7 +79,7 @@ struct PendingRevisions {
 }
 
 extension StoreBatch {
-    /// Encodes one revision of a key. Returns where its stored bytes are, and where the key is within them.
+    /// Adds the record of a put to the batch. Returns the ranges of the key and of the encoded KeyValue within the batch's buffer.
     mutating func putRevision(
         _ revision: Revision, key: RawSpan, value: RawSpan, create: Int64, version: Int64, lease: Int64
     ) -> (key: Range<Int>, stored: Range<Int>) {
@@ -109,7 +109,7 @@ extension StoreBatch {
         operations.append(.delete(.key, key: start..<bytes.count))
     }
 
-    /// Reserves as much memory as the previous batch needed, so that the new one need not move while it grows.
+    /// Creates a batch with about the capacity that `previous` needed, to avoid reallocations while it grows.
     init(number: UInt64, like previous: borrowing StoreBatch) {
         self.init(number: number)
         bytes.reserveCapacity(min(previous.bytes.count, 1 << 20))

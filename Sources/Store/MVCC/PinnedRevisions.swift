@@ -36,7 +36,7 @@ final class RevisionPin {
 }
 
 extension KeyValueStore {
-    /// Pins the state that a read at `main` sees now. `.max` means the current state, which may be in the middle of a transaction.
+    /// Pins revision `main` against compaction. `.max` pins the current state, including the changes so far of a running transaction.
     func hold(_ main: Int64) -> RevisionPin {
         RevisionPin(min(main, currentRevision), changes: main == .max && isInsideWrite ? changes.count : 0, pinned)
     }

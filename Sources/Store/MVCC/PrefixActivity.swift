@@ -17,7 +17,7 @@ package struct PrefixActivity: Sendable {
 
     /// The sampling interval in bytes.
     package static let step = 64 << 10
-    /// A period is five minutes.
+    /// How many five-minute periods are kept: one hour.
     package static let periods = 12
     /// The most prefixes tracked per period. The least active one is evicted for a new one.
     static let prefixesMax = 128
@@ -29,14 +29,14 @@ package struct PrefixActivity: Sendable {
         var moved = 0
     }
 
-    /// The current period is the last one.
+    /// The totals by prefix for each period, oldest first. The last element is the current period.
     private var sums: [[Bytes: Sum]] = [[:]]
     private var untilWritten = step / 2
     private var untilMoved = step / 2
 
     package init() {}
 
-    /// `before`, `after`: the stored size of the key before and after the change.
+    /// Counts one change of `key`. `before` and `after` are the key's stored size before and after the change.
     @inline(__always)
     mutating func note(_ key: RawSpan, before: Int, after: Int) {
         untilWritten -= after

@@ -10,7 +10,7 @@ package enum QuotaCost {
 
     package static func put(keyBytes: Int, valueBytes: Int) -> Int { revisionOverhead + keyBytes + valueBytes }
 
-    /// Interprets the flag: 0 means the default, and a negative value no limit (nil).
+    /// Converts --quota-backend-bytes to a limit: 0 means the default, and a negative value means no limit (nil).
     package static func quota(flag: Int) -> Int? {
         switch flag {
         case 0: defaultQuotaBytes

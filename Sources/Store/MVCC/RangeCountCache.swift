@@ -9,17 +9,17 @@ struct RangeCountCache {
         var count: Int64
     }
 
-    /// The number of concurrent lists that are cached. The keys of an evicted list are counted again.
+    /// The most paginated lists tracked at once. The oldest is evicted, and its next page has to count its keys again.
     private static let most = 256
-    /// Smaller counts are cheap enough to recompute.
+    /// Counts below this are not cached, because they are cheap to recompute.
     private static let countMin: Int64 = 1_000
-    /// Limits the key size, because keys can be as large as a request and stay here until they are evicted.
+    /// The most bytes of keys in one cache entry. Keys can be as large as a request, and stay in memory until evicted.
     private static let bytesMost = 4_096
 
     private var entries: [Entry] = []
     private var oldest = 0
 
-    /// `last`: the last key of this page. The next page starts after it.
+    /// Caches `count`, the number of keys after `last` (the last key of this page) and before `end`, for the next page's request.
     mutating func note(_ revision: Int64, after last: RawSpan, _ end: RawSpan, _ count: Int64) {
         guard count >= Self.countMin, last.byteCount + end.byteCount <= Self.bytesMost else { return }
         let entry = Entry(revision: revision, first: [UInt8](last) + [0], end: [UInt8](end), count: count)

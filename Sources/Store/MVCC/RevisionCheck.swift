@@ -11,11 +11,11 @@ package struct RevisionCheck: Sendable {
         _ key: RawSpan, _ value: RawSpan
     ) throws(RestoreError) -> (revision: Revision, isTombstone: Bool, pair: StoredKeyValue) {
         guard let (revision, isTombstone) = RevisionKey.decode(key) else { throw .badRevisionKey([UInt8](key)) }
-        // A put and a tombstone of the same revision have different keys in the table.
+        // The table's key order does not guarantee this: a put and a tombstone with the same revision would have different keys.
         guard previous < revision else { throw .outOfOrder(revision) }
         previous = revision
         guard let pair = StoredKeyValue(value), pair.key.count <= KeyEntries.keyBytesMax else { throw .badKeyValue(revision) }
-        // A restore that raises the revision leaves a record without a key.
+        // Only puts have these fields. A record without a key is written by a restore with --bump-revision.
         if isTombstone || pair.key.isEmpty { return (revision, isTombstone, pair) }
         guard pair.modRevision == revision.main, pair.createRevision > 0, pair.version > 0, pair.version <= RevisionKey.mainMax else {
             throw .badKeyValue(revision)

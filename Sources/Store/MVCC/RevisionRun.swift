@@ -6,18 +6,19 @@
 
 import Primitives
 
-/// Reads all revisions of a store, run by run.
+/// Reads all revisions of a store at startup, in large chunks that are each sorted by key.
 struct RevisionRunReader: StoreChunkReader {
-    /// With this many revisions in a run, a leaf of a large index gets several keys at a time. Tests use fewer.
+    /// The default chunk size: large enough that several keys of a chunk fall into each leaf of a large index.
     static let revisionsMost = 1_500_000
     static let keyBytesMost = 64 << 20
-    /// The run size after a saved index. One or two million revisions usually follow it, and inserting should start before all are read.
+    /// The chunk size when a saved index was loaded. It is smaller, so that inserting starts before the remaining one or two million
+    /// revisions have all been read.
     static let laterMost = 250_000
 
     private var revisionsMost: Int
     private var from: [UInt8] = []
     private var isAtEnd = false
-    /// Compacted deletions, which are merged into the stored revisions in order.
+    /// Deletions whose tombstones were compacted after the index was saved. They are merged into the stored revisions in revision order.
     private var forgotten = CompactedTombstone.List()
     private var check = RevisionCheck()
 
@@ -53,7 +54,7 @@ struct RevisionRunReader: StoreChunkReader {
 }
 
 struct RevisionRun: Sendable {
-    /// Kept small, because a run has over a million items.
+    /// One revision. Kept small, because a chunk has over a million of them.
     private struct Item {
         var main: Int64
         var sub: UInt32
@@ -75,16 +76,16 @@ struct RevisionRun: Sendable {
         var lease: Int64
     }
 
-    /// A sort record: an item's position, and the eight bytes of its key that follow the run's common prefix.
+    /// The element that is sorted: an item's position, and the eight bytes of its key after the prefix common to all keys.
     private struct Place {
         var head: UInt64
         var item: UInt32
     }
 
-    /// Set if the run ends at an invalid record.
+    /// The error for the invalid record at which reading stopped; nil if all records were valid.
     private(set) var failure: RestoreError?
     private(set) var newestRevision: Int64 = 0
-    /// Stored revisions without a key.
+    /// Records without a key, as written by a restore with --bump-revision.
     private(set) var orphans: [(revision: Revision, isTombstone: Bool)] = []
     private var items: [Item] = []
     private var details: [Detail] = []
@@ -103,7 +104,7 @@ struct RevisionRun: Sendable {
         do throws(RestoreError) { (revision, isTombstone, parts) = try check.decode(key, value) } catch { return failure = error }
         newestRevision = max(newestRevision, revision.main)
         if parts.key.isEmpty {
-            // A restore that raises the revision writes such a record to mark the new one.
+            // A restore with --bump-revision writes a record without a key to mark the new revision.
             return orphans.append((revision, isTombstone))
         }
         var item = Item(

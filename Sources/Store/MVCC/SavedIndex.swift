@@ -6,8 +6,8 @@
 // Arena blocks refer to each other by position-independent references, so they are written and read verbatim. Ten million keys take about a
 // second. A running member cannot pause that long, and writes `OnlineIndexFormat` instead.
 //
-// Both formats hold the index as of one revision. The store that keeps the file must track what has happened since (`SavedIndexFile`). In
-// any doubt, the index is rebuilt from the revisions.
+// Both formats hold the index as of one revision. The store must track the deletions compacted since then (`SavedIndexFile`). If the file
+// is missing, damaged or outdated, the index is rebuilt from the revisions.
 
 import Primitives
 
@@ -93,7 +93,7 @@ extension KeyValueStore {
     /// A smaller index is not saved: rebuilding it from the revisions takes less time than one commit.
     private static let savedBytesMin = 8 << 20
 
-    /// False for a small index, and for one that is mostly free blocks, which a rebuild would shrink.
+    /// Whether to save the key index at shutdown. False if it is small, or consists mostly of free blocks, which a rebuild would release.
     package var isIndexWorthSaving: Bool {
         indexUsedBytes >= KeyValueStore.savedBytesMin && indexUsedBytes >= indexAllocatedBytes / 2
     }

@@ -7,10 +7,10 @@
 final class SortMemoryBudget {
     /// A search of up to this many pairs is not counted: it needs no more memory than a chunk of any other response.
     static let freePairs = 2_000
-    /// These pairs take 48 MB, and up to 160 MB during the sort.
+    /// The most pairs that all searches except the oldest may hold together: 48 MB, and up to 160 MB while sorting.
     var pairsMax = 2_000_000
 
-    /// The oldest first. There are about `pairsMax / freePairs` at most.
+    /// The searches charged to the budget, oldest first. There are at most about `pairsMax / freePairs`.
     private var taken: [(search: ObjectIdentifier, pairs: Int)] = []
 
     /// Records the current number of pairs of a search. Returns false if the search is over budget.

@@ -15,10 +15,10 @@
 import Primitives
 
 package struct AckWatermark: Equatable, Sendable {
-    /// The last term in which the member took part, and its vote there.
+    /// The last term in which the member acknowledged an entry or voted, and its vote in that term.
     package var term: Term
     package var vote: MemberID
-    /// The last entry that the member acknowledged in that term. This includes all earlier entries.
+    /// The index and term of the last entry that the member acknowledged. All earlier entries are acknowledged too.
     package var index: LogIndex
     package var logTerm: Term
 
@@ -42,14 +42,16 @@ extension RaftNode {
         return log.term(at: index).map { AckWatermark(term: term, vote: vote, index: index, logTerm: $0) }
     }
 
-    /// On the leader: the watermark that a member has acknowledged to it.
+    /// On the leader: the last entry that `member` has acknowledged in this term, as a watermark. Nil on other members, or if there is
+    /// none.
     package func ackWatermark(of member: MemberID) -> AckWatermark? {
         guard role == .leader, let slot = slot(of: member), peers[slot].match > 0, let logTerm = log.term(at: peers[slot].match)
         else { return nil }
         return AckWatermark(term: term, vote: .none, index: peers[slot].match, logTerm: logTerm)
     }
 
-    /// Whether the log and the vote cover the watermark. A later term always does, because the outcome of the earlier term is known.
+    /// Whether this member still has the vote and the entry that the watermark records. Always true if its term is later than the
+    /// watermark's.
     func covers(_ watermark: AckWatermark) -> Bool {
         if term != watermark.term { return term > watermark.term }
         if watermark.vote != .none && vote == .none { return false }
@@ -61,13 +63,13 @@ extension RaftNode {
     @discardableResult
     package mutating func checkWatermark(_ watermark: AckWatermark) -> Bool {
         guard !settings.injectedBugs.contains(.trustsOldCopies), !covers(watermark) else { return true }
-        // A term this far ahead is implausible; see `termStepMax`.
+        // Ignore a watermark whose term is implausibly far ahead (see `termStepMax`).
         guard watermark.term - term <= Self.termStepMax else { return true }
         fence(after: watermark.term)
         return false
     }
 
-    /// `lost`: the term of the watermark that the log does not cover.
+    /// Stops this member from voting and campaigning, because it has lost state that it acknowledged in term `lost`.
     mutating func fence(after lost: Term) {
         fencedAfter = max(fencedAfter ?? 0, lost)
         // A leader of that term assumes that this member has the lost entries, and would not resend them. Moving to a later term ends its

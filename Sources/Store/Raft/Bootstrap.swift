@@ -1,11 +1,11 @@
-// Builds the log with which a new cluster starts. Every member builds it by itself, so it must be the same on all to the byte. Also
-// builds the changes that turn one survivor into a cluster of its own. In both cases the member then starts as after any restart.
+// Builds the initial Raft log of a new cluster. Every member builds it independently, so it must be byte-identical on all of them. Also
+// builds the entries for --force-new-cluster. In both cases the member then starts as after any restart.
 
 import Primitives
 
 package enum Bootstrap {
-    /// The log of a new cluster has one AddNode entry for each member, sorted by id and encoded by the caller. All are committed in
-    /// term 1.
+    /// Returns the initial state of a new cluster's member: one AddNode entry per member, sorted by ID and committed in term 1. The caller
+    /// encodes each `change`.
     package static func restart(members: [(id: MemberID, change: Bytes)]) -> RaftNode.Restart {
         let sorted = members.sorted { $0.id < $1.id }
         invariant(!sorted.isEmpty, "a cluster has members")

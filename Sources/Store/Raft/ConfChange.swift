@@ -1,5 +1,5 @@
-// A change of the configuration, as the driver decoded it from a committed entry. A single step is applied at once, because the old
-// and the new majority overlap. Several steps go through a joint configuration:
+// A configuration change, decoded from a committed entry. A change of one member is applied at once, because the old and the new majority
+// overlap. A change of several goes through a joint configuration:
 //
 //      plain --(several steps, or asked for)--> joint --(empty change)--> plain
 //                                                 ^ proposed by the leader itself when autoLeave
@@ -7,11 +7,11 @@
 import Primitives
 
 package struct ConfChange: Equatable, Sendable {
-    /// Raw values as on the wire.
+    /// The raw values are those of raftpb.ConfChangeType.
     package enum Kind: UInt8, Sendable {
         case addNode = 0
         case removeNode = 1
-        /// Changes addresses, which does not concern consensus.
+        /// Changes a member's peer URLs. It has no effect on the Raft configuration.
         case updateNode = 2
         case addLearnerNode = 3
     }
@@ -42,8 +42,8 @@ package struct ConfChange: Equatable, Sendable {
 
     package init(_ kind: Kind, _ node: MemberID) { self.init([Step(kind, node)]) }
 
-    /// Stands for a change that was found invalid when it was applied. It uses up its index and allows the next change, but does
-    /// nothing else.
+    /// A no-op, applied in place of a committed change that turned out to be invalid. It advances the applied index, so that the next
+    /// change can be proposed.
     package static let nothing = ConfChange(.addNode, .none)
 
     package var leavesJoint: Bool { steps.isEmpty && transition == .auto }
@@ -51,7 +51,7 @@ package struct ConfChange: Equatable, Sendable {
 }
 
 extension ConfState {
-    /// Returns the configuration after `change`. The driver has checked the change against the member list.
+    /// Returns the configuration after `change`. The caller must have validated the change against the member list.
     package func applying(_ change: ConfChange) -> ConfState {
         var next = self
         if change.leavesJoint {
@@ -103,7 +103,8 @@ extension ConfState {
 
     func check() { invariant(isValid, "an invalid configuration: \(self)") }
 
-    /// No learner votes, next learners are outgoing voters, only a joint configuration has joint parts, and no member occurs twice.
+    /// Whether the configuration is consistent: no learner is a voter, `learnersNext` are all outgoing voters, `learnersNext` and
+    /// `autoLeave` are set only while joint, and no list has duplicates.
     var isValid: Bool {
         !learners.contains { isVoter($0) } && learnersNext.allSatisfy { votersOutgoing.contains($0) }
             && (isJoint || (learnersNext.isEmpty && !autoLeave))

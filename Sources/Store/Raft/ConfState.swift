@@ -8,7 +8,7 @@ package struct ConfState: Equatable, Sendable {
     package var voters: [MemberID]
     package var learners: [MemberID]
     package var votersOutgoing: [MemberID]
-    /// Members that still vote in the outgoing half, and become learners when the joint configuration ends.
+    /// Outgoing voters of a joint configuration that become learners when it ends.
     package var learnersNext: [MemberID]
     package var autoLeave: Bool
 
@@ -25,7 +25,7 @@ package struct ConfState: Equatable, Sendable {
 
     package var isJoint: Bool { !votersOutgoing.isEmpty }
 
-    /// Whether the member votes in either half.
+    /// Whether the member is a voter, including an outgoing voter of a joint configuration.
     package func isVoter(_ id: MemberID) -> Bool { voters.contains(id) || votersOutgoing.contains(id) }
 
     package func isLearner(_ id: MemberID) -> Bool { learners.contains(id) }
@@ -50,7 +50,7 @@ extension ConfState {
         Self.majority(of: voters, condition) && (votersOutgoing.isEmpty || Self.majority(of: votersOutgoing, condition))
     }
 
-    /// The largest index that a majority has reached, or majorities of both halves. `match`: the index of each member.
+    /// The highest index that a quorum has reached (both majorities, in a joint configuration). `match` returns each member's index.
     package func quorumIndex(_ match: (MemberID) -> LogIndex) -> LogIndex {
         let incoming = Self.majorityIndex(of: voters, match)
         return votersOutgoing.isEmpty ? incoming : min(incoming, Self.majorityIndex(of: votersOutgoing, match))
@@ -62,7 +62,7 @@ extension ConfState {
         return count > set.count / 2
     }
 
-    /// Tries the index of each voter. With a handful of voters this is cheaper than sorting, and needs no memory.
+    /// The highest index that a majority of `set` has reached. For a handful of voters, trying each index is cheaper than sorting.
     private static func majorityIndex(of set: [MemberID], _ match: (MemberID) -> LogIndex) -> LogIndex {
         var best: LogIndex = 0
         for candidate in set {

@@ -4,18 +4,18 @@
 import Primitives
 
 package struct Entry: Equatable, Sendable {
-    /// Raw values as on the wire.
+    /// The raw values are those of raftpb.EntryType.
     package enum Kind: UInt8, Sendable {
         case normal = 0
         case confChange = 1
-        /// A change in joint consensus. Covey understands it, but no etcd server proposes one.
+        /// A configuration change that can use joint consensus. Covey can apply it, but no etcd server proposes one.
         case confChangeV2 = 2
     }
 
     package var term: Term
     package var index: LogIndex
     package var kind: Kind
-    /// Nil for an entry without a payload, such as a leader's first one. An empty payload is encoded differently.
+    /// The payload; nil for an entry without one, such as a new leader's first entry. Nil and empty are encoded differently.
     package var data: Bytes?
 
     package init(term: Term = 0, index: LogIndex = 0, kind: Kind = .normal, data: Bytes? = nil) {
@@ -25,6 +25,6 @@ package struct Entry: Equatable, Sendable {
         self.data = data
     }
 
-    /// The size that counts towards limits: the payload, and the most that the other fields can take.
+    /// The entry's size for the purpose of limits: its payload, plus 24 bytes for the other fields.
     package var weight: Int { (data?.count ?? 0) + 24 }
 }

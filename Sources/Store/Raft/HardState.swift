@@ -1,8 +1,9 @@
-// The state that a member must remember across a crash, and the state that it may forget.
+// Raft's hard state, which must survive a crash, and its soft state, which need not.
 
 import Primitives
 
-/// This must be durable before any message that depends on it is sent: a member that forgets its vote may vote twice.
+/// The term, vote and commit index. It must be durable before any message that depends on it is sent: a member that forgets its vote may
+/// vote twice.
 package struct HardState: Equatable, Sendable {
     package var term: Term
     package var vote: MemberID
@@ -29,7 +30,7 @@ package struct SoftState: Equatable, Sendable {
     }
 }
 
-/// The response to a read request. All reads that wait under `token` may run once the member has applied up to `index`.
+/// The result of a ReadIndex request. The reads waiting under `token` may run once the member has applied up to `index`.
 package struct ReadState: Equatable, Sendable {
     package var index: LogIndex
     package var token: Bytes

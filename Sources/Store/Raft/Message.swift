@@ -13,8 +13,7 @@
 import Primitives
 
 package struct Message: Equatable, Sendable {
-    /// The kinds that are sent between members, with their values on the wire. The local kinds of other implementations are
-    /// function calls here.
+    /// The message types that are sent between members, with raftpb's values. etcd's local types, such as MsgHup, are method calls here.
     package enum Kind: UInt8, Sendable, CaseIterable {
         case propose = 2
         case append = 3
@@ -31,7 +30,8 @@ package struct Message: Equatable, Sendable {
         case preVote = 17
         case preVoteResponse = 18
 
-        /// Whether this is a response. Responses count only when they come from a member of the current configuration.
+        /// Whether this is a response to an append, heartbeat or vote. Such responses are ignored unless the sender is in the
+        /// configuration.
         var isResponse: Bool {
             switch self {
             case .appendResponse, .voteResponse, .heartbeatResponse, .preVoteResponse: true
@@ -39,7 +39,7 @@ package struct Message: Equatable, Sendable {
             }
         }
 
-        /// Only the leader of a term sends these kinds.
+        /// Whether this is an append, heartbeat or snapshot, which only a leader sends.
         var isFromLeader: Bool { self == .append || self == .heartbeat || self == .snapshot }
     }
 
@@ -75,7 +75,7 @@ package struct Message: Equatable, Sendable {
         self.context = context
     }
 
-    /// Marks a vote request that a leadership transfer caused. Voters then respond although they still hear from the leader.
+    /// The context of a vote request caused by a leadership transfer. Voters respond to it even while they still hear from the leader.
     package static let campaignTransfer = Bytes("CampaignTransfer".utf8)
 }
 
@@ -92,7 +92,7 @@ package struct SnapshotMetadata: Equatable, Sendable {
     }
 }
 
-/// Raft does not interpret the data. (etcd stores the membership there; the database is sent separately.)
+/// A Raft snapshot. Raft does not interpret `data`: etcd stores the membership there, and sends the database separately.
 package struct Snapshot: Equatable, Sendable {
     package var metadata: SnapshotMetadata
     package var data: Bytes

@@ -23,13 +23,13 @@ struct Progress {
     private(set) var state = State.probe
     /// Whether the member has responded since the last quorum check.
     var isRecentlyActive = false
-    /// The member has committed entries that this leader lacks. It is ignored for the rest of the term: once the leader's log has
-    /// grown, its acknowledgements would look valid.
+    /// Set if the follower has committed entries that this leader lacks. The leader ignores it for the rest of the term, because its
+    /// acknowledgements would wrongly look valid once the leader's log has grown.
     var hasDiverged = false
-    /// Whether appends carry the checksum of the previous entry. A member answers a probe below its commit index with that index, and
-    /// compares nothing. So checksums go on until it has acknowledged new entries that were sent in the state `replicate`.
+    /// Whether appends to this follower carry the previous entry's checksum, to detect diverged logs. A follower does not compare an append
+    /// below its commit index, so this stays set until it has acknowledged new entries in the `replicate` state.
     private(set) var needsChecksum = true
-    /// An append must be sent even if it is empty, to find out where the logs agree.
+    /// Whether the next append must be sent even if it has no entries, to find the last index at which the two logs match.
     var owesProbe = false
     /// The commit index last sent to the member.
     private(set) var sentCommit: LogIndex = 0
@@ -51,7 +51,7 @@ struct Progress {
         }
     }
 
-    /// Resets everything at the start of a leadership.
+    /// Resets the follower's progress when this member becomes the leader.
     mutating func reset(match: LogIndex, next: LogIndex) {
         self.match = match
         self.next = next
@@ -85,12 +85,12 @@ struct Progress {
 
     // MARK: - Responses
 
-    /// Called when the member has everything up to `index`. Returns true when that was not known yet.
+    /// Called when the follower has acknowledged all entries up to `index`. Returns true if `match` advanced.
     mutating func accepted(_ index: LogIndex) -> Bool {
         let hasAdvanced = index > match
         if hasAdvanced { match = index }
         if hasAdvanced, state == .replicate, index < next { needsChecksum = false }
-        // Even if there is nothing to send, the entry that the member names must be compared.
+        // Send another append even without new entries, so that the follower verifies the checksum of the entry that it acknowledged.
         if hasAdvanced, needsChecksum { owesProbe = true }
         if index >= next { next = index + 1 }
         switch state {
@@ -138,7 +138,7 @@ struct Progress {
         next = match + 1
     }
 
-    /// Returns to probing, and waits for the member's next response before sending.
+    /// Called when a snapshot transfer has ended. Returns to probing, and sends nothing until the follower's next response.
     mutating func snapshotReported(succeeded: Bool) {
         guard case .snapshot(let pending) = state else { return }
         change(to: .probe)

@@ -1,4 +1,4 @@
-// The log in memory: all entries since the last compaction, and cursors that say how far each stage of processing has come.
+// The in-memory Raft log: all entries since the last compaction, and indexes that track how far they are written, committed and applied.
 //
 //     snapshotIndex          applied  handedOut        committed           lastIndex
 //          |                    |        |                 |                   |
@@ -18,7 +18,7 @@ package struct RaftLog {
     private var storage: [Entry]
     private var head = 0
 
-    /// The index before the first entry.
+    /// The index of the last compacted entry, just before the first entry in memory.
     private(set) var snapshotIndex: LogIndex
     private(set) var snapshotTerm: Term
 
@@ -71,7 +71,7 @@ package struct RaftLog {
         return storage[position(of: index)]
     }
 
-    /// Nil if the entry was compacted or does not exist yet.
+    /// The term of the entry at `index`; nil if it was compacted or does not exist yet.
     func term(at index: LogIndex) -> Term? {
         if index == snapshotIndex { return snapshotTerm }
         guard index > snapshotIndex && index <= lastIndex else { return nil }
@@ -92,7 +92,7 @@ package struct RaftLog {
         return max(at, min(index, snapshotIndex))
     }
 
-    /// The entries from `index` on, up to a total weight of `bytesMax`, but at least one.
+    /// The entries from `index` through `last`, limited to a total size of `bytesMax`, but at least one.
     func entries(from index: LogIndex, through last: LogIndex, bytesMax: Int) -> [Entry] {
         guard index <= last else { return [] }
         invariant(index > snapshotIndex && last <= lastIndex, "entries \(index)...\(last) of \(firstIndex)...\(lastIndex)")
@@ -143,7 +143,7 @@ package struct RaftLog {
         committed = index
     }
 
-    /// Only `truncate` and `restore` lower this index again.
+    /// Records that the entries up to `index` are synced to disk. Only `truncate` and `restore` lower `stable` again.
     mutating func markStable(to index: LogIndex) {
         invariant(index <= written, "stable \(index), written only \(written)")
         stable = max(stable, index)
@@ -159,7 +159,7 @@ package struct RaftLog {
     mutating func markApplied(to index: LogIndex) {
         guard index > applied else { return }
         invariant(index <= handedOut, "applied \(index), handed out only \(handedOut)")
-        // An installed snapshot replaces entries that are not here.
+        // Subtract only entries that are in memory. After a snapshot was installed, those up to its index are not.
         let first = max(applied, snapshotIndex) + 1
         if first <= index { for place in position(of: first)...position(of: index) { waitingBytes -= storage[place].weight } }
         applied = index
@@ -191,7 +191,7 @@ package struct RaftLog {
             storage[position].data = nil
         }
         head = end
-        // Moving the remaining entries costs no more than what was removed, so each entry is moved at most once on average.
+        // Shift the array only once at least half of it is compacted, so that the amortized cost per entry is constant.
         if head >= storage.count - head {
             storage.removeFirst(head)
             head = 0

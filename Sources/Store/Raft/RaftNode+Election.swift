@@ -12,14 +12,14 @@ import Primitives
 enum CampaignKind { case preVote, election, transfer }
 
 extension RaftNode {
-    /// Whether the member may campaign. It must be a voter whose configuration is certain, with no snapshot to install and no
-    /// committed change to apply.
+    /// Whether this member may start an election. It must be a voter that is not fenced or paused, with no snapshot to install and no
+    /// committed configuration change still to apply.
     var mayCampaign: Bool {
         role != .leader && confState.isVoter(id) && fencedAfter == nil && !isCampaignPaused && installing == nil && snapshotToWrite == nil
             && !hasDiverged && !log.containsConfChange(after: log.applied, through: log.committed)
     }
 
-    /// Starts a campaign now, as after an election timeout. For tests, and for drivers that know that there is no leader.
+    /// Starts a campaign now, as after an election timeout. For tests, and for callers that know that there is no leader.
     package mutating func campaign() {
         if mayCampaign { campaign(settings.preVote ? .preVote : .election) }
     }
@@ -45,7 +45,7 @@ extension RaftNode {
         }
     }
 
-    /// Called when a batch is durable. The member's vote for itself may count from then on.
+    /// Called when writes up to `ticket` are durable. Counts a candidate's vote for itself, if those writes include it.
     mutating func countOwnVote(durableThrough ticket: WriteTicket) {
         guard let own = ownVote, let written = own.ticket, written <= ticket else { return }
         ownVote = nil
@@ -74,7 +74,7 @@ extension RaftNode {
     mutating func receiveVote(_ message: Message) {
         switch (role, message.kind) {
         case (.preCandidate, .preVoteResponse):
-            // A vote names the term it is for. One for an earlier campaign does not count for this one.
+            // A granted pre-vote carries the term that it is for. Ignore one that belongs to an earlier campaign.
             guard message.reject || message.term == term + 1 else { return }
         case (.candidate, .voteResponse):
             // Vote requests are sent only after the candidate's own vote is durable, so an earlier response cannot be valid.
@@ -107,8 +107,8 @@ extension RaftNode {
 
     // MARK: - Fast failover
 
-    /// Called when the driver knows that a member's process is gone: its connections broke, and new ones are refused. If it was the leader,
-    /// there is no leader lease to wait for. The followers campaign one after another, in ID order, to avoid split votes. If a campaign
+    /// Called when a member's process is known to have exited: its connections broke, and new ones are refused. If it was the leader,
+    /// followers need not wait for an election timeout. They campaign one after another, in ID order, to avoid split votes. If a campaign
     /// fails, the normal election timeout applies.
     ///
     /// A wrong report does no harm: members that still hear from the leader ignore the pre-vote, and the leader's next message cancels the
@@ -132,7 +132,7 @@ extension RaftNode {
 
     // MARK: - Transfer
 
-    /// Asks the leader, which may be this member, to hand over to `transferee`.
+    /// Asks the leader, which may be this member, to transfer leadership to `transferee`.
     package mutating func transferLeader(to transferee: MemberID) {
         receiveTransfer(Message(.transferLeader, to: leader, from: transferee, term: term))
     }
@@ -153,7 +153,7 @@ extension RaftNode {
         appendsDue = true
     }
 
-    /// The transferee needs the whole log, because it could not win otherwise.
+    /// Sends TimeoutNow to the transferee once it has the leader's whole log. It could not win the election before that.
     mutating func completeTransferIfCaughtUp(_ slot: Int) {
         guard peers[slot].id == leaderTransferee, peers[slot].match == log.lastIndex else { return }
         send(Message(.timeoutNow, to: leaderTransferee, from: id, term: term))

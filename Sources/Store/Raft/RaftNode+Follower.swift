@@ -24,7 +24,8 @@ extension RaftNode {
         Message(.appendResponse, to: leader, from: id, term: term, index: index)
     }
 
-    /// Keeps the entries that exist already. The first one that differs replaces everything after it (paper, figure 7).
+    /// Appends the entries that the log does not have yet. A conflicting entry replaces the existing one and all after it (Raft paper,
+    /// figure 7).
     private mutating func appendConflictFree(_ entries: [Entry]) {
         var new = 0
         while new < entries.count, log.matches(index: entries[new].index, term: entries[new].term) { new += 1 }
@@ -39,7 +40,7 @@ extension RaftNode {
         }
     }
 
-    /// Removes entries. Batches that are being written then make only the remaining ones stable.
+    /// Removes the entries from `index` on, and adjusts the writes in flight so that their sync does not mark the replacements as stable.
     private mutating func truncate(from index: LogIndex) {
         log.truncate(from: index)
         for i in writes.indices { writes[i].lastIndex = min(writes[i].lastIndex, index - 1) }
@@ -55,10 +56,10 @@ extension RaftNode {
     }
 
     mutating func receiveHeartbeat(_ message: Message) {
-        // A heartbeat's commit index covers only entries that this member acknowledged, so the member must have lost entries.
+        // A leader never sends a commit index beyond what this member acknowledged, so this member must have lost entries.
         if message.commit > log.lastIndex {
-            // Fencing is durable and can stop the cluster, so an unknown sender must not cause it. Moving to a new term still makes the
-            // next leader probe this member.
+            // Fence this member only if the sender is a known member, because fencing is durable and can cost the cluster its quorum.
+            // Otherwise just move to a new term, which makes the next leader probe this member's log.
             let isCredible = confState.contains(message.from) || !confState.isVoter(id)
             return isCredible ? fence(after: term) : becomeFollower(term: term + 1, leader: .none)
         }
@@ -72,7 +73,8 @@ extension RaftNode {
         sendWhenDurable(appendResponse(to: message.from, index: log.committed))
     }
 
-    /// False when the snapshot cannot be used, because it is too old, not meant for this member, or already in the log.
+    /// Replaces the log with a snapshot from the leader. Returns false if the snapshot is outdated, does not list this member, or is
+    /// already covered by the log.
     private mutating func restore(_ snapshot: Snapshot) -> Bool {
         let metadata = snapshot.metadata
         guard metadata.index > log.committed else { return false }

@@ -14,14 +14,14 @@ extension RaftNode {
         if settings.injectedBugs.contains(.countsUnsynced) { noteOwnProgress(log.lastIndex) }
     }
 
-    /// The leader counts only the durable part of its own log.
+    /// Records that the leader's own log is durable up to `index`. Only durable entries count towards the commit quorum.
     mutating func noteOwnProgress(_ index: LogIndex) {
         guard role == .leader, let slot = slot(of: id) else { return }
         if peers[slot].accepted(index) { advanceCommit() }
     }
 
-    /// Commits what a majority has, if its term is the current one. Entries of earlier terms are committed with it (paper, 5.4.2
-    /// and figure 8).
+    /// Advances the commit index to the highest entry that a majority has, if that entry is of the current term. Entries of earlier terms
+    /// are committed only along with it (Raft paper, section 5.4.2 and figure 8).
     mutating func advanceCommit() {
         let index: LogIndex
         if isOnlyVoter, let slot = slot(of: id) {
@@ -105,8 +105,8 @@ extension RaftNode {
         guard role == .leader, let slot = slot(of: message.from), message.from != id else { return }
         peers[slot].isRecentlyActive = true
         if message.reject {
-            // A rejection with a term identifies the last entry that might match, so the leader skips its entries that cannot. Without a
-            // term (etcd 3.4), the hint is just the follower's last index.
+            // If the rejection includes a term, skip back over the leader's entries with later terms, which cannot match. Without a term
+            // (etcd 3.4), the hint is just the follower's last index.
             let hint = message.rejectHint
             let retry = message.logTerm > 0 ? log.lastIndex(notAfter: hint, termAtMost: message.logTerm) : hint
             if peers[slot].rejected(message.index, retry: retry) { appendsDue = true }

@@ -36,7 +36,8 @@ extension RaftNode {
         }
     }
 
-    /// With a smaller quorum, more entries and reads may be confirmed at once. A removed leader leads until it is stopped.
+    /// Updates the leader after a configuration change: a smaller quorum may commit more entries and confirm more reads. A leader that has
+    /// removed itself keeps leading until it is stopped.
     private mutating func continueLeading() {
         appendsDue = true
         if slot(of: leaderTransferee) == nil || !confState.isVoter(leaderTransferee) { leaderTransferee = .none }
@@ -45,7 +46,7 @@ extension RaftNode {
         completeConfirmedReads()
     }
 
-    /// If the leader entered a joint configuration automatically, it also leaves it automatically.
+    /// Proposes the empty change that ends a joint configuration, if this member leads and `autoLeave` is set.
     mutating func proposeLeavingJoint() {
         guard role == .leader, confState.isJoint, confState.autoLeave, pendingConfIndex <= log.applied else { return }
         pendingConfIndex = log.lastIndex + 1

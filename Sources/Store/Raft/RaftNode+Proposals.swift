@@ -3,22 +3,22 @@
 import Primitives
 
 package enum ProposalOutcome: Equatable, Sendable {
-    /// The proposal is in the leader's log at this index. It can still be lost together with the leadership.
+    /// The proposal was appended to the leader's log at this index. It can still be lost if the leader changes.
     case appended(LogIndex)
     /// The proposal was sent to the leader.
     case forwarded(MemberID)
     /// There is no leader. The proposal has to be made again.
     case noLeader
-    /// The leadership is being handed over.
+    /// The proposal was refused because a leadership transfer is in progress.
     case transferring
     /// This member has been removed from the cluster.
     case removed
-    /// Too many bytes wait to be committed.
+    /// The proposal was refused because the uncommitted entries would exceed `Settings.uncommittedBytesMax`.
     case tooMuchUncommitted
 }
 
 extension RaftNode {
-    /// The size of a forwarded message, which contains all proposals of a loop iteration.
+    /// The size limit for one message of proposals that a follower forwards to the leader.
     private static var forwardBytesMax: Int { 256 << 10 }
 
     @discardableResult
@@ -26,8 +26,8 @@ extension RaftNode {
         propose(Entry(data: data))
     }
 
-    /// Proposes an encoded configuration change. While another change is not applied yet, a leader replaces it by an empty entry.
-    /// That uses up the index, and the proposer never sees its change.
+    /// Proposes an encoded configuration change. If an earlier change is not applied yet, the leader appends an empty entry instead, so the
+    /// change is silently dropped, as in etcd.
     @discardableResult
     package mutating func proposeConfChange(_ data: Bytes, kind: Entry.Kind = .confChange) -> ProposalOutcome {
         propose(Entry(kind: kind, data: data))
@@ -58,8 +58,7 @@ extension RaftNode {
             guard admitProposals(bytes: bytes) == .appended(0) else { return }
             for entry in message.entries { appendProposal(entry) }
         } else if role == .follower && leader == .none {
-            // The message was sent to this member as the leader, but meanwhile there is an election. The next leader will soon be
-            // known.
+            // The sender took this member for the leader, but an election is in progress. Keep the proposal until the new leader is known.
             hold(message)
         } else if role == .follower && leader != message.from {
             var forwarded = message
@@ -70,35 +69,35 @@ extension RaftNode {
 
     // MARK: - While the leadership is handed over
 
-    /// How many bytes of others' proposals may wait for the end of a transfer. More are dropped, as without a leader.
+    /// The most bytes of forwarded proposals kept during a leadership transfer or an election. Any more are dropped.
     private static var heldBytesMax: Int { 4 << 20 }
 
-    /// Keeps a proposal for the next leader. It is in no log yet, so it cannot take effect twice.
+    /// Keeps a forwarded proposal for the next leader. This is safe: it is in no log yet, so it cannot take effect twice.
     private mutating func hold(_ message: Message) {
         let bytes = held.reduce(0) { $0 + $1.entries.reduce(0) { $0 + $1.weight } }
         guard message.entries.reduce(bytes, { $0 + $1.weight }) <= Self.heldBytesMax else { return }
         held.append(message)
     }
 
-    /// Called when a transfer has failed or a new leader is known.
+    /// Appends or forwards the proposals that were held back. Called when a leadership transfer has failed or a new leader is known.
     mutating func releaseHeld() {
         guard !held.isEmpty else { return }
         let waiting = held
         held = []
         for message in waiting {
             guard role == .follower, leader != .none else { receiveProposal(message); continue }
-            // The sender may be the leader now, so the message may go back to it.
+            // Forward even if the original sender is now the leader, which `receiveProposal` would not do.
             var forwarded = message
             forwarded.to = leader
             send(forwarded)
         }
     }
 
-    /// Returns `.appended(0)` when a leader accepts this many bytes.
+    /// Checks whether the leader can accept proposals of this size. Returns `.appended(0)` if so, and otherwise the reason for refusing.
     private mutating func admitProposals(bytes: Int) -> ProposalOutcome {
         if slot(of: id) == nil { return .removed }
         if leaderTransferee != .none { return .transferring }
-        // A proposal that is larger than the limit is accepted when no other one waits. Otherwise it never could be.
+        // The limit applies only while other proposals are uncommitted. Otherwise a proposal larger than the limit could never be accepted.
         if uncommittedBytes > 0 && bytes > settings.uncommittedBytesMax - uncommittedBytes { return .tooMuchUncommitted }
         return .appended(0)
     }
@@ -113,7 +112,7 @@ extension RaftNode {
         appendOwn(kind: entry.kind, data: entry.data)
     }
 
-    /// Forwards only the kind and the data. All proposals of a loop iteration share a message.
+    /// Forwards a proposal to the leader. Proposals of the same loop iteration are combined into one message.
     private mutating func forward(_ entry: Entry) {
         if let last = outbox.last, last.kind == .propose, last.from == id, last.to == leader,
             last.entries.reduce(entry.weight, { $0 + $1.weight }) <= Self.forwardBytesMax

@@ -12,8 +12,8 @@ package enum ReadOutcome: Equatable, Sendable {
 }
 
 extension RaftNode {
-    /// Requests the index up to which the state machine must be applied for the reads under `token`. The token must be unique across all
-    /// members and never be reused, even for a retry: older etcd leaders use it as heartbeat context. Its reads must have begun already.
+    /// Starts a ReadIndex request, for reads that have already arrived. `token` identifies it. The token must be unique across all members
+    /// and never be reused, even for a retry, because older etcd leaders use it as the heartbeat context.
     @discardableResult
     package mutating func readIndex(_ token: Bytes) -> ReadOutcome {
         switch role {
@@ -58,7 +58,8 @@ extension RaftNode {
         reads.add(token: token, requester: requester, index: log.committed)
     }
 
-    /// Called when the first entry of the term is committed. From now on the commit index is known to be current.
+    /// Starts the reads that were queued until the leader committed an entry of its own term. Only then is its commit index known to be
+    /// current.
     mutating func startEarlyReads() {
         guard !reads.early.isEmpty else { return }
         let early = reads.early
@@ -76,7 +77,7 @@ extension RaftNode {
         completeConfirmedReads()
     }
 
-    /// Also called when the quorum has changed.
+    /// Responds to the reads for which a quorum has confirmed the leadership. Called after heartbeat responses and configuration changes.
     mutating func completeConfirmedReads() {
         guard !reads.waiting.isEmpty else { return }
         for read in reads.takeConfirmed(confState, leader: id) { responseRead(read.token, read.requester, index: read.index) }

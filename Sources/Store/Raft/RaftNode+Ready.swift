@@ -1,4 +1,4 @@
-// Collects the work that one loop iteration has produced, and processes the driver's reports of work that is done.
+// Builds the `Ready` for one loop iteration, and handles the caller's reports that entries were persisted or applied.
 
 import Primitives
 
@@ -75,8 +75,7 @@ extension RaftNode {
         return log.entries(from: first, through: log.committed, bytesMax: .max).contains { $0.kind != .normal }
     }
 
-    /// Withholds responses until the newest pending batch is durable. Without such a batch, everything that they depend on is durable
-    /// already.
+    /// Withholds new acknowledgements and votes until the latest write is durable. If no write is in flight, they are sent at once.
     private mutating func withholdUntilDurable() {
         guard !withheldNew.isEmpty else { return }
         if writes.isEmpty {
@@ -97,7 +96,7 @@ extension RaftNode {
 
     // MARK: - Reports of the driver
 
-    /// Called when everything up to this batch was synced.
+    /// Called when all writes up to and including `ticket` have been synced to disk.
     package mutating func persisted(through ticket: WriteTicket) {
         invariant(ticket <= lastTicket, "batch \(ticket) is durable, the last one was \(lastTicket)")
         var done = 0

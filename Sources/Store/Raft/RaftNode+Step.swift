@@ -64,7 +64,7 @@ extension RaftNode {
     private mutating func adoptTerm(of message: Message) -> Bool {
         switch message.kind {
         case .vote, .preVote:
-            // A member that hears from its leader does not help to replace it, unless the leader itself asks for that.
+            // Ignore vote requests while the leader was heard from within the election timeout, unless they are for a leadership transfer.
             let isInLease = leader != .none && electionElapsed < settings.electionTicks
             if isInLease && message.context != Message.campaignTransfer { return false }
             if message.kind == .preVote { return true }
@@ -94,8 +94,8 @@ extension RaftNode {
     }
 
     private mutating func receiveFromLeader(_ message: Message) {
-        // A term has only one leader (paper, figure 3), so a second one is a member that has lost its vote, or an impostor. Crashing here
-        // would let an impostor stop every member. A member that was cut off by a forced new cluster may not know about that.
+        // A term has only one leader (Raft paper, figure 3), so a second one means lost state, an impostor, or a member left over from
+        // --force-new-cluster. Reject the message instead of trapping, which would let an impostor stop every member.
         if role == .leader {
             if slot(of: message.from) != nil, message.from != id { reject(.secondLeader) }
             return
@@ -119,8 +119,8 @@ extension RaftNode {
         }
     }
 
-    /// Following a leader with another history would mix the two. The member keeps its data and has no leader instead, until an append
-    /// proves that the leader has all that is committed here, or a snapshot replaces it.
+    /// Whether to accept messages from this leader. If its log contradicts entries committed here, following it would mix two histories.
+    /// The member then stays without a leader, until an append matches its committed entries or a snapshot replaces them.
     private mutating func mayFollow(_ message: Message) -> Bool {
         if contradictsCommitted(message) {
             if confState.contains(message.from) { hasDiverged = true }
@@ -134,7 +134,7 @@ extension RaftNode {
 
     // MARK: - Sending
 
-    /// The message is sent with the next `ready`.
+    /// Queues a message for the next `Ready`.
     mutating func send(_ message: Message) {
         outbox.append(message)
     }
@@ -142,7 +142,7 @@ extension RaftNode {
     /// Sends a response that counts towards a quorum. It is withheld until all of this member's state so far is durable.
     mutating func sendWhenDurable(_ message: Message) {
         if settings.injectedBugs.contains(.responsesBeforeSync) { return send(message) }
-        // An acknowledgement includes all earlier ones.
+        // Replace a queued acknowledgement to the same leader, because the newer one implies it.
         if message.kind == .appendResponse, !message.reject, let last = withheldNew.last, last.kind == .appendResponse,
             !last.reject, last.to == message.to, last.term == message.term, last.index <= message.index
         {
@@ -209,7 +209,7 @@ extension RaftNode {
             let isSelf = peers[slot].id == id
             peers[slot].reset(match: isSelf ? log.stable : 0, next: log.lastIndex + 1)
         }
-        // An earlier leader's change may not be applied yet. Assuming so is cheaper than scanning the entries.
+        // Assume that the log has an unapplied configuration change from an earlier leader. That is cheaper than scanning the entries.
         pendingConfIndex = log.lastIndex
         appendOwn(kind: .normal, data: nil)
     }

@@ -1,5 +1,5 @@
-// Messages come from outside, so nothing in them may trip an invariant or overflow. `step` checks each one here first. What follows
-// may then rely on the rules of the protocol.
+// Validates incoming messages. They are untrusted input, so nothing in them may violate an invariant or cause an overflow. `step` checks
+// each one here first, so that the rest of the code can assume that it is well-formed.
 
 import Primitives
 
@@ -9,7 +9,7 @@ package enum Rejection: Equatable, Sendable {
     case secondLeader
     /// A leader lacks entries that this member has committed. Only a majority that has lost data can elect such a leader.
     case contradictsCommitted
-    /// The same divergence as the leader sees it: a follower acknowledges an entry beyond the leader's log.
+    /// Seen on the leader: a follower acknowledged an entry beyond the end of the leader's log, so their logs have diverged.
     case acknowledgesUnknownEntry
 }
 
@@ -52,7 +52,7 @@ extension RaftNode {
     /// the contents are compared too.
     func contradictsCommitted(_ message: Message) -> Bool {
         guard message.kind == .append else { return false }
-        // A leader names term 0 for an entry that it has compacted.
+        // A `logTerm` of 0 means that the leader has compacted the previous entry, so there is nothing to compare.
         if message.logTerm > 0, let term = log.term(at: message.index) {
             if term != message.logTerm { return message.index <= log.committed }
             if !message.context.isEmpty, let own = checksum(at: message.index), own != message.context { return true }
@@ -64,8 +64,8 @@ extension RaftNode {
         }
     }
 
-    /// The checksum of an entry's contents; nil if it cannot be compared. A leader sends that of the previous entry as the context of
-    /// its first appends to a member. etcd ignores it.
+    /// The CRC-32C of the entry's data; nil if the entry is not in memory or is a bootstrap entry. A leader puts the previous entry's
+    /// checksum in the context of its first appends to a follower, to detect diverged logs. etcd ignores it.
     func checksum(at index: LogIndex) -> Bytes? {
         guard let entry = entry(at: index), entry.isReplicated else { return nil }
         let data = entry.data ?? []
@@ -76,6 +76,6 @@ extension RaftNode {
 }
 
 extension Entry {
-    /// Each member creates the entries of term 1 itself, and releases encode them differently.
+    /// False for the bootstrap entries of term 1. Each member creates those itself, and their encoding differs between releases.
     fileprivate var isReplicated: Bool { term > 1 }
 }

@@ -1,4 +1,5 @@
-// One member's part in the consensus, as a pure value that turns input into work. It uses no clock, disk or network.
+// The Raft state machine of one member, as a pure value that uses no clock, disk or network. The code that performs its I/O is the
+// "driver".
 //
 // The driver's contract
 // =====================
@@ -37,18 +38,19 @@
 import Primitives
 
 package struct RaftNode: ~Copyable {
-    /// What a member has after a restart. When everything is zero, the member joins with an empty log and configuration.
+    /// The persisted state from which a node starts. With the default values, the member joins with an empty log and configuration.
     package struct Restart: Sendable {
         package var hardState = HardState()
-        /// The newest snapshot that the log refers to. The entries follow it.
+        /// The index and term of the newest snapshot recorded in the WAL. `entries` start right after it.
         package var snapshotIndex: LogIndex = 0
         package var snapshotTerm: Term = 0
         package var entries: [Entry] = []
-        /// The last entry in the state machine, which is not before the snapshot. Later committed entries are returned again.
+        /// The last index applied to the state machine, at least `snapshotIndex`. Committed entries after it are returned for applying
+        /// again.
         package var applied: LogIndex = 0
-        /// The configuration after the entry `applied`.
+        /// The cluster configuration as of index `applied`.
         package var confState = ConfState()
-        /// The ack watermark that was recorded for this member; see `AckWatermark`.
+        /// The newest vote and entry that this member is recorded to have acknowledged. If the log is behind it, the member is fenced.
         package var ackWatermark: AckWatermark?
         /// Set if the member was fenced when it last stopped; see `RaftNode.fencedAfter`.
         package var fencedAfter: Term?
@@ -59,17 +61,17 @@ package struct RaftNode: ~Copyable {
     package let settings: Settings
     package var id: MemberID { settings.id }
 
-    // Durable (paper, figure 2).
+    // Raft's persistent state (Raft paper, figure 2).
     package internal(set) var term: Term
     package internal(set) var vote: MemberID
-    /// Hot paths read its fields directly, as in `raft.log.committed`. A getter on this struct would make the compiler copy the whole node
-    /// first.
+    /// The in-memory log. Hot paths read its fields directly, as in `raft.log.committed`, because a getter on this struct would make the
+    /// compiler copy the whole node first.
     package internal(set) var log: RaftLog
     package internal(set) var confState: ConfState {
         didSet { (isOnlyVoter, isLearner) = (confState.isOnlyVoter(id), confState.isLearner(id)) }
     }
-    // Read at each request, so it is stored instead of computed.
-    /// True for a sole voter, which acknowledges nothing that it has not applied.
+    // Stored instead of computed, because it is read for every request.
+    /// Whether this member is the cluster's only voter. Such a member has applied every write that it has acknowledged.
     package private(set) var isOnlyVoter: Bool
     package private(set) var isLearner: Bool
 
@@ -78,16 +80,17 @@ package struct RaftNode: ~Copyable {
 
     /// The last entry acknowledged to the leader of this term; see `AckWatermark`.
     var acknowledged: LogIndex = 0
-    /// The batch with the newest term or vote.
+    /// The ticket of the write that contains the latest change of term or vote.
     var hardStateTicket: WriteTicket = 0
-    /// Until this batch is durable nothing is sent or applied; see `commitsTwoVoterChange`.
+    /// The write that commits a configuration change in a two-voter cluster. Nothing is sent or applied until it is durable (see
+    /// `commitsTwoVoterChange`).
     var changeTicket: WriteTicket?
     /// Set while this member is fenced: it neither votes nor campaigns until its log has an entry with a later term than this one.
     package internal(set) var fencedAfter: Term?
     /// Prevents campaigning. The driver sets it while it is still fetching this member's ack watermark from its peers.
     package var isCampaignPaused = false
 
-    // Clocks in ticks.
+    // The election and heartbeat timers, in ticks.
     var electionElapsed = 0
     var heartbeatElapsed = 0
     var electionTimeout = 0
@@ -95,7 +98,7 @@ package struct RaftNode: ~Copyable {
     var failoverTicksLeft: Int?
     var random: SeededRandom
 
-    // Candidates: the votes received.
+    // The votes that this member has received as a candidate or pre-candidate.
     var votes: [(id: MemberID, granted: Bool)] = []
     /// A candidate's vote for itself, which counts only when it is durable. Its ticket is nil until it is written.
     var ownVote: (term: Term, ticket: WriteTicket?)?
@@ -106,14 +109,14 @@ package struct RaftNode: ~Copyable {
     /// No further configuration change is accepted until this index is applied (docs/spec/consensus.md#membership-changes).
     package internal(set) var pendingConfIndex: LogIndex = 0
     package internal(set) var leaderTransferee = MemberID.none
-    /// Other members' proposals that arrived during a transfer.
+    /// Proposals forwarded by other members during a leadership transfer or an election, kept for the next leader.
     var held: [Message] = []
     var uncommittedBytes = 0
     var reads = ReadQueue()
 
-    // Output.
+    // Output that the next `ready()` returns.
     var outbox: [Message] = []
-    /// Messages withheld until the next write batch is durable, and those withheld for batches already being written.
+    /// Messages that must wait for a sync: those queued since the last `ready()`, and those waiting for the write with a given ticket.
     var withheldNew: [Message] = []
     var withheld: [(ticket: WriteTicket, message: Message)] = []
     var readStates: [ReadState] = []
@@ -121,10 +124,10 @@ package struct RaftNode: ~Copyable {
     var lastSoftState = SoftState()
     /// A snapshot that the next `ready` will return.
     var snapshotToWrite: Snapshot?
-    /// The snapshot that the driver has to install. Until then nothing is applied, and this member does not campaign.
+    /// The index of a received snapshot that is not installed yet. While it is set, nothing is applied and this member does not campaign.
     package internal(set) var installing: LogIndex?
     var lastTicket: WriteTicket = 0
-    /// The batches that are being written, oldest first, each with the last entry that it makes stable.
+    /// The writes in flight, oldest first, each with the index of the last entry that it makes durable.
     var writes: [(ticket: WriteTicket, lastIndex: LogIndex)] = []
 
     /// How many messages were ignored because they break the protocol, and why the last one was.
@@ -134,7 +137,7 @@ package struct RaftNode: ~Copyable {
     /// others would adopt its history.
     var hasDiverged = false
 
-    /// While this is set, no committed entries are returned.
+    /// While this is set, `ready()` returns no committed entries. The caller sets it when the state machine is falling behind.
     package var isApplyPaused = false
 
     package init(settings: Settings, seed: UInt64, restart: Restart = Restart()) {
@@ -185,13 +188,13 @@ package struct RaftNode: ~Copyable {
     package var hardState: HardState { HardState(term: term, vote: vote, commit: log.committed) }
     package var softState: SoftState { SoftState(role: role, leader: leader) }
     package var isLeader: Bool { role == .leader }
-    /// Nil if the entry was compacted or does not exist yet.
+    /// The term of the entry at `index`; nil if it was compacted or does not exist yet.
     package func term(at index: LogIndex) -> Term? { log.term(at: index) }
     package func entry(at index: LogIndex) -> Entry? {
         index >= log.firstIndex && index <= log.lastIndex ? log[index] : nil
     }
 
-    /// What a leader knows about the other members, for promotions and metrics. Empty on other members.
+    /// The leader's replication progress for one member, used for learner promotion and metrics.
     package struct PeerStatus: Equatable, Sendable {
         package enum State: Equatable, Sendable { case probe, replicate, snapshot }
         package var id: MemberID

@@ -1,6 +1,6 @@
-// Holds reads until the leader is sure that it still leads. Each read remembers the commit index at its arrival and starts a new
-// confirmation round. Heartbeats carry the newest round. Once a majority has echoed a round, no later leader can have committed
-// anything that the reads up to that round should have seen.
+// Holds ReadIndex requests until a quorum confirms that this member is still the leader. Each read records the commit index at its arrival
+// and starts a new confirmation round. Heartbeats carry the newest round number. Once a majority has echoed a round, no newer leader can
+// have committed anything that the reads up to that round should have seen.
 //
 // The leader numbers the rounds itself. If it used the requester's token, a delayed echo would confirm a retried request, and with it
 // all reads that arrived in between (etcd issue 20418).
@@ -10,7 +10,7 @@ import Primitives
 struct ReadQueue {
     struct Read {
         var token: Bytes
-        /// The member that asked; none when it was this one.
+        /// The member that requested the read; `.none` for the leader itself.
         var requester: MemberID
         var index: LogIndex
         var round: UInt64
@@ -20,14 +20,14 @@ struct ReadQueue {
     private(set) var waiting: [Read] = []
     /// Reads that arrived before an entry of this term was committed. Until then the commit index may be outdated.
     var early: [(token: Bytes, requester: MemberID)] = []
-    /// The newest confirmation round, counted from 0 in each term. Responses from other terms never reach this queue.
+    /// The number of the newest leadership confirmation round. It restarts at 0 in each term; responses from other terms never get here.
     private var round: UInt64 = 0
-    /// The highest round that each member has echoed.
+    /// The highest confirmation round that each member has returned in a heartbeat response.
     private var echoed: [(member: MemberID, round: UInt64)] = []
 
     var count: Int { waiting.count + early.count }
 
-    /// Empty when no read is waiting.
+    /// The context for the next heartbeat: the newest confirmation round, or empty if no read is waiting.
     var heartbeatContext: Bytes { waiting.isEmpty ? [] : Bytes(bigEndian: round) }
 
     /// Decodes the ReadIndex round from a heartbeat context; nil if it is malformed or this leader has not issued that round.
@@ -57,7 +57,7 @@ struct ReadQueue {
 }
 
 extension Bytes {
-    /// The eight bytes of a read token or a heartbeat context.
+    /// Encodes a number as eight big-endian bytes, for a read token or a heartbeat context.
     package init(bigEndian number: UInt64) {
         self = (0..<8).map { UInt8(truncatingIfNeeded: number >> UInt64(56 - 8 * $0)) }
     }

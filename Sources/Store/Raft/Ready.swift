@@ -2,14 +2,15 @@
 
 import Primitives
 
-/// Identifies a batch of writes. Batches are numbered from 1 and become durable in order.
+/// The sequence number of one `Ready`'s disk writes. Tickets start at 1, and their writes become durable in order.
 package typealias WriteTicket = UInt64
 
 package struct Ready {
-    /// A snapshot to write first, and then to install in the state machine. It replaces all earlier entries that do not match it,
-    /// so these must also be dropped when the log is read again.
+    /// A snapshot from the leader, to write before `entries` and then install in the state machine. It replaces all earlier entries that do
+    /// not match it, so WAL replay must drop those too.
     package var snapshot: Snapshot?
-    /// The entries to write, in order. If the first is not after the last one written, it replaces everything from there on.
+    /// The entries to append to the WAL, in order. If the first one's index is already in the log, it replaces that entry and all later
+    /// ones.
     package var entries: [Entry] = []
     /// The hard state, if it has changed. It must be written after the entries.
     package var hardState: HardState?

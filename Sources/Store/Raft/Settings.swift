@@ -21,7 +21,7 @@ package struct Settings: Sendable {
     /// Whether committed entries may be applied before they are on this member's own disk. The driver must then not store anything
     /// durably beyond `stableIndex`.
     package var appliesBeforeStable = false
-    /// Deliberate errors. Only the simulator sets them, to prove that it would notice them.
+    /// Bugs to inject on purpose. Only the simulator sets them, to prove that its checks detect them.
     package var injectedBugs: InjectedBugs = []
 
     package init(id: MemberID) { self.id = id }
@@ -33,7 +33,7 @@ package struct InjectedBugs: OptionSet, Sendable {
 
     package init(rawValue: UInt32) { self.rawValue = rawValue }
 
-    /// A leader counts entries of older terms (figure 8 of the paper).
+    /// A leader commits entries of older terms by counting their replicas (figure 8 of the Raft paper).
     package static let commitsOlderTerms = InjectedBugs(rawValue: 1 << 0)
     /// A voter grants more than one vote in a term.
     package static let votesTwice = InjectedBugs(rawValue: 1 << 1)
@@ -43,9 +43,9 @@ package struct InjectedBugs: OptionSet, Sendable {
     package static let readsUnconfirmed = InjectedBugs(rawValue: 1 << 3)
     /// A leader serves reads before an entry of its own term is committed.
     package static let readsBeforeFirstCommit = InjectedBugs(rawValue: 1 << 4)
-    /// Acknowledgements and votes leave before they are durable.
+    /// Acknowledgements and votes are sent before they are durable.
     package static let responsesBeforeSync = InjectedBugs(rawValue: 1 << 5)
-    /// A leader counts its own entries before they are durable.
+    /// A leader counts its own entries towards the commit quorum before they are durable.
     package static let countsUnsynced = InjectedBugs(rawValue: 1 << 6)
     /// Learners count for the quorum.
     package static let learnersCount = InjectedBugs(rawValue: 1 << 7)

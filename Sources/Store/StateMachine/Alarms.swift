@@ -27,7 +27,7 @@ package struct Alarms {
         active.filter { type == .none || $0.type == type }.sorted()
     }
 
-    /// Returns the alarm that is active afterwards; nil for the type none, which has no effect.
+    /// Raises an alarm and returns it. For the type `none`, does nothing and returns nil.
     package mutating func activate(_ alarm: Alarm, into batch: inout StoreBatch) -> Alarm? {
         guard alarm.type != .none else { return nil }
         if active.insert(alarm).inserted { batch.put(.alarm, Alarms.storeKey(alarm), []) }
@@ -35,7 +35,7 @@ package struct Alarms {
         return alarm
     }
 
-    /// Returns the alarm that was active before; nil when there was none.
+    /// Clears an alarm and returns it; nil if it was not active.
     package mutating func deactivate(_ alarm: Alarm, into batch: inout StoreBatch) -> Alarm? {
         guard active.remove(alarm) != nil else { return nil }
         batch.delete(.alarm, Alarms.storeKey(alarm))

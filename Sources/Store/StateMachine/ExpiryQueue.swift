@@ -1,9 +1,8 @@
-// Deadlines of things that are usually renewed before they expire: leases, tokens, checkpoints.
+// A priority queue for deadlines that are usually extended before they expire: those of leases, tokens and lease checkpoints.
 //
-// This is a *lazy* binary heap of (time, slot, generation). Renewing changes only the deadline stored with the thing itself. The
-// heap notices when the old deadline comes up, and the owner then pushes the entry again. A renewal therefore costs no heap
-// operation, and the heap holds one entry for each thing, however often it is renewed. An entry whose generation no longer matches
-// its slot belongs to something that is gone, and is dropped.
+// It is a lazy binary heap of (time, slot, generation). A renewal changes only the deadline in the lease or token itself. When the old
+// deadline is popped, the caller sees the new one and pushes the entry again. A renewal therefore costs no heap operation, and each item
+// has only one entry. An entry whose generation differs from its slot's belongs to a removed item, and is dropped.
 
 import Primitives
 
@@ -30,10 +29,10 @@ extension Nanoseconds {
     }
 }
 
-/// The time of a loop iteration, as read by the driver.
+/// The monotonic and wall-clock time, read once per loop iteration and passed to the state machine.
 package struct ApplyClock: Equatable, Sendable {
     package var now: Nanoseconds
-    /// Seconds since 1970, for use outside the process.
+    /// Unix time in seconds, for timestamps that leave the process, such as a JWT's expiry.
     package var unixTime: Int64
 
     package init(now: Nanoseconds = 0, unixTime: Int64 = 0) {

@@ -18,7 +18,7 @@ package enum DataDirectoryError: Error, Equatable, Sendable, CustomStringConvert
     case disk(SystemError)
     case inUse(String)
     case writtenByEtcd(String)
-    /// `by`: the version of Covey that raised the format.
+    /// The directory's format is newer than this release supports. `by` is the Covey version that raised it.
     case newerFormat(String, found: Int, known: Int, by: String)
     case notRaised(String, from: Int, to: Int, newest: Int)
     case unreadableFormat(String)
@@ -46,8 +46,8 @@ package enum DataDirectoryError: Error, Equatable, Sendable, CustomStringConvert
 }
 
 package struct DataDirectory: Sendable {
-    /// The format of a new directory. The records of its store have checksums since format 2. An older directory keeps its format, so
-    /// that an upgrade can be undone, until `covey finalize` raises it, member by member.
+    /// The format version of a new data directory. Format 2 adds record checksums to the store. An existing directory keeps its format, so
+    /// that an upgrade can be rolled back, until `covey finalize` raises it.
     package static let defaultFormat = 2
     package static let newestFormat = 2
 
@@ -70,14 +70,15 @@ package struct DataDirectory: Sendable {
     /// A complete store that arrived with a snapshot and has not replaced the current one yet.
     package var receivedStore: String { store + ".received" }
     package var formatFile: String { member + "/covey.json" }
-    /// The ack watermarks that the other members have reported.
+    /// The file that records the newest vote and entry that each other member has acknowledged (see `AckWatermark`).
     package var peerWatermarksFile: String { member + "/neighbours" }
     /// Exists while this member is fenced (it neither votes nor campaigns), because it has lost state that it had acknowledged.
     package var fencingFile: String { member + "/silent" }
     package var lockFile: String { member + "/lock" }
-    /// Describes damage in the store that was found and is not repaired yet.
+    /// The file that describes store damage that has been found but not repaired yet.
     package var damageFile: String { member + "/damaged" }
-    /// Exists until a process has run on this store for a while. If it is there at startup, damage may have crashed the previous process.
+    /// A marker file that exists during the first minute after each start. If it is found at startup, store damage may have crashed the
+    /// previous process.
     package var trialFile: String { member + "/unproven" }
 
     /// True when a member has used this directory before.
@@ -100,13 +101,13 @@ package struct DataDirectory: Sendable {
         return lock
     }
 
-    /// Marks the directory as ours, with its format. The mark is durable when this returns.
+    /// Durably writes covey.json with the default format, which marks the directory as Covey's.
     package func claim() throws(SystemError) {
         try FileSystem.replace(formatFile, with: Array("{\"format\":\(DataDirectory.defaultFormat)}\n".utf8))
     }
 
-    /// Removes what received snapshots left behind in a crash. Must only be called when the store has everything that the log
-    /// refers to.
+    /// Removes the temporary files of snapshot transfers that a crash interrupted. Call this only if the store is at least as new as the
+    /// WAL's latest snapshot; otherwise those files are still needed.
     package func removeLeftovers() throws(SystemError) {
         for name in try FileSystem.names(in: snap.path) where name.hasPrefix("tmp") || name.hasSuffix(".snap.db") {
             try FileSystem.remove(snap.path + "/" + name)
@@ -151,13 +152,14 @@ package struct DataDirectory: Sendable {
         guard found <= newest else { throw .newerFormat(formatFile, found: found, known: newest, by: program) }
     }
 
-    /// Whether the records of a store that is made here get checksums.
+    /// Whether a new store in this directory gets record checksums, which depends on the directory's format.
     package var storeHasChecksums: Bool { (try? format()).map { $0 > 1 } ?? true }
 
-    /// The format in which the directory is written.
+    /// The directory's format version, read from covey.json.
     package func format() throws(DataDirectoryError) -> Int { try readFormat().format }
 
-    /// From now on, releases that do not know the format refuse the directory. `program`: the version that their message will name.
+    /// Raises the directory's format version, after which older releases refuse to open it. `program` is the Covey version that their error
+    /// message will recommend.
     package func raiseFormat(to wanted: Int, by program: String) throws(DataDirectoryError) {
         let found = try readFormat().format
         if found == wanted { return }
@@ -192,8 +194,8 @@ package struct DataDirectory: Sendable {
     }
 }
 
-/// The lock is held for the life of the process; the kernel releases it however the process ends. The lock file also records whether the
-/// last holder shut down cleanly. Acquiring the lock clears that marker.
+/// An exclusive `flock` on a data directory; the kernel releases it however the process ends. The lock file also records whether the last
+/// holder shut down cleanly. Acquiring the lock clears that marker.
 package final class DirectoryLock: Sendable {
     private let descriptor: Int32
     /// True if the last process synced everything and the machine was not rebooted since. The page cache then matches the disk.
@@ -234,7 +236,8 @@ package final class DirectoryLock: Sendable {
         _ = unsafe pwrite(descriptor, note, note.count, 0)
     }
 
-    /// Identifies this boot of the machine and this very file, because a copy of the directory proves nothing.
+    /// The content of the clean-shutdown marker: the boot ID and the lock file's inode. It is thus invalid after a reboot, or in a copy of
+    /// the directory.
     private static func note(_ descriptor: Int32) -> [UInt8] {
         var status = stat()
         guard unsafe fstat(descriptor, &status) == 0 else { return [] }

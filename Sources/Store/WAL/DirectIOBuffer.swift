@@ -9,12 +9,12 @@ import Linux
 import Primitives
 
 @safe struct DirectIOBuffer: ~Copyable, @unchecked Sendable {
-    /// The size of a memory page. No file system here has larger blocks, and no disk has larger sectors.
+    /// The alignment for direct I/O: one memory page, which is at least the block and sector size of every supported file system and disk.
     static let blockBytes = 4096
 
     private let memory: UnsafeMutableRawBufferPointer
 
-    /// The blocks contain zeros. Unused ones take up no memory.
+    /// Maps a zero-filled buffer of `count` bytes. Its pages use no memory until they are written.
     init(count: Int) throws(SystemError) {
         let mapped = unsafe mmap(nil, count, PROT_READ | PROT_WRITE, MAP_PRIVATE | MAP_ANONYMOUS, -1, 0)
         guard let start = unsafe mapped, unsafe start != MAP_FAILED else { throw SystemError("mmap", "buffer of the log", code: errno) }
@@ -45,7 +45,7 @@ import Primitives
         _ = unsafe UnsafeMutableRawBufferPointer(rebasing: memory[range]).initializeMemory(as: UInt8.self, repeating: 0)
     }
 
-    /// Moves a part of the blocks to the beginning.
+    /// Moves the bytes in `range` to the start of the buffer.
     mutating func moveToStart(_ range: Range<Int>) {
         check(range)
         unsafe memory.copyMemory(from: UnsafeRawBufferPointer(rebasing: memory[range]))

@@ -1,5 +1,5 @@
-// The write-ahead log, in etcd's own format. An entry is durable when `sync` has returned, or when the completion has come for its
-// ticket.
+// The write-ahead log, in etcd's format. An entry is durable once `sync` has returned, or once the completion has been called with the
+// ticket passed to `syncInBackground`.
 //
 //   let (log, recovered) = try DiskLog.open(directory, from: snapshot, options) { ticket, error in mailbox.post(...) }
 //   log.append(term: 2, index: 7, kind: 0, data: bytes)      into a buffer, encoded and checksummed
@@ -20,13 +20,14 @@ import Primitives
 import struct Synchronization.Atomic
 
 package struct LogOptions: Sendable {
-    /// A segment that has grown beyond this size is followed by a new one.
+    /// The size after which the log switches to a new segment file.
     package var segmentBytes = 64_000_000
-    /// Whether to fill the first segment with zeros when the log is created. Later segments are filled in the background.
+    /// Whether to fill the first segment with zeros when the log is created, which makes syncs faster. Later segments are filled in the
+    /// background.
     package var zeroFillsFirst = true
-    /// With more waiting bytes than this, `isBacklogged` is true.
+    /// When more than this many bytes are waiting to be written, `isBacklogged` is true.
     package var backlogBytesMax = 64 << 20
-    /// Whether to write past the page cache where the file system supports it.
+    /// Whether to use direct I/O (O_DIRECT) where the file system supports it.
     package var bypassesCache = true
 
     package init() {}
@@ -35,8 +36,8 @@ package struct LogOptions: Sendable {
 package final class DiskLog {
     package let directory: String
     package let identity: LogIdentity
-    /// Called on the log's thread after each sync, in order. Everything up to the ticket is durable, or will never be if there is
-    /// an error. Earlier tickets of the same sync are not reported separately.
+    /// Called on the log's thread after each background sync, in order, with the newest ticket that it covers. Without an error, everything
+    /// up to that ticket is durable. After an error, nothing more becomes durable.
     package typealias Completion = @Sendable (_ ticket: UInt64, _ error: LogError?) -> Void
 
     private let options: LogOptions
@@ -45,7 +46,7 @@ package final class DiskLog {
     private let stamp: LogStamp
     private var state: LogState?
     private var lastIndex: LogIndex
-    /// The segments on the disk, oldest first, including those that queued chunks will open.
+    /// The log's segments, oldest first, including those that queued writes have yet to create.
     private var segments: [SegmentName]
     private var segmentUsed: Int
     /// When the current segment has grown to this size, space for the next one is reserved. If that fails, it is tried again later.
@@ -64,7 +65,7 @@ package final class DiskLog {
 
     // MARK: Making and opening
 
-    /// Creates a log that only contains its owner's identity and the empty snapshot. The directory must be empty or missing.
+    /// Creates an empty WAL, with only the member and cluster IDs and a snapshot record at index 0. The directory must be empty or missing.
     package static func create(_ directory: String, identity: LogIdentity, _ options: LogOptions = LogOptions())
         throws(LogError)
     {
@@ -76,7 +77,7 @@ package final class DiskLog {
         try create(directory, firstSegment: head, options)
     }
 
-    /// Creates a log from finished records, for restores and imports. `firstSegment`: the bytes of a single segment.
+    /// Creates a WAL whose only segment has the already encoded records in `firstSegment`. Used by restore and import.
     package static func create(_ directory: String, firstSegment: Bytes, _ options: LogOptions = LogOptions())
         throws(LogError)
     {
@@ -85,7 +86,7 @@ package final class DiskLog {
             guard names.isEmpty else { throw .exists(directory) }
         }
         try disk { () throws(SystemError) in
-            // The log is built under another name and then renamed, so that a crash leaves no half of a log.
+            // Build the log in a temporary directory and rename it, so that a crash never leaves a partial log.
             let building = directory + ".tmp"
             if try !FileSystem.makeDirectory(building) {
                 for name in try FileSystem.names(in: building) { try FileSystem.remove(building + "/" + name) }
@@ -142,7 +143,7 @@ package final class DiskLog {
 
         let next = NextSegment(directory, options)
         let writer = try disk { () throws(SystemError) in
-            // This comes first, because a full disk needs the space now.
+            // Remove leftover temporary segments first, because on a full disk the next steps need their space.
             try next.removeLeftovers()
             let file = try DiskFile(opening: path, O_RDWR)
             if try file.size() < options.segmentBytes { try file.allocate(options.segmentBytes) }
@@ -222,7 +223,8 @@ package final class DiskLog {
         append(term: entry.term, index: entry.index, kind: entry.kind, data: entry.data)
     }
 
-    /// Only a new term or vote needs a sync, because losing it is unsafe. A lost commit index is learned again from the leader.
+    /// Appends the hard state if it has changed. Only a new term or vote needs a sync; a lost commit index is learned again from the
+    /// leader.
     package func set(_ new: LogState) {
         if let state, state == new { return }
         begin()
@@ -241,7 +243,7 @@ package final class DiskLog {
 
     package var bufferedBytes: Int { buffer.count }
 
-    /// Too many bytes are waiting for the disk. Take no more proposals until some are written.
+    /// Whether too many bytes are waiting to be written. The caller must then accept no more proposals until some are.
     package var isBacklogged: Bool {
         shared.queuedBytes.load(ordering: .relaxed) + buffer.count >= options.backlogBytesMax
     }
@@ -263,7 +265,7 @@ package final class DiskLog {
         }
     }
 
-    /// The same on the log's thread; the completion reports the end. Tickets must increase.
+    /// Like `sync`, but runs on the log's thread and calls the completion with `ticket` when done. Tickets must increase.
     package func syncInBackground(ticket: UInt64) {
         guard let chunk = takeChunk(ticket: ticket) else {
             // There is nothing to write, but the completion must still come after those of earlier writes.
@@ -280,7 +282,7 @@ package final class DiskLog {
         }
     }
 
-    /// Receives the duration of every write and sync, on this thread and on the log's own.
+    /// Callbacks that receive the duration of each WAL write and sync. They run on whichever thread performed it.
     package struct DiskTimes: Sendable {
         package var write: @Sendable (_ nanoseconds: UInt64) -> Void
         package var sync: @Sendable (_ nanoseconds: UInt64) -> Void
@@ -293,13 +295,14 @@ package final class DiskLog {
 
     package func observe(_ times: DiskTimes) { shared.writer.withLock { $0.observer = times } }
 
-    /// Whether writes go past the page cache. Not every file system supports that.
+    /// Whether writes use direct I/O, which not every file system supports.
     package var bypassesCache: Bool { shared.writer.withLock { $0.bypassesCache } }
 
     /// The error that stopped the log, if one did.
     package var failure: LogError? { shared.failure }
 
-    /// Removes segments in the background that contain nothing after `index`, except the newest `keeping`. Returns their names.
+    /// Deletes, in the background, the segments that contain no entry after `index`, but keeps at least `keeping` segments. Returns the
+    /// names.
     @discardableResult
     package func release(upTo index: LogIndex, keeping: Int = 1) -> [SegmentName] {
         guard let needed = segments.lastIndex(where: { $0.firstIndex <= index }) else { return [] }
@@ -313,12 +316,13 @@ package final class DiskLog {
 
     package var segmentCount: Int { segments.count }
 
-    /// Larger buffers are not kept for the next sync.
+    /// A write buffer is reused after a sync only if its capacity is at most this.
     private static let keptBufferBytes = 4 << 20
 
     private var segmentIsFull: Bool { segmentUsed >= options.segmentBytes }
 
-    /// Starts the buffer with a checksum record, and with the head of the next segment if the current one is full.
+    /// If the buffer is empty, starts a new flush: a checksum record, the next segment's header if the current one is full, and the flush
+    /// marker.
     private func begin() {
         guard buffer.isEmpty else { return }
         WALEncoder.appendChecksum(encoder.checksum, to: &buffer)
@@ -351,7 +355,7 @@ package final class DiskLog {
     }
 }
 
-/// What the owner and the log's thread share.
+/// The state shared between `DiskLog` and its background thread, and that thread's main loop.
 private final class Shared: Sendable {
     enum Task: Sendable {
         case write(LogChunk)
@@ -377,7 +381,7 @@ private final class Shared: Sendable {
 
     func run() {
         while true {
-            // The next segment is filled only while nothing else is waiting.
+            // Zero-fill the next segment only while no other task is queued.
             var tasks = queue.takeWaiting()
             if tasks.isEmpty {
                 if next.fillChunk() { continue }

@@ -1,12 +1,12 @@
-// Why a log cannot be opened, or accepts no more writes.
+// The errors that prevent the WAL from opening, or stop it from accepting writes.
 
 import Formats
 import Linux
 
 package enum LogError: Error, Equatable, Sendable, CustomStringConvertible {
-    /// The disk failed. Anything that was not acknowledged before will never become durable through this log.
+    /// An I/O error. Writes that were not yet reported as durable never will be.
     case disk(SystemError)
-    /// The files no longer contain what was written.
+    /// A WAL segment or snapshot file is corrupt.
     case damage(LogDamage)
     case exists(String)
     case missing(String)
@@ -23,7 +23,7 @@ package enum LogError: Error, Equatable, Sendable, CustomStringConvertible {
     }
 }
 
-/// Runs file calls and gives their errors the log's type.
+/// Runs `body`, and wraps any system error in `LogError.disk`.
 func disk<Result: ~Copyable>(_ body: () throws(SystemError) -> Result) throws(LogError) -> Result {
     do { return try body() } catch { throw .disk(error) }
 }

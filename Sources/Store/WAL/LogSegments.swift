@@ -1,4 +1,4 @@
-// The segments of a log directory: lists them, decides which to read, reads them, and cuts off what a crash has torn.
+// Operations on the segment files of a WAL directory: listing them, selecting and replaying them, and truncating a torn last write.
 
 import Formats
 import Glibc
@@ -14,14 +14,14 @@ package struct RecoveredLog: Sendable {
     package var entries: [LogEntry]
     /// The snapshot records in the segments that were read, oldest first.
     package var snapshots: [LogSnapshot]
-    /// Set when an incomplete last write was cut off, which the member should log.
+    /// Set if a torn last write was truncated. The caller should log it.
     package var repair: TailRepair?
 }
 
 package struct TailRepair: Equatable, Sendable, CustomStringConvertible {
     package var file: String
     package var keptBytes: Int
-    /// The path of a copy of the segment as it was.
+    /// The path of a backup copy of the segment from before it was truncated.
     package var copy: String
 
     package var description: String {

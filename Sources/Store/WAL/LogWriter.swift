@@ -11,11 +11,11 @@ import Primitives
 
 /// Encoded records that are waiting to be written.
 struct LogChunk: Sendable {
-    /// The bytes begin with a checksum record (`LogWriter.markBytes`).
+    /// The encoded records. The first is always a checksum record of `LogWriter.markBytes` bytes.
     var bytes: Bytes
-    /// The segment that this chunk opens. Its bytes then begin with the segment's head.
+    /// The name of the new segment that this chunk starts, if any. `bytes` then begins with that segment's header records.
     var opens: SegmentName?
-    /// The owner's number for everything up to the end of this chunk.
+    /// The ticket passed to `syncInBackground`, which is reported once this chunk is durable.
     var ticket: UInt64
 }
 
@@ -26,7 +26,7 @@ struct LogWriter: ~Copyable {
     private let directory: String
     private let options: LogOptions
     private let next: NextSegment
-    /// The directory with the segments' names. It stays open, because syncing it must not depend on a free descriptor.
+    /// The WAL directory. It is kept open, so that syncing it cannot fail when the process runs out of file descriptors.
     private let directoryPath: DiskFile
     private var file: SegmentFile
     private(set) var failure: LogError?
@@ -68,7 +68,8 @@ struct LogWriter: ~Copyable {
                     try writer.cut(to: name, chunk.bytes)
                     unsynced = false
                 } else {
-                    // The checksum record asserts that everything before it was synced. That is only true for the first of these chunks.
+                    // Omit the leading checksum record of all but the first chunk: recovery takes it as proof that everything before it was
+                    // synced.
                     try writer.append(chunk.bytes, from: unsynced ? LogWriter.markBytes : 0)
                     unsynced = true
                 }
@@ -101,8 +102,8 @@ struct LogWriter: ~Copyable {
         if case .fail(let errno) = Failpoint.logSynced.hit() { throw SystemError("fdatasync", file.path, code: errno) }
     }
 
-    /// Opens the next segment with `bytes` as its first content. The file gets its name only when this is on the disk, so every
-    /// named segment has a complete head.
+    /// Switches to a new segment that starts with `bytes`. The file is renamed into place only after they are synced, so every segment has
+    /// a complete header.
     private mutating func cut(to name: SegmentName, _ bytes: Bytes) throws(SystemError) {
         if case .fail(let errno) = Failpoint.logCut.hit() { throw SystemError("cut", file.path, code: errno) }
         let path = directory + "/" + name.description

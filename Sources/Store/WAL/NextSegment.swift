@@ -21,9 +21,9 @@ final class NextSegment: Sendable {
         var file: DiskFile?
         var hasSpace = false
         var filledBytes = 0
-        /// Set to false when writing zeros fails, because they are useful but not necessary.
+        /// Whether zero-filling should continue. It is abandoned after an error, because it is only an optimization.
         var wantsZeros = false
-        /// The number in the name alternates, as in etcd.
+        /// The number of files prepared so far. Their names alternate between 0.tmp and 1.tmp, as in etcd.
         var count = 0
     }
 
@@ -56,7 +56,7 @@ final class NextSegment: Sendable {
         }
     }
 
-    /// Opens the file. A failure is not an error yet: it is tried again, at the latest when the segment is needed.
+    /// Creates the next segment's file in advance. A failure is ignored here; it is retried, at the latest when the segment is needed.
     func open() {
         state.withLock { state in try? open(&state) }
     }
@@ -103,7 +103,7 @@ final class NextSegment: Sendable {
     private func fill(_ state: inout State) throws(SystemError) {
         let count = min(NextSegment.chunkBytes, segmentBytes - state.filledBytes)
         try state.file?.fillWithZeros(state.filledBytes..<(state.filledBytes + count))
-        // Synced chunk by chunk, so that no large write delays the log's own syncs.
+        // Sync after each chunk, so that a large flush of zeros never delays the WAL's own syncs.
         try state.file?.syncData()
         state.filledBytes += count
         state.wantsZeros = state.filledBytes < segmentBytes

@@ -11,15 +11,15 @@ import Linux
 import Primitives
 
 struct SegmentFile: ~Copyable {
-    /// Longer writes are split into chunks.
+    /// The size of the aligned write buffer. Longer writes are split into chunks of this size.
     private static let bufferBytes = 256 << 10
 
     private var file: DiskFile
     private var blocks: DirectIOBuffer
-    /// Where the next byte goes.
+    /// The file offset at which the next byte is written.
     private(set) var position: Int
 
-    /// Continues a segment whose log ends at `position`.
+    /// Opens a segment for appending at `position`, the end of its last valid record.
     init(_ file: consuming DiskFile, at position: Int, bypassingCache: Bool) throws(SystemError) {
         var blocks = try DirectIOBuffer(count: SegmentFile.bufferBytes)
         let begun = DirectIOBuffer.roundedDown(position)..<position
@@ -54,8 +54,7 @@ struct SegmentFile: ~Copyable {
 
     func sync(_ failpoint: Failpoint) throws(SystemError) { try file.syncData(failpoint) }
 
-    /// Cuts off the space after the log's end, or data that was not acknowledged when a write failed. The segment is not written to
-    /// again.
+    /// Truncates the segment, to drop its unused preallocated space or the data of a failed write. It must not be written afterwards.
     func cut(to position: Int) throws(SystemError) { try file.truncate(to: position) }
 
     mutating func wasRenamed(to path: String) { file.path = path }

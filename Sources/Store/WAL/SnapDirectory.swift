@@ -12,7 +12,7 @@ package struct SnapDirectory: Sendable {
 
     package init(_ path: String) { self.path = path }
 
-    /// When this returns, the file is on the disk, and the log may refer to it. Returns how long that took, in nanoseconds.
+    /// Durably writes a snapshot file, after which the WAL may refer to it. Returns the time spent encoding and writing, in nanoseconds.
     @discardableResult
     package func save(_ snapshot: SnapFile) throws(LogError) -> (encoding: UInt64, writing: UInt64) {
         let began = Clock.monotonic()
@@ -24,7 +24,7 @@ package struct SnapDirectory: Sendable {
         return (encoded - began, Clock.monotonic() - encoded)
     }
 
-    /// Names, newest first.
+    /// The names of the `.snap` files, newest first.
     package func names() throws(LogError) -> [SnapName] {
         let names = try disk { () throws(SystemError) in try FileSystem.names(in: path) }
         return names.compactMap { SnapName($0) }.sorted(by: >)
@@ -54,7 +54,7 @@ package struct SnapDirectory: Sendable {
         return (nil, broken)
     }
 
-    /// Removes all but the newest files, and database images older than those. Returns the removed names.
+    /// Removes all but the newest `count` `.snap` files, and any `.snap.db` files older than those. Returns the removed names.
     @discardableResult
     package func purge(keeping count: Int = SnapDirectory.keptFiles) throws(LogError) -> [String] {
         let all = try names()

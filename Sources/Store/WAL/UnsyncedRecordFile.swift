@@ -1,7 +1,7 @@
-// Stores a few numbers that change all the time and may be slightly out of date. They are written in place, without a sync. After a
-// crash of the process the newest note is there. After a crash of the machine there may be an older one, or none that can be read.
+// A small file of numbers that change often and may be slightly out of date. It is overwritten in place, without a sync. After a process
+// crash it has the latest content. After a machine crash it may have older content, or be unreadable.
 //
-//     1f 8e9e05c52164694d 2a 0 ...        numbers in hexadecimal, a line for each note
+//     1f 8e9e05c52164694d 2a 0 ...        numbers in hexadecimal, one line per record
 //     crc 0a1b2c3d                        of the lines before
 
 import Glibc

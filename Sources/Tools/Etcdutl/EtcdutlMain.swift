@@ -13,7 +13,8 @@ package enum EtcdutlMain {
     /// The commands, for manual pages and completion.
     package static var commands: Command { UtilCommandTree.root(named: "covey util", EmulatedRelease(nil, isEtcds: false)) }
 
-    /// `calledAs`: "etcdutl" or "covey util". The name changes texts, and how an unknown sub-command is treated.
+    /// Runs a command and returns its exit code. `calledAs` is "etcdutl" or "covey util"; it affects messages and the handling of unknown
+    /// subcommands.
     package static func run(arguments: [String], calledAs name: String) -> Int32 {
         let isEtcdutl = name == "etcdutl"
         var variables: [String: String] = [:]

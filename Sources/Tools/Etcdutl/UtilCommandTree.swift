@@ -100,7 +100,7 @@ enum UtilCommandTree {
             Option("force", .bool, "Ignore migration failure and forcefully override storage version. Not recommended."),
         ])
 
-    /// Hidden under Covey's own name, because the command has no purpose any more.
+    /// etcd 3.5's obsolete `backup` command. It appears in the help only when the binary is invoked as etcdutl.
     private static func backup(_ release: EmulatedRelease) -> [Command] {
         var command = Command(
             "backup", "", "[legacy] offline backup of etcd directory",

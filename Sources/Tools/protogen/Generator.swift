@@ -98,7 +98,7 @@ struct Generator {
     }
 }
 
-/// A nested or top-level enumeration.
+/// Emits the Swift type for a protobuf enum, nested or top-level.
 func enumeration(_ value: ProtoEnum, full: String, _ out: inout CodeWriter) {
     out.open("package struct \(SwiftNames.typePart(value.name)): WireEnum {")
     out.add("package var rawValue: Int32")

@@ -1,6 +1,6 @@
 // Writes one message as a Swift struct: fields, two initialisers, merge, encode, descriptor.
 
-/// The Swift form of a field's values.
+/// The type of a protobuf field, with the Swift type, zero value and descriptor that are generated for it.
 enum FieldKind {
     case scalar(swift: String, descriptor: String, zero: String)
     case text
@@ -63,7 +63,7 @@ enum FieldKind {
     }
 }
 
-/// The condition under which a field is written.
+/// A protobuf field's presence or repetition rule, which determines when and how it is encoded.
 enum FieldPresence: String {
     case implicit, explicit, required, repeated, packed
 }
@@ -124,7 +124,7 @@ struct MessageEmitter {
         self.fields = fields
     }
 
-    /// The properties in field order; a oneof stands where its first member does.
+    /// A stored property of the generated struct: one field, or a whole oneof, which takes the position of its first field.
     private enum Property {
         case field(EmittedField)
         case oneof(String, [EmittedField])
@@ -242,7 +242,7 @@ struct MessageEmitter {
                 i -= 1
                 continue
             }
-            // Members of a oneof with consecutive fields share a switch.
+            // Consecutive fields of the same oneof are encoded by a single `switch`.
             var run: [EmittedField] = []
             while i >= 0, fields[i].proto.oneof == oneof {
                 run.append(fields[i])

@@ -15,7 +15,7 @@ struct ProtoMessage {
     var oneofs: [String] = []
     var messages: [ProtoMessage] = []
     var enums: [ProtoEnum] = []
-    /// The comment above it, without markers.
+    /// The lines of the message's leading comment in the .proto file, without directives such as `@view`.
     var comment: [String] = []
     var wantsView = false
 }

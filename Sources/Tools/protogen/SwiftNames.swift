@@ -10,13 +10,13 @@ enum SwiftNames {
     /// `.etcdserverpb.RangeRequest.SortOrder` -> `RangeRequest.SortOrder`, `.raftpb.Entry` -> `RaftPB.Entry`.
     static func type(_ full: String, in packages: [String]) -> String {
         let path = full.dropFirst()
-        // The longest matching package, because no message name begins like a package here.
+        // Take the longest package name that is a prefix. This is unambiguous, because no message in our schemas is named like a package.
         let package = packages.filter { path.hasPrefix($0 + ".") }.max { $0.count < $1.count } ?? ""
         let inside = path.dropFirst(package.count + 1).split(separator: ".").map { typePart(String($0)) }
         return ((namespaces[package].map { [$0] } ?? []) + inside).joined(separator: ".")
     }
 
-    /// A nested type may not be called `Type` in Swift.
+    /// Renames a protobuf type called `Type` to `Kind`, because Swift does not allow a nested type of that name.
     static func typePart(_ name: String) -> String { name == "Type" ? "Kind" : name }
 
     /// `range_end` -> `rangeEnd`, `ID` -> `id`, `TTL` -> `ttl`, `NodeID` -> `nodeID`, `remaining_TTL` -> `remainingTTL`,

@@ -1,5 +1,5 @@
-// The memory of the key index: keys, tree nodes and histories, each in a block with a 32-bit reference. A million keys as Swift
-// objects would each cost a header, a retain and a cache miss; a block costs only its bytes.
+// The allocator for the key index. Keys, tree nodes and histories are raw blocks, addressed by 32-bit references. As Swift objects, a
+// million keys would each cost a header, a retain and a cache miss; a block costs only its bytes.
 //
 // This is the one file of MVCC with raw memory. What makes it sound:
 // - A reference is (chunk number << 17 | offset in 8-byte units) and comes only from `allocate`; reference 0 is never given
@@ -25,16 +25,16 @@ import Primitives
     /// The number of size classes.
     private static var classes: Int { sizeClass(smallUnitsMax).index + 1 }
 
-    /// The address of each chunk. Pages of this table are only used once their chunks exist.
+    /// The address of each chunk. The table is allocated in full, but its memory is only touched as chunks are added.
     private let chunks: UnsafeMutablePointer<UnsafeMutableRawPointer?>
     private var chunkCount = 0
     private var ownedChunks: [(first: Int, count: Int)] = []
-    /// The next free unit in the chunk from which small blocks are cut, and the end of that chunk. Both are references.
+    /// The bump allocator for small blocks: the reference of the next free 8-byte unit in the current chunk, and of that chunk's end.
     private var cut: Int = 0
     private var cutEnd: Int = 0
-    /// The first freed block of each size class. Its first four bytes are the reference to the next.
+    /// The head of the free list for each size class. The first four bytes of a free block refer to the next one.
     private var freed: [Ref]
-    /// The numbers of freed large chunks, by how many chunks each of them spans.
+    /// Reusable chunk ranges of freed large blocks: their first chunk numbers, keyed by their length in chunks.
     private var freedLarge: [Int: [Int]] = [:]
 
     /// The size of all blocks in use, rounded up as they were allocated.
@@ -68,7 +68,7 @@ import Primitives
         }
     }
 
-    /// Writes all blocks as they are.
+    /// Writes the arena's memory verbatim to a saved index.
     func save(to file: any SavedIndexWriter) {
         let owned = ownedChunks.map { (first: $0.first, count: $0.count, bytes: savedBytes($0.first, $0.count)) }
         file.write([chunkCount, cut, cutEnd, usedBytes, owned.count].map { UInt64($0) })
@@ -107,7 +107,7 @@ import Primitives
             return head
         }
         if cut + size.units > cutEnd {
-            // The rest of the old chunk is lost. It is smaller than the block, and usually a few hundred bytes of a MiB.
+            // Start a new chunk. The unused end of the old one is wasted, usually a few hundred bytes per MiB.
             let chunk = addChunks(1)
             cut = chunk << Int(KeyArena.chunkShift)
             cutEnd = cut + KeyArena.chunkUnits
@@ -203,7 +203,7 @@ import Primitives
         unsafe address(ref).storeBytes(of: value, toByteOffset: offset, as: UInt32.self)
     }
 
-    /// The offset needs no alignment.
+    /// Loads eight bytes from a block. `offset` need not be aligned.
     @inline(__always)
     func load64(_ ref: Ref, _ offset: Int) -> UInt64 {
         unsafe address(ref).loadUnaligned(fromByteOffset: offset, as: UInt64.self)
@@ -214,7 +214,7 @@ import Primitives
         unsafe address(ref).storeBytes(of: value, toByteOffset: offset, as: UInt64.self)
     }
 
-    /// The bytes have no lifetime of their own. The caller must tie them to something that keeps the block.
+    /// Borrows bytes of a block. The compiler does not track their lifetime, so the caller must not use them after the block is freed.
     @unsafe @inline(__always)
     @_lifetime(immortal)
     func bytes(_ ref: Ref, _ offset: Int, _ count: Int) -> RawSpan {
@@ -227,7 +227,7 @@ import Primitives
         unsafe RawSpan(_unsafeStart: address(ref) + offset, byteCount: count).compare(other)
     }
 
-    /// The number of leading bytes that are equal.
+    /// The length of the common prefix of `other` and the given bytes of a block.
     func sharedPrefix(_ ref: Ref, _ offset: Int, _ count: Int, with other: RawSpan) -> Int {
         let base = unsafe address(ref) + offset
         let shorter = min(count, other.byteCount)

@@ -10,8 +10,8 @@
 //
 //     capacity 4, start 4, then 12 bytes each: main (top bits: tombstone, sized) 8, sub 4
 //
-// The upper half of a revision's `sub` holds the length of its stored bytes, when both numbers fit in 16 bits; a flag says so. This
-// costs no memory, and the length of a response is known without reading the store, except for values above 64 KiB.
+// If a revision's `sub` and the size of its stored record both fit in 16 bits, the size is kept in the upper half of `sub`, and a flag is
+// set. A response's length is thus known without reading the store, except for values above 64 KiB, at no cost in memory.
 //
 // A key is alive at revision R when its newest revision with main <= R is not a tombstone.
 
@@ -21,14 +21,14 @@ import Primitives
 struct KeyVersion: Equatable {
     var revision: Revision
     var isTombstone: Bool
-    /// The length of the stored bytes; zero when only the store knows it.
+    /// The size of this version's record in the store; 0 if the index does not know it.
     var storedBytes: UInt16 = 0
-    /// Zero for older revisions and tombstones; only the stored record has their create revision.
+    /// Known only for a key's newest version. It is 0 for tombstones, and for older versions, where it must be read from the store.
     var createRevision: Int64 = 0
     var version: Int64 = 0
 }
 
-/// Reads and writes entries. `KeyIndex` is responsible for ordering them.
+/// Reads and writes the key index's per-key entries, which are blocks in the arena. `KeyIndex` keeps them in key order.
 struct KeyEntries {
     typealias Ref = KeyArena.Ref
 
@@ -49,7 +49,7 @@ struct KeyEntries {
     @inline(__always)
     func keyCount(_ ref: Ref) -> Int { Int(arena.load32(ref, 0) & KeyEntries.lengthMask) }
 
-    /// Where the key begins in the block.
+    /// The offset of the key within the entry's block, after the header.
     @inline(__always)
     func keyOffset(_ ref: Ref) -> Int {
         arena.load32(ref, 0) & KeyEntries.fullFlag != 0 ? KeyEntries.fullHeader : KeyEntries.singleHeader
@@ -77,7 +77,7 @@ struct KeyEntries {
     @inline(__always)
     func isTombstone(_ ref: Ref) -> Bool { arena.load32(ref, 0) & KeyEntries.tombstoneFlag != 0 }
 
-    /// The newest revision, which may be a tombstone.
+    /// The key's newest version, which may be a tombstone.
     @inline(__always)
     func latest(_ ref: Ref) -> KeyVersion {
         let word = arena.load32(ref, 0)
@@ -100,14 +100,14 @@ struct KeyEntries {
         isSized ? (Int64(sub & 0xffff), UInt16(truncatingIfNeeded: sub >> 16)) : (Int64(sub), 0)
     }
 
-    /// The newest revision with main <= `at`, which may be a tombstone.
+    /// The key's version as of revision `main`, which may be a tombstone; nil if the key had none yet.
     @inline(__always)
     func version(_ ref: Ref, at main: Int64) -> KeyVersion? {
         if Int64(bitPattern: arena.load64(ref, 8)) <= main { return latest(ref) }
         return olderVersion(ref, before: Revision(main: main + 1))
     }
 
-    /// The version that a read saw inside transaction `main + 1`, after its first `changes` changes.
+    /// The key's version as seen inside the transaction after revision `main`, once that has made `changes` changes.
     @inline(__always)
     func version(_ ref: Ref, at main: Int64, changes: Int) -> KeyVersion? {
         changes == 0 ? version(ref, at: main) : version(ref, before: Revision(main: main + 1, sub: Int64(changes)))
@@ -134,7 +134,7 @@ struct KeyEntries {
         arena.load32(ref, 0) & KeyEntries.fullFlag == 0 ? 0 : Int(arena.load32(ref, 36))
     }
 
-    /// The older revision number `i`, where 0 is the oldest.
+    /// Item `i` of the key's history of superseded versions, where 0 is the oldest.
     func historyItem(_ ref: Ref, _ i: Int) -> KeyVersion {
         let block = arena.load32(ref, 32)
         let offset = 8 + 12 * (Int(arena.load32(block, 4)) + i)
@@ -151,7 +151,7 @@ struct KeyEntries {
     /// Creates an entry with `version` as its only revision.
     func make(_ key: RawSpan, _ version: KeyVersion) -> Ref {
         invariant(key.byteCount <= Int(KeyEntries.lengthMask), "a key of \(key.byteCount) bytes")
-        // The queue of tombstones refers to the entry of a tombstone, so that entry must not move.
+        // A tombstone always gets the full layout: the compaction queue refers to its entry, which must therefore never move.
         let isSingle = !version.isTombstone && version.version == 1 && version.createRevision == version.revision.main
         let header = isSingle ? KeyEntries.singleHeader : KeyEntries.fullHeader
         let ref = arena.allocate(header + key.byteCount)

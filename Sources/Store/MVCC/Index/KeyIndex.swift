@@ -1,4 +1,4 @@
-// All keys in byte order, each with its revisions. The index finds the revisions that a response needs without reading any value.
+// The in-memory index of all keys, in byte order, each with its revisions. It finds the revisions for a response without reading values.
 //
 // A B+tree of up to 64 entries a node over the blocks of KeyArena:
 //
@@ -27,7 +27,7 @@ final class KeyIndex {
     let entries: KeyEntries
     private let nodes: KeyNodes
 
-    /// The number of keys in the index, including deleted ones that still have a history.
+    /// The number of keys in the index, including deleted keys that have not been compacted yet.
     private(set) var count = 0
     /// The number of keys that exist now.
     private(set) var aliveCount = 0
@@ -36,10 +36,10 @@ final class KeyIndex {
     private var firstLeaf: Ref
     /// The number of inner levels above the leaves.
     private var height = 0
-    /// The path of the last descent: the inner node and the number of its child at each level, starting at the root.
+    /// The path of the last root-to-leaf search: the inner node, and the position of the chosen child, at each level.
     private var pathNode = [Ref](repeating: 0, count: 12)
     private var pathChild = [Int](repeating: 0, count: 12)
-    /// False if the tree's structure has changed since the last descent.
+    /// Whether `pathNode` and `pathChild` are still valid. Splitting a node or removing an entry invalidates them.
     private var hasPath = false
     /// Never read. It keeps the compiler from optimizing away the loads in `prefetch`.
     var prefetchSink: UInt64 = 0
@@ -81,7 +81,7 @@ final class KeyIndex {
 
     // MARK: Lookups
 
-    /// The entry of a key, or 0.
+    /// The reference of the key's entry; 0 if the key is not in the index.
     func find(_ key: RawSpan) -> Ref {
         var node = root
         var level = 0
@@ -93,7 +93,7 @@ final class KeyIndex {
         return found ? entry(node, slot) : 0
     }
 
-    /// The newest revision of a key with main <= `at`; nil when the key was deleted by then.
+    /// The key's version as of revision `main`; nil if the key did not exist or was deleted then.
     func version(of key: RawSpan, at main: Int64) -> KeyVersion? {
         let ref = find(key)
         guard ref != 0, let version = entries.version(ref, at: main), !version.isTombstone else { return nil }
@@ -114,9 +114,9 @@ final class KeyIndex {
     /// An iteration over a part of the index. It is valid until the index changes.
     struct Scan {
         fileprivate var position: Position
-        /// Where to stop. Leaf 0 stands for the end of the index.
+        /// The position at which the scan ends (exclusive). Leaf 0 means the end of the index.
         fileprivate var end: Position
-        /// The leaf to which `deleteLast` has descended.
+        /// The leaf for which `deleteLast` last searched the tree. Further deletions in that leaf reuse the path.
         fileprivate var descended: Ref = 0
         /// The leaf whose entries `prefetch` has loaded.
         fileprivate var warmed: Ref = 0
@@ -134,7 +134,7 @@ final class KeyIndex {
         Scan(position: Position(leaf: firstLeaf, slot: 0), end: Position(leaf: 0, slot: 0))
     }
 
-    /// Returns the next entry, or 0.
+    /// Returns the scan's next entry, including deleted keys; 0 at the end.
     @inline(__always)
     func next(_ scan: inout Scan) -> Ref {
         while true {
@@ -149,7 +149,7 @@ final class KeyIndex {
         }
     }
 
-    /// Returns the next entry whose key exists now, or 0.
+    /// Returns the scan's next entry whose key is not deleted; 0 at the end.
     @inline(__always)
     func nextAlive(_ scan: inout Scan) -> Ref {
         while true {
@@ -182,7 +182,7 @@ final class KeyIndex {
         prefetchSink = sum
     }
 
-    /// Removes and returns the last entry of a scan; 0 if the scan is empty.
+    /// Iterates backwards: returns the scan's last remaining entry and excludes it from the scan; 0 if none is left.
     func previous(_ scan: inout Scan) -> Ref {
         if scan.end.leaf == 0 {
             var node = root
@@ -209,7 +209,7 @@ final class KeyIndex {
         return true
     }
 
-    /// The key is borrowed, and valid until this entry changes.
+    /// Returns an entry's key without copying it. The bytes are valid until the entry changes.
     @inline(__always)
     @_lifetime(borrow self)
     func key(_ ref: Ref) -> RawSpan {
@@ -217,7 +217,7 @@ final class KeyIndex {
         return unsafe _overrideLifetime(view, borrowing: self)
     }
 
-    /// The number of keys that exist now with from <= key < to. `to`: nil for no end.
+    /// The number of existing keys with from <= key < to, in logarithmic time.
     func countAlive(from: RawSpan, to: RawSpan) -> Int { max(0, aliveBefore(to) - aliveBefore(from)) }
 
     func countAlive(from: RawSpan) -> Int { aliveCount - aliveBefore(from) }
@@ -278,8 +278,8 @@ final class KeyIndex {
         return advance(ref, before, KeyVersion(revision: revision, isTombstone: true), leaf: leaf, slot: slot)
     }
 
-    /// Records the deletion of the key that `nextAlive` has just returned. This does not end the iteration, and it costs one descent for
-    /// each leaf. Nothing else may change the index until the iteration is over.
+    /// Records the deletion of the key that `nextAlive` has just returned, without invalidating the scan. It searches the tree only once
+    /// per leaf. Nothing else may change the index until the scan is over.
     func deleteLast(of scan: inout Scan, _ revision: Revision) -> Change {
         let (leaf, slot) = (scan.position.leaf, scan.position.slot - 1)
         let ref = entry(leaf, slot)
@@ -358,13 +358,13 @@ final class KeyIndex {
         return (node, slot, found)
     }
 
-    /// Like `descend`, but starts at the parent of the previous descent's leaf if the key belongs below that parent.
+    /// Like `descend`, but faster for nearby keys: starts at the parent of the last leaf found, if the key belongs under that parent.
     private func descendFromLast(_ key: RawSpan) -> (leaf: Ref, slot: Int, found: Bool) {
         guard hasPath, height > 0 else { return descend(key) }
         let parent = pathNode[height - 1]
         let child = child(of: parent, for: key)
         let leaf = arena.load32(parent, KeyIndex.childrenOffset + 4 * child)
-        // A key before the first leaf, or in or after the last leaf, may belong below another parent.
+        // Search from the root if the key is before this parent's first leaf, or in or after its last: it may belong to another parent.
         guard child > 0 || entries.compareKey(nodes.entry(parent, 0), key) <= 0,
             child < nodes.count(parent) - 1 || arena.load32(leaf, KeyIndex.nextOffset) == 0
         else { return descend(key) }
@@ -393,7 +393,7 @@ final class KeyIndex {
         }
     }
 
-    /// Updates the path of the last descent, because `ref` is now the smallest entry below.
+    /// Records `ref` as the smallest entry of the last searched leaf (or of the node at level `top`) in the ancestors that refer to it.
     private func setSmallest(_ ref: Ref, below top: Int? = nil) {
         var level = (top ?? height) - 1
         while level >= 0 {
@@ -403,7 +403,7 @@ final class KeyIndex {
         }
     }
 
-    /// Updates the path of the last descent, because the smallest entry below has moved to `ref`. Its key is the same.
+    /// Updates the ancestors of the last searched leaf after its smallest entry was reallocated at `ref`. The key is unchanged.
     private func moveSmallest(_ ref: Ref) {
         var level = height - 1
         while level >= 0 {
@@ -453,7 +453,7 @@ final class KeyIndex {
         arena.store64(leaf, 16, (bits & below) | ((bits & ~below) << 1) | (isAlive ? 1 << UInt64(slot) : 0))
     }
 
-    /// Inserts a new node next to the one on the last descent's path at this level, and splits the nodes above if necessary.
+    /// After a split, inserts the new node `sibling` to the right of the node at `level` on the search path. Splits ancestors if necessary.
     private func addSibling(_ sibling: Ref, smallest: Ref, alive: Int, above level: Int) {
         hasPath = false
         if level == 0 {
@@ -521,8 +521,8 @@ final class KeyIndex {
         if size - 1 < KeyIndex.fewEntries { mergeIfSparse(level: height) }
     }
 
-    /// Called when the node below this level of the last descent has few entries left. Joins it with a neighbour under the same
-    /// parent if both easily fit into one node, and removes it when it is empty.
+    /// Called when the node at `level` on the search path has few entries left. Merges it with a sibling if both easily fit into one node,
+    /// or removes it if it is empty.
     private func mergeIfSparse(level: Int) {
         if level == 0 {
             while height > 0 && arena.load32(root, 0) == 1 {
@@ -539,8 +539,8 @@ final class KeyIndex {
         let size = Int(arena.load32(node, 0))
         let isLeaf = level == height
         if size == 0 {
-            // An empty node may have no neighbour that can take its place, because it is the parent's only child or its neighbours
-            // are too large.
+            // Remove an empty node directly instead of merging it, because it may have no sibling, or only siblings that are too large to
+            // merge.
             if isLeaf { unlink(node) }
             arena.free(node, isLeaf ? KeyIndex.leafBytes : KeyIndex.innerBytes)
             removeChild(parent, place)
@@ -564,7 +564,7 @@ final class KeyIndex {
         return Int(arena.load32(a, 0) + arena.load32(b, 0)) <= KeyIndex.mergedMax
     }
 
-    /// Moves the content of the right neighbour into the left one.
+    /// Merges child `left + 1` of `parent` into child `left`, and frees it.
     private func join(_ parent: Ref, _ left: Int, _ isLeaf: Bool) {
         let a = arena.load32(parent, KeyIndex.childrenOffset + 4 * left)
         let b = arena.load32(parent, KeyIndex.childrenOffset + 4 * (left + 1))

@@ -32,7 +32,7 @@ struct KeyNodes {
     @inline(__always)
     private func head(_ node: Ref, _ slot: Int) -> UInt32 { arena.load32(node, KeyNodes.headsOffset + 4 * slot) }
 
-    /// Where the key is, or where it would be inserted.
+    /// Searches a node for `key`. Returns its slot, or the slot where it would be inserted.
     func search(_ node: Ref, for key: RawSpan) -> (slot: Int, found: Bool) {
         let count = count(node)
         if count == 0 { return (0, false) }
@@ -44,7 +44,7 @@ struct KeyNodes {
             let middle = (low + high) >> 1
             if head(node, middle) < wanted { low = middle + 1 } else { high = middle }
         }
-        // If two heads are equal, the keys decide.
+        // Among the entries whose 4-byte head equals the key's, compare the full keys.
         high = low
         while high < count && head(node, high) == wanted { high += 1 }
         while low < high {
@@ -53,14 +53,15 @@ struct KeyNodes {
             if order == 0 { return (middle, true) }
             if order < 0 { low = middle + 1 } else { high = middle }
         }
-        // Heads can only be compared when the key has the same prefix. Otherwise it is less than all keys or greater than all.
+        // The search above is valid only if the key has the node's common prefix. Otherwise it sorts before or after all of the node's
+        // keys.
         if prefix > 0 && entries.sharedPrefix(entry(node, 0), key) < prefix {
             return (entries.compareKey(entry(node, 0), key) > 0 ? 0 : count, false)
         }
         return (low, false)
     }
 
-    /// The four bytes at an offset as a number, padded with zeros.
+    /// The key's four bytes at `offset`, zero-padded, as an integer that sorts like the bytes.
     @inline(__always)
     private static func head(_ key: RawSpan, _ offset: Int) -> UInt32 {
         if offset + 4 <= key.byteCount {
@@ -93,7 +94,7 @@ struct KeyNodes {
         arena.store32(node, 0, UInt32(count - 1))
     }
 
-    /// Stores an entry at `slot`, where its key is in order.
+    /// Stores an entry at `slot`, which must be its position in key order, and updates the slot's head.
     func set(_ node: Ref, _ slot: Int, _ ref: Ref) {
         arena.store32(node, KeyNodes.entriesOffset + 4 * slot, ref)
         let count = count(node)
@@ -106,13 +107,13 @@ struct KeyNodes {
         arena.store32(node, KeyNodes.headsOffset + 4 * slot, head(of: ref, prefix))
     }
 
-    /// The entry at `slot` has moved, but its key is the same.
+    /// Updates `slot` after its entry was reallocated at `ref`. The key must be unchanged.
     @inline(__always)
     func move(_ node: Ref, _ slot: Int, to ref: Ref) {
         arena.store32(node, KeyNodes.entriesOffset + 4 * slot, ref)
     }
 
-    /// Moves the entries from `kept` on to an empty node.
+    /// Moves the entries from slot `kept` on into the empty node `right`.
     func split(_ node: Ref, at kept: Int, to right: Ref) {
         let moved = count(node) - kept
         for array in [KeyNodes.entriesOffset, KeyNodes.headsOffset] {
@@ -125,7 +126,7 @@ struct KeyNodes {
         extendPrefix(right)
     }
 
-    /// Appends the content of the right neighbour.
+    /// Appends all entries of the sibling node `right` to `node`.
     func join(_ node: Ref, _ right: Ref) {
         let count = count(node)
         let added = self.count(right)
@@ -134,7 +135,7 @@ struct KeyNodes {
         rebuild(node)
     }
 
-    /// If the heads hardly differ, computes them again with a longer prefix.
+    /// Lengthens the node's common prefix if all 4-byte heads start with the same two bytes, so that the heads distinguish keys better.
     private func extendPrefix(_ node: Ref) {
         let count = count(node)
         if count > 1 && (head(node, 0) ^ head(node, count - 1)) >> 16 == 0 { rebuild(node) }
@@ -155,7 +156,7 @@ struct KeyNodes {
         return KeyNodes.head(key, prefix)
     }
 
-    /// Stops the process when the heads or the prefix are wrong.
+    /// For tests: stops the process if the node's common prefix or any 4-byte head does not match its keys.
     func verify(_ node: Ref) {
         let prefix = Int(arena.load32(node, KeyNodes.prefixOffset))
         let count = count(node)

@@ -36,7 +36,8 @@ package final class PrefixQuotas {
     /// Reads the rules and computes the usage of each prefix. Call this when a store is opened or replaced.
     package func reload(_ kv: KeyValueStore) { readRules(kv, counted: []) }
 
-    /// Counting may yield. Until it is done, requests are checked against the previous rules and may still reserve space.
+    /// Reloads the quota rules, and measures the usage of prefixes that are not in `counted`. Measuring may yield to other requests, which
+    /// are checked against the previous rules meanwhile.
     private func readRules(_ kv: KeyValueStore, counted: [Quota]) {
         var (rules, unfit) = ([Quota](), [Bytes]())
         kv.forEachPair(below: Self.rulePrefix) { key, value in
@@ -52,7 +53,7 @@ package final class PrefixQuotas {
         (quotas, ignored) = (rules, unfit)
     }
 
-    /// Decimal bytes, as `covey quota set` writes them.
+    /// Parses a quota's limit: a decimal number of bytes, as `covey quota set` writes it.
     private static func limit(_ value: RawSpan) -> Int? {
         guard value.byteCount <= 18 else { return nil }
         return Int(String(decoding: Bytes(value), as: UTF8.self)).flatMap { $0 >= 0 ? $0 : nil }
@@ -76,7 +77,7 @@ package final class PrefixQuotas {
         }
     }
 
-    /// With more changes than this, recounting the prefix is cheaper than looking up each change.
+    /// For a transaction with more changes than this, measuring each prefix again is cheaper than accounting for each change.
     private static let changesMax = 10_000
 
     private func count(_ kv: KeyValueStore) {
@@ -84,7 +85,7 @@ package final class PrefixQuotas {
             for place in quotas.indices { quotas[place].used = kv.bytesStored(below: quotas[place].prefix) }
             return
         }
-        // A transaction can both put and delete a key. The second change then replaces the first, not the previous revision.
+        // The size of each key after its previous change in this transaction. It is the baseline if a key is changed twice.
         var sizes: [Bytes: Int] = [:]
         for change in kv.changes {
             kv.withChange(change) { key, stored in
@@ -100,13 +101,13 @@ package final class PrefixQuotas {
 
     package static func isRule(_ key: RawSpan) -> Bool { isBelow(key, rulePrefix) }
 
-    /// Whether an encoded put may write a quota rule. This runs for every put, so it reads only a byte or two of the key, which clients
-    /// encode first. A rule that is encoded differently still takes effect, but its usage is counted without yielding.
+    /// A quick test of whether an encoded put may write a quota rule. It runs for every put, so it checks only one byte of the key,
+    /// assuming that the key is the first field. A rule that it misses still takes effect, but its usage is measured without yielding.
     package static func mayBeRule(put: RawSpan) -> Bool {
         put.byteCount > 18 && put[byte: put[byte: 1] < 0x80 ? 7 : 8] == UInt8(ascii: ".")
     }
 
-    /// How many keys have to be counted when this put is applied.
+    /// If this put writes a quota rule, the number of keys under the rule's prefix, which applying it must measure; otherwise 0.
     package static func keysCounted(for put: RawSpan, _ kv: KeyValueStore) -> Int {
         guard mayBeRule(put: put), let request = try? PutRequestView(decoding: put), isRule(request.key) else { return 0 }
         let prefix = Bytes(request.key.extracting(rulePrefix.count..<request.key.byteCount))
@@ -120,7 +121,7 @@ package final class PrefixQuotas {
 
     // MARK: Admission
 
-    /// What a request would add below each prefix it touches.
+    /// The bytes that a request would add under each prefix that has a quota.
     package struct Growth: Equatable, Sendable {
         fileprivate(set) var byPrefix: [(prefix: Bytes, bytes: Int)] = []
         package var isEmpty: Bool { byPrefix.isEmpty }
@@ -136,10 +137,10 @@ package final class PrefixQuotas {
         return growth(sums)
     }
 
-    /// An upper bound for a transaction that `TxnRules.check` has accepted. For each prefix the branch that adds more counts.
+    /// An upper bound on the bytes that a validated transaction adds under each prefix: the larger of its two branches.
     ///
-    /// Deletions and shrinking puts earn no credit. Space is free only once they are applied: before that, any number of operations
-    /// and concurrent requests could claim the same bytes.
+    /// Deletions and shrinking puts are not subtracted. Their space is free only once they are applied; before that, several operations or
+    /// concurrent requests could all claim the same bytes.
     package func growth(ofTxn request: RawSpan, _ kv: KeyValueStore) -> Growth {
         var sums = [Int](repeating: 0, count: quotas.count)
         add(request, kv, &sums)
@@ -151,7 +152,7 @@ package final class PrefixQuotas {
     }
 
     private func add(_ request: borrowing PutRequestView, _ kv: KeyValueStore, _ sums: inout [Int]) {
-        // A quota can be raised even when it is exhausted. A put that keeps its value keeps its size.
+        // Writes to quota rules are exempt, so that an exhausted quota can be raised. A put with ignore_value adds nothing.
         if Self.isRule(request.key) || request.ignoreValue { return }
         var growth: Int?
         for place in quotas.indices where Self.isBelow(request.key, quotas[place].prefix) {
@@ -167,7 +168,7 @@ package final class PrefixQuotas {
             key: request.key.byteCount, value: request.value.byteCount, create: 1 << 20, mod: 1 << 20, version: 1, lease: request.lease)
     }
 
-    /// `TxnRules.check` has already decoded the request and limited its depth.
+    /// Adds a transaction's growth to `sums`. Decoding and recursion are safe, because `TxnRules.check` has validated the request.
     private func add(_ txn: RawSpan, _ kv: KeyValueStore, _ sums: inout [Int]) {
         let request = TxnDecoding.txn(txn)
         var branches = [sums, sums]

@@ -1,14 +1,14 @@
-// A read-only view of the key index for other threads, valid until the owner changes the store. Before every change the store calls `hide`,
-// which must return only when no thread uses the view and none will start to.
+// A read-only view of the key index for other threads, valid until the store changes. Before every change the store calls the callback
+// given to `publishIndex`, which must return only when no thread uses the view and none will start to.
 //
-// The index is shared, and reading it writes nothing. The pending revisions are a copy-on-write copy, which costs nothing as long as `hide`
-// drops it.
+// The index is shared, and reading it writes nothing. The pending revisions are a copy-on-write copy, which costs nothing as long as the
+// callback drops the view.
 
 import Primitives
 
-// Safe to share under the rule above.
+// Safe to share: other threads only read the index, and the view is withdrawn before the index changes.
 package struct IndexView: @unchecked Sendable {
-    /// The weight limit for responses served from this view. See `RangeOptions.weight`.
+    /// The largest response served from this view, as an estimated cost in bytes (see `RangeOptions.weight`).
     private static let weightMax = 64 << 10
 
     package let revision: Int64

@@ -5,7 +5,7 @@ import Primitives
 
 final class KeyListCursor {
     private let tag: UInt8
-    /// Short lists, in order. Each is released once it has been sent, because this may be the last reference to it.
+    /// The keys, split into short lists. Each list is released once it has been sent, to free memory early.
     private var lists: [[[UInt8]]]
     private var measured = (lists: 0, bytes: 0)
     private var (list, slot) = (0, 0)
@@ -14,7 +14,7 @@ final class KeyListCursor {
 
     var isFinished: Bool { list == lists.count }
 
-    /// Measures about `budget` more keys. Returns the size of all fields once it is known.
+    /// Adds up the encoded size of about `budget` more keys. Returns the total once all keys are measured; nil until then.
     func measure(budget: Int) -> Int? {
         var budget = budget
         while measured.lists < lists.count {
@@ -26,7 +26,7 @@ final class KeyListCursor {
         return measured.bytes
     }
 
-    /// See `RangeOptions.weight`.
+    /// Appends the next keys as protobuf fields, until their estimated cost in bytes reaches `weightMax`.
     func append(weightMax: Int, to bytes: inout [UInt8]) {
         var weightLeft = weightMax
         while weightLeft > 0, !isFinished {

@@ -33,9 +33,9 @@ package struct RangeOptions: Sendable, Equatable {
         minModRevision != 0 || maxModRevision != 0 || minCreateRevision != 0 || maxCreateRevision != 0
     }
 
-    /// When sorting by anything except the key, no order means ascending.
+    /// The sort order to use. As in etcd, an unspecified order means ascending if the sort target is not the key.
     var effectiveOrder: Order { target != .key && order == .none ? .ascend : order }
-    /// Whether the result is in the order of the keys anyway.
+    /// Whether the response is in ascending key order, so that no sorting is needed.
     var keepsKeyOrder: Bool { target == .key && order != .descend }
 
     /// Whether every key of the range may have to be visited, regardless of the limit.
@@ -56,32 +56,32 @@ package struct RangeResult {
     package var more = false
     /// The number of pairs that were appended.
     package var pairs = 0
-    /// The remainder of the response, if the weight limit was reached. It then also supplies `count` and `more`.
+    /// A cursor for the rest of the response, if it was too large to produce at once. `count` and `more` then come from the cursor.
     package var remainder: RangeRemainder?
 
-    /// Appends what follows the pairs in the response.
+    /// Appends the `more` and `count` fields of a RangeResponse.
     package func appendCounts(to bytes: inout [UInt8]) {
         FieldWriter.number(0x18, more ? 1 : 0, &bytes)
         FieldWriter.number(0x20, count, &bytes)
     }
 }
 
-/// A class, so that results without a cursor stay small.
+/// Boxes a `RangeCursor`, so that the usual `RangeResult`, which has none, stays small.
 package final class RangeRemainder {
     package let cursor: RangeCursor
     init(_ cursor: RangeCursor) { self.cursor = cursor }
 }
 
 extension RangeOptions {
-    /// The cost of a pair, in bytes copied. The lookup costs as much as copying a few hundred bytes.
+    /// The "weight" of a pair: the estimated cost of returning it, in bytes copied. The lookup itself counts as a few hundred bytes.
     @inline(__always)
     func weight(_ version: KeyVersion) -> Int {
         if keysOnly { return 512 }
-        // The index does not know the size of a large pair. It is between 64 KiB and the limit for requests.
+        // A size of 0 means that the pair is too large for the index to record its size (over 64 KiB). Assume 256 KiB.
         return 256 + (version.storedBytes == 0 ? 1 << 18 : Int(version.storedBytes))
     }
 
-    /// The cost of reading a stored pair, in units of one key visited in the index.
+    /// The estimated cost of reading a pair from the store, as a multiple of the cost of visiting one key in the index.
     func stepsToRead(_ version: KeyVersion) -> Int { 16 + weight(version) >> 10 }
 }
 
@@ -92,24 +92,24 @@ extension KeyValueStore {
         if revision > 0 && revision < compactedRevision { throw .compacted }
     }
 
-    /// The same for a range inside a transaction. A negative revision below the compacted one (-1 before the first compaction) is
-    /// refused there, because every member of a cluster must decide alike.
+    /// Like `checkRevision`, for a range inside a transaction. Here a negative revision below the compacted one (initially -1) is refused
+    /// too, as in etcd, because all members must reach the same result.
     func checkTxnRevision(_ revision: Int64) throws(KeyValueError) {
         if revision == 0 { return }
         if revision > currentRevision { throw .future }
         if revision < compactedRevision { throw .compacted }
     }
 
-    /// Appends the pairs of a range as fields with `tag` (0x12 for the kvs of a RangeResponse). `end`: empty for a single key, one
-    /// zero byte for everything from the key on, otherwise the first key after the range. A response heavier than `weightMax` is
-    /// cut; with 0 all of its pairs are left for later.
+    /// Appends the pairs of a range as protobuf fields with `tag` (0x12 is `kvs` in a RangeResponse). `end` is etcd's `range_end`: empty
+    /// for a single key, one zero byte for no upper bound. Once the estimated cost in bytes reaches `weightMax`, the remaining pairs are
+    /// deferred to the result's cursor; 0 defers all of them.
     package func range(
         _ key: RawSpan, _ end: RawSpan, _ options: RangeOptions, field tag: UInt8 = 0x12, weightMax: Int = .max,
         into bytes: inout [UInt8]
     ) throws(KeyValueError) -> RangeResult {
         try checkRevision(options.revision)
         operations.ranges += 1
-        // Inside a transaction, naming the current revision means the state before the transaction.
+        // Inside a write transaction, a request for `currentRevision` reads the state before the transaction's changes.
         let main = options.revision > 0 && (options.revision < currentRevision || isWriting) ? options.revision : newest
         if options.countOnly { return counted(key, end, at: main, options, weightMax) }
         if weightMax == 0 { return RangeResult(remainder: RangeRemainder(postponed(key, end, at: main, options))) }
@@ -118,7 +118,8 @@ extension KeyValueStore {
         return beginning(of: postponed(key, end, at: main, options), tag, weightMax, &bytes)
     }
 
-    /// Appends the pairs that a write to these keys is about to replace (`prev_kv`). Returns a cursor for those beyond `weightMax`.
+    /// Appends the pairs that a write to these keys is about to replace (`prev_kv`). If their estimated cost in bytes exceeds `weightMax`,
+    /// returns a cursor for the rest.
     package func listPrevious(
         _ key: RawSpan, _ end: RawSpan, field tag: UInt8, weightMax: Int = .max, into bytes: inout [UInt8]
     ) -> ResponseCursor? {
@@ -135,7 +136,7 @@ extension KeyValueStore {
         return cursor(over: SortedRangeSearch(key, end.rawSpan, options, in: sortBudget), options, at: main)
     }
 
-    /// Converts a weight limit into a number of keys to visit. Visiting a key costs about as much as copying 256 bytes.
+    /// Converts a cost limit in bytes into a number of keys to visit. Visiting a key costs about as much as copying 256 bytes.
     private static func stepsMax(_ weightMax: Int) -> Int { weightMax == .max ? .max : weightMax / 256 + 1 }
 
     private func counted(
@@ -244,13 +245,13 @@ extension KeyValueStore {
     /// Appends pairs in order. Consecutive pairs are fetched from the store in groups, because most of the cost is the overhead of each
     /// lookup.
     struct PairFetcher {
-        /// The largest group, and so the most disk reads between two checks for a disk wait. The first groups are smaller.
+        /// The most pairs fetched in one group, which bounds the disk reads between two checks for a stall. The first groups are smaller.
         private static let keysMax = 16
 
         private let options: RangeOptions
         private let tag: UInt8
         private let firstPending: Revision
-        /// The first `gatheredBytes` bytes hold the keys of the records that are still to be read.
+        /// The revision keys collected for the next batched lookup. Only the first `gatheredBytes` bytes are in use.
         private var keys: [UInt8] = []
         private var gatheredBytes = 0
         private var groupBytes = 2 * RevisionKey.putCount
@@ -263,7 +264,7 @@ extension KeyValueStore {
             if keys.isEmpty { keys = [UInt8](repeating: 0, count: PairFetcher.keysMax * RevisionKey.putCount) }
         }
 
-        /// Returns true if reading had to wait for the disk.
+        /// Adds a pair to the response, possibly later as part of a group. Returns true if a read had to wait for the disk.
         @inline(__always)
         mutating func add(_ version: KeyVersion, _ store: KeyValueStore, _ bytes: inout [UInt8]) -> Bool {
             if options.keysOnly || version.revision >= firstPending {
@@ -293,12 +294,12 @@ extension KeyValueStore {
         }
     }
 
-    /// Only the stored record contains the lease.
+    /// Appends a pair without its value. The record must still be read, because the index does not know the lease.
     private func appendKeyOnly(_ revision: Revision, _ tag: UInt8, _ bytes: inout [UInt8]) {
         withStored(revision) { FieldWriter.pairWithoutValue(tag, $0, &bytes) }
     }
 
-    /// The number of bytes that a pair takes as a field of a response.
+    /// The encoded size of a pair as a protobuf field of a response, including tag and length.
     func fieldBytes(_ version: KeyVersion, keysOnly: Bool) -> Int {
         if version.storedBytes > 0 && !keysOnly { return FieldWriter.bytesCount(Int(version.storedBytes)) }
         var count = 0
@@ -321,7 +322,7 @@ extension KeyValueStore {
         return parts
     }
 
-    /// Adds the create revision and version number, which the index knows only for the newest revision.
+    /// Returns `version` with its create revision and version number, reading them from the store if the index does not have them.
     func complete(_ version: KeyVersion) -> KeyVersion {
         if version.version != 0 { return version }
         let parts = self.parts(version.revision)

@@ -12,7 +12,7 @@ package struct LocatedPairs: Sendable {
     private let tag: UInt8
     private var keysOnly: Bool
     private var revisions: [UInt8] = []
-    /// Bytes that are already encoded. `places` records where they belong between the revisions.
+    /// Parts of the response that are already encoded. `places` records how they interleave with the pairs still to be read (`revisions`).
     private var ready: [UInt8] = []
     private var places: [(revisions: Int, ready: Int)] = []
     /// The approximate encoded size of the pairs.
@@ -34,7 +34,7 @@ package struct LocatedPairs: Sendable {
         places.removeAll(keepingCapacity: true)
     }
 
-    /// Adds a pair that is not committed to the store yet.
+    /// Adds a pair by copying its encoded KeyValue. Used for pairs that are not committed yet, and so cannot be read from the store.
     mutating func add(stored: RawSpan) {
         let (tag, keysOnly) = (tag, keysOnly)
         addEncoded { if keysOnly { FieldWriter.pairWithoutValue(tag, stored, &$0) } else { FieldWriter.bytes(tag, stored, &$0) } }
@@ -47,7 +47,7 @@ package struct LocatedPairs: Sendable {
 
     mutating func addEncoded(_ text: [UInt8]) { if !text.isEmpty { addEncoded { $0 += text } } }
 
-    /// `body` appends bytes that are already encoded.
+    /// Adds already encoded bytes, which `body` appends, after the pairs added so far.
     mutating func addEncoded(_ body: (inout [UInt8]) -> Void) {
         body(&ready)
         if places.last?.revisions == revisions.count { places.removeLast() }
@@ -79,8 +79,9 @@ package struct LocatedPairs: Sendable {
 }
 
 extension KeyValueStore {
-    /// Locates the next pairs, up to `keysMax` and `weightMax`. The result may be empty while deleted keys are skipped. Call this until the
-    /// cursor is finished. Keep the cursor alive until the pairs are read, because it protects them from compaction.
+    /// Locates a range's next pairs, up to `keysMax` keys and an estimated cost of `weightMax` bytes. The result may be empty while deleted
+    /// keys are skipped, so call this until the cursor is finished. Keep the cursor alive until the pairs are read, because it protects
+    /// them from compaction.
     func find(
         _ cursor: inout RangeCursor, field tag: UInt8, after text: [UInt8], weightMax: Int, keysMax: Int
     ) throws(KeyValueError) -> LocatedPairs {

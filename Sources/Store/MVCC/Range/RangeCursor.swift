@@ -11,7 +11,7 @@
 import Primitives
 
 package struct RangeCursor {
-    /// The revision of the whole response.
+    /// The revision at which the whole range is read.
     package var revision: Int64 { hold.revision }
     package private(set) var isFinished = false
     /// Whether there are keys beyond the limit. Valid when the cursor is finished.
@@ -22,19 +22,19 @@ package struct RangeCursor {
     private let hold: RevisionPin
     private var source: Source
     private var remaining: Int
-    /// The number of pairs that were returned, and of keys that were counted after the limit.
+    /// The number of pairs returned so far (`given`), and of existing keys visited so far, including those beyond the limit (`walked`).
     private var given: Int64
     private var walked: Int64
-    /// The last key of the response, when the limit cuts it off.
+    /// The last key returned, once the limit has been reached. The next page of a paginated list starts after it.
     private var last: [UInt8]?
-    /// The number of keys in the whole range, if it is known from the start. For the current revision, two descents are enough to
-    /// count them.
+    /// The number of keys in the whole range, if known without scanning it. At the current revision the index counts them in logarithmic
+    /// time.
     private var total: Int64?
 
     private enum Source {
         /// The keys from `from` up to `to`, or to the end of the index if `isOpen`.
         case keys(from: [UInt8], to: [UInt8], isOpen: Bool)
-        /// Copies of the cursor share the search, and any of them may advance it.
+        /// The results of a sorted search, from position `next` on. Copies of the cursor share the search, and any of them may advance it.
         case search(SortedRangeSearch, next: Int)
     }
 
@@ -59,19 +59,19 @@ package struct RangeCursor {
         (remaining, given, walked) = (0, 0, 0)
     }
 
-    /// Copies the counts from a cursor that has scanned ahead, so that keys are counted only once.
+    /// Takes `count` and `more` from a finished copy of this cursor, so that the keys are not counted twice.
     package mutating func adoptCounts(from ahead: RangeCursor) {
         invariant(ahead.isFinished, "a count is known at the end")
         (total, more) = (ahead.count, ahead.more)
     }
 
     func check(_ store: KeyValueStore) throws(KeyValueError) {
-        // A received snapshot has replaced the store, and may lack parts of this revision.
+        // A snapshot from the leader has replaced the store since this cursor was opened, so its revision may be gone.
         if hold.pinned !== store.pinned { throw .compacted }
         if case .search(let search, _) = source { try search.checkBudget() }
     }
 
-    /// Visits the next pairs until `take` has enough, or until this many keys were visited.
+    /// Calls `take` for the next pairs, until it returns false or `stepsMax` keys have been visited.
     @inline(__always)
     mutating func advance(_ store: KeyValueStore, stepsMax: Int, _ take: (KeyVersion) -> Bool) {
         if isFinished { return }
@@ -95,7 +95,7 @@ package struct RangeCursor {
         }
     }
 
-    /// The last key that was visited; nil at the end of the response.
+    /// Scans the index and calls `take` for matching pairs. Returns the last key visited, from which to resume; nil when finished.
     @inline(__always)
     private mutating func walk(
         _ store: KeyValueStore, _ from: [UInt8], _ end: [UInt8], _ isOpen: Bool, _ stepsMax: Int, _ take: (KeyVersion) -> Bool
@@ -144,7 +144,7 @@ package struct RangeCursor {
     }
 }
 
-/// A version in a response, without the fields that only sorting needed.
+/// A compact form of `KeyVersion`, with only the revision and the stored size. A sorted range keeps one per pair.
 struct PackedVersion {
     private let main: Int64
     private let sub: UInt32
@@ -162,7 +162,7 @@ struct PackedVersion {
 }
 
 extension KeyValueStore {
-    /// Starts to read a range in chunks, in the order of keys. `end`: as in `range`.
+    /// Opens a cursor that reads a range in chunks, in key order. `end` is interpreted like etcd's `range_end`.
     package func openRange(_ key: RawSpan, _ end: RawSpan, _ options: RangeOptions) throws(KeyValueError) -> RangeCursor {
         try checkRevision(options.revision)
         let isNow = options.revision <= 0 || options.revision == currentRevision
@@ -196,7 +196,7 @@ extension KeyValueStore {
         RangeCursor(search, options, hold(main))
     }
 
-    /// Adds the size of the next pairs as fields with a tag of one byte. `budget`: roughly how many keys to visit.
+    /// Advances the cursor by about `budget` keys, and adds the encoded size of their pairs to `bytes`.
     package func measure(_ cursor: inout RangeCursor, budget: Int, _ bytes: inout Int) throws(KeyValueError) {
         try cursor.check(self)
         let keysOnly = cursor.options.keysOnly
@@ -204,7 +204,7 @@ extension KeyValueStore {
         var sum = 0
         cursor.advance(self, stepsMax: budget) { version in
             sum += fieldBytes(version, keysOnly: keysOnly)
-            // Reading from the store costs as much as visiting many keys.
+            // If the size has to be read from the store, charge 16 times as much as for a size that the index knows.
             left -= keysOnly || version.storedBytes == 0 ? 16 : 1
             return left > 0 && !yieldPoint.hasWaitedForDisk()
         }

@@ -10,10 +10,10 @@ import Primitives
 package final class ResponseCursor {
     private enum Part {
         case text([UInt8])
-        /// Pairs as fields with this tag. Without one they are those of a range, followed by its `more` and `count`.
+        /// The pairs of a range, as protobuf fields with `tag`. A nil tag means a RangeResponse: `kvs`, followed by `more` and `count`.
         case range(RangeCursor, tag: UInt8?)
         case keys(KeyListCursor)
-        /// Opens nested messages with these tags, which the matching `end` closes. Their lengths are not known yet.
+        /// Starts nested protobuf messages with these tags, up to the matching `end`. Their lengths are filled in after measuring.
         case begin([UInt8])
         case end
     }
@@ -21,14 +21,14 @@ package final class ResponseCursor {
     /// The number of keys that one `measure` call visits, which takes 0.1 to 0.2 ms.
     private static let measuredKeys = 4_000
 
-    /// The remaining bytes of the response. Valid when it has been measured.
+    /// The number of response bytes not sent yet. Valid once `measure` has returned true.
     package private(set) var bytesLeft = 0
     private var parts: [Part] = []
     /// The part that is sent next.
     private var next = 0
     /// The size in bytes of each part that has been measured so far.
     private var sizes: [Int] = []
-    /// A copy of the range's cursor that runs ahead to measure it.
+    /// A copy of the current range's cursor, which `measure` advances to compute the size while the original stays at the start.
     private var ahead: RangeCursor?
 
     init() {}
@@ -37,10 +37,10 @@ package final class ResponseCursor {
 
     package init(_ cursor: RangeCursor) { parts = [.range(cursor, tag: nil)] }
 
-    /// `keys`: the keys, split into short lists.
+    /// Creates a cursor that encodes each key as a protobuf field with `tag`. `keys` is split into short lists.
     package init(keys: [[[UInt8]]], field tag: UInt8) { parts = [.keys(KeyListCursor(keys, field: tag))] }
 
-    /// Whether the response contains nested lengths, so that it must be measured even if the caller does not need the total length.
+    /// Whether the response has nested messages. Their length prefixes require `measure` even if the caller does not need the total size.
     package var hasInnerLengths: Bool { parts.count > 1 }
 
     /// The lowest revision that compaction must keep for this response; nil if it needs none.
@@ -62,7 +62,7 @@ package final class ResponseCursor {
 
     // MARK: Measuring
 
-    /// Performs one step of measuring. Returns true when the whole response is measured.
+    /// Computes the encoded size of a few thousand more keys. Returns true once the size of the whole response is known.
     package func measure(_ store: KeyValueStore) throws(KeyValueError) -> Bool {
         while sizes.count < parts.count {
             if case .keys(let keys) = parts[sizes.count] {

@@ -5,12 +5,12 @@ import Primitives
 struct SortKeyPrefixes {
     private static let keptBytes = 32
 
-    /// `keptBytes` for each value, filled up with zeros.
+    /// The first `keptBytes` bytes of each value, zero-padded and concatenated.
     private var bytes: [UInt8] = []
 
     mutating func reserveCapacity(for count: Int) { bytes.reserveCapacity(count * Self.keptBytes) }
 
-    /// Returns the number of the value.
+    /// Stores the prefix of the value at `revision`, and returns its position for use with `order`.
     mutating func add(_ revision: Revision, _ store: KeyValueStore) -> Int {
         let number = bytes.count / Self.keptBytes
         store.withValue(revision) { bytes.append($0.extracting(first: Self.keptBytes)) }
@@ -18,7 +18,7 @@ struct SortKeyPrefixes {
         return number
     }
 
-    /// Negative if the first value sorts first; nil if the prefixes are equal.
+    /// Compares the value prefixes at two positions: negative if the first sorts first; nil if they are equal.
     func order(_ one: Int, _ other: Int) -> Int? {
         let (bytes, size) = (bytes, Self.keptBytes)
         let all = bytes.rawSpan

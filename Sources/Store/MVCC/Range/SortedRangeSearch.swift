@@ -7,7 +7,7 @@
 import Primitives
 
 final class SortedRangeSearch {
-    /// 24 bytes: there may be one for each key of the store.
+    /// A matching pair and its sort key. Kept to 24 bytes, because there may be one for every key in the store.
     private struct Found {
         /// The sort key. When sorting by value it is the position in `values`, or 0 if only the top pairs are kept.
         var rank: Int64
@@ -34,7 +34,7 @@ final class SortedRangeSearch {
     /// When sorting by value: a prefix of each value.
     private var values = SortKeyPrefixes()
     private let memoryBudget: SortMemoryBudget
-    /// Whether the final number of pairs has been charged to `room`.
+    /// Whether the final number of pairs has been charged to `memoryBudget`.
     private var isNoted = false
 
     init(_ key: RawSpan, _ end: RawSpan, _ options: RangeOptions, in room: SortMemoryBudget) {
@@ -51,7 +51,7 @@ final class SortedRangeSearch {
 
     deinit { memoryBudget.release(ObjectIdentifier(self)) }
 
-    /// Called between steps. A search that has collected everything is not refused any more.
+    /// Charges the collected pairs to the shared memory budget, and throws if it is exceeded, unless collecting is already complete.
     func checkBudget() throws(KeyValueError) {
         guard !isNoted else { return }
         isNoted = isCollected
@@ -59,16 +59,16 @@ final class SortedRangeSearch {
         if !hasRoom && !isCollected { throw .sortBudgetExceeded }
     }
 
-    /// The largest limit for which insertion into a sorted list is cheap enough.
+    /// Up to this limit only the best pairs are kept, by insertion into a sorted list. Above it, all pairs are collected and then sorted.
     private static let smallLimit: Int64 = 1_000
 
     var more: Bool { found.count > pairCount }
     var pairCount: Int { options.limit > 0 ? min(Int(options.limit), found.count) : found.count }
 
-    /// Pairs in the order of the response.
+    /// The pair at position `place` in the sorted response.
     subscript(_ place: Int) -> KeyVersion { found[place].version.version }
 
-    /// Advances by about `budget` keys. Reading a stored pair counts as many keys.
+    /// Collects or sorts about `budget` more keys. A key whose record must be read from the store counts as 16 or more.
     func step(_ store: KeyValueStore, _ hold: RevisionPin, budget: Int) {
         var budget = budget
         if !isCollected { collect(store, hold, &budget) }
@@ -82,7 +82,7 @@ final class SortedRangeSearch {
         // Deleted keys can be skipped quickly if nothing was written since the search began.
         let isNow = !store.isWriting && hold.revision >= store.currentRevision
         var scan = index.scan(from: start.rawSpan, to: end.rawSpan, isOpen: isOpen)
-        // At a past revision, keys can only be counted one by one.
+        // At a past revision, keep scanning beyond the limit, because the total count cannot be taken from the index.
         while count < seenMax || !isNow {
             let ref = isNow ? index.nextAlive(&scan) : index.next(&scan)
             if ref == 0 { return finishCollecting() }

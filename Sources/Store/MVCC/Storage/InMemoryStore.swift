@@ -5,7 +5,7 @@
 import Primitives
 
 package final class InMemoryStore: OrderedStore {
-    /// When set, batches wait for `commit`.
+    /// If true, submitted batches are not committed until `commit` is called.
     package var holdsCommits = false
     package private(set) var committedBatch: UInt64 = 0
 
@@ -123,7 +123,7 @@ package final class InMemoryStore: OrderedStore {
             if blocks[block].isEmpty { blocks.remove(at: block) }
         }
 
-        /// Where the key is, or where it would be inserted.
+        /// The block and slot where `key` is, or where it would be inserted.
         func find(_ key: RawSpan) -> (block: Int, slot: Int, found: Bool) {
             var low = 0
             var high = blocks.count

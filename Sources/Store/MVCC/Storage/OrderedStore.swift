@@ -28,13 +28,13 @@ package struct StoreBatch: Sendable {
         case put(StoreTable, key: Range<Int>, value: Range<Int>, append: Bool)
         case delete(StoreTable, key: Range<Int>)
         case clear(StoreTable)
-        /// See `recordCompactedTombstone`.
+        /// Records a deletion whose tombstone a compaction removes, so that the saved index stays usable (see `recordCompactedTombstone`).
         case compactedTombstone(Range<Int>)
     }
 
     package internal(set) var bytes: [UInt8] = []
     package internal(set) var operations: [Operation] = []
-    /// The owner's number for this batch, which is reported when it is committed.
+    /// The batch's sequence number, which the store reports when the batch is committed.
     package var number: UInt64
 
     package init(number: UInt64) { self.number = number }
@@ -79,7 +79,7 @@ package struct StoreBatch: Sendable {
 /// A consistent view of what was committed when the view was opened. Only one thread may use it. Open one per loop iteration and release it
 /// soon, because an open view stops the store from reusing pages.
 package protocol StoreView: AnyObject {
-    /// Calls `body` with the borrowed value, or with nil.
+    /// Looks up `key`, and calls `body` with its borrowed value, or with nil if it does not exist.
     func get(_ table: StoreTable, _ key: RawSpan, _ body: (RawSpan?) -> Void)
 
     /// Looks up several keys of `keyBytes` bytes each, concatenated in `keys`. Calls `body` for each, in order.
@@ -91,14 +91,14 @@ package protocol StoreView: AnyObject {
     /// The number of pairs in the table.
     func count(_ table: StoreTable) -> Int
 
-    /// Reports damage that only the reader can detect to the store's owner. In a member this does not return: the member repairs its store.
+    /// Reports corruption that the caller has detected. In a server this does not return: the process exits and repairs its store.
     func reportDamage(_ what: String)
 }
 
 extension StoreView {
     package func reportDamage(_ what: String) {}
 
-    /// The index names revisions that the store lacks. No correct response is possible.
+    /// Reports damage and ends the process, because the index refers to revisions that are missing from the store.
     func failMissing(_ revisions: String) -> Never {
         let what = "the index names \(revisions) that the store lacks"
         reportDamage(what)
@@ -128,7 +128,7 @@ package protocol OrderedStore: AnyObject {
     /// - Parameter waiting: called every few milliseconds while the next chunk is not there yet.
     func read<Reader: StoreChunkReader>(_ reader: Reader, waiting: () -> Void, _ take: (Reader.Chunk) -> Bool)
 
-    /// The saved index; nil if there is none, or if the store was since written without maintaining it.
+    /// The key index saved by an earlier process; nil if there is none, or if later writes have invalidated it.
     func savedIndex() -> SavedIndexFile?
 
     /// Called after the saved index was loaded. Returns true if the store will record compacted tombstones from now on, so that the saved

@@ -7,7 +7,7 @@ import Primitives
 package enum RevisionKey {
     @inlinable package static var putCount: Int { 17 }
     package static let tombstoneCount = 18
-    /// The index keeps two flags in the top bits of a main revision, and has 32 bits for a sub revision.
+    /// The largest main and sub revisions. The key index uses the top two bits of `main` for flags, and stores `sub` in 32 bits.
     package static let mainMax: Int64 = (1 << 62) - 1
     private static let subMax = Int64(UInt32.max)
 
@@ -27,7 +27,7 @@ package enum RevisionKey {
         }
     }
 
-    /// Overwrites bytes with the key of a put, which costs a quarter of appending it.
+    /// Writes the 17-byte key of a put into `bytes` at `start`. Overwriting is four times as fast as appending.
     @inline(__always)
     static func write(_ revision: Revision, over bytes: inout [UInt8], at start: Int = 0) {
         invariant(start >= 0 && start <= bytes.count - putCount, "a key of \(putCount) bytes fits into the buffer")

@@ -2,21 +2,21 @@
 
 import Primitives
 
-/// Stores chunks of bytes in order. If a write fails, the saved index is discarded.
+/// The destination for a saved key index, written as a sequence of chunks. If a write fails, the saved index is discarded.
 package protocol SavedIndexWriter: AnyObject {
     func write(_ bytes: RawSpan)
 }
 
-/// Returns the bytes in the chunks in which they were written.
+/// The source of a saved key index. It must be read in the same chunks in which it was written.
 package protocol SavedIndexReader: AnyObject {
     /// Fills `memory` with the next chunk. Returns false if its size or content differs from what was written.
     @unsafe func read(into memory: UnsafeMutableRawBufferPointer) -> Bool
 }
 
-/// A saved index that matches the store, with the deletions that the store's revisions no longer show.
+/// A saved key index that is valid for the store, and the deletions whose tombstones were compacted after it was saved.
 package struct SavedIndexFile {
     package var reader: any SavedIndexReader
-    /// The records of `StoreBatch.recordCompactedTombstone`, concatenated. Some may be older than the index, or still be in the store.
+    /// The compacted deletions, encoded as in `CompactedTombstone`. Some may predate the index, or still have a tombstone in the store.
     package var compactedTombstones: [UInt8]
 
     package init(_ reader: any SavedIndexReader, forgotten: [UInt8]) {
@@ -33,7 +33,7 @@ extension SavedIndexReader {
     func numbers(_ count: Int) -> [UInt64]? {
         var numbers = [UInt64](repeating: 0, count: count)
         if count == 0 { return numbers }
-        // The memory is the array's own.
+        // Safe: `read` writes only within the array's own storage.
         let isRead = unsafe numbers.withUnsafeMutableBytes { unsafe read(into: $0) }
         return isRead ? numbers : nil
     }

@@ -143,7 +143,7 @@ enum FieldWriter {
     @inline(__always)
     static func numberCount(_ value: Int64) -> Int { value == 0 ? 0 : 1 + varintCount(UInt64(bitPattern: value)) }
 
-    /// Reserves memory only once, because every stored pair in a response comes through here.
+    /// Appends a length-delimited field. Reserves capacity only once, because this runs for every pair in every response.
     @inline(__always)
     static func bytes(_ tag: UInt8, _ payload: RawSpan, _ bytes: inout [UInt8]) {
         bytes.append(addingCapacity: 11 + payload.byteCount) { output in
@@ -158,13 +158,13 @@ enum FieldWriter {
         }
     }
 
-    /// Appends a part of other bytes as a field.
+    /// Appends the range `part` of `source` as a length-delimited field.
     @inline(__always)
     static func bytes(_ tag: UInt8, _ part: Range<Int>, of source: [UInt8], _ bytes: inout [UInt8]) {
         FieldWriter.bytes(tag, source.rawSpan.extracting(part), &bytes)
     }
 
-    /// Appends a stored pair as it is listed when only keys are wanted.
+    /// Appends an encoded KeyValue without its value, for a keys_only response.
     static func pairWithoutValue(_ tag: UInt8, _ stored: RawSpan, _ bytes: inout [UInt8]) {
         guard let known = StoredKeyValue(stored) else { unreachable("stored bytes are a KeyValue") }
         bytes.append(tag)

@@ -47,7 +47,7 @@ struct CompareEvaluator {
         return isEmpty ? absentHolds(compare) : true
     }
 
-    /// The numbers of a missing key are 0, and comparing its value is always false.
+    /// Evaluates a compare for a key that does not exist: its revisions, version and lease are 0, and any compare of its value fails.
     func absentHolds(_ compare: borrowing CompareView) -> Bool {
         compare.target != .value && Self.result(compare, Self.order(0, Self.given(compare)))
     }
@@ -67,7 +67,7 @@ struct CompareEvaluator {
         return Self.result(compare, order)
     }
 
-    /// The number to compare with. It is 0 when the request sets a number that does not belong to its target.
+    /// The compare's numeric operand. It is 0 if the request sets a different field than its target names.
     private static func given(_ compare: borrowing CompareView) -> Int64 {
         switch (compare.target, compare.targetUnionField) {
         case (.version, 4): compare.version

@@ -8,11 +8,11 @@ import Protobuf
 
 package final class IncrementalCompareEvaluator {
     package private(set) var revision: Int64 = 0
-    /// See `CompareEvaluator.path`.
+    /// Whether the compares succeeded, for the outer transaction and then each nested one that will run, in execution order.
     private(set) var path: [Bool] = []
 
     private let request: [UInt8]
-    /// A stack of the transactions on the path that are not decided yet.
+    /// A stack of the encoded transactions, outer or nested, whose compares are still to be evaluated.
     private var open: [[UInt8]] = []
     /// The number of compares that have succeeded in the transaction on top of the stack.
     private var passed = 0
@@ -48,7 +48,7 @@ package final class IncrementalCompareEvaluator {
         return open.isEmpty
     }
 
-    /// Whether the compare holds; nil while that is not known.
+    /// Continues evaluating one compare for about `budget` keys. Returns whether it holds; nil if it needs another step.
     private func evaluate(_ compare: borrowing CompareView, _ store: KeyValueStore, _ budget: Int) -> Bool? {
         let (comparing, index) = (CompareEvaluator(store, at: revision), store.index)
         if compare.rangeEnd.isEmpty { return comparing.holds(compare) }

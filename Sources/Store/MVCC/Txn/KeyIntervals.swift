@@ -1,5 +1,5 @@
-// A set of keys as sorted half-open intervals that do not touch. It records what a transaction deletes. Bounds are compared
-// literally, so an interval whose end is not after its key is empty, even where other code reads such an end as "open".
+// The keys that a transaction deletes, as sorted, disjoint half-open intervals. Bounds are compared literally: an interval whose end is not
+// after its start is empty, even if the end is "\0", which elsewhere means "no upper bound".
 
 struct KeyIntervals {
     private var starts: [[UInt8]] = []
@@ -39,7 +39,7 @@ struct KeyIntervals {
         self = merged
     }
 
-    /// `start` must not be less than any earlier start.
+    /// Appends an interval, merging it with the last one if they touch. `start` must not be less than any earlier start.
     private mutating func append(_ start: [UInt8], _ end: [UInt8]) {
         if let last = ends.last, start.compare(last) <= 0 {
             if end.compare(last) > 0 { ends[ends.count - 1] = end }

@@ -1,6 +1,6 @@
-// Runs transactions. First all compares are evaluated, in the whole tree, on the state before. Then the operations that will run
-// are checked, and then they run in order, each seeing the effects of those before it. A transaction takes effect completely or not
-// at all, under one revision (docs/spec/requests.md#transactions).
+// Executes transactions. First all compares, including nested ones, are evaluated on the state before the transaction. Then the chosen
+// operations are checked, and run in order, each seeing the effects of the earlier ones. A transaction takes effect completely or not at
+// all, under one revision (docs/spec/requests.md#transactions).
 //
 // The request is read in place, and the response is appended as encoded fields: `succeeded` and `responses` of a TxnResponse. The
 // caller writes the header before them, with the revision that the store has afterwards.
@@ -8,15 +8,15 @@
 import Primitives
 import Protobuf
 
-/// How to treat the top-level ranges of a logged transaction. On members that send no response to the client, this depends on the cluster
-/// version (docs/spec/apply.md#logged-ranges).
+/// How to handle the range operations at the top level of a transaction from the Raft log. On members other than the proposer, this depends
+/// on the cluster version (docs/spec/apply.md#logged-ranges).
 package struct TxnRangePolicy: Sendable {
-    /// If a range names a revision that cannot be read, the whole transaction fails before it writes anything.
+    /// Whether a range at a compacted or future revision fails the whole transaction before it writes anything.
     package var areChecked = true
     /// Whether a client waits for the response.
     package var needResponses = true
 
-    /// Pairs beyond this weight are left for later (`TxnOutcome.remainder`).
+    /// The estimated cost in bytes after which the rest of the response is deferred to `TxnOutcome.remainder`.
     package var weightMax = Int.max
 
     package init(areChecked: Bool = true, needResponses: Bool = true, weightMax: Int = .max) {
@@ -30,16 +30,16 @@ package struct TxnOutcome {
     package var succeeded: Bool
     /// Whether the transaction has changed something. The changes are in `KeyValueStore.changes`.
     package var changed: Bool
-    /// A range that was not checked could not be read. The writes were done, and the client receives this error.
+    /// Set if a range failed during execution, because it was not checked beforehand. The writes took effect, but the client gets this
+    /// error.
     package var rangeError: KeyValueError?
     /// The remainder of the response, after the part that was appended.
     package var remainder: ResponseCursor?
 }
 
 extension KeyValueStore {
-    /// Runs an encoded TxnRequest that was accepted by `TxnRules.check`, here or at its proposer. An error means that nothing was
-    /// done.
-    /// `changed`: called before the end of a transaction that has changed something.
+    /// Executes an encoded TxnRequest that `TxnRules.check` has accepted, on this member or on the proposer. If it throws, nothing was
+    /// changed. `changed` is called before the write ends, if any key was changed.
     package func txn(
         _ request: RawSpan, ranges: TxnRangePolicy = TxnRangePolicy(), leaseExists: (Int64) -> Bool, changed: () -> Void = {},
         into body: inout [UInt8]
@@ -53,8 +53,8 @@ extension KeyValueStore {
         return TxnOutcome(succeeded: run.path[0], changed: !changes.isEmpty, rangeError: run.rangeError, remainder: rest)
     }
 
-    /// Runs a read-only transaction. This is allowed while a write transaction has yielded. With `compares`, the response is as of their
-    /// revision.
+    /// Executes a read-only transaction; this is allowed while a write transaction has yielded. If `compares` were evaluated in advance,
+    /// the ranges are read at the same revision as they were.
     package func readOnlyTxn(
         _ request: RawSpan, compares: IncrementalCompareEvaluator? = nil, weightMax: Int = .max, into body: inout [UInt8]
     ) throws(KeyValueError) -> TxnOutcome {
@@ -71,7 +71,7 @@ extension KeyValueStore {
     ) throws(KeyValueError) -> TxnRun {
         let path = compares?.path ?? CompareEvaluator(self, at: newest).path(request)
         var run = TxnRun(path: path, ranges: ranges)
-        // The puts of the whole path are checked before its ranges. The order decides which error the client sees.
+        // Check all puts, including nested ones, before any range. The order determines which error the client sees.
         try run.checkPuts(request, self, leaseExists)
         run.step = 0
         if ranges.areChecked || path.count > 1 { try run.checkRanges(request, self, directRanges: ranges.areChecked) }
@@ -79,8 +79,8 @@ extension KeyValueStore {
         return run
     }
 
-    /// Lets the proposer check that the top-level ranges of the branch that would run now are readable. An invalid put takes precedence,
-    /// because the client receives that error when the entry is applied.
+    /// Before proposing, checks that the top-level ranges of the branch that would run now have readable revisions. Does not throw if a put
+    /// is invalid, because that error takes precedence and is reported when the entry is applied.
     package func checkDirectRanges(
         _ request: RawSpan, compares: IncrementalCompareEvaluator? = nil, leaseExists: (Int64) -> Bool
     ) throws(KeyValueError) {
@@ -91,11 +91,11 @@ extension KeyValueStore {
     }
 }
 
-/// One execution of a transaction along its chosen path.
+/// Checks and executes one transaction, following the branches that its compares chose (`path`).
 private struct TxnRun {
     let path: [Bool]
     let ranges: TxnRangePolicy
-    /// The next transaction on the path.
+    /// The position in `path` of the next transaction, outer or nested, to visit.
     var step = 0
     /// For a read-only transaction: the revision that it treats as current.
     var revision: Int64?
@@ -112,7 +112,8 @@ private struct TxnRun {
 
     // MARK: Checks
 
-    /// Checks the state before the transaction, so a key that an earlier operation creates does not count.
+    /// Checks that the keys and leases that puts refer to exist. Uses the state before the transaction, so keys that it creates do not
+    /// count.
     mutating func checkPuts(_ request: RawSpan, _ store: KeyValueStore, _ leaseExists: (Int64) -> Bool) throws(KeyValueError) {
         var operations = next(request)
         while let bytes = operations.next() {
@@ -140,8 +141,8 @@ private struct TxnRun {
         }
     }
 
-    /// Checks the ranges of the outer transaction, up to a nested one that will be refused when the entry is applied. Of two errors, the
-    /// client receives the one that comes first in the request.
+    /// Checks the revisions of the outer transaction's ranges. Stops without an error at a nested transaction that will fail when applied,
+    /// because the client must get the error that comes first in the request.
     mutating func checkDirectRanges(_ request: RawSpan, _ store: KeyValueStore) throws(KeyValueError) {
         var operations = next(request)
         while let bytes = operations.next() {
@@ -155,7 +156,7 @@ private struct TxnRun {
         }
     }
 
-    /// The operations of the next transaction on the path.
+    /// Returns the operations of the branch that this transaction's compares chose, and advances `step`.
     @_lifetime(copy request)
     private mutating func next(_ request: RawSpan) -> RepeatedPayloads.Iterator {
         let txn = TxnDecoding.txn(request)
@@ -166,7 +167,7 @@ private struct TxnRun {
 
     // MARK: Operations
 
-    /// Returns the remainder of the response after `body`. It starts at the first operation whose pairs are deferred.
+    /// Runs the chosen operations and appends their responses to `body`. If one is too large, returns a cursor for it and all later ones.
     mutating func execute(_ request: RawSpan, _ store: KeyValueStore, _ body: inout [UInt8]) -> ResponseCursor? {
         if path[step] { FieldWriter.number(0x10, 1, &body) }
         var rest: ResponseCursor?
@@ -180,7 +181,7 @@ private struct TxnRun {
             case 2: inner = put(operation.requestPut, store, &response)
             case 3: inner = delete(operation.requestDeleteRange, store, &response)
             case 4:
-                // The header of a nested response exists, but is empty.
+                // As in etcd, a nested TxnResponse has an empty header field.
                 response.append(0x0a)
                 response.append(0)
                 inner = execute(operation.requestTxn, store, &response)
@@ -255,7 +256,7 @@ private struct TxnRun {
         return rest
     }
 
-    /// A header that contains only the revision that is visible at this point.
+    /// Appends a ResponseHeader that contains only the revision visible at this point of the transaction.
     private func appendHeader(_ store: KeyValueStore, _ response: inout [UInt8]) {
         TxnRun.appendHeader(revision ?? store.visibleRevision, &response)
     }
@@ -266,7 +267,7 @@ private struct TxnRun {
         FieldWriter.number(0x18, revision, &response)
     }
 
-    /// Appends a ResponseOp to `responses`. Its fields have the same numbers as those of the request.
+    /// Appends a ResponseOp to `responses`. `field` is the RequestOp's field number, which is the same in ResponseOp.
     private static func append(_ field: UInt32, _ response: [UInt8], _ body: inout [UInt8]) {
         body.append(0x1a)
         if field == 0 {

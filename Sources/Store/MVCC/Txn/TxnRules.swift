@@ -1,5 +1,5 @@
-// Checks a transaction before it is proposed, and finds out which keys it touches. It reads the encoded TxnRequest. `check` also
-// proves that the whole tree can be decoded, so that the evaluation need not handle errors.
+// Validates an encoded TxnRequest before it is proposed, and summarizes it. `check` also proves that all nested messages can be decoded, so
+// that the code that executes the transaction need not handle decoding errors.
 
 import Primitives
 import Protobuf
@@ -17,9 +17,9 @@ package enum TxnRefusal: Error, Equatable {
     case duplicateKey
 }
 
-/// What one pass over a whole transaction finds out.
+/// The properties of a transaction that `TxnRules.check` collects while validating it.
 package struct TxnSummary: Sendable, Equatable {
-    /// The request contains nothing but the fields that were read. Unknown fields must not get into the log.
+    /// Whether the request has no unknown or redundant fields. Only such a request may be written to the Raft log unchanged.
     package var isExact = true
     /// Whether both branches contain only plain ranges, so that nothing has to be replicated.
     package var isReadOnly = true
@@ -34,11 +34,11 @@ package struct TxnSummary: Sendable, Equatable {
 }
 
 package enum TxnRules {
-    /// How deeply transactions in the log may be nested. Other kinds of members may accept more from their clients than Covey, but
-    /// anything deeper could not be applied within a thread's stack.
+    /// The deepest nesting of transactions that is applied from the log. etcd members may accept deeper nesting from clients than Covey
+    /// does, but anything beyond this would overflow the stack.
     package static let appliedDepthMax = 1_000
 
-    /// Checks the whole tree with both branches (docs/spec/requests.md#transactions).
+    /// Validates a transaction, including both branches and all nested transactions (docs/spec/requests.md#transactions).
     @discardableResult
     package static func check(_ request: RawSpan, operationsMax: Int) throws(TxnRefusal) -> TxnSummary {
         var reading = Validator()
@@ -55,16 +55,16 @@ package enum TxnRules {
 
     // MARK: Operations
 
-    /// Reads the whole tree once. Determines its size, and checks each operation like a separate call.
+    /// Visits a transaction and its nested ones once, validating each operation like a standalone request and building the summary.
     private struct Validator {
         var facts = TxnSummary()
-        /// A branch with a single operation has no conflicts, unless that is a transaction itself.
+        /// Whether the duplicate-key check is needed. It is not if each branch has at most one operation and nothing is nested.
         var mayClash = false
-        /// The lowest key from which an operation has deleted everything.
+        /// The lowest start key of the open-ended deletions (range_end "\0") seen so far; nil if there was none.
         private var deletedFrom: [UInt8]?
 
-        /// Whether a put would keep the value or lease of a key that the same transaction deletes, on which upstream's members
-        /// crash. Other deletions in the same branch conflict with the put anyway.
+        /// Whether a put with ignore_value or ignore_lease refers to a key removed by an open-ended deletion in the same transaction. etcd
+        /// crashes on that. The duplicate-key check already refuses the same case for bounded deletions.
         private func keepsNothing(_ put: borrowing PutRequestView) -> Bool {
             guard let deletedFrom, put.ignoreValue || put.ignoreLease else { return false }
             return deletedFrom.rawSpan.compare(put.key) <= 0
@@ -214,7 +214,7 @@ package enum TxnRules {
     }
 }
 
-/// Views of messages that `TxnRules.check` has already decoded, either here or at the member that proposed them.
+/// Decodes the parts of a transaction that `TxnRules.check` has already validated, here or on the proposer. Traps if decoding fails.
 enum TxnDecoding {
     @_lifetime(copy bytes)
     static func txn(_ bytes: RawSpan) -> TxnRequestView {

@@ -1,16 +1,16 @@
-// Determines, in slices, which watchers match changes of a large revision, and in which span of its changes. One pass over the changes
-// serves all watchers, and only three numbers are kept per matching watcher.
+// Finds the watchers that match a revision with very many changes, in several steps. One pass over the changes serves all watchers. For
+// each matching watcher it keeps only the range of sub-revisions with its events, and their count.
 
 import Primitives
 
 struct LargeRevisionScan {
-    /// The span of changes that contains one watcher's events, and their number.
+    /// The range of sub-revisions that contains all of one watcher's events, and the number of those events.
     struct EventSpan {
         var changes: Range<Int64>
         var count: Int
     }
 
-    /// Protects the changes and their previous pairs from compaction.
+    /// Keeps compaction from removing the revision's changes, and the previous values that `prev_kv` needs.
     let hold: RevisionPin
     private(set) var shares: [WatchHub.Number: EventSpan] = [:]
     private var left: Range<Int64> = 0..<Int64.max

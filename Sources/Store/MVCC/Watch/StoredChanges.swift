@@ -4,13 +4,13 @@
 import Primitives
 
 package struct StoredChanges: Sendable {
-    /// For each change `P` or `D`, the length, and the pair as an event shows it.
+    /// The encoded changes. Each is the byte `P` (put) or `D` (delete), a varint length, and the KeyValue as in a watch event.
     package private(set) var records: [UInt8] = []
     /// All changes up to this revision are included.
     package private(set) var last: Int64
     /// Whether the store has more changes after `last`.
     package private(set) var isMore = false
-    /// If not 0, the requested revision was compacted, and the history begins here.
+    /// The compacted revision, if the requested revision is below it and nothing was read; otherwise 0.
     package private(set) var compacted: Int64 = 0
 
     /// Reads whole revisions from `first` on, up to `bytesMax`.
@@ -18,7 +18,7 @@ package struct StoredChanges: Sendable {
         let first = max(first, 1)
         last = first - 1
         let begin = max(Self.revision(MetaKey.scheduledCompaction, view), Self.revision(MetaKey.finishedCompaction, view))
-        // As for watchers, the changes of the compacted revision itself are kept.
+        // As with a watch, reading may start exactly at the compacted revision.
         if first < begin {
             compacted = begin
             return
@@ -34,7 +34,7 @@ package struct StoredChanges: Sendable {
                 if records.isEmpty { records.reserveCapacity(bytesMax + bytesMax / 8) }
                 last = revision.main
             }
-            // A restore writes a record without a key to mark its revision.
+            // Skip records without a key, which a restore with --bump-revision writes.
             guard stored.byteCount > 0, stored[byte: 0] == 0x0a else { return true }
             if isTombstone {
                 // A deletion is stored with only its key, but readers also need its revision.

@@ -6,10 +6,11 @@
 import Primitives
 
 package final class StoredEvents {
-    /// How much one call reads at most, in the weight of `WatchHub.weight`.
+    /// The most work in one call of `measure` or `read`, as an estimated cost in bytes (see `WatchHub.weight`).
     private static let stepWeight = 128 << 10
 
-    /// Where messages end; there are several when the watcher wants fragments. Valid when it has been measured.
+    /// The offset in the encoded events at which each WatchResponse ends; several if they are fragmented. Valid once `measure` returns
+    /// true.
     package private(set) var ends: [Int] = []
     /// The lowest revision that compaction must keep for these events.
     package var revision: Int64 { hold.revision }
@@ -24,7 +25,7 @@ package final class StoredEvents {
     private var unread: Range<Int64>
     private var measuredBytes = 0
 
-    /// `messageBytesMax`: events are split before they reach it.
+    /// Covers the watcher's events within the sub-revisions `changes`. They are split into messages smaller than `messageBytesMax`.
     init(_ watcher: WatchHub.Watcher, _ changes: Range<Int64>, _ hold: RevisionPin, messageBytesMax: Int, _ store: KeyValueStore) {
         self.watcher = watcher
         self.hold = hold
@@ -33,7 +34,7 @@ package final class StoredEvents {
         (unmeasured, unread) = (changes, changes)
     }
 
-    /// True when everything is measured.
+    /// Computes the encoded size of some more events. Returns true once all are measured.
     package func measure(_ store: KeyValueStore) throws(KeyValueError) -> Bool {
         if unmeasured.isEmpty { return true }
         unmeasured = try visit(unmeasured, store) { isDelete, stored, previous in
@@ -63,7 +64,7 @@ package final class StoredEvents {
         return encoder.block()
     }
 
-    /// Everything at once, for simulated clients and tests.
+    /// Measures and encodes all events at once. For simulated clients and tests.
     package func whole(_ store: KeyValueStore) throws(KeyValueError) -> WatchEventBlock {
         while try !measure(store) {}
         var (bytes, eventEnds) = ([UInt8](), [Int]())
@@ -75,11 +76,12 @@ package final class StoredEvents {
         return WatchEventBlock(bytes: bytes, ends: eventEnds)
     }
 
-    /// Calls `take` for the watcher's changes until it returns false, or for one step. Returns the changes that are left.
+    /// Calls `take` for each change that the watcher wants, until it returns false or `stepWeight` is used up. Returns the sub-revisions
+    /// not visited yet.
     private func visit(
         _ changes: Range<Int64>, _ store: KeyValueStore, _ take: (_ isDelete: Bool, _ stored: RawSpan, _ previous: KeyVersion?) -> Bool
     ) throws(KeyValueError) -> Range<Int64> {
-        // A received snapshot has replaced the store, and may lack parts of this revision.
+        // A snapshot from the leader has replaced the store since these events were found, so their revision may be gone.
         if hold.pinned !== store.pinned { throw .compacted }
         let main = hold.revision + 1
         var weight = 0
@@ -105,7 +107,8 @@ extension WatchHub.Watcher {
 }
 
 extension KeyValueStore {
-    /// Calls `body` for these changes of one revision until it returns false. Returns those that are left.
+    /// Calls `body` for each change of revision `main` with a sub-revision in `changes`, until it returns false. Returns the rest of the
+    /// range.
     func scanChanges(
         _ changes: Range<Int64>, of main: Int64, _ body: (_ sub: Int64, _ isDelete: Bool, _ stored: RawSpan, StoredKeyValue) -> Bool
     ) -> Range<Int64> {

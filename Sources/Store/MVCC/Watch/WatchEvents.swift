@@ -20,27 +20,26 @@ package final class WatchEventBlock: Sendable {
 
 package struct WatchDelivery {
     package enum Content {
-        /// Events in the order of revisions. `cuts`: where to split them into several messages. All but the last are marked as
-        /// fragments. Empty for a single message.
+        /// Encoded events in revision order. `cuts` are the offsets at which to split them into fragments; empty for a single message.
         case events(WatchEventBlock, cuts: [Int])
-        /// The events of one large revision, which the sink reads from the store when its client takes them.
+        /// The events of one very large revision. They stay in the store, and are read as the client consumes them.
         case stored(StoredEvents)
-        /// All events up to the revision were delivered.
+        /// A progress notification: all events up to the delivery's revision have been delivered.
         case progress
         /// The watcher has ended, because the history that it needs was compacted.
         case compacted(Int64)
     }
 
-    /// The stream's tag, as passed to `WatchHub.open`.
+    /// The ID of the watch stream, as passed to `WatchHub.open`.
     package var stream: UInt64
-    /// -1 when it concerns the whole stream.
+    /// The watcher's ID; -1 for a progress notification to the whole stream.
     package var watchID: Int64
     /// The revision for the header; 0 when a watcher ends because of a compaction.
     package var revision: Int64
     package var content: Content
 }
 
-/// The receiver of deliveries. It must not call back into the hub.
+/// Receives the events and notifications that `WatchHub` delivers to watch streams. It must not call back into the hub.
 package protocol WatchSink: AnyObject {
     /// Accepts a delivery as a whole, or returns false if the stream's buffer is full. In that case the hub delivers nothing more to the
     /// stream until `WatchHub.resume` is called.
@@ -52,7 +51,7 @@ struct WatchEventEncoder {
     private(set) var bytes: [UInt8] = []
     private(set) var ends: [Int] = []
 
-    /// Appends an event about `key`. `stored`: the stored record of the change; `previous`: the pair before it.
+    /// Appends one encoded Event. `stored`: the change's record in the store. `previous`: the KeyValue for `prev_kv`, if wanted.
     mutating func append(isDelete: Bool, main: Int64, stored: RawSpan, previous: [UInt8]?) {
         // A tombstone contains only its key, so the event adds the revision.
         let kvCount = stored.byteCount + (isDelete ? FieldWriter.numberCount(main) : 0)

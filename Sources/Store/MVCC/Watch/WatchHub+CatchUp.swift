@@ -15,11 +15,11 @@ extension WatchHub {
     struct CatchUpScan {
         var survey: LargeRevisionScan
         var index: WatcherIndex
-        /// The watchers that wait for the scan. They are lagging, but not in the queue.
+        /// The watchers waiting for this scan to finish. They count as lagging, but are not in `laggingQueue`.
         var waiting: [(watcher: Number, ticket: Int32)] = []
     }
 
-    /// Makes one pass over about `budget` records of history. True when there is nothing left to do now.
+    /// Delivers about `budget` records of history to lagging watchers. Returns true if no lagging watcher is left.
     @discardableResult
     package func catchUp(_ store: KeyValueStore, _ sink: some WatchSink, budget: Int = 10_000) -> Bool {
         if catchUpScan != nil {
@@ -76,13 +76,13 @@ extension WatchHub {
         return picked
     }
 
-    /// A part of the history with the changes that any of these watchers wants.
+    /// The changes that one catch-up pass has read from the history, limited to those that its watchers want.
     private struct Slice {
         struct Change {
             var main: Int64
             var isDelete: Bool
             var stored: Range<Int>
-            /// The previous pair; set only if a watcher requested it.
+            /// The previous KeyValue; set only if a watcher requested `prev_kv`.
             var previous: [UInt8]?
         }
 
@@ -90,9 +90,9 @@ extension WatchHub {
         var changes: [Change] = []
         /// Which watcher wants which change, in the order of changes.
         var hits: [(watcher: Number, change: Int32)] = []
-        /// The slice contains everything up to this revision.
+        /// The last revision that was read completely.
         var through: Int64 = 0
-        /// Whether the slice ends because the next revision is too large for a slice.
+        /// Whether reading stopped because the next revision is too large for one pass, and needs a `LargeRevisionScan`.
         var endsEarly = false
     }
 
@@ -110,7 +110,7 @@ extension WatchHub {
         var main: Int64 = 0
         var wantedMains = 0
         var lastWanted: Int64 = 0
-        // `before`: the totals at the start of the current revision.
+        // `weight` is the estimated cost so far. `before` holds it and the hit count as of the start of the current revision.
         var (weight, before) = (0, (weight: 0, hits: 0))
         store.scanRecords(
             from: RevisionKey.encode(Revision(main: from)),
@@ -118,8 +118,8 @@ extension WatchHub {
         ) { key, stored in
             guard let (revision, isTombstone) = RevisionKey.decode(key) else { return true }
             if revision.main != main {
-                // A few large pairs, up to about 4 MB, go into one message, as in etcd: copying them is fast. Many small pairs cost more
-                // per byte, so their limit is lower; a thousand of the smallest still fit.
+                // Allow a higher cost (about 4 MB of data, as in etcd) for the first few records, because large pairs are cheap to copy.
+                // Many small pairs cost more per byte, so their limit is lower; a thousand of the smallest still fit.
                 let weightMax = budget - left < 8 ? 2 * sliceWeight : sliceWeight / 3
                 let isFull = left <= 0 || wantedMains >= WatchHub.messageRevisionsMax || weight >= weightMax
                 if main != 0 && (isFull || store.yieldPoint.hasWaitedForDisk()) {
@@ -168,7 +168,7 @@ extension WatchHub {
             }
         }
         passPlaces.removeAll(keepingCapacity: true)
-        // Sorted by watcher, with the changes of each in order.
+        // Group the matches by watcher, keeping each watcher's changes in revision order.
         slice.hits.sort { $0.watcher != $1.watcher ? $0.watcher < $1.watcher : $0.change < $1.change }
         return slice
     }
@@ -190,7 +190,7 @@ extension WatchHub {
                     last = (changes, withPrevious, block)
                 }
                 if !deliver(block, to: number, revision: store.currentRevision, sink) {
-                    // Everything before its first event is done as well.
+                    // The stream is full. Resume later at the watcher's first undelivered event; it wants nothing before that.
                     watchers[Int(number)].next = slice.changes[Int(changes[0])].main
                     continue
                 }

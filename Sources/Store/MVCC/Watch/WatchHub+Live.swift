@@ -1,5 +1,6 @@
 // Notifies synced watchers of the last transaction. This nearly always happens at once, and watchers that want the same events share their
-// encoding. More than one slice of work is deferred as `PendingNotifications`, and the owner serves other requests in between:
+// encoding. Work that would take more than about a millisecond is deferred (`PendingNotifications`), so that other requests are served in
+// between:
 //
 //     very many watchers                       the first are notified at once, the others by `continueNotifying`
 //     very many changes, large or cold pairs   `continueNotifying` finds the watchers and delivers references to stored events
@@ -11,7 +12,8 @@ extension WatchHub {
         let revision: Int64
         var survey: LargeRevisionScan?
         var isSurveying = false
-        /// The watchers still to be notified, with their events. A nil block means that the events are in the survey.
+        /// The watchers still to be notified, with their encoded events. A nil block means that the events are read from the store
+        /// (`survey`).
         var remaining: [(watcher: Number, block: WatchEventBlock?)] = []
     }
 
@@ -45,7 +47,7 @@ extension WatchHub {
         if !unnotified.isEmpty { pendingNotifications = PendingNotifications(revision: main, remaining: unnotified) }
     }
 
-    /// Continues the pending notifications for a fraction of a slice.
+    /// Continues the deferred notifications of the last transaction, for a fraction of a millisecond.
     package func continueNotifying(_ store: KeyValueStore, _ sink: some WatchSink) {
         guard var pending = pendingNotifications.take() else { return }
         defer { if pending.isSurveying || !pending.remaining.isEmpty { self.pendingNotifications = pending } }
@@ -56,7 +58,7 @@ extension WatchHub {
         }
         for _ in 0...notifiedAtOnceMax / 4 {
             guard let (number, block) = pending.remaining.popLast() else { return }
-            // The watcher may have ended meanwhile, and its number may have been reused.
+            // Skip a watcher that was cancelled in the meantime, or whose slot now belongs to a newer watcher.
             guard watchers[Int(number)].state == .synced, watchers[Int(number)].next <= pending.revision else { continue }
             if let block {
                 recordDelivery(number, pending.revision, deliver(block, to: number, revision: pending.revision, sink))
@@ -67,12 +69,12 @@ extension WatchHub {
     }
 
     private func recordDelivery(_ number: Number, _ revision: Int64, _ hadRoom: Bool) {
-        // For a synced watcher, `next` matters only while it is in the future.
+        // If the stream was full, the watcher stops being synced, and must later catch up from this revision.
         if hadRoom { watchers[Int(number)].next = revision + 1 } else { unsync(number, next: revision) }
     }
 
-    /// Lists the matching changes of each watcher. Returns false if matching or encoding would take more than one slice of work, as it does
-    /// when previous pairs must be read from disk.
+    /// Fills `hits` with the last transaction's changes that each watcher wants. Returns false if matching or encoding them would take more
+    /// than about a millisecond, for example because previous values must be read from disk.
     private func findHits(_ store: KeyValueStore, _ main: Int64) -> Bool {
         hits.removeAll(keepingCapacity: true)
         let isOne = store.changes.count == 1

@@ -29,13 +29,13 @@ package enum WatchError: Error, Equatable, Sendable {
 }
 
 package struct WatcherRequest: Sendable {
-    /// An empty key means the smallest one.
+    /// The first key to watch. An empty key means the smallest possible key.
     package var key: [UInt8] = []
     /// The end of the range, as in a range request.
     package var end: [UInt8] = []
-    /// 0 to begin with the next change.
+    /// The first revision to deliver; 0 to start with the next change.
     package var startRevision: Int64 = 0
-    /// 0 to let the hub choose an id.
+    /// The watch ID chosen by the client; 0 to assign one automatically.
     package var watchID: Int64 = 0
     package var previousPairs = false
     package var fragments = false
@@ -59,7 +59,7 @@ package struct WatcherRequest: Sendable {
 }
 
 package final class WatchHub {
-    /// The number of a stream of watchers, which `open` returns.
+    /// Identifies a watch stream within the hub. `open` returns it.
     package typealias StreamNumber = Int32
     typealias Number = WatcherIndex.Number
 
@@ -85,7 +85,8 @@ package final class WatchHub {
         var start: Int64 = 0
         /// Everything before this revision was delivered. For a synced watcher, later changes are delivered as they happen.
         var next: Int64 = 0
-        /// For a synced watcher, its group and its place in the index. For a lagging one, the place is its ticket.
+        /// For a synced watcher, its position in the `WatcherIndex`. For a lagging one, `place` is the ticket of its entry in
+        /// `laggingQueue`.
         var group: Int32 = -1
         var place: Int32 = -1
         var key: [UInt8] = []
@@ -101,11 +102,12 @@ package final class WatchHub {
         var watchers: [Int64: Number] = [:]
     }
 
-    /// If a watcher allows it, longer messages are split.
+    /// The size above which a WatchResponse is split into fragments, if the watcher has enabled `fragment`.
     package var messageBytesMax = 1_572_864 + 524_288
     /// How many bytes the header and ids add to the events of a message.
     package var envelopeBytes = 40
-    /// About a millisecond of work (see `weight`). The events of a heavier revision are not encoded here, but left in the store.
+    /// The work done in one step, as an estimated cost in bytes (see `weight`): about a millisecond. The events of a revision that costs
+    /// more are not encoded at once, but streamed from the store.
     package var sliceWeight = 1 << 20
 
     /// The cost of visiting a stored change, in copied bytes. Finding the change costs as much as copying a few hundred bytes.
@@ -117,11 +119,11 @@ package final class WatchHub {
     private var freeStreams: [StreamNumber] = []
 
     var synced: WatcherIndex
-    /// The queue of lagging watchers. An entry with an outdated ticket is ignored.
+    /// The queue of lagging watchers. Entries are removed lazily: one whose ticket differs from the watcher's `place` is skipped.
     private var laggingQueue = PagedList<(watcher: Number, ticket: Int32)>()
     private var lastTicket: Int32 = 0
     private(set) var laggingCount = 0
-    /// The watchers of the current pass by key, and their places there. Empty between passes.
+    /// The watchers in the current catch-up pass, indexed by key, and their positions in that index. Empty between passes.
     var passIndex: WatcherIndex
     var passPlaces: [Number: Int32] = [:]
 
@@ -131,11 +133,11 @@ package final class WatchHub {
     var pendingNotifications: PendingNotifications?
     let seed: UInt64
 
-    // Reused memory.
+    // Scratch buffers, reused between calls to avoid allocations.
     var matched: [Number] = []
     var hits: [(watcher: Number, change: Int32)] = []
 
-    /// `seed` keeps clients from choosing keys that collide.
+    /// `seed` randomizes the hash tables, so that clients cannot choose keys that collide.
     package init(seed: UInt64) {
         self.seed = seed
         synced = WatcherIndex(seed: seed)
@@ -153,7 +155,7 @@ package final class WatchHub {
 
     // MARK: Streams
 
-    /// Opens a stream. `tag`: the name that deliveries use for it.
+    /// Opens a watch stream. `tag` is the caller's ID for it, which is passed back in each `WatchDelivery`.
     package func open(tag: UInt64) -> StreamNumber {
         let number = freeStreams.popLast() ?? StreamNumber(streams.count)
         if Int(number) == streams.count { streams.append(Stream()) }
@@ -242,8 +244,8 @@ package final class WatchHub {
         return streams[Int(stream)].nextID
     }
 
-    /// Called when a snapshot from another member has replaced the store. Synced watchers have not seen the changes between
-    /// `known`, which is the last revision delivered to everybody, and the revision of the new store.
+    /// Called when a snapshot from the leader has replaced the store. Synced watchers have missed the changes after `known`, the last
+    /// revision delivered, so they become lagging and catch up from the new store.
     package func storeReplaced(known: Int64, by store: KeyValueStore) {
         for number in watchers.indices where watchers[number].state == .synced {
             let next = max(watchers[number].next, known + 1)
@@ -265,8 +267,8 @@ package final class WatchHub {
         send(WatchDelivery(stream: state.tag, watchID: -1, revision: current, content: .progress), stream, sink)
     }
 
-    /// Called when the stream's interval has passed. Reports the progress to watchers that asked for it and have received no events
-    /// since.
+    /// Called at each progress notification interval. Notifies the watchers that set `progress_notify` and received no events in the
+    /// interval.
     package func progressTick(_ stream: StreamNumber, _ store: KeyValueStore, _ sink: some WatchSink) {
         check(stream)
         if isNotifying { return }
@@ -282,8 +284,8 @@ package final class WatchHub {
         }
     }
 
-    /// Clients resume from the revision of a progress notification. It must not be below the start revision, which may come from a
-    /// member that is ahead of this one (etcd issue 20221).
+    /// Whether a progress notification at `revision` is safe. Clients resume from that revision, so it must not be below the watcher's
+    /// start revision, which may come from a member that is ahead of this one (etcd issue 20221).
     private func mayReportProgress(_ revision: Int64, to number: Number) -> Bool {
         watchers[Int(number)].state == .synced && watchers[Int(number)].start <= revision
     }
@@ -296,14 +298,15 @@ package final class WatchHub {
 
     // MARK: States
 
-    /// Returns false if the stream is blocked.
+    /// Delivers encoded events to a watcher, in fragments if it allows them. Returns false if the stream's buffer is full.
     func deliver(_ block: WatchEventBlock, to number: Number, revision: Int64, _ sink: some WatchSink) -> Bool {
         let isSplit = watchers[Int(number)].options.contains(.fragments)
         let cuts = isSplit ? block.cuts(messageMax: messageBytesMax, envelope: envelopeBytes) : []
         return deliver(.events(block, cuts: cuts), count: block.count, to: number, revision: revision, sink)
     }
 
-    /// The same for events that stay in the store.
+    /// Delivers a watcher's events in a very large revision, which are read from the store later. Returns false if the stream's buffer is
+    /// full.
     func deliver(
         _ share: LargeRevisionScan.EventSpan, _ hold: RevisionPin, to number: Number, _ store: KeyValueStore, _ sink: some WatchSink
     ) -> Bool {
@@ -349,7 +352,7 @@ package final class WatchHub {
         }
     }
 
-    /// Adds a watcher at the end of the queue.
+    /// Marks a watcher as lagging, and appends it to the catch-up queue.
     func addLagging(_ number: Number) { laggingQueue.append((number, markLagging(number))) }
 
     /// Marks a watcher as lagging. Returns its queue ticket, which is valid until the watcher ends or is dequeued.
@@ -403,7 +406,8 @@ package final class WatchHub {
 }
 
 extension KeyValueStore {
-    /// The pair that a change at `main` has replaced. Empty for a creation, and when the pair was compacted.
+    /// The KeyValue that a change at revision `main` replaced, for `prev_kv`. Nil if the change created the key, or the old value was
+    /// compacted.
     func previousPair(_ key: RawSpan, _ main: Int64, create: Int64) -> [UInt8]? {
         if create == main || main - 1 < compactedRevision { return nil }
         return keyValue(key, at: main - 1)
@@ -411,12 +415,12 @@ extension KeyValueStore {
 }
 
 extension KeyValueStore {
-    /// What it costs to read the pair that a change at `main` has replaced.
+    /// The estimated cost, in bytes copied, of reading the previous value of a key changed at revision `main`.
     func previousWeight(_ key: RawSpan, _ main: Int64) -> Int {
         index.version(of: key, at: main - 1).map { 256 + WatchHub.weight(fieldBytes($0, keysOnly: false)) } ?? 0
     }
 
-    /// Like `previousWeight`, but reads the pair, so that the yield point notices whether it had to come from disk.
+    /// Like `previousWeight`, but actually reads the record, so that the caller can detect a wait for the disk.
     func probePreviousWeight(_ key: RawSpan, _ main: Int64) -> Int {
         guard let version = index.version(of: key, at: main - 1) else { return 0 }
         var bytes = 0

@@ -7,12 +7,12 @@
 import Primitives
 
 struct WatcherIndex {
-    /// The number of a watcher in the hub.
+    /// A watcher's position in `WatchHub.watchers`.
     typealias Number = Int32
 
     private struct Group {
         var key: [UInt8]
-        /// Empty for a single key; [0] for no end.
+        /// The end of the watched range: empty for a single key, [0] for no upper bound.
         var end: [UInt8]
         var hash: UInt64
         var members: [Number]
@@ -25,7 +25,8 @@ struct WatcherIndex {
 
     private var groups: [Group] = []
     private var freeGroups: [Int32] = []
-    /// An open-addressing table of group numbers; -1 for a free place. Its size is a power of two, and at most half of it is used.
+    /// An open-addressing hash table of indexes into `groups`; -1 marks an empty slot. Its size is a power of two, and it is at most half
+    /// full.
     private var table = [Int32](repeating: -1, count: 16)
     private var root: Int32 = -1
     private var random: SeededRandom
@@ -39,7 +40,7 @@ struct WatcherIndex {
         self.seed = random.next()
     }
 
-    /// Adds a watcher. Returns its group and its place there, which `remove` needs.
+    /// Adds a watcher to the group of watchers with the same range. Returns the group and the position in it, which `remove` needs.
     mutating func insert(_ watcher: Number, key: [UInt8], end: [UInt8]) -> (group: Int32, place: Int32) {
         let hash = hash(key.rawSpan, end.rawSpan)
         var group = find(hash, key.rawSpan, end.rawSpan)
@@ -52,7 +53,8 @@ struct WatcherIndex {
         return (group, Int32(groups[Int(group)].members.count - 1))
     }
 
-    /// Removes a watcher. The last member of the group takes its place, and is returned if it is another watcher.
+    /// Removes the watcher at `place` by moving the group's last watcher there. Returns the moved watcher, whose position has changed, if
+    /// any.
     mutating func remove(group: Int32, place: Int32) -> Number? {
         let last = groups[Int(group)].members.removeLast()
         count -= 1
@@ -148,7 +150,7 @@ struct WatcherIndex {
         let mask = table.count - 1
         var slot = Int(truncatingIfNeeded: groups[Int(group)].hash) & mask
         while table[slot] != group { slot = (slot + 1) & mask }
-        // Closes the gap by moving back entries that were pushed past it.
+        // Backward-shift deletion: move later entries of the probe sequence into the freed slot, so that lookups still find them.
         table[slot] = -1
         var next = (slot + 1) & mask
         while table[next] >= 0 {
@@ -176,7 +178,7 @@ struct WatcherIndex {
             let group = Int(node)
             if !isBefore(key, endOf: groups[group].greatest) { return }
             if groups[group].left >= 0 { stab(groups[group].left, key, &found) }
-            // All groups to the right begin even later.
+            // This range starts after the key, and so do all ranges in the right subtree.
             if groups[group].key.compare(key) > 0 { return }
             if isBefore(key, endOf: node) { found.append(contentsOf: groups[group].members) }
             node = groups[group].right

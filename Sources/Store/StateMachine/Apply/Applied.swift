@@ -1,4 +1,4 @@
-// What the member learns from applying an entry, besides the changed state.
+// The result of applying a log entry: the outcome for the waiting client, and any follow-up work for the server.
 
 import Compatibility
 import GRPC
@@ -13,7 +13,7 @@ package struct Applied: Equatable {
         case failed(GRPCStatus)
     }
 
-    /// Something that must happen outside the state.
+    /// Follow-up work that the server must do outside the state machine.
     package enum Effect: Equatable, Sendable {
         case none
         /// The first entry of a term was applied. The new leader now takes over the leases, and reads that have waited for this can
@@ -25,7 +25,7 @@ package struct Applied: Equatable {
         case alarmsChanged
         /// Permissions may have changed, so long-running requests must be checked again.
         case permissionsChanged
-        /// A lease has ended, so keep-alive calls that wait for that can be served.
+        /// A lease was revoked. Keep-alive calls that were waiting for its revocation can now get their response.
         case leaseRevoked(LeaseID)
         case clusterVersionChanged(ClusterVersion, from: ClusterVersion?)
         /// The member must stop, because its state would diverge from the other members'.
@@ -36,7 +36,7 @@ package struct Applied: Equatable {
     package var requestID: UInt64
     package var outcome: Outcome
     package var effect: Effect
-    /// Keys have changed. `KeyValueStore.changes` contains the changes until the next entry, for watchers.
+    /// Whether the entry changed any keys. If so, `KeyValueStore.changes` lists them for watchers until the next entry is applied.
     package var hasChanges: Bool
 
     package init(
@@ -51,8 +51,8 @@ package struct Applied: Equatable {
     package var hasFailed: Bool { if case .failed = outcome { true } else { false } }
 }
 
-/// A committed entry that this member cannot apply. This is a condition of the cluster, not a bug in Covey. The member changes nothing, and
-/// stops with the reason.
+/// Why this member cannot apply a committed entry. The cause lies in the log or the store, and is not a bug in Covey. The member leaves its
+/// state unchanged and exits with this reason.
 package enum HaltReason: Error, Equatable, Sendable, CustomStringConvertible {
     case undecodableEntry(index: LogIndex)
     case unknownRequest(index: LogIndex)
@@ -60,7 +60,7 @@ package enum HaltReason: Error, Equatable, Sendable, CustomStringConvertible {
     case clusterVersionAboveOwn(cluster: ClusterVersion, own: ClusterVersion)
     case termBehindStore(index: LogIndex, term: Term, storeTerm: Term)
 
-    /// Restarting does not help, because the same entry is applied again.
+    /// The advice for an entry that cannot be applied. A plain restart does not help, because it would apply the same entry again.
     private static let remedy =
         "Start the member with a newer release, or remove it from the cluster and add it again with an empty data directory."
 
@@ -90,9 +90,9 @@ package enum HaltReason: Error, Equatable, Sendable, CustomStringConvertible {
 /// accepts no further change.
 package struct AppliedMembershipChange {
     package var requestID: UInt64
-    /// The kind on the wire: 0 adds a voter, 1 removes, 2 updates, 3 adds a learner.
+    /// The raftpb.ConfChangeType: 0 adds a voter, 1 removes a member, 2 updates one, 3 adds a learner.
     package var kind: Int32
-    /// `none` when the change was refused, and then raft changes nothing.
+    /// The member to pass to Raft; `.none` if the change was refused, so that Raft's configuration stays the same.
     package var node: MemberID
     package var change: Membership.Change?
     package var failure: GRPCStatus?

@@ -1,5 +1,5 @@
-// Requests that are safe to propose. Every member has to apply every entry of the log, so an entry that a member cannot read stops
-// that member, and soon all of them. Bytes are therefore never proposed as a client sent them, but only as
+// Requests that are safe to propose. Every member must apply every log entry, so one undecodable entry would stop the whole cluster. A
+// client's bytes are therefore never proposed unchecked, but only as
 //
 //     a message     that was decoded and re-encoded for the log, which drops unknown fields;
 //     a view        whose checks have read every byte. Puts and transactions use this, and are copied only once.
@@ -11,7 +11,7 @@ import MVCC
 import Primitives
 import Protobuf
 
-/// A message that appears in the log as a request of its own kind.
+/// A protobuf request that can be proposed to Raft. `requestKind` is its field number in InternalRaftRequest.
 package protocol LoggedMessage: WireMessage {
     static var requestKind: UInt32 { get }
 }
@@ -57,7 +57,7 @@ extension DowngradeVersionTestRequest: LoggedMessage {
     package static var requestKind: UInt32 { RequestKind.downgradeVersionTest }
 }
 
-/// The bytes of a request that has been checked. Only the checks below can create one.
+/// An encoded request that has passed validation. Only `CheckedPut`, `CheckedDelete` and `CheckedTxn` can create one.
 package struct CheckedRequest: ~Escapable {
     package let kind: UInt32
     private let message: RawSpan
@@ -71,7 +71,7 @@ package struct CheckedRequest: ~Escapable {
         self.isExact = isExact
     }
 
-    /// The bytes to write to the log.
+    /// Calls `body` with the bytes to propose: the client's own, or a re-encoded copy if they had unknown fields.
     package func withBody<Result>(_ body: (RawSpan) -> Result) -> Result {
         if isExact { return body(message) }
         let plain = kind == RequestKind.put ? encoded(PutRequest.self) : encoded(DeleteRangeRequest.self)
@@ -115,8 +115,8 @@ package struct CheckedTxn: ~Escapable {
     package let facts: TxnSummary
     package let checked: CheckedRequest
 
-    /// Nil when the message contains more than the fields of a transaction. It must then be encoded again and checked again, because
-    /// the remainder may mean something else.
+    /// Validates a transaction. Returns nil if it has unknown or redundant fields; the caller must then re-encode it and validate it again,
+    /// because re-encoding may change its meaning.
     @_lifetime(copy message)
     package init?(_ message: RawSpan, operationsMax: Int) throws(GRPCStatus) {
         facts = try RequestChecks.txn(message, operationsMax: operationsMax)

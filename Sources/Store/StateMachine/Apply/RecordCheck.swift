@@ -19,7 +19,7 @@ package struct RecordCheck {
         return RecordCheck.failure(table, key, value)?.cause
     }
 
-    /// Checks all tables but that of revisions, which `KeyValueStore` checks while it builds its index.
+    /// Validates every table except the key table, which `KeyValueStore` validates while it builds its index.
     static func checkAllButRevisions(_ view: any StoreView) throws(RestoreError) {
         for table in StoreTable.allCases where table != .key {
             var found: RestoreError?
@@ -31,7 +31,7 @@ package struct RecordCheck {
         }
     }
 
-    /// Names the record by its key, because a value may contain a password hash.
+    /// The error for an invalid record; nil if it is valid. The error quotes only the key, because a value may contain a password hash.
     private static func failure(_ table: StoreTable, _ key: RawSpan, _ value: RawSpan) -> RestoreError? {
         let key = Bytes(key)
         return !key.isEmpty && isValid(table, key, value) ? nil : .badRecord(table, key)
@@ -49,7 +49,7 @@ package struct RecordCheck {
             return key == Lessor.storeKey(LeaseID(lease.id)) && max(lease.ttl, lease.remainingTTL) <= Lessor.ttlMax
         case .auth, .meta:
             switch String(decoding: key, as: UTF8.self) {
-            // These counters are incremented.
+            // These counters must fit in an Int64, so that incrementing them cannot overflow.
             case "authRevision", "consistent_index", "term": return bigEndianNumber(value).map { $0 <= UInt64(Int64.max) } ?? false
             case "scheduledCompactRev", "finishedCompactRev": return RevisionKey.decode(value) != nil
             default: return true

@@ -36,7 +36,7 @@ package enum RequestChecks {
         try AuthStore.checkGrantedRange(permission)
     }
 
-    /// Refuses a password that bcrypt would cut off, or that the system's crypt cannot read to its end.
+    /// Refuses a password that is too long for bcrypt, or that contains a NUL byte, at which the system's `crypt` would truncate it.
     package static func password(_ password: ByteString) throws(GRPCStatus) {
         guard password.bytes.count <= passwordBytesMax else { throw EtcdError.passwordTooLong }
         guard !password.bytes.contains(0) else { throw EtcdError.authFailed }
@@ -44,7 +44,7 @@ package enum RequestChecks {
 }
 
 extension AlarmRequest {
-    /// Whether the request lists alarms, or changes one of a known type.
+    /// Whether the request is a valid alarm operation: a query, the activation of a known alarm type, or a non-empty deactivation.
     package var isMeaningful: Bool {
         switch action {
         case .get: true

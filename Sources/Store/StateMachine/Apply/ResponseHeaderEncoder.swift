@@ -18,7 +18,7 @@ package struct ResponseHeaderEncoder: Sendable {
     package func append(revision: Int64, term: Term, to bytes: inout Bytes) {
         let count =
             identity.count + FieldBytes.numberCount(UInt64(bitPattern: revision)) + FieldBytes.numberCount(term)
-        // Two ids and two numbers of at most 11 bytes each: the length is one byte.
+        // The header has four fields of at most 11 bytes each, so its length fits in a one-byte varint.
         invariant(count < 0x80, "a header of \(count) bytes")
         bytes.append(addingCapacity: 2 + count) { output in
             output.append(0x0a)
@@ -54,7 +54,7 @@ enum FieldBytes {
         bytes.append(UInt8(truncatingIfNeeded: rest))
     }
 
-    /// A zero is left out.
+    /// Appends a varint field, unless its value is 0, which proto3 omits.
     @inline(__always)
     static func number(_ tag: UInt8, _ value: UInt64, _ bytes: inout Bytes) {
         if value == 0 { return }

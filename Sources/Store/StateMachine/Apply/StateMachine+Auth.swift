@@ -1,4 +1,5 @@
-// Applies authentication requests from the log. All except authenticate and the two lookups need the root role.
+// Applies auth requests from the log. All need the root role, except Authenticate, and UserGet and RoleGet for the caller's own user and
+// roles.
 
 import GRPC
 import MVCC

@@ -35,7 +35,7 @@ extension StateMachine {
         if wantsPrevious { try auth.check(identity, .read, key: key, rangeEnd: none.rawSpan) }
     }
 
-    /// The caller must be allowed to write all keys of the lease. An unknown lease, or one without keys, is allowed.
+    /// Throws unless the caller has `access` to every key attached to the lease. An unknown lease, or one without keys, always passes.
     package func authoriseLeaseKeys(
         _ lease: LeaseID, _ access: AuthStore.Access, _ identity: Identity
     ) throws(GRPCStatus) {
@@ -58,9 +58,8 @@ extension StateMachine {
         if withKeys { try authoriseLeaseKeys(lease, .read, identity) }
     }
 
-    /// Checks all compares of a transaction, and all operations of both branches. `atApply`: check an entry by the rules of the
-    /// cluster, which below 3.7 ignore direct ranges (docs/spec/apply.md#logged-ranges). Otherwise everything is checked, before
-    /// anything is proposed.
+    /// Checks permissions for all compares of a transaction, and all operations of both branches. Before proposing, everything is checked.
+    /// With `atApply`, the cluster's rules apply, which below 3.7 skip top-level ranges (docs/spec/apply.md#logged-ranges).
     package func authoriseTxn(_ request: RawSpan, _ identity: Identity, atApply: Bool) throws(GRPCStatus) {
         guard auth.isEnabled else { return }
         try authoriseTxn(
@@ -103,7 +102,8 @@ extension StateMachine {
             case 3:
                 try authoriseDeleteRange(try DeleteRangeRequestView(decoding: operation.requestDeleteRange), identity)
             case 4 where isFull:
-                // Every member checks the ranges in nested transactions.
+                // Ranges inside nested transactions are never skipped, because every etcd release that checks nested transactions checks
+                // them.
                 try authoriseTxn(operation.requestTxn, identity, skipsRanges: false, isFull: true)
             default:
                 break

@@ -1,5 +1,5 @@
-// Checks whether an entry can be applied before it is written to the log. Followers forward proposals to the leader, which cannot know
-// which implementation checked them. Once an entry is committed it is too late.
+// Lets the leader check that a forwarded proposal can be applied, before appending it to the log. The follower that forwarded it may be an
+// etcd that validates differently, and a committed entry cannot be taken back.
 
 import Compatibility
 import GRPC
@@ -8,11 +8,11 @@ import Primitives
 import Protobuf
 
 extension StateMachine {
-    /// False for an entry on which a member would crash, either this one or one of another release with stricter rules.
+    /// Whether every member can apply this entry. False if it would stop a Covey member, or crash an etcd of any supported release.
     package func canApply(_ data: RawSpan) -> Bool {
         guard data.byteCount > 0, let entry = try? InternalRaftRequestView(decoding: data), entry.kindField != RequestKind.legacy
         else { return canApplyLegacy(data) }
-        // Other implementations read the header without checking that there is one.
+        // Require a header, because etcd dereferences it without checking that it exists.
         guard entry.hasHeader, entry.requestID != 0 else { return false }
         switch entry.kindField {
         case RequestKind.put: return (try? PutRequestView(decoding: entry.body)) != nil
@@ -45,7 +45,7 @@ extension StateMachine {
         return isKnown(id) && member.publish(attributesJSON: Bytes(request.val.utf8))
     }
 
-    /// Upstream's members crash when an unknown member publishes its attributes.
+    /// Whether `id` is a current or removed member. etcd crashes on an entry that publishes the attributes of any other.
     private func isKnown(_ id: MemberID) -> Bool { membership[id] != nil || membership.removed.contains(id) }
 
     private func canRise(to text: String) -> Bool {
@@ -53,7 +53,7 @@ extension StateMachine {
         return version.release <= settings.serverVersion.release
     }
 
-    /// The messages by the number of their field in an entry.
+    /// The request types that `canApply` validates by just decoding them, keyed by their field number in InternalRaftRequest.
     static let loggedMessages: [UInt32: any LoggedMessage.Type] = {
         let types: [any LoggedMessage.Type] = [
             CompactionRequest.self, LeaseGrantRequest.self, LeaseRevokeRequest.self, LeaseCheckpointRequest.self,

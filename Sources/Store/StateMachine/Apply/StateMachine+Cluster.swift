@@ -1,5 +1,5 @@
-// Applies alarms, published attributes, the cluster version and downgrades. It also applies two requests of etcd's second-version
-// API, which members of 3.4 and 3.5 use for the same facts (docs/spec/apply.md#cluster-metadata).
+// Applies alarms, member attributes, the cluster version and downgrades. It also applies the two v2 API requests with which etcd 3.4 and
+// 3.5 publish attributes and the cluster version (docs/spec/apply.md#cluster-metadata).
 
 import Compatibility
 import GRPC
@@ -42,7 +42,7 @@ extension StateMachine {
     }
 
     func applyAttributes(_ request: MembershipPB.ClusterMemberAttrSetRequest) {
-        // For a member that was removed meanwhile this has no effect, as on every other member.
+        // If the member was removed in the meantime, the entry is ignored, consistently on all members.
         _ = membership.publish(
             MemberID(request.memberID), name: request.memberAttributes?.name ?? "",
             clientURLs: request.memberAttributes?.clientUrls ?? [], into: &kv.batch)
@@ -55,7 +55,7 @@ extension StateMachine {
 
     // MARK: v2 requests
 
-    /// Applies a v2 request, either bare, as members write it, or wrapped in an InternalRaftRequest.
+    /// Applies a v2 API request. It may be the whole entry, as etcd writes it, or wrapped in an InternalRaftRequest.
     func applyLegacy(_ data: RawSpan, index: LogIndex) -> Applied {
         guard let request = LegacyEntry.request(in: data) else { return Applied(effect: .halt(.undecodableEntry(index: index))) }
         var applied = Applied(requestID: request.id)
@@ -76,7 +76,7 @@ extension StateMachine {
             }
             _ = membership.publish(id, name: member.name, clientURLs: member.clientURLs, into: &kv.batch)
         }
-        // Everything else belongs to clients of the v2 API, whose data is not kept.
+        // All other v2 requests come from v2 API clients and are ignored, because Covey does not store v2 keys.
         return applied
     }
 
@@ -89,8 +89,8 @@ extension StateMachine {
     }
 }
 
-/// Entries that publish facts in the form that 3.4 needs. A member of 3.7 stops when it reads one, so they are written only while
-/// there may be a member of 3.4 (`MembershipEncoding`). All scalars are always written.
+/// A v2 API log entry that publishes member attributes or the cluster version, as etcd 3.4 needs them. etcd 3.7 crashes on such entries, so
+/// they are written only while the cluster may have a 3.4 member (`MembershipEncoding`).
 package struct LegacyEntry {
     package let data: Bytes
 
@@ -103,7 +103,7 @@ package struct LegacyEntry {
 
     /// Decodes the v2 request in an entry.
     static func request(in data: RawSpan) -> Request? {
-        // The order matters. The method of an unwrapped entry is text and never a valid message, but a message may look like text.
+        // Try the wrapped form first. A bare v2 request never decodes as a wrapped one, but a wrapped one may decode as a bare one.
         if let entry = try? InternalRaftRequest(decoding: data), case .v2(let wrapped)? = entry.kind { return wrapped }
         guard let bare = try? Request(decoding: data), !bare.method.isEmpty else { return nil }
         return bare

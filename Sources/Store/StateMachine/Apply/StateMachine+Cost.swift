@@ -5,7 +5,7 @@ import MVCC
 import Primitives
 import Protobuf
 
-/// The summary of an entry that is decoded before the entry is applied.
+/// The request ID and kind of a log entry, decoded before the entry is applied.
 package struct LoggedRequest {
     package let id: UInt64
     package let kind: UInt32
@@ -40,7 +40,7 @@ extension StateMachine {
         }
     }
 
-    /// The same for a transaction that is not in the log.
+    /// Estimates the number of keys that an encoded TxnRequest visits, like `keysVisited(by:)` does for a log entry.
     package func keysVisited(byTxn txn: RawSpan) -> Int { visited(byTxn: txn, depth: 1) }
 
     /// The number of keys that a range must visit in the current state.
@@ -56,7 +56,7 @@ extension StateMachine {
         return kv.count(from: delete.key, to: delete.rangeEnd)
     }
 
-    /// A key that is compared may have to be read from the store, and costs several times as much as one that is deleted.
+    /// The cost of comparing a key, relative to deleting one. It is higher because the key's record may have to be read from the store.
     private static let comparedCost = 4
 
     private func visited(byTxn request: RawSpan, depth: Int) -> Int {
@@ -83,7 +83,7 @@ extension StateMachine {
         return sum
     }
 
-    /// An operation has one field. Most are puts and ranges, and need not be decoded for this.
+    /// Whether an encoded RequestOp may visit many keys. Checks only its first bytes, so that ordinary puts and ranges need not be decoded.
     private static func mayVisitMany(operation: RawSpan) -> Bool {
         guard operation.byteCount > 3, operation[byte: 0] == 0x12 else { return operation.byteCount > 0 && operation[byte: 0] > 0x12 }
         return PrefixQuotas.mayBeRule(put: operation.extracting((operation[byte: 1] < 0x80 ? 2 : 3)..<operation.byteCount))

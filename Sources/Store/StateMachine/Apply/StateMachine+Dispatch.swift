@@ -1,12 +1,12 @@
-// Has one case for each kind of request in the log. As in etcd, alarms are checked first, then permissions, and then the change is
-// made. Which alarm forbids what: docs/spec/apply.md#alarms; who may do what: StateMachine+Authorise.
+// Routes each log entry to the handler for its request type. As in etcd, a handler checks alarms first, then permissions, and then makes
+// the change. See docs/spec/apply.md#alarms for what each alarm forbids, and StateMachine+Authorise for permissions.
 
 import GRPC
 import MVCC
 import Primitives
 import Protobuf
 
-/// The field numbers of the request kinds in an entry.
+/// The field number of each request type in InternalRaftRequest.
 package enum RequestKind {
     /// Whether the request counts towards the quota.
     package static func countsTowardsQuota(_ kind: UInt32) -> Bool { kind == put || kind == txn || kind == leaseGrant }
@@ -64,13 +64,13 @@ extension StateMachine {
             case RequestKind.put:
                 try applyPut(try PutRequestView(decoding: body), identity, isAwaited, &output)
             case RequestKind.txn:
-                // An awaited transaction was validated by this member. Any other may not have been validated at all.
+                // If a local client waits for this transaction, this member has already validated it. Otherwise validate it now.
                 guard isAwaited || TxnRules.isApplicable(body) else { throw ApplyFailure.halt(.undecodableEntry(index: index)) }
                 try applyTxn(body, identity, isAwaited, &output)
             case RequestKind.deleteRange:
                 try applyDeleteRange(try DeleteRangeRequestView(decoding: body), identity, isAwaited, &output)
             case RequestKind.range:
-                // A read in the log is only done when a client waits for the response.
+                // A range in the log changes nothing, so it is executed only on the member whose client waits for the response.
                 if isAwaited { try range(try RangeRequestView(decoding: body), identity, into: &output) }
             case RequestKind.compaction:
                 return try applyCompaction(try CompactionRequest(decoding: body), isAwaited, &output)

@@ -8,8 +8,8 @@ import Primitives
 import Protobuf
 
 extension StateMachine {
-    /// Serves a read from the applied state. The caller must have waited until that is recent enough. A response heavier than `weightMax`
-    /// is cut off, and the returned cursor produces the remainder.
+    /// Serves a range from the applied state. For a linearizable read, the caller must first wait for the read index. If the response's
+    /// estimated cost in bytes exceeds `weightMax`, the returned cursor produces the rest.
     @discardableResult
     package func range(
         _ request: borrowing RangeRequestView, _ identity: Identity, weightMax: Int = .max, into output: inout Bytes
@@ -18,7 +18,7 @@ extension StateMachine {
         return try serveRange(request, weightMax: weightMax, into: &output)
     }
 
-    /// The same without checking permissions.
+    /// Like `range`, but without checking permissions.
     @discardableResult
     package func serveRange(
         _ request: borrowing RangeRequestView, weightMax: Int = .max, into output: inout Bytes
@@ -88,9 +88,9 @@ extension StateMachine {
     /// replicated, so all members agree at every index.
     var checksLoggedRanges: Bool { membership.version?.checksLoggedRanges ?? false }
 
-    /// Below 3.7, direct ranges never decide whether the writes happen, because other members in a mixed cluster ignore them
-    /// (docs/spec/apply.md#logged-ranges). The proposer has checked them with `checkTxnProposal`. If one cannot be read after all,
-    /// its client receives the error, although the writes were done.
+    /// Applies a transaction. Below cluster version 3.7, a failing top-level range does not prevent the writes, because etcd members skip
+    /// such ranges (docs/spec/apply.md#logged-ranges). The proposer checks them with `checkTxnProposal`. If one fails anyway, the client
+    /// gets its error although the writes took effect.
     func applyTxn(
         _ request: RawSpan, _ identity: Identity, _ isAwaited: Bool, _ output: inout Bytes
     ) throws(GRPCStatus) {
@@ -127,8 +127,8 @@ extension StateMachine {
         }
     }
 
-    /// Serves a transaction that contains only ranges (`TxnSummary.isReadOnly`) from the applied state.
-    /// `weightMax`: as in `range`.
+    /// Serves a transaction that contains only ranges (`TxnSummary.isReadOnly`) from the applied state. If the response's estimated cost in
+    /// bytes exceeds `weightMax`, the returned cursor produces the rest.
     @discardableResult
     package func readOnlyTxn(
         _ request: RawSpan, _ identity: Identity, compares: IncrementalCompareEvaluator? = nil, weightMax: Int = .max,
@@ -140,9 +140,8 @@ extension StateMachine {
         }
     }
 
-    /// Lets a proposer check a transaction that was accepted by `TxnRules.check`: all permissions, and whether the ranges in the branch
-    /// that would run now can be read. A future revision may only be unknown to this member, so wait for a linearizable read and check
-    /// again before refusing it.
+    /// Checks a validated transaction before it is proposed: all permissions, and the revisions of the ranges in the branch that would run
+    /// now. A "future revision" error may only mean that this member lags, so the caller should wait for a read index and check again.
     package func checkTxnProposal(
         _ request: RawSpan, _ identity: Identity, _ facts: TxnSummary, compares: IncrementalCompareEvaluator? = nil
     )
@@ -192,7 +191,7 @@ extension StateMachine {
 }
 
 extension GRPCStatus {
-    /// The error for the client.
+    /// Converts a store error to the gRPC status that etcd returns for it.
     package init(_ error: KeyValueError) {
         switch error {
         case .compacted: self = EtcdError.compacted

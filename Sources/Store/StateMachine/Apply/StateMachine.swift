@@ -28,7 +28,7 @@ package final class StateMachine {
         package var learnersMax = Membership.learnersMaxDefault
         package var authRules = AuthStore.Rules.current
         package var tokenTimeToLive = SimpleTokens.defaultTimeToLive
-        /// See `KeyValueStore.remembersCompactionHashes`.
+        /// Whether each compaction computes and keeps a hash, so that members can compare them to detect corruption.
         package var remembersCompactionHashes = false
 
         package init(member: MemberID, cluster: ClusterID) {
@@ -47,16 +47,18 @@ package final class StateMachine {
     package private(set) var appliedIndex: LogIndex
     package private(set) var appliedTerm: Term
 
-    /// The member sets these once per loop iteration: the time for leases and tokens, and Raft's term for headers.
+    /// The current time, for leases and tokens, and the current Raft term, for response headers. The server sets both once per loop
+    /// iteration.
     package var clock = ApplyClock()
     package var raftTerm: Term = 0
 
-    /// The response of an entry is cut off at this weight. A caller that lowers it must take `responseCursor` after each awaited entry.
+    /// The estimated cost in bytes after which an entry's response is continued by `responseCursor`. A caller that lowers this must take
+    /// the cursor after applying each entry that a client waits for.
     package var responseWeightMax = Int.max
     package var responseCursor: ResponseCursor?
 
     package let header: ResponseHeaderEncoder
-    /// Empty between calls.
+    /// A scratch buffer, reused between calls to avoid allocations.
     var scratch: Bytes = []
     private var hasUnsavedIndex = false
 
@@ -64,7 +66,7 @@ package final class StateMachine {
     private static let termKey = Bytes("term".utf8)
     private static let confStateKey = Bytes("confState".utf8)
 
-    /// Opens the state in a store. An empty store becomes that of a new member.
+    /// Loads the state machine from a store. An empty store is initialized for a new member.
     package init(
         _ store: any OrderedStore, settings: Settings, hasher: any PasswordHasher, signer: (any TokenSigner)? = nil,
         yieldPoint: YieldPoint = YieldPoint()
@@ -93,8 +95,8 @@ package final class StateMachine {
         completeMeta(view)
     }
 
-    /// Adds what etcd's members expect in a store: raft's configuration, which 3.4 does not keep there, and the store's own
-    /// version, which may be outdated.
+    /// Updates the metadata that etcd expects in a store: adds Raft's ConfState, which etcd 3.4 does not store, and corrects an outdated
+    /// storage version.
     private func completeMeta(_ view: any StoreView) {
         let stored = ClusterVersion.stored(in: view)
         if stored != membership.version?.storageVersion { membership.putStorageVersion(into: &kv.batch) }
@@ -103,7 +105,7 @@ package final class StateMachine {
         if !hasConfState, !membership.voters.isEmpty { recordConfState() }
     }
 
-    /// Records the configuration according to the list of members. Raft must not be changing it.
+    /// Stores a ConfState derived from the member list. Valid only while Raft is not in a joint configuration.
     private func recordConfState() {
         recordConfState(voters: membership.voters.map(\.id), learners: membership.members.filter(\.isLearner).map(\.id))
     }
@@ -129,13 +131,13 @@ package final class StateMachine {
     /// Saves the index, so that the next start need not rebuild it from all revisions. All batches must be committed.
     package func saveIndex(to file: any SavedIndexWriter) { kv.save(lessor.keysWithLeases, to: file) }
 
-    /// Saves the index of a running member, a few keys at a time.
+    /// Encodes up to `keysMost` more keys of a key index that is being saved while the member runs.
     package func saveIndex(_ walk: inout IndexSaveCursor, keysMost: Int) {
         let hasLeases = lessor.hasKeys
         kv.save(&walk, keysMost: keysMost) { hasLeases ? lessor.lease(of: Bytes($0)).rawValue : 0 }
     }
 
-    /// Records raft's configuration after a membership entry. It belongs into the same batch.
+    /// Stores Raft's ConfState. Call this right after applying a membership entry, so that both are committed in the same batch.
     package func recordConfState(
         voters: [MemberID], learners: [MemberID], votersOutgoing: [MemberID] = [], learnersNext: [MemberID] = [],
         autoLeave: Bool = false
@@ -207,7 +209,7 @@ package final class StateMachine {
 
     private func check(_ index: LogIndex, _ term: Term) -> HaltReason? {
         invariant(index > appliedIndex, "entry \(index) applied after \(appliedIndex)")
-        // The applied term may have come from a damaged snapshot.
+        // An entry's term is below the applied term only if that came from a damaged store or snapshot.
         return term >= appliedTerm ? nil : .termBehindStore(index: index, term: term, storeTerm: appliedTerm)
     }
 

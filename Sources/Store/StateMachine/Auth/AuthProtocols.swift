@@ -7,11 +7,10 @@ package let passwordBytesMax = 72
 
 /// Makes and checks signed tokens (JWT), which can replace simple tokens.
 package protocol TokenSigner: Sendable {
-    /// False with only a public key, with which tokens can be checked but not created.
+    /// Whether tokens can be created. False if only a public key is configured, which can only verify them.
     var canSign: Bool { get }
 
-    /// Creates a token with the user and the auth revision. It is valid from `unixTime` (in seconds) for the time that the signer
-    /// allows.
+    /// Creates a token for the user and auth revision. It expires after the signer's TTL, counted from `unixTime` (in seconds).
     func sign(user: Bytes, authRevision: UInt64, unixTime: Int64) -> Bytes?
 
     /// The identity in the token, if its algorithm, signature and expiry are valid.

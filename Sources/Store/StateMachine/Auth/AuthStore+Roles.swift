@@ -14,7 +14,7 @@ extension AuthStore {
         commitRevision(into: &batch)
     }
 
-    /// Deletes a role and removes it from all users, which counts as one change.
+    /// Deletes a role and removes it from all users. The auth revision is incremented only once.
     package func roleDelete(name: ByteString, into batch: inout StoreBatch) throws(GRPCStatus) {
         let key = name.bytes
         if isEnabled && key == AuthStore.root { throw EtcdError.invalidAuthManagement }
@@ -28,8 +28,8 @@ extension AuthStore {
         commitRevision(into: &batch)
     }
 
-    /// The list is sorted only by key, so several ranges may start at the same key. If the first element at or after the granted
-    /// key has the same range, the grant replaces its type. Otherwise the grant is added.
+    /// Grants a permission to a role. As in etcd, it replaces an existing one only if the first permission with the same key also has the
+    /// same range end. Otherwise it is added, and the list stays sorted by key.
     package func roleGrantPermission(
         name: ByteString, permission: Permission?, into batch: inout StoreBatch
     ) throws(GRPCStatus) {
@@ -51,13 +51,12 @@ extension AuthStore {
         commitRevision(into: &batch)
     }
 
-    /// A grant needs a key, and its range must not be inverted. The API checks this as well before it proposes anything.
+    /// Throws if the permission has an empty key or an inverted range. The API also checks this before proposing a grant.
     package static func checkGrantedRange(_ permission: Permission) throws(GRPCStatus) {
         guard grantsSomething(permission) else { throw EtcdError.invalidAuthManagement }
     }
 
-    /// Old stores may contain grants on an empty key or an inverted range. They allow nothing, and recordings show that the same is
-    /// true in 3.5.1.
+    /// False for a permission with an empty key or an inverted range. Old stores may contain those; they allow nothing, as in etcd 3.5.1.
     static func grantsSomething(_ permission: Permission) -> Bool {
         guard !permission.key.isEmpty else { return false }
         return permission.rangeEnd.isEmpty || permission.rangeEnd == [0] || precedes(permission.key, permission.rangeEnd)

@@ -72,8 +72,8 @@ extension AuthStore {
         names.sorted(by: precedes).map { ByteString($0) }
     }
 
-    /// Members of 3.5 and later propose the hash as base64 text. Older ones propose the password, and every member hashes it with
-    /// its own salt.
+    /// Returns the password hash to store. etcd 3.5 and later propose the hash, in base64. Older releases propose the plain password, which
+    /// every member hashes with its own salt.
     private func passwordHash(_ password: ByteString, _ hashedPassword: ByteString) throws(GRPCStatus) -> Bytes {
         if !password.isEmpty && hashedPassword.isEmpty {
             // If a password cannot be hashed, nobody can log in as this user, on any member.

@@ -18,7 +18,8 @@ package final class AuthStore {
     package struct Rules: Sendable {
         /// Whether to refuse grants on an empty key or an inverted range (3.4.25, 3.5.8 and later).
         package var checksGrantedRanges = true
-        /// Whether to check nested transactions, with the full rule for puts (3.4.44, 3.5.30, 3.6.11 and later).
+        /// Whether permissions are checked in nested transactions, and for a put's lease and prev_kv (etcd 3.4.44, 3.5.30, 3.6.11 and
+        /// later).
         package var checksNestedTransactions = true
 
         package init() {}
@@ -41,7 +42,7 @@ package final class AuthStore {
         /// The names of the roles, sorted.
         var roles: [Bytes]
         var noPassword: Bool
-        /// Computed when needed, and removed after each change that may affect it.
+        /// A cache of the merged permissions of the user's roles. It is cleared by every change that may affect it.
         var permissions: (read: KeyIntervalSet, write: KeyIntervalSet)?
 
         init(name: Bytes, passwordHash: Bytes, roles: [Bytes], noPassword: Bool) {
@@ -65,7 +66,7 @@ package final class AuthStore {
 
     /// Hashes the passwords in entries that contain them in clear text.
     let hasher: any PasswordHasher
-    /// Creates signed tokens; nil for simple ones.
+    /// The signer for JWT tokens; nil if simple tokens are used.
     let signer: (any TokenSigner)?
     var users: [Bytes: UserRecord] = [:]
     var roles: [Bytes: [Permission]] = [:]
@@ -127,7 +128,7 @@ package final class AuthStore {
 
     /// The keys that `check` lets this identity read while authentication is on; nil if it is not a valid user.
     package func readableKeys(_ identity: Identity) -> KeyIntervalSet? {
-        // `check` reports the reason.
+        // The error is dropped here. The caller gets it from `check`.
         guard let user = try? validUser(identity) else { return nil }
         if user.isRoot { return KeyIntervalSet([KeyInterval(key: [0], rangeEnd: [0])]) }
         return permissions(of: user).read
@@ -138,7 +139,7 @@ package final class AuthStore {
         return true
     }
 
-    /// Throws unless the user exists, whatever their roles are.
+    /// Throws unless `identity` is an existing user with a current auth revision. Its roles do not matter.
     package func checkUser(_ identity: Identity) throws(GRPCStatus) {
         guard isEnabled else { return }
         _ = try validUser(identity)
@@ -152,13 +153,13 @@ package final class AuthStore {
         guard user.isRoot else { throw EtcdError.permissionDenied }
     }
 
-    /// Only root and the user themselves may see a user.
+    /// Throws unless the caller has the root role, or is the user `name`.
     package func checkUserGet(_ identity: Identity, name: ByteString) throws(GRPCStatus) {
         guard isEnabled, identity.user.isEmpty || identity.user != name.bytes else { return }
         try checkAdmin(identity)
     }
 
-    /// Only root and users with the role may see a role.
+    /// Throws unless the caller has the root role, or has `role`.
     package func checkRoleGet(_ identity: Identity, role: ByteString) throws(GRPCStatus) {
         guard isEnabled else { return }
         if let user = users[identity.user], user.roles.contains(role.bytes) { return }
@@ -195,7 +196,7 @@ package final class AuthStore {
     /// The inputs of a password check, which is slow and must run on another thread. Afterwards the proposer compares `authRevision` with
     /// the store's, and retries if it has changed.
     package struct PasswordCheck: Sendable {
-        /// For an unknown user, this hash matches no password. So both cases take the same time.
+        /// The bcrypt hash to compare with. An unknown user gets a dummy hash, so that timing does not reveal which users exist.
         package var hash: Bytes
         package var authRevision: UInt64
     }
@@ -211,8 +212,8 @@ package final class AuthStore {
         return PasswordCheck(hash: user.passwordHash, authRevision: revision)
     }
 
-    /// Applies an authentication, whose password the proposer has checked. A simple token becomes valid on every member. A signed
-    /// token is only created where the client waits (`isAwaited`), because members need not remember it.
+    /// Applies an Authenticate entry, whose password the proposer has checked, and returns the token. A simple token is registered on every
+    /// member. A JWT is created only on the member whose client waits (`isAwaited`), because it needs no registration.
     package func authenticate(
         name: ByteString, tokenPrefix: String, index: LogIndex, isAwaited: Bool, clock: ApplyClock
     ) throws(GRPCStatus) -> String {
@@ -231,8 +232,8 @@ package final class AuthStore {
         return String(decoding: token, as: UTF8.self)
     }
 
-    /// The user who presents this token; nil when it is unknown. A simple token counts as of the current auth revision. A token
-    /// that names an index not applied yet may still become valid: see `SimpleTokens.index`.
+    /// The identity for a token; nil if the token is unknown or expired. A simple token always has the current auth revision. An unknown
+    /// simple token may become valid once its entry is applied (see `SimpleTokens.index`).
     package func identify(token: Bytes, clock: ApplyClock) -> Identity? {
         if let signer { return signer.verify(token, unixTime: clock.unixTime) }
         return tokens.user(of: token, now: clock.now).map { Identity(user: $0, authRevision: revision) }
@@ -275,7 +276,7 @@ package final class AuthStore {
         if let failure { throw failure }
     }
 
-    /// Records the first revision in a new store.
+    /// Writes the initial auth revision to a new store.
     package func initialise(into batch: inout StoreBatch) {
         batch.put(.auth, AuthStore.revisionKey, bigEndian(revision))
     }
@@ -287,7 +288,7 @@ package final class AuthStore {
         message.name = user.name
         message.password = user.passwordHash
         message.roles = user.roles.map { ByteString($0) }
-        // This is always written, even when it is empty, because some releases crash without it when the password is changed.
+        // Always write the options, even if empty: some etcd releases crash when changing the password of a user without them.
         var options = UserAddOptions()
         options.noPassword = user.noPassword
         message.options = options

@@ -27,14 +27,14 @@ package struct SimpleTokens {
 
     package var count: Int { slots.count }
 
-    /// Creates the letters of a new token. The generator must be secure, because anybody who guesses them can act as the user.
+    /// Generates the random part of a new token. The generator must be cryptographically secure, because the token is a credential.
     package static func makePrefix(using generator: inout some RandomNumberGenerator) -> String {
         let letters = Array("abcdefghijklmnopqrstuvwxyzABCDEFGHIJKLMNOPQRSTUVWXYZ".utf8)
         let text = (0..<prefixLength).map { _ in letters[Int.random(in: 0..<letters.count, using: &generator)] }
         return String(decoding: text, as: UTF8.self)
     }
 
-    /// The index in a token. A member that has not applied this entry does not know the token yet.
+    /// Parses the log index at the end of a token. A member knows the token only once it has applied that entry.
     package static func index(of token: RawSpan) -> LogIndex? {
         var dot = token.byteCount - 1
         while dot >= 0 && token[byte: dot] != 0x2e { dot -= 1 }
@@ -51,7 +51,7 @@ package struct SimpleTokens {
         return index
     }
 
-    /// Makes a token valid for the usual time.
+    /// Registers a token for `user`. It expires after `timeToLive` without use.
     package mutating func assign(_ text: Bytes, to user: Bytes, now: Nanoseconds) {
         sweep(now)
         invariant(slots[text] == nil, "a token is made once: its text ends in the index of its entry")

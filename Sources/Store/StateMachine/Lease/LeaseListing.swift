@@ -8,7 +8,7 @@ package struct LeaseListing: Sendable {
     let records: PagedList<Lessor.Record>
     let leadership: LeadershipPeriod?
 
-    /// Sorted by remaining time on the leader, and by ID on other members, where leases have no deadline.
+    /// The IDs of all leases. The leader sorts them by remaining time; other members, which have no deadlines, by ID.
     package var ids: [LeaseID] {
         records.compactMap { $0.isLive ? (leadership?.deadline(of: $0) ?? .distantFuture, $0.id) : nil }.sorted { $0 < $1 }.map {
             LeaseID($0.1)

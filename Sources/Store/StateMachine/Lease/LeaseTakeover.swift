@@ -3,12 +3,12 @@
 //
 //     promote | list, list, ... into a heap | take the earliest, give it its deadline, ... | finished
 //
-// A lease does not expire until it has been scheduled, and its TTL counts from the promotion (`Leadership`). Spreading only extends a
+// A lease does not expire until it has been scheduled, and its TTL counts from the promotion (`LeadershipPeriod`). Spreading only extends a
 // deadline, so a lease never expires earlier than reported to a client.
 
 import Primitives
 
-/// One period of this member's leadership. Deadlines from earlier periods are invalid, so they need not be erased.
+/// One period of this member's leadership. Lease deadlines are tagged with its number, so those of earlier periods need not be cleared.
 struct LeadershipPeriod: Sendable {
     let number: UInt32
     /// The time from which the TTLs of existing leases count.
@@ -22,7 +22,7 @@ struct LeadershipPeriod: Sendable {
 }
 
 struct LeaseTakeover {
-    /// How many leases one step lists or schedules. In a heap of a million each takes a microsecond or two.
+    /// How many leases one step adds to the heap, or takes from it. Each takes one or two microseconds in a heap of a million.
     static let stepLeases = 256
 
     private var unlisted: Range<Int>
@@ -52,8 +52,8 @@ struct LeaseTakeover {
         return next
     }
 
-    /// Of any `expirationsPerSecondMax + 1` leases in a row, the last ends at least a second after the first. Revoking a hundred thousand
-    /// leases at once would stall a cluster that has just lost its leader.
+    /// Postpones a deadline if necessary, so that at most `expirationsPerSecondMax` leases expire within any second. Revoking a hundred
+    /// thousand leases at once would stall a cluster that has just lost its leader.
     private mutating func spread(_ wanted: Nanoseconds) -> Nanoseconds {
         let deadline = recent.count < Lessor.expirationsPerSecondMax ? wanted : max(wanted, recent.removeFirst().adding(.second))
         recent.append(deadline)

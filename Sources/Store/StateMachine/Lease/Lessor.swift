@@ -21,11 +21,11 @@ import Protobuf
 package struct Lessor {
     /// The settings that are fixed when a member starts.
     package struct Settings: Sendable {
-        /// The shortest time to live, in seconds. Shorter requests are raised to it; see `minimumTTL`.
+        /// The shortest TTL, in seconds. A request for a shorter lease is granted this TTL.
         package var minimumTTL: Int64 = 2
         /// Added to every lease when this member becomes the leader, so that no lease expires because of an election.
         package var electionTimeout: Nanoseconds = .second
-        /// Whether to replicate the remaining time, so that long leases do not start again with each new leader.
+        /// Whether to replicate lease checkpoints, so that the TTL of a long lease does not restart with each new leader.
         package var checkpoints = false
         /// Whether checkpoints are also written to the store (with cluster version 3.6 and later, or by option).
         package var persistCheckpoints = false
@@ -40,13 +40,13 @@ package struct Lessor {
     }
 
     package enum Renewal: Equatable, Sendable {
-        /// The lease was renewed, and the response contains the granted time to live. With `clearCheckpoint`, a checkpoint with the
-        /// remaining time 0 must be proposed, because the replicated one is no longer valid.
+        /// The lease was renewed for `ttl` seconds. If `clearCheckpoint` is set, the caller must propose a checkpoint with a remaining TTL
+        /// of 0, to clear the outdated one.
         case renewed(ttl: Int64, clearCheckpoint: Bool)
         /// The lease has expired and is being revoked. Respond with "unknown" once the revocation is applied.
         case expiring
         case unknown
-        /// Only the leader knows when leases end.
+        /// This member is not the leader, and only the leader can renew leases.
         case notLeader
     }
 
@@ -58,10 +58,10 @@ package struct Lessor {
     package static let revokeRetry: Nanoseconds = 3 * .second
     package static let checkpointInterval: Nanoseconds = 300 * .second
     package static let checkpointBatchMax = 1000
-    /// After a promotion at most this many leases may end within any second.
+    /// After a leader change, deadlines are spread so that at most this many leases expire within any second.
     package static let expirationsPerSecondMax = 750
 
-    /// The most outdated queue entries that one call skips. Leases that were granted together come due together, even if they were renewed.
+    /// The most outdated queue entries that one call skips. This bounds the pause when many leases granted at the same time were renewed.
     static let passedMax = 512
 
     struct Record: Sendable {
@@ -69,33 +69,33 @@ package struct Lessor {
         var ttl: Int64
         /// The remaining seconds at the last checkpoint; 0 for the full time to live.
         var remainingTTL: Int64
-        /// This and `isCheckpointScheduled` are valid only during the leadership with the number `leadership`.
+        /// When the lease expires. This and `isCheckpointScheduled` are valid only if `leadership` is the current leadership period's
+        /// number.
         var deadline = Nanoseconds.distantFuture
         var leadership: UInt32 = 0
-        /// The number of leases that have used this slot, which identifies outdated queue entries.
+        /// Incremented whenever this slot's lease is removed, so that queue entries for the old lease can be recognized.
         var generation: UInt32
         var isLive: Bool
-        /// Whether the lease has its single entry in `checkpointTimes`.
+        /// Whether the lease is queued in `checkpointTimes`. It is never queued twice.
         var isCheckpointScheduled = false
         var keys = SortedKeys()
 
-        /// Nil if the lease has already expired.
+        /// Restarts the lease's TTL. Returns the TTL and whether a checkpoint was set; nil if the lease has already expired.
         fileprivate mutating func renew(now: Nanoseconds) -> (ttl: Int64, hadCheckpoint: Bool)? {
             guard deadline > now else { return nil }
-            // The old remaining time is no longer valid, even if the checkpoint that says so gets lost.
+            // Clear the checkpointed TTL locally right away, in case the proposal that clears it on all members is lost.
             defer { remainingTTL = 0 }
             deadline = now.adding(seconds: ttl)
             return (ttl, remainingTTL > 0)
         }
     }
 
-    /// The numbers since the start, for metrics.
+    /// Lease counters since the process started, for metrics.
     package struct Counts: Sendable {
         package var granted: UInt64 = 0
         package var revoked: UInt64 = 0
         package var renewed: UInt64 = 0
-        /// The number of leases granted, by the power of two that their time to live does not exceed: 1, 2, 4... seconds. The last
-        /// one counts all above.
+        /// A histogram of granted TTLs, with upper bounds of 1, 2, 4... seconds. The last bucket also counts all longer TTLs.
         package var timesToLive = [UInt64](repeating: 0, count: 25)
         package var timesToLiveSum: UInt64 = 0
 
@@ -119,9 +119,9 @@ package struct Lessor {
     private var slots = LinearHashTable<Int64, UInt32>()
     private var records = PagedList<Record>()
     private var free = PagedList<UInt32>()
-    /// The lease of each key that has one. The records contain the same keys.
+    /// Maps each key that has a lease to the lease's ID. It is the inverse of `Record.keys`.
     private var leaseOfKey = LinearHashTable<Bytes, Int64>()
-    /// On the leader, one valid entry per lease, due no later than the lease's expiry or its next revocation attempt.
+    /// The leader's expiry queue. Each lease has one valid entry, due no later than its expiry or its next revocation attempt.
     private var deadlines = ExpiryQueue()
     private var checkpointTimes = ExpiryQueue()
     private var intervalStart: Nanoseconds = .min
@@ -159,14 +159,14 @@ package struct Lessor {
         batch.delete(.lease, Lessor.storeKey(id))
     }
 
-    /// The keys that are deleted together with the lease. Their order decides their sub-revisions.
+    /// The keys attached to a lease, in the order in which revoking it deletes them; nil for an unknown lease.
     package func keys(of id: LeaseID) -> SortedKeys? {
         slots[id.rawValue].map { records[Int($0)].keys }
     }
 
-    /// Called when a key was written with this lease (`none` for no lease) or deleted. The key leaves its former lease.
+    /// Attaches a key to lease `id`, and detaches it from its previous lease. Pass `.none` for a key deleted or written without a lease.
     package mutating func setLease(of key: RawSpan, to id: LeaseID) {
-        // In a store whose keys use no leases, this costs nothing.
+        // Fast path for stores in which no key has a lease.
         if id == .none && leaseOfKey.isEmpty { return }
         let owned = Bytes(key)
         let previous = id == .none ? leaseOfKey.remove(owned) : leaseOfKey.set(owned, id.rawValue)
@@ -219,7 +219,7 @@ package struct Lessor {
         guard isLeader else { return .notLeader }
         guard let slot = slots[id.rawValue] else { return .unknown }
         let i = Int(slot)
-        // No revocation can have been proposed for a lease that this leader has not scheduled yet.
+        // After a leader change the lease may have no deadline yet. Set one now, which is safe because it cannot have expired.
         if records[i].leadership != leaderships { schedule(slot, until: now.adding(seconds: records[i].ttl), now: now) }
         guard let (ttl, hadCheckpoint) = records[i].renew(now: now) else { return .expiring }
         if settings.checkpoints { scheduleCheckpoint(slot, now: now) }
@@ -227,8 +227,8 @@ package struct Lessor {
         return .renewed(ttl: ttl, clearCheckpoint: settings.checkpoints && hadCheckpoint)
     }
 
-    /// Called when this member has become the leader and has applied the first entry of its term. Every lease starts again with its
-    /// remaining or full time plus an election timeout. Leases that would end together are spread out.
+    /// Called when this member has become the leader and has applied the first entry of its term. Each lease restarts with its checkpointed
+    /// or full TTL, plus an election timeout. Leases that would expire together are spread out.
     package mutating func promote(now: Nanoseconds) {
         demote()
         leaderships += 1
@@ -239,7 +239,7 @@ package struct Lessor {
         continueTakeover(now: now)
     }
 
-    /// Schedules more leases after a promotion, for a fraction of a millisecond. A lease cannot expire until it is scheduled.
+    /// Assigns deadlines to the next few hundred leases after a leader change. A lease cannot expire until it has one.
     private mutating func continueTakeover(now: Nanoseconds) {
         guard let leadership, var going = takeover.take() else { return }
         for (slot, deadline) in going.step(records, leadership) { schedule(slot, until: deadline, now: now) }
@@ -303,7 +303,7 @@ package struct Lessor {
 
     // MARK: restart
 
-    /// Loads the leases from a store, as a follower. `setLease` then adds their keys.
+    /// Loads the leases from a store, without deadlines. The caller then attaches their keys with `setLease`.
     package mutating func restore(_ view: any StoreView) throws(RestoreError) {
         self = Lessor(settings)
         var failure: RestoreError?
@@ -339,7 +339,7 @@ package struct Lessor {
         ExpiryQueue.Entry(time: time, slot: slot, generation: records[Int(slot)].generation)
     }
 
-    /// Gives a lease its first deadline of this leadership.
+    /// Gives a lease its first deadline since this member became the leader, and queues it for expiry.
     private mutating func schedule(_ slot: UInt32, until deadline: Nanoseconds, now: Nanoseconds) {
         let i = Int(slot)
         records[i].deadline = deadline
@@ -349,7 +349,7 @@ package struct Lessor {
         scheduleCheckpoint(slot, now: now)
     }
 
-    /// A lease that ends before the next interval needs no checkpoint.
+    /// Queues the lease's next checkpoint, unless it expires within `checkpointInterval` anyway.
     private mutating func scheduleCheckpoint(_ slot: UInt32, now: Nanoseconds) {
         let i = Int(slot)
         guard settings.checkpoints, !records[i].isCheckpointScheduled,

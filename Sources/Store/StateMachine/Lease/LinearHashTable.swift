@@ -11,12 +11,12 @@ struct LinearHashTable<Key: Hashable, Value> {
     private(set) var count = 0
 
     var isEmpty: Bool { count == 0 }
-    /// In any order.
+    /// All keys and values, in no particular order.
     var entries: some Sequence<(key: Key, value: Value)> { parts.lazy.joined() }
 
     subscript(key: Key) -> Value? { isEmpty ? nil : parts[place(of: key)][key] }
 
-    /// Returns the former value.
+    /// Sets the value for `key`, and returns the previous value, if any.
     @discardableResult
     mutating func set(_ key: Key, _ value: Value) -> Value? {
         if count >= parts.count * Self.keysInPart { addPart() }

@@ -1,5 +1,5 @@
-// The keys of a lease, in byte order. That is the order in which they are deleted and listed. It also makes the permission check, which
-// runs for every renewal and every put, independent of the number of keys.
+// The keys attached to a lease, in byte order, which is how they are deleted and listed. Sorting also makes the permission check for each
+// renewal and put independent of the number of keys.
 //
 //     parts   | a b d | e g | k l m n |        short lists, none empty; a change moves the keys of one of them
 //

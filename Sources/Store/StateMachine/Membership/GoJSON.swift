@@ -1,6 +1,5 @@
-// Reads and writes JSON documents exactly as Go does with a struct, because members must understand each other's documents. Names
-// match in any case, unknown names are skipped, null changes nothing, and the last of several values wins. Output is identical to
-// the byte.
+// Reads and writes JSON exactly like Go's encoding/json does for a struct, because Covey and etcd members exchange these documents. Field
+// names match case-insensitively, unknown fields and nulls are ignored, and the last duplicate wins. The output is byte-identical.
 
 import JSON
 import Primitives
@@ -9,7 +8,7 @@ enum GoJSON {
     static let depthMax = 64
 
     static func parse(_ text: Bytes) -> JSONValue? {
-        // The parse error is of no use here, because the expected content is missing either way.
+        // The parse error is dropped, because callers only need to know that the document is invalid.
         try? JSONValue(parsing: text.rawSpan, depthMax: depthMax)
     }
 

@@ -1,11 +1,11 @@
-// The members with which a cluster is created, by flags at its first start or by a restore, and the log entries that record them.
-// Every member writes these entries by itself, so they must be identical to the byte on all of them.
+// The initial members of a new or restored cluster, and the log entries that add them. Every member writes these entries independently, so
+// they must be byte-identical on all of them.
 
 import Primitives
 import Protobuf
 
 package struct InitialMembers: Sendable {
-    /// The members, sorted by id like their entries.
+    /// The members, sorted by ID, which is also the order of their log entries.
     package let members: [MemberRecord]
 
     package init(token: String, members: [(name: String, peerURLs: [String])]) {
@@ -18,7 +18,7 @@ package struct InitialMembers: Sendable {
 
     package func member(named name: String) -> MemberRecord? { members.first { $0.name == name } }
 
-    /// The data of the membership entries 1, 2 and so on of term 1.
+    /// The encoded ConfChange that adds each member. These become log entries 1, 2 and so on, in term 1.
     package var entries: [Bytes] {
         members.map { member in
             var change = RaftPB.ConfChange()

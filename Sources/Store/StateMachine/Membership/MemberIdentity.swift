@@ -5,8 +5,8 @@ import Digest
 import Primitives
 
 extension MemberID {
-    /// Computes the id from the member's peer URLs and a salt. That is the cluster token at bootstrap, and the Unix time in seconds
-    /// for a member that is added later. The name does not matter.
+    /// Computes a member ID as etcd does, from the peer URLs and a salt. The salt is the cluster token at bootstrap, or the Unix time in
+    /// seconds for a member added later.
     package init(peerURLs: [String], salt: String) {
         let sorted = peerURLs.map { Bytes($0.utf8) }.sorted(by: precedes)
         let digest = SHA1Digest.hash(sorted.flatMap { $0 } + Bytes(salt.utf8))

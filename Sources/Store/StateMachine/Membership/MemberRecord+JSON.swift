@@ -27,7 +27,7 @@ extension MemberRecord {
         if !clientURLs.isEmpty { writer.strings("clientURLs", clientURLs) }
     }
 
-    /// The context of the entry that adds this member.
+    /// The `context` field of the ConfChange that adds this member.
     package var additionContext: Bytes { json }
 
     package static func promotionContext(_ id: MemberID) -> Bytes {
@@ -40,16 +40,15 @@ extension MemberRecord {
         }
     }
 
-    /// The context of an entry that changes URLs. It also says whether the member is a learner, because releases before 3.5.30 take
-    /// the whole description from it.
+    /// The `context` field of a ConfChange that updates peer URLs. It includes `isLearner`, because etcd before 3.5.30 overwrites that too.
     package static func updateContext(_ id: MemberID, peerURLs: [String], isLearner: Bool) -> Bytes {
         MemberRecord(id: id, peerURLs: peerURLs, isLearner: isLearner).json
     }
 
-    /// The document that a member publishes as its attributes.
+    /// The member's name and client URLs as JSON, the form in which a v2 request publishes them.
     package var attributesJSON: Bytes { GoJSON.object { writeAttributes(&$0) } }
 
-    /// The attributes that raft needs, as they are in old snapshots.
+    /// The member's peer URLs and learner flag as JSON: the `raftAttributes` in a Raft snapshot's membership data.
     package var raftAttributesJSON: Bytes {
         GoJSON.object { writer in
             writer.strings("peerURLs", peerURLs)
@@ -81,8 +80,8 @@ extension MemberRecord {
 }
 
 extension Membership.Change {
-    /// Reads the change in an entry of this kind (0 add, 1 remove, 2 update, 3 add as learner). Nil when the context does not
-    /// match. Upstream's members crash on such an entry, so nobody can have accepted it.
+    /// Decodes a ConfChange of type `kind` (0 add, 1 remove, 2 update, 3 add learner). Nil if its context is invalid or names another
+    /// member. etcd crashes on such an entry, so no member can have applied it.
     package init?(kind: Int32, node: MemberID, context: Bytes) {
         if kind == 1 {
             self = .remove(node)

@@ -1,5 +1,5 @@
-// The list of members and other facts about the whole cluster: members that were removed for good, the cluster version, and a
-// downgrade under way (docs/spec/consensus.md#membership-changes, docs/spec/apply.md#cluster-metadata).
+// The cluster's members and other cluster-wide metadata: the IDs of removed members, the cluster version, and any downgrade in progress
+// (docs/spec/consensus.md#membership-changes, docs/spec/apply.md#cluster-metadata).
 //
 // A change is proposed as a configuration change entry and checked again when it is applied. The result must be the same on every
 // member, because raft's own configuration follows accepted changes only. A refused change is still passed to raft, as one that
@@ -21,13 +21,13 @@ package struct Membership {
         }
     }
 
-    /// The change in a configuration entry.
+    /// A membership change, as carried by a ConfChange entry.
     package enum Change: Equatable, Sendable, CustomStringConvertible {
         case add(MemberRecord)
         /// Turns a learner into a voter.
         case promote(MemberID)
         case remove(MemberID)
-        /// Changes the peer URLs, which does not concern raft.
+        /// Changes a member's peer URLs. It has no effect on the Raft configuration.
         case update(MemberID, peerURLs: [String])
 
         package var description: String {
@@ -58,7 +58,7 @@ package struct Membership {
 
     package init(learnersMax: Int = learnersMaxDefault) { self.learnersMax = learnersMax }
 
-    /// Replaces everything with the content of a snapshot's document.
+    /// Creates a membership from its parts, for example those read from a Raft snapshot.
     package init(
         learnersMax: Int = learnersMaxDefault, members: [MemberRecord], removed: Set<MemberID>, version: ClusterVersion?,
         downgrade: Downgrade = Downgrade()
@@ -77,7 +77,7 @@ package struct Membership {
 
     // MARK: configuration changes
 
-    /// Checks an entry, in the same order as etcd. The API may check before it proposes, but only the result when applying counts.
+    /// Validates a membership change, with the checks in etcd's order. Only the check at apply time is authoritative.
     package func check(_ change: Change) throws(GRPCStatus) {
         guard !removed.contains(change.id) else { throw EtcdError.memberNotFound }
         switch change {
@@ -145,7 +145,7 @@ package struct Membership {
         putStorageVersion(into: &batch)
     }
 
-    /// The store's own version follows the cluster's. Up to 3.5 there is none.
+    /// Writes the storage version that matches the cluster version, or deletes it for 3.5 and earlier, which have none.
     func putStorageVersion(into batch: inout StoreBatch) {
         if let version = version?.storageVersion {
             batch.put(.meta, ClusterVersion.storageKey, Bytes(version.description.utf8))
@@ -164,7 +164,8 @@ package struct Membership {
     /// This member's connection to another one: down, only recently established, or up for at least five seconds.
     package enum Connectivity: Sendable { case away, recent, steady }
 
-    /// `reach`: must be steady for the member itself.
+    /// etcd's --strict-reconfig-check: throws if the change could cost the cluster its quorum. `reach` returns the state of the connection
+    /// to each member, and must return `.steady` for this member.
     package func checkReconfiguration(_ change: Change, reach: (MemberID) -> Connectivity) throws(GRPCStatus) {
         let voters = self.voters
         let started = voters.count(where: \.isStarted)
@@ -187,7 +188,7 @@ package struct Membership {
             guard let target = byID[id], !target.isLearner else { return }
             let startedRest = voters.count { $0.isStarted && $0.id != id }
             guard startedRest >= Membership.quorum(voters.count - 1) else { throw EtcdError.notEnoughStartedMembers }
-            // An unreachable member is not part of the active quorum. One that has just reconnected is.
+            // Removing an unreachable member cannot reduce the active quorum. One that has just reconnected counts as reachable.
             guard reach(id) != .away else { return }
             guard connected - 1 >= Membership.quorum(voters.count - 1) else { throw EtcdError.unhealthy }
         case .update:
@@ -230,7 +231,7 @@ package struct Membership {
         }
     }
 
-    /// Writes everything, replacing the content of the tables. Used after a snapshot, whose document is authoritative.
+    /// Overwrites the store's membership tables with this value. Used after receiving a snapshot, whose membership data is authoritative.
     package func storeAll(into batch: inout StoreBatch) {
         batch.clear(.members)
         batch.clear(.membersRemoved)

@@ -13,13 +13,13 @@ import Protobuf
 package enum MembershipEncoding: Equatable, Sendable {
     case requests, legacy
 
-    /// `members`: the version of each member; nil for one that does not respond. Returns nil if this cannot be decided yet; the caller then
-    /// retries.
+    /// Chooses the encoding that all members can read. `members` has each member's version, or nil if it does not respond. Returns nil if
+    /// that cannot be decided yet; the caller then retries.
     package static func needed(cluster: ClusterVersion?, members: [ClusterVersion?]) -> MembershipEncoding? {
         if let cluster, cluster.knowsMembershipRequests { return .requests }
         if members.contains(where: { $0.map { !$0.knowsMembershipRequests } ?? false }) { return .legacy }
         if !members.contains(nil) { return .requests }
-        // A new cluster has version 3.0 as long as a member does not respond. Any other old version is that of a real member.
+        // A new cluster stays at version 3.0 until all members have responded. Any other version below 3.5 means that an old member exists.
         if let cluster, cluster > ClusterVersion(3, 0) { return .legacy }
         return nil
     }

@@ -1,5 +1,5 @@
-// The document inside a raft snapshot: members, removed members and cluster version as a tree of JSON nodes. It is a relic of
-// etcd's v2 store, from which members up to 3.5 still read their membership (docs/spec/apply.md#member-lists).
+// The membership data in a Raft snapshot: members, removed members and the cluster version, as a JSON tree. It is the format of etcd's v2
+// store, from which etcd up to 3.5 still reads its membership (docs/spec/apply.md#member-lists).
 //
 //     /0/members/<id>/raftAttributes   {"peerURLs":[...],"isLearner":true}
 //     /0/members/<id>/attributes       {"name":"n","clientURLs":[...]}      once the member has published them
@@ -14,13 +14,13 @@ import Compatibility
 import JSON
 import Primitives
 
-/// Why a document cannot be used.
+/// Why the membership data in a Raft snapshot cannot be used.
 package enum SnapshotDocumentError: Error, Equatable, CustomStringConvertible {
     case notJSON
     case noRoot
     case badMember(path: String)
     case badVersion(String)
-    /// The document contains keys of the v2 API, which would get lost.
+    /// The snapshot contains v2 API keys, which would be lost because Covey does not store them.
     case holdsUserData
 
     package var description: String {
@@ -56,7 +56,7 @@ extension Membership {
         }
     }
 
-    /// Returns the members, the removed members and the version in a document.
+    /// Decodes the members, the removed members and the cluster version from a Raft snapshot's membership data.
     package init(learnersMax: Int = learnersMaxDefault, snapshotDocument: Bytes) throws(SnapshotDocumentError) {
         guard let document = GoJSON.parse(snapshotDocument) else { throw .notJSON }
         guard let root = document["Root"], let base = root.child("0") else { throw .noRoot }
@@ -95,7 +95,7 @@ extension Membership {
 }
 
 extension JSONValue {
-    /// The nodes below this one, by name. Names are keys of a map, so they must match exactly.
+    /// The children of a v2 store node, by name. Unlike Go struct fields, these map keys are case-sensitive.
     fileprivate var children: [(String, JSONValue)] {
         (self["Children"]?.members ?? []).map { ($0.name, $0.value) }
     }
@@ -103,7 +103,7 @@ extension JSONValue {
     fileprivate func child(_ name: String) -> JSONValue? { children.last { $0.0 == name }?.1 }
 }
 
-/// A node of the tree that is being written.
+/// A node of etcd's v2 store tree, built in order to encode a snapshot's membership data.
 private enum Node {
     case leaf(String)
     case directory([String: Node])

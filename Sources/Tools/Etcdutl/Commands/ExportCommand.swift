@@ -1,5 +1,5 @@
-// export: converts one of our data directories to a snapshot file that every etcd tool can read, or to the data directory of an
-// etcd member that continues as the same member. The source is locked, and unchanged unless the conversion is done in place.
+// export: converts a Covey data directory to a snapshot file that every etcd tool can read, or to a data directory from which etcd
+// continues as the same member. The source is locked, and unchanged unless the conversion is done in place.
 
 import Compatibility
 import EtcdToolSupport

@@ -22,7 +22,7 @@ enum GetCommand {
         for (key, pair) in found.sorted { invocation.console.console.out(key + [0x0a] + pair.value + [0x0a]) }
     }
 
-    /// Revisions are stored in order, so the last record of a key is its current one.
+    /// The latest value of each matching key in a snapshot. Records are read in revision order, so a key's last record wins.
     private struct MatchingKeys {
         typealias Pair = (value: Bytes, create: Int64, mod: Int64, version: Int64, lease: Int64)
         private var pairs: [Bytes: Pair] = [:]

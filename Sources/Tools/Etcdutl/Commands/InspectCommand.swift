@@ -80,7 +80,7 @@ enum InspectCommand {
 
     private static let attempts = 5
 
-    /// Retries, because a running server may be appending to the log and removing old segments.
+    /// Reads the member's WAL, retrying on errors, because a running server may be appending to it and removing old segments.
     private static func log(_ data: DataDirectory) throws(ToolError) -> StoredLog {
         for _ in 1..<attempts {
             if let log = try? StoredLog(wal: data.wal, snap: data.snap) { return log }  // the last attempt reports the error
@@ -102,8 +102,8 @@ extension OfflineMemberState {
             })
     }
 
-    /// Reads the member's ack watermark. It is stored outside the data directory, so that restoring an older copy of the data does not roll
-    /// it back.
+    /// Reads the member's ack watermark file, and marks the member as fenced if its data is older than the watermark. The file lies outside
+    /// the data directory, so that restoring an old copy of the data does not roll it back.
     fileprivate mutating func remember(_ file: String) {
         guard let line = UnsyncedRecordFile(file).read().first, line.count == 6, line[0] == cluster.rawValue, line[1] == member.rawValue
         else {
@@ -118,7 +118,7 @@ extension OfflineMemberState {
     fileprivate mutating func measure(_ database: String, _ data: DataDirectory) {
         func status(_ path: String) -> stat {
             var status = stat()
-            // A file that has just been deleted takes up no space.
+            // If `stat` fails, for example because a running server just deleted the file, count it as empty.
             return unsafe stat(path, &status) == 0 ? status : stat()
         }
         changed = Int64(status(database).st_mtim.tv_sec)

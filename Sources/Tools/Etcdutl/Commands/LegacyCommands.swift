@@ -5,7 +5,7 @@ import Primitives
 import WAL
 
 enum LegacyCommands {
-    /// This command copied a directory and gave it a new identity, for clusters with keys of the v2 API.
+    /// Fails with advice. In etcd up to 3.5, `backup` copied a data directory with its v2 API keys and gave it new IDs.
     static func backup(_ invocation: UtilInvocation) throws(ToolError) {
         let directory = invocation.values.text("data-dir")
         let isOurs = CoveyDirectory.exists(directory)

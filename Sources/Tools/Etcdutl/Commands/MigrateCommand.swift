@@ -80,7 +80,7 @@ enum MigrateCommand {
         console.info("storage version up-to-date", [("storage-version", target.short)])
     }
 
-    /// Releases before 3.6 store no version. Before 3.5 they do not store the term either, so the version is unknown.
+    /// The database's storage version. One without it counts as 3.5 if it records a term; etcd 3.4 does not, and this then throws.
     private static func version(of source: EtcdDirectory) throws(ToolError) -> ClusterVersion {
         if let text = source.facts.storageVersion {
             guard let version = ClusterVersion(text) else {
@@ -96,8 +96,8 @@ enum MigrateCommand {
         return CompatibilityVersion.v3_5.version
     }
 
-    /// The lowest version that can read the entries since the last snapshot. Only `downgradeVersionTest` entries require a version, and
-    /// servers never write those on their own.
+    /// The lowest etcd version that can read the entries since the last snapshot; nil if any can. Only `downgradeVersionTest` entries,
+    /// which etcd's tests write, require a version.
     private static func leastVersion(in log: StoredLog) throws(ToolError) -> ClusterVersion? {
         var least: ClusterVersion?
         for entry in log.recovered.entries where entry.kind == 0 {

@@ -22,9 +22,9 @@ enum RestoreCommand {
         guard invocation.values.option("for-etcd") != nil, invocation.values.bool("for-etcd") else {
             return try restore(invocation, to: target, wal: invocation.path("wal-dir"))
         }
-        // First a directory for Covey is restored, and then converted for etcd.
+        // With --for-etcd, restore to a temporary Covey data directory, and then export that in etcd's format.
         let ours = target + ".ours"
-        // Removes the remains of an interrupted attempt. A directory in use is refused.
+        // Remove the temporary directory of an interrupted attempt. This fails if another process holds its lock.
         if CoveyDirectory.exists(ours) { try remove(ours) }
         try restore(invocation, to: ours, wal: nil)
         try ExportCommand.exportDirectory(try CoveyDirectory(ours), to: target, wal: invocation.path("wal-dir"), invocation.console)
@@ -60,7 +60,7 @@ enum RestoreCommand {
         ]
         invocation.console.info("restoring snapshot", fields)
         let founding = NewClusterRecords(founders: founders, bump: bump)
-        // etcdutl accepts only files.
+        // Restoring from a data directory is Covey's extension. Under the name etcdutl, only files are accepted.
         if FileSystem.isDirectory(path) && !invocation.console.isEtcdutl {
             try SurvivorRestore.fill(site, path, wal: invocation.path("source-wal-dir"), founding, invocation.console)
         } else {
@@ -80,7 +80,7 @@ enum RestoreCommand {
         invocation.console.info("restored snapshot", fields)
     }
 
-    /// The digest shows whether a snapshot is intact. Without it, every page is checked.
+    /// Verifies the snapshot's SHA-256. With --skip-hash-check, validates every page of the database instead.
     private static func check(_ file: BoltFile, skipsHash: Bool, _ console: UtilConsole) throws(ToolError) {
         guard !skipsHash else {
             do throws(BoltDamage) { try file.image().check() } catch { throw ToolError(.error, "\(file.path): \(error)") }
@@ -137,8 +137,8 @@ enum RestoreCommand {
         if tooFar { throw founding.tooFar }
     }
 
-    /// Lowers a newer cluster version to the newest supported one. Apart from the version, such a snapshot contains nothing that this
-    /// server cannot read.
+    /// The cluster version to write if the snapshot's is newer than Covey supports; otherwise nil. Lowering it is safe, because the rest of
+    /// such a snapshot is readable.
     private static func loweredVersion(_ facts: BoltImageMetadata) -> ClusterVersion? {
         guard let text = facts.clusterVersion, let version = ClusterVersion(text),
             version.release > CompatibilityVersion.newest.version
@@ -165,7 +165,7 @@ enum RestoreCommand {
         }
         let document = Membership(members: anonymous, removed: [], version: nil).snapshotDocument
         do throws(LogError) {
-            // The file must be synced before the log refers to it.
+            // Save the .snap file first, because it must be durable before the WAL refers to it.
             try site.data.snap.save(SnapFile(data: document, index: index, term: 1, confState: confState))
             try DiskLog.create(site.data.wal, firstSegment: segment)
         } catch { throw ToolError(.error, "\(error)") }

@@ -1,5 +1,5 @@
-// snapshot status: checks every page of a snapshot file and shows what is in it. Since 3.6 it counts the existing keys instead of
-// the records of all tables, and shows which release the file is meant for.
+// snapshot status: validates every page of a snapshot file, and prints its hash, revision, key count and size. For etcd 3.6 and later it
+// counts existing keys instead of all records, and also prints the storage version.
 
 import Compatibility
 import EtcdToolSupport
@@ -40,7 +40,7 @@ enum SnapshotStatusCommand {
         return EmulatedRelease.level(of: [facts.storageVersion ?? ""])
     }
 
-    /// `countsKeys`: counting keys needs memory for each of them.
+    /// Computes the snapshot's status. With `countsKeys` it counts distinct existing keys, which requires holding all of them in memory.
     private static func read(_ image: BoltImage, countsKeys: Bool) throws(BoltDamage) -> SnapshotStatus {
         guard countsKeys else { return try SnapshotStatus(image) }
         var keys: Set<Bytes> = []

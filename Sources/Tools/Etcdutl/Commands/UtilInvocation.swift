@@ -27,7 +27,7 @@ struct UtilInvocation {
         return OutputStyle(format, level: release.shownLevel)
     }
 
-    /// Keeps etcd from opening a database. False when etcd still has it open after the timeout; 0 waits for ever.
+    /// Locks the database against etcd, waiting up to --timeout (0 waits forever). Returns false if etcd still has it open.
     func lock(_ database: BoltFile) -> Bool {
         let timeout = values.duration("timeout")
         let end = Clock.monotonic() + UInt64(max(0, timeout))
@@ -38,7 +38,7 @@ struct UtilInvocation {
         return true
     }
 
-    /// The path in an option; nil when it is not set.
+    /// The value of a path option; nil if it is unset or empty.
     func path(_ option: String) -> String? {
         let text = values.text(option)
         return text.isEmpty ? nil : text

@@ -1,5 +1,5 @@
-// verify: checks everything that can be checked without a server, in a snapshot file or in a data directory of ours or etcd's. It
-// prints a line for each part that is good, and ends with exit code 1 at the first damage.
+// verify: checks a snapshot file, or a Covey or etcd data directory, without a server. It prints a line for each intact part, and exits
+// with code 1 at the first damage.
 
 import EtcdToolSupport
 import Formats

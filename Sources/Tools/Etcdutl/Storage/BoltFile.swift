@@ -21,7 +21,7 @@ final class BoltFile {
     let fileBytes: Int
     private let descriptor: Int32
 
-    /// `call`: the word before the path in the error for a missing file, which differs between etcd's tools.
+    /// Opens the file. `call` is the operation named in the error for a missing file ("open" or "stat"), to match each etcd tool's output.
     init(_ path: String, call: String = "open") throws(ToolError) {
         self.path = path
         descriptor = unsafe covey_open(path, O_RDONLY | O_CLOEXEC, 0)
@@ -47,8 +47,8 @@ final class BoltFile {
 
     var layout: (imageBytes: Int, hasDigest: Bool) { SnapshotFileLayout.layout(fileBytes: fileBytes) }
 
-    /// Keeps etcd from opening the database as long as this object exists. False when etcd has it open already. bbolt uses the same
-    /// kind of lock.
+    /// Takes a shared `flock`, which keeps etcd from opening the database while this object exists. Returns false if etcd already has it
+    /// open.
     func lock() -> Bool { flock(descriptor, LOCK_SH | LOCK_NB) == 0 }
 
     func image() throws(BoltDamage) -> BoltImage {

@@ -9,7 +9,7 @@ struct BoltImageMetadata {
     var consistentIndex: LogIndex?
     var term: Term?
     var clusterVersion: String?
-    /// Present in databases of 3.6 and later.
+    /// The storage version; nil in databases of etcd before 3.6.
     var storageVersion: String?
 
     mutating func note(_ table: StoreTable, _ key: RawSpan, _ value: RawSpan) {

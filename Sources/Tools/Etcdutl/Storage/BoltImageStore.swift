@@ -1,5 +1,4 @@
-// Presents a bbolt image as the read-only store of a KeyValueStore. Scans and single look-ups both walk through the file, so use it
-// for small tables and for complete scans.
+// Presents a bbolt file as a read-only `OrderedStore`. Every lookup scans its whole bucket, so use it only for small tables and full scans.
 
 import Formats
 import MVCC

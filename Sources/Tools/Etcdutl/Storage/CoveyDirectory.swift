@@ -20,7 +20,7 @@ struct CoveyDirectory {
 
     init(_ path: String, wal: String? = nil) throws(ToolError) {
         try self.init(unexamined: path, wal: wal)
-        // The caller reports a missing store.
+        // A missing store is not an error here. The caller reports it when it opens the store.
         if FileSystem.entryExists(data.store + "/data.mdb") { try requireIntactStore() }
     }
 

@@ -14,7 +14,7 @@ import Primitives
 import WAL
 
 final class DataDirectoryBuilder {
-    /// The directory under construction, including `data.wal`.
+    /// The paths of the temporary directory that is being built, including its WAL directory.
     let data: DataDirectory
     /// The final path of the directory.
     let directory: String
@@ -34,7 +34,7 @@ final class DataDirectoryBuilder {
         "wal", "wal.tmp", "snap", "store", "store.tmp", "covey.json", "covey.json.tmp", "lock",
     ]
 
-    /// `isOurs`: build a directory for Covey, not for etcd.
+    /// Prepares a temporary directory for `directory`. `isOurs`: true for a Covey data directory, false for an etcd one.
     init(_ directory: String, wal: String?, isOurs: Bool = true) throws(ToolError) {
         let directory = DataDirectoryBuilder.trimmed(directory)
         self.directory = directory
@@ -81,7 +81,7 @@ final class DataDirectoryBuilder {
         if let walPart { try? FileSystem.removeTree(walPart) }
     }
 
-    /// The files in the directory must already be synced.
+    /// Renames the finished directory into place. The files in it must already be synced.
     func finish() throws(ToolError) {
         try DataDirectoryBuilder.onDisk { () throws(SystemError) in
             try FileSystem.syncDirectory(data.member)
@@ -130,9 +130,9 @@ final class DataDirectoryBuilder {
         return names.allSatisfy { $0 == partName }
     }
 
-    /// Nil when the directory cannot be read.
+    /// The names of a directory's entries; nil if it cannot be read.
     private static func names(_ directory: String) -> [String]? {
-        // Callers treat every error as "not usable".
+        // The error is dropped, because callers refuse an unreadable directory whatever the reason.
         try? FileSystem.names(in: directory)
     }
 

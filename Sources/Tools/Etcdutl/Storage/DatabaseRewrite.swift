@@ -1,5 +1,5 @@
-// Rewrites the database of an etcd member without free pages, and with another storage version if wanted. The new file replaces the
-// old one in one rename; the caller holds the lock of the old one.
+// Rewrites an etcd member's database without its free pages, optionally with a different storage version. The new file atomically replaces
+// the old one, which the caller must have locked.
 
 import EtcdToolSupport
 import Formats
@@ -11,7 +11,7 @@ enum DatabaseRewrite {
     /// What to do with the storage version in the table `meta`.
     enum StorageVersion {
         case asItIs
-        /// Nil to remove the version, for releases before 3.6.
+        /// Sets the storage version. Nil removes it, as etcd before 3.6 expects.
         case changed(to: String?)
     }
 
@@ -49,7 +49,7 @@ enum DatabaseRewrite {
         } catch { throw ToolError(.error, "\(file.path): \(error)") }
     }
 
-    /// Visits the pairs of a bucket with their new values, in the order of the keys.
+    /// Visits the pairs of a bucket in key order, applying the change of storage version if it is the `meta` bucket.
     private static func forEach(
         _ image: BoltImage, _ name: String, _ bucket: BoltBucket, _ version: StorageVersion, _ body: (RawSpan, RawSpan) -> Void
     ) throws(BoltDamage) {

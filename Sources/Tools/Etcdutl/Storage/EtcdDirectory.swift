@@ -14,11 +14,11 @@ import WAL
 struct EtcdDirectory {
     let path: String
     let log: StoredLog
-    /// Locked as long as this value exists.
+    /// The member's bbolt database. It stays locked against etcd as long as this value exists.
     let database: BoltFile
     let facts: BoltImageMetadata
 
-    /// The database contains the log up to this entry.
+    /// The index of the last log entry applied to the database.
     var consistentIndex: LogIndex { facts.consistentIndex ?? 0 }
 
     static func databasePath(_ directory: String) -> String { DataDirectory(directory).snap.path + "/db" }
@@ -69,7 +69,7 @@ struct EtcdDirectory {
         return (received, newFacts)
     }
 
-    /// Checks every page and the order of all records.
+    /// Validates the database's pages and key order, and returns its metadata.
     private static func checked(_ file: BoltFile) throws(ToolError) -> BoltImageMetadata {
         var facts = BoltImageMetadata()
         do throws(BoltDamage) {

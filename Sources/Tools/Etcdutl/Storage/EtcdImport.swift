@@ -14,7 +14,7 @@ import WAL
 
 struct EtcdImport {
     let source: EtcdDirectory
-    /// The members at the last entry that the database contains.
+    /// The cluster membership as of the database's consistent index.
     private let membership: Membership
 
     /// Reads and checks the whole directory. The database stays locked as long as this value exists.
@@ -39,7 +39,7 @@ struct EtcdImport {
     /// The last entry that is known to be committed.
     var commitIndex: LogIndex { source.log.commitIndex(voters: membership.voters.map(\.id)) }
 
-    /// The members according to the last committed entry.
+    /// The cluster membership as of the last committed entry.
     func latestMembership() throws(ToolError) -> Membership { try LogReplay.membership(source.log, at: commitIndex) }
 
     /// Builds a complete store and syncs it, replacing whatever is at `path`. Returns how many entries came from the log.

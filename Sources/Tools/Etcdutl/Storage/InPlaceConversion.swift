@@ -1,6 +1,5 @@
-// Converts a data directory in place, from etcd's format to ours or back. The log stays where it is, because both use the same
-// format. The new store is built beside the old one, and the old directory is kept complete in `DATA/member.etcd` (or
-// `member.covey`).
+// Converts a data directory in place, from etcd's format to Covey's or back. The WAL stays where it is, because both use the same format.
+// The new store is built beside the old one, and a full copy of the old directory is kept in `DATA/member.etcd` (or `member.covey`).
 //
 //     DATA/member/covey.json    the marker: if it exists, the directory is Covey's, otherwise etcd's
 //     DATA/member.etcd.part     the saved copy during the conversion; created first and renamed last
@@ -75,7 +74,7 @@ final class InPlaceConversion {
 
     /// Switches to the new files, which must all be synced. Returns the path of the previous ones.
     func finish() throws(ToolError) -> String {
-        // From here on, only the marker file on disk shows whether the switch has happened.
+        // From here on, `deinit` must not roll back: only the marker file covey.json shows whether the switch has happened.
         canRollBack = false
         try DataDirectoryBuilder.onDisk { () throws(SystemError) in
             switch way {
@@ -99,7 +98,7 @@ final class InPlaceConversion {
     /// locked.
     static func recover(_ data: DataDirectory) throws(ToolError) {
         for way in Direction.allCases where FileSystem.entryExists(part(data, way)) {
-            // A killed process may not have synced its change to the marker file.
+            // Sync first, because a killed process may have created or removed the marker file covey.json without syncing the directory.
             try DataDirectoryBuilder.onDisk { () throws(SystemError) in try FileSystem.syncDirectory(data.member) }
             if FileSystem.entryExists(data.formatFile) == (way == .fromEtcd) { _ = try cleanUp(data, way) } else { try rollBack(data, way) }
         }
@@ -144,7 +143,8 @@ final class InPlaceConversion {
         }
     }
 
-    /// The names of etcd's files in `member`, and the lock, which the caller holds. Everything else there is ours.
+    /// The entries of `member` that must be kept for etcd: its own directories, and the lock file that the caller holds. All others are
+    /// Covey's.
     private static let etcdsNames: Set<String> = ["snap", "wal", "lock"]
 
     private static func part(_ data: DataDirectory, _ way: Direction) -> String { data.root + "/" + way.keptName + ".part" }

@@ -11,7 +11,7 @@ import WAL
 enum InPlaceImport {
     enum Outcome { case done, wasOurs, isEmpty }
 
-    /// `objection` is called before anything is changed, and may veto the conversion by returning a reason.
+    /// Converts the directory if it is etcd's. `objection` is called before anything is changed, and may veto that by returning a reason.
     static func run(
         _ data: DataDirectory, objection: (LogIdentity, Membership) -> String?, report: (String, [(String, String)]) -> Void
     ) throws(ToolError) -> Outcome {
@@ -55,7 +55,7 @@ enum InPlaceImport {
         }
     }
 
-    /// The new store needs about as much space as the database really uses, and the log is copied as well.
+    /// Throws unless the disk has space for the new store, estimated as the size of etcd's database, and for a copy of the WAL.
     private static func checkFreeSpace(_ data: DataDirectory, _ source: EtcdDirectory) throws(ToolError) {
         guard let free = DiskSpace.freeBytes(data.root) else { return }
         var neededBytes = source.database.fileBytes

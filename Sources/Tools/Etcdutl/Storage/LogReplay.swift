@@ -33,7 +33,7 @@ enum LogReplay {
         return entries.count
     }
 
-    /// The members at an index in the log. It starts from the members in the log's snapshot.
+    /// Computes the cluster membership as of `index`, by replaying the membership entries after the WAL's snapshot.
     static func membership(_ log: StoredLog, at index: LogIndex) throws(ToolError) -> Membership {
         let state = try machine(InMemoryStore(), log.identity)
         if let snapshot = log.snapshot {
@@ -52,7 +52,7 @@ enum LogReplay {
         } catch { throw ToolError(.error, "\(error)") }
     }
 
-    /// Whether an entry changes the members, their published names or the cluster's version, in the old or the new form.
+    /// Whether an entry may change the members, their attributes or the cluster version, as a ConfChange, a v3 request or a v2 request.
     private static func concernsMembers(_ entry: LogEntry) -> Bool {
         if entry.kind != 0 { return true }
         let data = entry.data ?? []

@@ -44,7 +44,7 @@ struct NewClusterRecords {
 /// Finds the highest revision of a store without reading all of them.
 enum StoredRevision {
     static func newest(in view: any StoreView) -> Int64 {
-        // There is a record at or after `low`, and none from `high` on.
+        // Binary search. Invariant: a record exists at or after revision `low` (unless `low` is 0), and none at or after `high`.
         var (low, high): (Int64, Int64) = (0, .max)
         while low + 1 < high {
             let middle = low + (high - low) / 2
@@ -55,7 +55,7 @@ enum StoredRevision {
             }
             if let found { low = found } else { high = middle }
         }
-        // If the newest record was a deletion, a compaction may have removed it.
+        // The compacted revision may be higher than any record, if a compaction has removed the newest tombstones.
         var newest = max(1, low)
         for name in ["scheduledCompactRev", "finishedCompactRev"] {
             view.get(.meta, Bytes(name.utf8).rawSpan) { value in
