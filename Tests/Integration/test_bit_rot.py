@@ -428,7 +428,7 @@ def test_damaged_free_list(scenario):
         metas = file.read(2 * PAGE)
     roots = {struct.unpack_from("<Q", metas, start + 80)[0] for start in (0, PAGE)} - {2**64 - 1}
     flip(node, [root * PAGE + 12 for root in roots], 2)
-    expect(node.start().ended() == 78 and "does not list the records" in node.log(), "the first start finds the damage")
+    expect(node.start().ended() == 78 and "has a corrupt record list" in node.log(), "the first start finds the damage")
 
 
 def test_offline_commands_refuse_damage(scenario):

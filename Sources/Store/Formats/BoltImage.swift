@@ -19,7 +19,7 @@ package struct BoltImage {
         self.read = read
         meta = try BoltImage.chooseMeta(fileBytes, read)
         guard meta.highWater <= UInt64(fileBytes / meta.pageBytes), meta.highWater > 2 else {
-            throw BoltDamage("\(meta.highWater) pages are in use, the file has \(fileBytes / meta.pageBytes)")
+            throw BoltDamage("its meta page declares \(meta.highWater) pages, but the file has \(fileBytes / meta.pageBytes)")
         }
     }
 
@@ -53,7 +53,7 @@ package struct BoltImage {
     package func buckets() throws(BoltDamage) -> [(name: Bytes, bucket: BoltBucket)] {
         var found: [(Bytes, BoltBucket)] = []
         try walk(BoltBucket(root: meta.root)) { page, isBucket, key, value throws(BoltDamage) in
-            guard isBucket else { throw BoltDamage(page: page.id, "the root holds a record that is not a bucket") }
+            guard isBucket else { throw BoltDamage(page: page.id, "the root bucket has a record that is not a bucket") }
             found.append((Bytes(page.bytes[key]), try BoltBucket(Bytes(page.bytes[value]), in: page.id)))
         }
         return found
@@ -97,7 +97,7 @@ package struct BoltImage {
         pagesLeft -= 1
         let page = try self.page(id)
         guard page.isBranch else { return try elements(of: page, &order, upper: upper, visit) }
-        guard page.count > 0 else { throw BoltDamage(page: id, "a branch without children") }
+        guard page.count > 0 else { throw BoltDamage(page: id, "the branch page has no children") }
         var keys: [(Bytes, UInt64)] = []
         for i in 0..<page.count {
             let (key, child) = try page.branchElement(i)
@@ -118,12 +118,12 @@ package struct BoltImage {
     private func elements(
         of page: BoltPage, _ order: inout KeyOrder, upper: Bytes?, _ visit: Visit
     ) throws(BoltDamage) {
-        guard page.isLeaf else { throw BoltDamage(page: page.id, "flags \(page.flags) where a leaf page is expected") }
+        guard page.isLeaf else { throw BoltDamage(page: page.id, "expected a leaf page, but its flags are \(page.flags)") }
         for i in 0..<page.count {
             let (isBucket, key, value) = try page.leafElement(i)
             try order.advance(to: page.bytes.rawSpan.extracting(key), page: page.id)
             if let upper, page.bytes.rawSpan.extracting(key).compare(upper.rawSpan) >= 0 {
-                throw BoltDamage(page: page.id, "a key belongs to the next page")
+                throw BoltDamage(page: page.id, "a key is out of order: it belongs on a later page")
             }
             try visit(page, isBucket, key, value)
         }
@@ -160,7 +160,7 @@ package struct BoltImage {
         let page = try self.page(id)
         try mark(id, page.overflow + 1, in: &seen)
         guard page.isBranch else {
-            guard page.isLeaf else { throw BoltDamage(page: id, "flags \(page.flags) where a tree page is expected") }
+            guard page.isLeaf else { throw BoltDamage(page: id, "expected a branch or leaf page, but its flags are \(page.flags)") }
             return
         }
         for i in 0..<page.count { try checkReachable(page.branchElement(i).child, depth: depth + 1, &seen) }

@@ -73,10 +73,10 @@ package struct BoltStream {
     /// Must be called at the end of the file.
     package mutating func finish() throws(BoltDamage) {
         guard pending.isEmpty, let meta, nextPage == meta.highWater else {
-            throw BoltDamage(page: nextPage, "the image ends there, \(meta.map { "\($0.highWater)" } ?? "2") pages were announced")
+            throw BoltDamage(page: nextPage, "the file ends here, but should have \(meta.map { "\($0.highWater)" } ?? "2") pages")
         }
         try closeTrees()
-        for tree in trees where !buckets.contains(tree.bucket) { throw BoltDamage("bucket \(tree.bucket) is not in the root") }
+        for tree in trees where !buckets.contains(tree.bucket) { throw BoltDamage("the root does not list bucket \(tree.bucket)") }
     }
 
     /// The size of the page at offset `at` in `pending`, including its overflow pages; nil until all of it has arrived.
@@ -95,7 +95,7 @@ package struct BoltStream {
             throw BoltDamage(page: nextPage, "it extends past the end of the file")
         }
         let count = (Int(overflow) + 1) * meta.pageBytes
-        guard count <= BoltStream.pageBytesMax else { throw BoltDamage(page: nextPage, "it has \(count) bytes") }
+        guard count <= BoltStream.pageBytesMax else { throw BoltDamage(page: nextPage, "it is too large (\(count) bytes)") }
         return rest >= count ? count : nil
     }
 
@@ -103,16 +103,20 @@ package struct BoltStream {
         let page = try BoltPage(bytes, id: nextPage)
         nextPage += UInt64(page.overflow) + 1
         guard page.id >= 2 else { return }
-        guard page.isLeaf || page.isBranch else { throw BoltDamage(page: page.id, "flags \(page.flags) where a tree page is expected") }
+        guard page.isLeaf || page.isBranch else {
+            throw BoltDamage(page: page.id, "expected a branch or leaf page, but its flags are \(page.flags)")
+        }
         while tree < trees.count, page.id >= trees[tree].pages.upperBound { try closeTree() }
         let isInTree = tree < trees.count && trees[tree].pages.contains(page.id)
-        if isInTree && nextPage > trees[tree].pages.upperBound { throw BoltDamage(page: page.id, "it runs into the next bucket") }
+        if isInTree && nextPage > trees[tree].pages.upperBound {
+            throw BoltDamage(page: page.id, "it extends past the end of its bucket's page range")
+        }
         // Branch pages are skipped: they only point to leaves, and the leaves arrive in key order anyway.
         guard page.isLeaf else { return }
         for i in 0..<page.count {
             let (isBucket, key, value) = try page.leafElement(i)
             guard isBucket != isInTree else {
-                throw BoltDamage(page: page.id, isBucket ? "unexpected nested bucket" : "the root holds a record that is not a bucket")
+                throw BoltDamage(page: page.id, isBucket ? "unexpected nested bucket" : "the root bucket has a record that is not a bucket")
             }
             if isInTree {
                 try pair(page, key, value, trees[tree].bucket, visit)
@@ -141,7 +145,7 @@ package struct BoltStream {
         let record = try BoltBucket(Bytes(page.bytes[value]), in: page.id)
         guard let inline = record.inline else {
             guard let tree = trees.first(where: { $0.bucket == name }), tree.pages.contains(record.root) else {
-                throw BoltDamage(page: page.id, "the pages of bucket \(name) were not announced")
+                throw BoltDamage(page: page.id, "bucket \(name) is outside the page ranges that the sender declared")
             }
             return
         }
@@ -160,7 +164,7 @@ package struct BoltStream {
     private mutating func closeTree() throws(BoltDamage) {
         let closed = trees[tree]
         guard nextPage >= closed.pages.upperBound, pairs == closed.pairs else {
-            throw BoltDamage("bucket \(closed.bucket) has \(pairs) pairs, \(closed.pairs) were announced")
+            throw BoltDamage("bucket \(closed.bucket) has \(pairs) pairs, but the sender declared \(closed.pairs)")
         }
         tree += 1
         pairs = 0

@@ -40,21 +40,21 @@ package struct LogDamage: Error, Equatable, CustomStringConvertible {
 
     private var what: String {
         switch kind {
-        case .truncated(let needed, let have): "record needs \(needed) bytes, file has \(have)"
+        case .truncated(let needed, let have): "a record is truncated: it needs \(needed) bytes, but only \(have) remain"
         case .checksum(let expected, let found): "record checksum is \(found), expected \(expected)"
         case .chain(let expected, let found):
-            "segment continues checksum \(found), the one before ends with \(expected)"
+            "the segment starts with checksum \(found), but the previous segment ends with \(expected)"
         case .malformed(let text): text
         case .syncedDataAfter(let offset): "a damaged record is followed by synced data at byte \(offset)"
-        case .identity(let expected, let found): "log of \(found) where \(expected) is expected"
+        case .identity(let expected, let found): "the log belongs to \(found), but \(expected) was expected"
         case .noIdentity: "the log has no metadata record with its member and cluster IDs"
-        case .gap(let after, let found): "entry \(found) follows entry \(after)"
+        case .gap(let after, let found): "entries are missing: entry \(found) follows entry \(after)"
         case .rewritten(let index): "entry \(index) appears again with different content"
         case .missingSegment(let sequence): "segment \(hex16(sequence)) is missing"
         case .noSegments: "there is no log segment"
         case .snapshotNotFound(let index, let term):
             "the log has no record of the snapshot at index \(index), term \(term)"
-        case .commitBeyondEnd(let commit, let last): "entries up to \(commit) were committed, the log ends at \(last)"
+        case .commitBeyondEnd(let commit, let last): "entries up to \(commit) were committed, but the log ends at \(last)"
         }
     }
 }

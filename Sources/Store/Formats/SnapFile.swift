@@ -51,7 +51,7 @@ package struct SnapFile: Equatable, Sendable {
             }
         }
         guard !fields.malformed, let body, !body.isEmpty, expected != 0 else {
-            throw damaged("not a snapshot envelope")
+            throw damaged("the file is not a valid .snap file")
         }
         let found = CRC32C.of(Array(bytes[body]))
         guard UInt64(found) == expected else {
@@ -60,7 +60,7 @@ package struct SnapFile: Equatable, Sendable {
                 offset: body.lowerBound)
         }
         self.init(data: nil, index: 0, term: 0, confState: [])
-        guard parse(Array(bytes[body])) else { throw damaged("not a raft snapshot") }
+        guard parse(Array(bytes[body])) else { throw damaged("the file does not contain a valid Raft snapshot") }
     }
 
     private mutating func parse(_ snapshot: Bytes) -> Bool {

@@ -265,6 +265,6 @@ extension WALSegmentReader {
     }
 
     private func undecodable(_ record: WALRecord) -> LogDamage {
-        LogDamage(.malformed("\(record.kind) record does not decode"), file: file, offset: record.offset)
+        LogDamage(.malformed("a \(record.kind) record cannot be decoded"), file: file, offset: record.offset)
     }
 }

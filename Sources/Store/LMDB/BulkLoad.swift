@@ -42,7 +42,7 @@ import Primitives
 
     /// Adds a record. Set `append` only if the key is greater than all others in its table; LMDB then skips the search.
     package func put(_ table: StoreTable, _ key: RawSpan, _ value: RawSpan, append: Bool = false) throws(StoreError) {
-        guard key.byteCount > 0 else { throw .damaged(path: building, what: "table \(table.bucketName) would have an empty key") }
+        guard key.byteCount > 0 else { throw .damaged(path: building, what: "a record for table \(table.bucketName) has an empty key") }
         let environment = try open()
         let txn = unsafe try transaction(environment)
         try check(unsafe environment.put(txn, table, key, value, append: append), "write", building)

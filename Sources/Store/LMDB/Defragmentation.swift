@@ -193,7 +193,7 @@ final class Defragmentation {
             try check(unsafe mdb_stat(reader.txn, source.dbi(table), &expected), "count", source.path)
             try check(unsafe mdb_stat(txn, copy.dbi(table), &copied), "count", copyPath)
             guard copied.ms_entries == expected.ms_entries else {
-                let what = "table \(table.bucketName) should have \(expected.ms_entries) records and has \(copied.ms_entries)"
+                let what = "table \(table.bucketName) should have \(expected.ms_entries) records, but has \(copied.ms_entries)"
                 reader.reportDamage(what)
                 throw .damaged(path: source.path, what: what)
             }

@@ -17,7 +17,7 @@ package enum ImageLoadError: Error, CustomStringConvertible, Sendable {
         case .damage(let path, let damage): "\(path): \(damage)"
         case .store(let error): "\(error)"
         case .file(let call, let path, let code): "\(call) \(path): \(unsafe String(cString: strerror(code)))"
-        case .missing(let path, let bucket): "\(path) has no bucket \"\(bucket)\": it is not a database of etcd"
+        case .missing(let path, let bucket): "\(path) has no bucket \"\(bucket)\": it is not an etcd database"
         }
     }
 }

@@ -285,13 +285,13 @@ package final class LMDBView: StoreView {
     }
 
     private func reportBadPage() -> Bool {
-        reader.reportDamage("a page of table \(table.bucketName) does not list the records that it holds")
+        reader.reportDamage("a page of table \(table.bucketName) has a corrupt record list")
         return false
     }
 
     private func checkCount() {
         let expected = reader.entries(table)
-        if records != expected { reader.reportDamage("table \(table.bucketName) should have \(expected) records and has \(records)") }
+        if records != expected { reader.reportDamage("table \(table.bucketName) should have \(expected) records, but has \(records)") }
     }
 
     @inline(never)

@@ -227,10 +227,14 @@ final class StorePages {
     /// also checks the number of records.
     /// - Parameter numbers: whether the keys are 8-byte integers in numeric order, as in LMDB's free list.
     func walk(_ tree: Tree, from: Bytes = [], numbers: Bool = false, _ body: Visitor) throws(PageDamage) {
-        guard tree.flags == (numbers ? StorePages.integerKeys : 0) else { throw PageDamage(page: 0, what: "names a tree with wrong flags") }
+        guard tree.flags == (numbers ? StorePages.integerKeys : 0) else {
+            throw PageDamage(page: 0, what: "points to a B+tree with invalid flags")
+        }
         var count: UInt64 = 0
         if !tree.isEmpty {
-            guard tree.depth > 0, tree.depth <= 32 else { throw PageDamage(page: 0, what: "names a tree of \(tree.depth) levels") }
+            guard tree.depth > 0, tree.depth <= 32 else {
+                throw PageDamage(page: 0, what: "points to a B+tree with an invalid depth of \(tree.depth)")
+            }
             var last: Bytes?
             let isAtEnd = try walk(tree.root, tree.depth, from, numbers, &last) { key, value, isTree in
                 count += 1
@@ -238,13 +242,15 @@ final class StorePages {
             }
             guard isAtEnd, from.isEmpty else { return }
         }
-        guard count == tree.entries else { throw PageDamage(page: 0, what: "names a tree of \(tree.entries) records that has \(count)") }
+        guard count == tree.entries else {
+            throw PageDamage(page: 0, what: "points to a B+tree that should have \(tree.entries) records, but has \(count)")
+        }
     }
 
     private func walk(
         _ root: UInt64, _ depth: Int, _ from: Bytes, _ numbers: Bool, _ last: inout Bytes?, _ body: Visitor
     ) throws(PageDamage) -> Bool {
-        guard root < 1 << 40 else { throw PageDamage(page: 0, what: "or a page below it refers to page \(root)") }
+        guard root < 1 << 40 else { throw PageDamage(page: 0, what: "points to a B+tree that refers to the invalid page \(root)") }
         let page = Int(root)
         guard visit(page, 1) else { throw PageDamage(page: page, what: "is used twice, or is marked as free") }
         let bytes = try read(page, pageBytes)
@@ -253,7 +259,7 @@ final class StorePages {
             throw PageDamage(page: page, what: "has an invalid header")
         }
         // From here on every node is known to lie within the page.
-        guard PageLayout.isConsistent(bytes.rawSpan) else { throw PageDamage(page: page, what: "does not list the records that it holds") }
+        guard PageLayout.isConsistent(bytes.rawSpan) else { throw PageDamage(page: page, what: "has a corrupt record list") }
         let count = (Int(number16(bytes, 12)) - StorePages.headBytes) / 2
         /// The previous key, if it is on this page.
         var previous = 0..<0
@@ -268,14 +274,16 @@ final class StorePages {
                     continue
                 }
                 // LMDB stores no key for the first child of a branch page, so there is nothing to check for it.
-                if i > 0, let last, !isBefore(last.rawSpan, key, numbers) { throw PageDamage(page: page, what: "is out of order") }
+                if i > 0, let last, !isBefore(last.rawSpan, key, numbers) {
+                    throw PageDamage(page: page, what: "has keys that are out of order")
+                }
                 let child = size | UInt64(number16(bytes, node + 4)) << 32
                 guard try walk(child, depth - 1, from, numbers, &last, body) else { return false }
                 continue
             }
             let isInOrder =
                 i > 0 ? isBefore(bytes.rawSpan.extracting(previous), key, numbers) : last.map { isBefore($0.rawSpan, key, numbers) } ?? true
-            guard isInOrder else { throw PageDamage(page: page, what: "is out of order") }
+            guard isInOrder else { throw PageDamage(page: page, what: "has keys that are out of order") }
             previous = place
             if i == count - 1 { last = Bytes(key) }
             if !from.isEmpty, isBefore(key, from.rawSpan, numbers) { continue }
@@ -300,7 +308,9 @@ final class StorePages {
 
     /// Reads a value from its overflow pages. The result includes the page header.
     private func longValue(_ first: UInt64, _ size: Int) throws(PageDamage) -> Bytes {
-        guard first > 1, first < 1 << 40 else { throw PageDamage(page: 0, what: "or a page below it refers to page \(first)") }
+        guard first > 1, first < 1 << 40 else {
+            throw PageDamage(page: 0, what: "points to a B+tree that refers to the invalid page \(first)")
+        }
         let page = Int(first)
         let head = try read(page, StorePages.headBytes)
         let count = (StorePages.headBytes - 1 + size) / pageBytes + 1

@@ -22,8 +22,8 @@ package enum RestoreError: Error, Equatable, Sendable, CustomStringConvertible {
     package var cause: String {
         switch self {
         case .badRevisionKey(let key): "its key table holds \(Hexadecimal.encode(key)), which is not a revision"
-        case .badKeyValue(let revision): "the pair stored at revision \(revision) cannot be decoded"
-        case .outOfOrder(let revision): "the pair stored at revision \(revision) does not follow the one before it"
+        case .badKeyValue(let revision): "the key-value record at revision \(revision) cannot be decoded"
+        case .outOfOrder(let revision): "the record at revision \(revision) is duplicated or out of order"
         case .badCompactionRecord(let name): "its record \(name) is not a valid revision"
         case .badRecord(let table, let record): "its table \(table.bucketName) holds an invalid record, \(Hexadecimal.encode(record))"
         }

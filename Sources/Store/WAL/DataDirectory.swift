@@ -30,7 +30,7 @@ package enum DataDirectoryError: Error, Equatable, Sendable, CustomStringConvert
             "another etcd process is using \"\(path)\" and holds the file lock. Stop it, or choose another data directory."
         case .writtenByEtcd(let path):
             "\(path) was written by etcd, and nothing was changed. To continue as the same member, start with --import-etcd-data: "
-                + "etcd's data is kept next to it. To leave it unchanged: covey util import \(path) --data-dir NEW"
+                + "a copy of etcd's data is kept. To convert into a new directory instead: covey util import \(path) --data-dir NEW"
         case .newerFormat(let path, let found, let known, let program):
             "\(path) has format \(found), and this release supports formats up to \(known). Start it with covey "
                 + (program.isEmpty ? "of a newer release" : "\(program) or newer")

@@ -25,7 +25,7 @@ package struct TailRepair: Equatable, Sendable, CustomStringConvertible {
     package var copy: String
 
     package var description: String {
-        "\(file): a write that was cut off by a crash was removed; \(keptBytes) bytes are kept, and a copy of the old file is \(copy)"
+        "\(file): removed an incomplete write left by a crash; \(keptBytes) bytes are kept, and the original file is saved as \(copy)"
     }
 }
 

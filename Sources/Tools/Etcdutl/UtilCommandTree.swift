@@ -63,9 +63,9 @@ enum UtilCommandTree {
                 Option("wal-dir", .text, "Path to the WAL directory (use --data-dir if none given)"),
             ] + RestoreOptions.shared + [
                 Option(
-                    "source-wal-dir", .text, "Path to the WAL directory of an old member, when it is elsewhere",
+                    "source-wal-dir", .text, "Path to the old member's WAL directory, if it is outside its data directory",
                     hidden: release.usesEtcdName),
-                Option("for-etcd", .bool, "Make a data directory for etcd, and not for Covey", hidden: release.usesEtcdName),
+                Option("for-etcd", .bool, "Create the data directory in etcd's format instead of Covey's", hidden: release.usesEtcdName),
             ]
                 + release.since(
                     .v3_6,
@@ -131,10 +131,10 @@ enum UtilCommandTree {
         ])
 
     private static let inspect = Command(
-        "inspect", "<data directory>", "Shows how much of its cluster's data a member has, even while its server runs",
+        "inspect", "<data directory>", "Shows a member's log position, revision and membership, even while it is running",
         options: [
             Option("wal-dir", .text, "Path to the WAL directory, when it is not in the data directory"),
-            Option("ack-watermark-file", .text, "The server's --ack-watermark-file: finds data that was restored from an older copy"),
+            Option("ack-watermark-file", .text, "Path to the server's --ack-watermark-file, to detect data restored from an old copy"),
         ])
 
     private static let get = Command(
@@ -143,25 +143,25 @@ enum UtilCommandTree {
 
     private static let importing = Command(
         "import", "<etcd data directory> {--data-dir output dir | --in-place} [options]",
-        "Makes a Covey data directory from that of an etcd member, which continues as the same member",
-        description: "Makes a Covey data directory from that of an etcd member. The member keeps its identity, log, "
-            + "term and vote.\nThe data of etcd stays unchanged, with --in-place under another name (member.etcd). Never start both.",
+        "Converts an etcd member's data directory to Covey's format, keeping the member's identity",
+        description: "Converts an etcd member's data directory to Covey's format. The member keeps its identity, log, "
+            + "term and vote.\netcd's data is not modified; --in-place keeps it as member.etcd. Never start servers on both copies.",
         options: [
             Option("data-dir", .text, "Path to the output data directory"),
             Option("in-place", .bool, "Convert the directory in place, as a server started with --import-etcd-data does"),
             Option("wal-dir", .text, "Path to the new WAL directory (use --data-dir if none given)"),
-            Option("source-wal-dir", .text, "Path to the WAL directory of the etcd member, when it is elsewhere"),
+            Option("source-wal-dir", .text, "Path to the etcd member's WAL directory, if it is outside its data directory"),
         ])
 
     private static let exporting = Command(
         "export", "<data directory> {--snapshot file | --data-dir output dir | --in-place}",
         "Makes a snapshot file or an etcd data directory from a Covey data directory",
         options: [
-            Option("snapshot", .text, "Path to a new snapshot file, as `snapshot save` makes them"),
+            Option("snapshot", .text, "Path to the snapshot file to create, in the format of `snapshot save`"),
             Option("data-dir", .text, "Path to a new data directory for an etcd server of the cluster's version or newer"),
             Option("in-place", .bool, "Convert the directory for etcd in place; the old data is kept as member.covey"),
             Option("wal-dir", .text, "Path to the new WAL directory (use --data-dir if none given)"),
-            Option("source-wal-dir", .text, "Path to the WAL directory of the member, when it is elsewhere"),
+            Option("source-wal-dir", .text, "Path to the member's WAL directory, if it is outside its data directory"),
         ])
 
     private static func help(_ name: String) -> Command { Command("help", "[command]", "Help about any command") }

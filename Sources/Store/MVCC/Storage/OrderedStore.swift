@@ -100,7 +100,7 @@ extension StoreView {
 
     /// Reports damage and ends the process, because the index refers to revisions that are missing from the store.
     func failMissing(_ revisions: String) -> Never {
-        let what = "the index names \(revisions) that the store lacks"
+        let what = "the key index refers to \(revisions) that the store lacks"
         reportDamage(what)
         unreachable(what)
     }

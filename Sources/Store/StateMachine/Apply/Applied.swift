@@ -69,7 +69,7 @@ package enum HaltReason: Error, Equatable, Sendable, CustomStringConvertible {
         case .undecodableEntry(let index):
             "this release cannot read committed entry \(index), and nothing after it is applied. " + HaltReason.remedy
         case .unknownRequest(let index):
-            "committed entry \(index) holds a request that no release of etcd up to \(CompatibilityVersion.newest) has, "
+            "committed entry \(index) has a request type that is unknown in etcd \(CompatibilityVersion.newest) and earlier, "
                 + "and nothing after it is applied. "
                 + HaltReason.remedy
         case .badMembershipChange(let index):
@@ -80,7 +80,7 @@ package enum HaltReason: Error, Equatable, Sendable, CustomStringConvertible {
                 + "member at \(own.short). Start it with --api-level=\(cluster.short) or higher, with a newer release if it has no such "
                 + "version, or downgrade the cluster first, with `downgrade enable`."
         case .termBehindStore(let index, let term, let storeTerm):
-            "committed entry \(index) has term \(term), but the store claims term \(storeTerm): the store is damaged or belongs to "
+            "committed entry \(index) has term \(term), but the store has applied term \(storeTerm): the store is damaged or belongs to "
                 + "another log. Replace the member from a healthy one, or restore a backup."
         }
     }

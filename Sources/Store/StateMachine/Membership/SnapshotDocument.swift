@@ -25,10 +25,10 @@ package enum SnapshotDocumentError: Error, Equatable, CustomStringConvertible {
 
     package var description: String {
         switch self {
-        case .notJSON: "the membership document of the snapshot is not JSON"
-        case .noRoot: "the membership document of the snapshot has no tree of members"
-        case .badMember(let path): "the membership document of the snapshot is damaged at \(path)"
-        case .badVersion(let text): "the cluster version in the snapshot, \(text), is not a version"
+        case .notJSON: "the snapshot's membership data is not valid JSON"
+        case .noRoot: "the snapshot's membership data has no member list"
+        case .badMember(let path): "the snapshot's membership data is damaged at \(path)"
+        case .badVersion(let text): "the cluster version in the snapshot, \(text), is not a valid version number"
         case .holdsUserData:
             "detected disallowed custom content in v2store for stage --v2-deprecation=write-only: the snapshot holds keys of the v2 API, "
                 + "which this server does not keep"

@@ -57,7 +57,7 @@ enum ExportCommand {
             defer { try? FileSystem.removeTree(copy) }  // best effort: the copy is only a temporary file
             try GoFileErrors.copy(source.data.store + "/data.mdb", to: copy + "/data.mdb")
             let entries = try LogReplay.apply(log, upTo: limit, to: copy)
-            console.info("applied entries of the log that the store did not have yet", json: [("entries", "\(entries)")])
+            console.info("applied the WAL entries that were not in the store yet", json: [("entries", "\(entries)")])
             try write(try CoveyDirectory.open(copy), to: file, withDigest: true)
         }
         console.info("exported snapshot", [("path", file)], json: [("index", "\(max(applied, limit))")])
@@ -107,7 +107,7 @@ enum ExportCommand {
         let wal = invocation.path("source-wal-dir")
         guard CoveyDirectory.exists(path) || !FileSystem.entryExists(EtcdDirectory.databasePath(path)) else {
             try InPlaceImport.recover(DataDirectory(path, wal: wal))
-            return invocation.console.info("the data directory is already etcd's", [("data-dir", path)])
+            return invocation.console.info("the data directory is already in etcd's format", [("data-dir", path)])
         }
         let source = try CoveyDirectory(path, wal: wal)
         let site = try InPlaceConversion(source.data, .toEtcd, lock: source.lock)
@@ -132,8 +132,8 @@ private struct ExportableMember {
         guard !FileSystem.entryExists(source.data.fencingFile) else {
             throw ToolError(
                 .error,
-                "the member in \(source.data.root) has lost entries that it had acknowledged, and does not vote until it has them again",
-                advice: "etcd would let it vote. Run the member with Covey until it has caught up, then export it.")
+                "the member in \(source.data.root) is fenced: it has lost acknowledged entries, and must not vote until it has caught up",
+                advice: "etcd would let it vote too early. Run the member with Covey until it has caught up, then export it.")
         }
         log = try source.log()
         store = try source.store()

@@ -30,11 +30,11 @@ enum GetCommand {
 
         init(_ image: BoltImage, _ wanted: Bytes, isPrefix: Bool) throws(BoltDamage) {
             guard let bucket = try image.bucket(StoreTable.key.bucketName) else {
-                throw BoltDamage("it has no keys, so it is not a database of etcd")
+                throw BoltDamage("it has no key bucket, so it is not an etcd database")
             }
             try image.forEach(bucket) { name, stored throws(BoltDamage) in
                 guard let (revision, isTombstone) = RevisionKey.decode(name), let parts = StoredKeyValue(stored) else {
-                    throw BoltDamage("a stored pair cannot be decoded")
+                    throw BoltDamage("a key-value record cannot be decoded")
                 }
                 self.revision = max(self.revision, revision.main)
                 let key = stored.extracting(parts.key)

@@ -14,7 +14,7 @@ enum HashKVCommand {
         let path = try invocation.singleArgument("hashkv command requires exactly one argument.")
         let style = try invocation.style()
         let revision = invocation.values.integer("rev")
-        guard revision >= 0 else { throw .arguments("--rev is a revision, not \(revision)") }
+        guard revision >= 0 else { throw .arguments("--rev must not be negative, got \(revision)") }
         let hash = try HashKVCommand.hash(path, revision)
         invocation.console.console.out(try rendered(hash, style))
     }

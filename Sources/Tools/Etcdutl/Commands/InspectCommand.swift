@@ -129,16 +129,16 @@ extension OfflineMemberState {
 
     fileprivate var lines: [String] {
         var all = [
-            "member \(member) of cluster \(cluster), data of \(engine)",
+            "member \(member) of cluster \(cluster), written by \(engine)",
             "log: ends at \(end), committed up to entry \(max(commit, applied)) at least",
             "store: applied up to entry \(applied)"
                 + (revision.map { ", revision \($0)" } ?? ", revision unknown while etcd is running")
                 + ", last written \(LogTime.text(UInt64(changed) * 1_000_000_000).prefix(19))Z",
         ]
         all += members.map { "\($0.isLearner ? "learner" : "voter") \($0.id) \($0.name) \($0.peerURLs.joined(separator: ","))" }
-        all += acknowledged.filter { $0.end > end }.map { "member \($0.member) had acknowledged \($0.end), which this data lacks" }
+        all += acknowledged.filter { $0.end > end }.map { "member \($0.member) had acknowledged \($0.end), which is not in this log" }
         if isDamaged { all.append("the store is damaged and has not been repaired: see covey util verify") }
-        if isFenced { all.append("this data is older than what its member had acknowledged: it does not vote") }
+        if isFenced { all.append("the member is fenced and does not vote: its data is older than what it had acknowledged") }
         return all
     }
 }

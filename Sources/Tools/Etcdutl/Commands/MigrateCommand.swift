@@ -74,7 +74,7 @@ enum MigrateCommand {
         let stored = ClusterVersion.stored(in: try CoveyDirectory(directory).store().view()) ?? CompatibilityVersion.v3_5.version
         guard target == stored else {
             throw ToolError(
-                .error, "the storage version of \(directory) is \(stored.short): it follows the cluster's version",
+                .error, "the storage version of \(directory) is \(stored.short) and cannot be set: it follows the cluster version",
                 advice: "To lower it, start the members and run `downgrade enable \(target.short)`.")
         }
         console.info("storage version up-to-date", [("storage-version", target.short)])

@@ -46,7 +46,7 @@ enum SnapshotStatusCommand {
         var keys: Set<Bytes> = []
         var status = try SnapshotStatus(image) { (key, value) throws(BoltDamage) in
             guard let isTombstone = RevisionKey.decode(key)?.isTombstone, let pair = StoredKeyValue(value) else {
-                throw BoltDamage("the key bucket holds a record that is not a pair")
+                throw BoltDamage("the key bucket has a record that is not a valid key-value pair")
             }
             let name = Bytes(value.extracting(pair.key))
             if isTombstone { keys.remove(name) } else { keys.insert(name) }

@@ -37,7 +37,7 @@ enum VerifyCommand {
             case .absent: console.line("\(path): has no SHA-256 at its end; it is a database file or a truncated snapshot")
             case .bad(let expected, let found):
                 throw BoltDamage(
-                    "its SHA-256 is \(Hexadecimal.encode(found)), the one at its end \(Hexadecimal.encode(expected))")
+                    "its SHA-256 is \(Hexadecimal.encode(found)), but the hash at its end is \(Hexadecimal.encode(expected))")
             }
         } catch { throw ToolError(.error, "\(path): \(error)") }
         try verifyImage(file, console)
@@ -53,7 +53,7 @@ enum VerifyCommand {
             var check = RecordCheck()
             for table in StoreTable.allCases {
                 guard let bucket = try image.bucket(table.bucketName) else {
-                    throw BoltDamage("it has no bucket \(table.bucketName), so it is not a database of etcd")
+                    throw BoltDamage("it has no bucket \(table.bucketName), so it is not an etcd database")
                 }
                 try image.forEach(bucket) { key, value throws(BoltDamage) in
                     if let wrong = check.problem(table, key, value) { throw BoltDamage(wrong) }
@@ -64,7 +64,7 @@ enum VerifyCommand {
             }
             console.line(
                 "\(file.path): \(image.meta.highWater) pages of \(image.meta.pageBytes) bytes are valid; "
-                    + "\(records) records, \(keyRecords) of them revisions, the newest \(facts.revision)")
+                    + "\(records) records, \(keyRecords) of them revisions, the newest is \(facts.revision)")
         } catch { throw ToolError(.error, "\(file.path): \(error)") }
     }
 
@@ -127,7 +127,7 @@ enum VerifyCommand {
     ) throws(ToolError) {
         guard applied <= log.lastIndex else {
             throw ToolError(
-                .error, "\(store) is at entry \(applied), the log ends at \(log.lastIndex): a part of the log is lost",
+                .error, "\(store) has applied entry \(applied), but the log ends at \(log.lastIndex): part of the log is lost",
                 advice: "Replace the member from a healthy one, or restore a backup.")
         }
         guard applied >= log.snapshotIndex || received.contains(where: { FileSystem.entryExists($0) }) else {

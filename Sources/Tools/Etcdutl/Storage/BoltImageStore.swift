@@ -17,7 +17,7 @@ final class BoltImageStore: OrderedStore, StoreView {
             buckets[table] = found.first { $0.name == Bytes(table.bucketName.utf8) }?.bucket
         }
         guard buckets[.key] != nil, buckets[.meta] != nil else {
-            throw BoltDamage("it has no keys, so it is not a database of etcd")
+            throw BoltDamage("it has no key or meta bucket, so it is not an etcd database")
         }
     }
 

@@ -30,7 +30,7 @@ struct CoveyDirectory {
         guard FileSystem.entryExists(data.formatFile) else {
             let isEtcds = FileSystem.entryExists(EtcdDirectory.databasePath(path))
             throw ToolError(
-                .error, "\(path) is not a data directory of Covey" + (isEtcds ? ", but one of etcd" : ""),
+                .error, "\(path) is not a data directory of Covey" + (isEtcds ? "; it was written by etcd" : ""),
                 advice: isEtcds ? "See `covey util import --help`." : "Specify the directory that the server uses as --data-dir.")
         }
         let file = data.lockFile

@@ -89,8 +89,8 @@ struct EtcdDirectory {
         guard consistentIndex <= log.lastIndex else {
             throw ToolError(
                 .error,
-                "\(database.path) is at entry \(consistentIndex), the log in \(log.wal) ends at \(log.lastIndex): "
-                    + "a part of the log is lost", advice: "Use another member's data directory, or restore a snapshot of this member.")
+                "\(database.path) has applied entry \(consistentIndex), but the log in \(log.wal) ends at \(log.lastIndex): "
+                    + "part of the log is lost", advice: "Use another member's data directory, or restore a snapshot of this member.")
         }
         guard let text = facts.clusterVersion, let version = ClusterVersion(text),
             version.release > CompatibilityVersion.newest.version

@@ -21,7 +21,7 @@ enum LogReplay {
         guard let first = entries.first else { return 0 }
         guard first.index == applied + 1 else {
             throw ToolError(
-                .error, "the store is at entry \(applied), the log begins at \(first.index): the entries in between are missing",
+                .error, "the store is at entry \(applied), but the log begins at \(first.index): the entries in between are missing",
                 advice: "Use another copy of the member, or a snapshot.")
         }
         let state = try machine(store, log.identity)
@@ -78,7 +78,7 @@ enum LogReplay {
             state.recordConfState(
                 voters: members.filter { !$0.isLearner }.map(\.id), learners: members.filter(\.isLearner).map(\.id))
         default:
-            throw ToolError(.error, "entry \(entry.index) is a joint membership change, which etcd does not make")
+            throw ToolError(.error, "entry \(entry.index) is a joint-consensus membership change, which is not supported")
         }
     }
 

@@ -36,14 +36,14 @@ private let segment = "old/member/wal/0000000000000000-0000000000000000.wal"
         #expect(workshop.fingerprint("dir/member.etcd").replacing("dir/member.etcd", with: "KEPT") == old)
         #expect(workshop.util("hashkv", "dir").output == "423053886, 12, 6\n")
         #expect(workshop.util("verify", "dir").output.contains("member b71f75320dc06a6c of cluster 1c45a069f3a1d796, term 2"))
-        #expect(workshop.util("import", "dir", "--in-place").errors.contains("is already Covey's"))
+        #expect(workshop.util("import", "dir", "--in-place").errors.contains("is already in Covey's format"))
 
         let back = workshop.util("export", "dir", "--in-place")
         #expect(back.status == 0, "\(back.errors)")
         #expect(workshop.util("verify", "dir").status == 0)
         #expect(workshop.util("hashkv", "dir").output == "423053886, 12, 6\n")
         #expect(workshop.shell("ls dir dir/member") == "dir:\nmember\nmember.covey\nmember.etcd\n\ndir/member:\nsnap\nwal\n")
-        #expect(workshop.util("export", "dir", "--in-place").errors.contains("is already etcd's"))
+        #expect(workshop.util("export", "dir", "--in-place").errors.contains("is already in etcd's format"))
         #expect(workshop.util("import", "dir", "--in-place").errors.contains("member.etcd-2"))
     }
 

@@ -29,6 +29,6 @@ import Testing
         #expect(run.status == 0, "\(run.errors)")
         #expect(workshop.exists("theirs/member/snap/db") && !workshop.exists("theirs.ours") && !workshop.exists("theirs/member/covey.json"))
         #expect(workshop.util("hashkv", "theirs").output == "423053886, 12, 6\n")
-        #expect(workshop.util("inspect", "theirs").output.contains("data of etcd"))
+        #expect(workshop.util("inspect", "theirs").output.contains("written by etcd"))
     }
 }

@@ -63,8 +63,8 @@ private let segment = "member/wal/0000000000000000-0000000000000000.wal"
         workshop.write("broken", Bytes(watermark(index + 3).utf8))
         #expect(!workshop.util("inspect", "old", "--ack-watermark-file", "kept").output.contains("does not vote"))
         let printed = workshop.util("inspect", "old", "--ack-watermark-file", "broken").output
-        #expect(printed.contains("had acknowledged entry \(index + 3) of term \(term), which this data lacks"))
-        #expect(printed.contains("it does not vote"))
+        #expect(printed.contains("had acknowledged entry \(index + 3) of term \(term), which is not in this log"))
+        #expect(printed.contains("is fenced and does not vote"))
     }
 
     @Test(arguments: [true, false])

@@ -138,7 +138,7 @@ private let snapshots = ["store-3.5.1.snapshot", "store-3.4.23.snapshot", "handw
             $0[30] ^= 1
             $0[4096 + 30] ^= 1
         },
-        Damage(name: "cut off, not checked", skipsHash: true, says: "pages are in use, the file has") {
+        Damage(name: "cut off, not checked", skipsHash: true, says: "pages, but the file has") {
             $0.removeLast(12_000)
         },
         Damage(name: "a page's number", skipsHash: true, says: "its header has page number") { bytes in
