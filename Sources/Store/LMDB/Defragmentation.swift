@@ -82,7 +82,7 @@ final class Defragmentation {
     /// Copies one slice and syncs it. Returns true when the copy is complete; nothing may be committed to the source after that.
     func copySlice(index: SavedIndexRecord.State) throws(DefragmentationError) -> Bool {
         try Defragmentation.checkSpace(source)
-        // Copy twice as much as was written since the last slice, in addition, so that the copy finishes under any write load.
+        // Raise the budget by twice the bytes written since the last slice, so that the copy finishes under any write load.
         let budget = sliceBytes + 2 * missed.reduce(0) { $0 + $1.memoryBytes }
         do throws(StoreError) {
             if case .fail(let errno) = Failpoint.storeDefragCopy.hit() { throw .failed(call: "write", path: copyPath, code: errno) }

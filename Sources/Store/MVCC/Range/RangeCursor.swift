@@ -22,7 +22,7 @@ package struct RangeCursor {
     private let hold: RevisionPin
     private var source: Source
     private var remaining: Int
-    /// The number of pairs returned so far (`given`), and of existing keys visited so far, including those beyond the limit (`walked`).
+    /// The number of pairs returned so far, and of existing keys visited so far, including those beyond the limit.
     private var given: Int64
     private var walked: Int64
     /// The last key returned, once the limit has been reached. The next page of a paginated list starts after it.

@@ -12,8 +12,7 @@ extension WatchHub {
         let revision: Int64
         var survey: LargeRevisionScan?
         var isSurveying = false
-        /// The watchers still to be notified, with their encoded events. A nil block means that the events are read from the store
-        /// (`survey`).
+        /// The watchers still to be notified, with their encoded events. A nil block means that the events are read from the store.
         var remaining: [(watcher: Number, block: WatchEventBlock?)] = []
     }
 

@@ -1,7 +1,7 @@
 // The replicated state of a member. It changes only by applying committed entries in order.
 //
 //     entry  ->  apply  ->  keys (MVCC), leases, users, alarms, members      all into one batch
-//                       ->  Applied: the response for the client that waits, and what the member must do
+//                       ->  the result: the response for the waiting client, and what the member must do
 //
 // Members that apply the same entries hold the same state, identical to the byte where it is hashed. An outcome may therefore
 // depend only on the state, the entry and its index: not on time, on waiting clients, or on free disk space. (Lease deadlines and
