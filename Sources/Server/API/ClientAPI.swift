@@ -33,7 +33,7 @@ package final class ClientAPI {
     private let changes: ChangesService
     private let quotas: QuotaService
 
-    /// Used instead of weak references, which would slow down retaining these two objects on every call.
+    /// These boxes replace weak references to this object and to the member, which would slow down retain and release on every call.
     package let tether = UnsafeWeakBox<ClientAPI>()
     private let memberTether = UnsafeWeakBox<ReplicaServer>()
     /// The streams that require a leader. The server owns their handlers, and releases each one when its call ends.
@@ -73,7 +73,7 @@ package final class ClientAPI {
         connectMember()
         registerServices()
         if let accessLog { AccessLogInterceptor(member: member, methods: methods).install(accessLog) }
-        // The access log, traces and limits must see every call.
+        // Serve reads on I/O threads only if there is no access log, tracing or rate limit, because those must see every call.
         if accessLog == nil, tracer == nil, limits.isEmpty {
             server.makeLoopService = { [unowned self] in IOThreadReadService(self.member, memberTether, times: kv.rangeTimes, $0) }
         }
@@ -159,7 +159,7 @@ package final class ClientAPI {
 
     private var isRestricted: Bool { member.isLearner }
 
-    /// A learner may lag unnoticed, so it only serves requests for local data.
+    /// The error with which a learner rejects a call, or nil. A learner may lag behind, so it only serves requests for local data.
     private func refusal(_ caller: Caller, _ method: String, _ message: RawSpan, isForLearners: Bool) -> GRPCStatus? {
         guard isForLearners else { return EtcdError.notSupportedForLearner }
         guard method == "/etcdserverpb.KV/Range" else { return nil }
@@ -171,7 +171,7 @@ package final class ClientAPI {
 
     // MARK: Streams that require a leader
 
-    /// Ends these streams when there has been no leader for three election timeouts.
+    /// Starts the periodic check that ends leader-requiring streams after three election timeouts without a leader.
     private func watchLeader() {
         member.loop.schedule(after: member.settings.electionTimeout) { [tether] in tether.owner?.checkLeader() }
     }

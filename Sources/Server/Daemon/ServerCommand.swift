@@ -49,7 +49,7 @@ package enum ServerCommand {
             words.filter { !asksForCheck($0) }, program: program, environment: EnvironmentVariables(lines: ProcessControl.environment()),
             file: { path in
                 let result = readFile(path)
-                // If the file cannot be read at all, the parser refuses it below.
+                // A parse error is ignored here; `ServerCommandLine.read` reports it.
                 if case .success(let bytes) = result { unknown = (try? ConfigurationFile.load(bytes))?.unknownKeys ?? [] }
                 return result
             })

@@ -1,8 +1,8 @@
 // Tracks which clients connected to this member with a certificate, and which CA issued it. Before a CA is removed, the operator must know
 // that no client still depends on it, and only members can observe that.
 //
-// A client is a subject at an address, so a client that renews its certificate every hour remains one entry. The table is bounded. Evicting
-// an entry advances `completeSince`, and the absence of a client is only claimed from that time on.
+// A client is identified by CA, subject and address, so renewing a certificate does not add an entry. The table is bounded. Evicting an
+// entry advances `completeSince`, the time since which the table is known to list every client.
 
 import JSON
 import Primitives

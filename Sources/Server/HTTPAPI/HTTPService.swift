@@ -1,5 +1,5 @@
-// Answers plain HTTP requests at the client port: version, health, metrics, and the gateway. Cross-origin headers and the check of
-// the Host header apply to all of them.
+// Serves plain HTTP requests on the client port: version, health, metrics and the JSON gateway. CORS and the Host header check apply to all
+// of them.
 
 import API
 import GRPC
@@ -14,7 +14,7 @@ import Transport
 
 package final class HTTPService {
     package struct Settings: Sendable {
-        /// The origins that may call, or `*` for all.
+        /// The allowed CORS origins, or `*` for all.
         package var origins: [String] = ["*"]
         /// The host names that cleartext requests may use, or `*` for all.
         package var hosts: [String] = ["*"]
@@ -30,7 +30,7 @@ package final class HTTPService {
     private let settings: Settings
     /// The operator endpoints. Their responses have no CORS headers, so scripts on web pages cannot read them.
     package var operators: OperatorEndpoints?
-    /// Makes the text of /metrics. `showsKeys`: including the families that name key prefixes.
+    /// Renders /metrics. `showsKeys`: include the metric families whose labels contain key prefixes.
     package var metrics: (_ showsKeys: Bool, _ done: @escaping (String) -> Void) -> Void = { $1("") }
     /// Called with the result of each check: the endpoint, the check, and whether it passed.
     package var checked: (_ type: String, _ check: String, _ ok: Bool) -> Void = { _, _, _ in }
@@ -117,7 +117,7 @@ package final class HTTPService {
     private func health(_ request: HTTPRequest, _ done: @escaping (PlainResponse?) -> Void) {
         let serializable = request.queryValues("serializable").last == "true"
         let exclude = request.queryValues("exclude")
-        // If a check fails already, no read is needed.
+        // Skip the linearizable read if another check already fails.
         let early = HealthEndpoint.reason(facts(nil), serializable: serializable, exclude: exclude)
         gather(linearizable: !serializable && early == nil) { [unowned self] facts in
             let reason = HealthEndpoint.reason(facts, serializable: serializable, exclude: exclude)
@@ -154,7 +154,7 @@ package final class HTTPService {
             linearizableRead: stopped ?? linearizableRead)
     }
 
-    /// The command line without the value of the only flag that names keys.
+    /// Redacts the value of --access-log-prefixes, the only flag that contains keys.
     private static func redactingKeys(_ arguments: [String]) -> [String] {
         let flag = "access-log-prefixes"
         return zip([""] + arguments, arguments).map { previous, argument in

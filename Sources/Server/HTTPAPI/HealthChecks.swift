@@ -4,7 +4,7 @@
 import HTTP1
 import Primitives
 
-/// The facts that the checks use. The member collects them.
+/// The member's state, as input to the health checks.
 package struct HealthFacts: Equatable, Sendable {
     package enum AlarmKind: String, Equatable, Sendable { case noSpace = "NOSPACE", corrupt = "CORRUPT", unknown = "UNKNOWN" }
 

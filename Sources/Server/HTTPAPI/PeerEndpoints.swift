@@ -88,7 +88,7 @@ package final class PeerEndpoints {
 
     // MARK: Leases
 
-    /// Other members retry after this response, and after status 408.
+    /// The response of a member that is not the leader. The forwarding member retries after it, as it does after status 408.
     private static let notLeader = PeerEndpointResponse.error(400, "not a primary lessor")
 
     /// Runs `body` after a linearizable read on the leader.

@@ -178,7 +178,7 @@ final class Peer {
 
     private func becameActive() {
         guard activeSince == nil else { return }
-        // The time of the loop iteration, which is never ahead of the times it is compared with.
+        // Use the loop's cached time, so that `activeSince` is never later than the `loop.now` that it is compared with.
         activeSince = transport.loop.now
         refusals = nil
         counters?.active.set(1)

@@ -1,4 +1,4 @@
-// The traffic counters of one member, looked up once.
+// The network metrics of one peer, resolved once so that updates need no label lookup.
 
 import Primitives
 import Telemetry

@@ -7,14 +7,14 @@ import TLS
 import Transport
 
 package struct PeerRequest: Sendable, Equatable {
-    /// The member's URLs, which are tried in order until one responses.
+    /// The member's URLs, which are tried in order until one responds.
     package var urls: [String]
     /// The path, with a leading slash.
     package var path: String
     package var method: String
     package var body: Bytes
     package var contentType: String?
-    /// Sent in a header if it is set. Later versions check it.
+    /// The cluster ID, sent as X-Etcd-Cluster-Id if set. Newer etcd releases verify it.
     package var cluster: ClusterID?
     /// The token of the client on whose behalf the request is made.
     package var token: String?
@@ -47,7 +47,7 @@ package struct PeerResponse: Sendable, Equatable {
         self.body = body
     }
 
-    /// The text of an error, without its line break.
+    /// The body as text, without a trailing line break. Used for error responses.
     package var text: String {
         let text = String(decoding: body, as: UTF8.self)
         return text.hasSuffix("\n") ? String(text.dropLast()) : text
@@ -63,7 +63,7 @@ package struct PeerFailure: Error, Equatable, Sendable, CustomStringConvertible 
 package typealias PeerResult = Result<PeerResponse, PeerFailure>
 
 package enum PeerFetch {
-    /// No member sends a longer response.
+    /// The size limit of a response body, which is more than any valid response needs.
     static let bodyBytesMax = 8 << 20
 
     /// Calls `done` once, in a later loop iteration.
@@ -115,7 +115,7 @@ package enum PeerFetch {
             var http = HTTP1ClientRequest(
                 request.method, request.path, fields: fields, body: request.body.isEmpty ? .none : .bytes(request.body))
             http.timeout = request.timeout
-            // Requests over a pooled connection may be sent twice, and a promotion must not be.
+            // A request on a pooled connection may be retried, and a promotion must not be sent twice.
             http.usesPool = !request.path.hasPrefix("/members/promote/")
             call = client.send(http, to: origin, self)
         }

@@ -14,7 +14,7 @@ struct PeerHeaders {
         static let version = "X-Server-Version"
         static let minimum = "X-Min-Cluster-Version"
         static let urls = "X-Peerurls"
-        /// Only Covey sends this header: `BoltTree.text` of the image that follows.
+        /// Covey only: where each bucket is in the snapshot image that follows, encoded by `BoltTree.text`.
         static let trees = "X-Covey-Image-Trees"
     }
 
@@ -47,7 +47,7 @@ struct PeerHeaders {
 
     enum Verdict: Equatable {
         case good
-        /// Answer with status 412 and this text.
+        /// Respond with status 412 and this text.
         case refused(String)
         /// Close the connection without a response.
         case abort
@@ -67,7 +67,7 @@ struct PeerHeaders {
         return .good
     }
 
-    /// Nil when the text is not a version.
+    /// Parses a version header. A missing header counts as 2.0; an invalid one gives nil.
     private static func version(_ text: String?) -> ClusterVersion? {
         guard let text else { return absent }
         return ClusterVersion(text)

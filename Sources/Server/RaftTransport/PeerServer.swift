@@ -16,7 +16,7 @@ extension PeerTransport {
 
     var clusterHeader: [(name: String, value: String)] { [(PeerHeaders.Name.cluster, "\(identity.cluster)")] }
 
-    /// Called when the head of a request has arrived. Either answers at once or returns the receiver of the body.
+    /// Called when a request's headers have arrived. Either responds immediately, or returns the receiver for the body.
     func serve(_ request: HTTPRequest, _ call: Call) -> (any HTTPBodyReceiver)? {
         let path = request.path
         switch path {
@@ -46,7 +46,7 @@ extension PeerTransport {
         return false
     }
 
-    /// Checks version and cluster. An unknown sender that passes is remembered, so that it can be answered.
+    /// Checks the version and cluster ID headers. An unknown sender that passes is added as a remote, so that Raft can respond to it.
     private func check(_ request: HTTPRequest, _ call: Call, _ headers: [(name: String, value: String)]) -> Bool {
         switch self.headers.check(request) {
         case .abort:
@@ -146,7 +146,7 @@ extension PeerTransport {
             if allow("GET", request, call) { dispatch(.version, call, []) }
         case "/downgrade/enabled":
             guard allow("GET", request, call) else { return nil }
-            // With more than one voter the response comes later, so the receiver of the body holds the call.
+            // The response may be asynchronous, so return a body receiver to keep the call open.
             return gather(call, max: PeerTransport.endpointBodyBytesMax) { [self] _ in dispatch(.downgradeEnabled, call, clusterHeader) }
         case "/members/hashkv":
             guard allow("GET", request, call) else { return nil }
@@ -194,7 +194,7 @@ extension PeerTransport {
         return nil
     }
 
-    /// The owner may answer later. By then the member may be gone.
+    /// Passes a request to the owner, which may respond asynchronously. The response is dropped if the transport no longer exists.
     private func dispatch(_ page: PeerEndpoint, _ call: Call, _ headers: [(name: String, value: String)]) {
         guard let owner else { return server.abort(call) }
         owner.serveEndpoint(page) { [weak self] in self?.server.respond(call, $0, headers) }

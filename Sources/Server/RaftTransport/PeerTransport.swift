@@ -25,7 +25,7 @@ package final class PeerTransport {
     package struct Settings: Sendable {
         /// The version announced to other members, which must be the same as in /version.
         package var serverVersion = "\(CompatibilityVersion.standard.release)"
-        /// This server's own URLs. Members that do not know it yet need them to answer.
+        /// This server's peer URLs, sent so that members that do not know it yet can respond.
         package var peerURLs: [String] = []
         /// The directory for received databases, on the same disk as the data directory.
         package var snapshotDirectory = ""
@@ -34,19 +34,20 @@ package final class PeerTransport {
         package var storePath: String?
         /// Whether the records of these stores get checksums.
         package var storeHasChecksums = true
-        /// Refuses a database on which a member could not start. Only tests of the transport, which send arbitrary bytes, turn it off.
+        /// Whether received databases are validated before they are accepted. Only transport tests, which send arbitrary bytes, disable
+        /// this.
         package var checksDatabases = true
         package var electionTimeout: UInt64 = 1_000_000_000
         /// Accept other members' certificates without comparing them with the address from which they connect.
         package var skipsAddressCheck = false
-        /// The address of this host from which other members are dialled. Without it, the kernel chooses one.
+        /// The source address for connections to other members; nil lets the kernel choose.
         package var ownAddress: SocketAddress?
         package var metrics: NetworkMetrics?
 
         package init() {}
     }
 
-    /// Senders that are not members are remembered so that they can be answered. There should never be many.
+    /// The maximum number of remotes: senders that are not known as members yet, but need responses.
     static let remotesMax = 64
     /// Three heartbeats fit into the timeout after which an idle connection counts as dead.
     package static let heartbeatInterval: UInt64 = 1_666_000_000
@@ -77,17 +78,17 @@ package final class PeerTransport {
 
     private var unreachables: [MemberID] = []
     private var removalReported = false
-    /// When each note was last logged; see `logRateLimited`.
+    /// When each message was last logged; see `logRateLimited`.
     private var notes: [String: UInt64] = [:]
     private static let noteInterval: UInt64 = 30_000_000_000
     private static let notesMax = 256
 
-    /// Created when the first snapshot needs it.
+    /// The threads that read outgoing snapshots and write incoming ones, created on first use.
     lazy var scans = Worker(name: "peer-scan")
     lazy var disk = Worker(name: "peer-disk")
     package var snapshotsUnderWay: [ObjectIdentifier: SnapshotReceiver] = [:]
     var snapshotsSeen = 0
-    /// For tests: the largest number of bytes that were waiting to be written.
+    /// For tests: the peak number of received snapshot bytes that were queued for the disk.
     package var largestSnapshotAhead = 0
 
     package init(
@@ -149,8 +150,7 @@ package final class PeerTransport {
             admission: settings.skipsAddressCheck ? nil : { [weak self] _, decide in self?.admit(session, remote, decide) })
     }
 
-    /// A member's certificate must fit the address from which it connects. If the certificate contains names, another thread
-    /// resolves them.
+    /// Checks that a peer's certificate matches the address from which it connects. DNS names in it are resolved on another thread.
     private func admit(_ session: TLSSession, _ remote: String, _ decide: @escaping (Bool) -> Void) {
         guard let peer = session.peer() else { return decide(true) }
         let judged: (Bool) -> Void = { [weak self] isAccepted in
@@ -174,8 +174,8 @@ package final class PeerTransport {
 
     package func removePeer(_ id: MemberID) { peers.removeValue(forKey: id)?.stop() }
 
-    /// Adds a peer that a joining member learned of at boot, and must respond to before the log lists it. The URLs from the member list
-    /// take precedence over those that the peer reports, which may be outdated.
+    /// Adds a peer from the member list that a joining member fetched at startup, so that it can respond before its log lists that peer.
+    /// These URLs take precedence over those that the peer reports, which may be outdated.
     package func addRemote(_ id: MemberID, listedAt urls: [String]) {
         addRemote(id, urls: urls)
         listed.insert(id)
@@ -223,7 +223,7 @@ package final class PeerTransport {
         }
     }
 
-    /// `owner.snapshotSent` reports the end in every case.
+    /// Sends a snapshot. `owner.snapshotSent` is always called afterwards, on success or failure.
     package func sendSnapshot(_ message: Message, database: any DatabaseSource) {
         invariant(message.kind == .snapshot && message.snapshot != nil, "a snapshot to \(message.to)")
         guard !isStopped else { return }
@@ -244,7 +244,7 @@ package final class PeerTransport {
         }
     }
 
-    // MARK: To the owner
+    // MARK: Delivery to the owner
 
     enum Problem: Equatable {
         case removed, notForUs, noSender
@@ -258,7 +258,7 @@ package final class PeerTransport {
         }
     }
 
-    /// Why a message must not reach consensus; nil when it may.
+    /// Why a message must not be passed to Raft; nil if it is acceptable.
     func problem(_ message: Message) -> Problem? {
         if message.from == .none { return .noSender }
         if message.to != identity.member { return .notForUs }
@@ -275,7 +275,7 @@ package final class PeerTransport {
 
     func handOver(_ message: Message, _ database: ReceivedDatabase) { owner?.receivedSnapshot(message, database) }
 
-    /// Reported on a later loop iteration, once for everything lost in this one.
+    /// Reports to the owner that messages to a member were lost: in the next loop iteration, and once for all losses in this one.
     func reportUnreachable(_ id: MemberID) {
         if unreachables.isEmpty {
             loop.schedule(after: 0) { [weak self] in

@@ -1,5 +1,5 @@
-// The functions that the transport between members needs from its member. They are all called on the loop's thread, and never from
-// inside a call that the member makes to the transport.
+// The callbacks from the peer transport to its member. They run on the loop's thread, and never re-entrantly from within a call that the
+// member makes to the transport.
 
 import Formats
 import Primitives
@@ -22,10 +22,10 @@ package protocol PeerTransportOwner: AnyObject {
     /// Called when `sendSnapshot` has ended. `ok`: the member has accepted the snapshot, but may not have restored it yet.
     func snapshotSent(to id: MemberID, ok: Bool)
 
-    /// Whether this was once a member and was removed. Its requests are answered with 410 or 403, which stops it for good.
+    /// Whether this ID belongs to a removed member. Its requests get status 410 or 403, which makes it stop permanently.
     func isRemoved(_ id: MemberID) -> Bool
 
-    /// Called when another member says that this one was removed (410, 403). The server must stop and not come back with its data.
+    /// Called when a peer reports that this member was removed (status 410 or 403). The server must stop, and not restart on this data.
     func selfRemoved(_ reason: String)
 
     /// Serves a peer endpoint. The method, path and cluster ID have been checked. The completion must be called exactly once, now or later.
@@ -40,7 +40,7 @@ package enum PeerEndpoint: Equatable, Sendable {
     case version
     /// GET /downgrade/enabled: `true` or `false`, after a linearizable read.
     case downgradeEnabled
-    /// POST /members/promote/ID: the same list as `members`, or 404 or 412 with the texts of the protocol.
+    /// POST /members/promote/ID: responds with the member list, or with status 404 or 412 and etcd's error text.
     case promote(MemberID)
     /// GET /members/hashkv: the body is `{"revision":N}`.
     case hashKV(body: Bytes)
@@ -70,7 +70,7 @@ package struct PeerEndpointResponse: Equatable, Sendable {
         PeerEndpointResponse(contentType: "application/json", body: Bytes(text.utf8))
     }
 
-    /// A single line, to which a line break is added. Other members compare these texts.
+    /// A plain-text error response. Other members match on `text`, so it is part of the protocol.
     package static func error(_ status: Int, _ text: String) -> PeerEndpointResponse {
         PeerEndpointResponse(status, contentType: PeerEndpointResponse.errorType, body: Bytes((text + "\n").utf8))
     }

@@ -19,7 +19,7 @@ final class Pipeline {
 
     init(_ peer: Peer) { self.peer = peer }
 
-    /// False when the message is lost.
+    /// Queues a message. Returns false if it was dropped, because the queue is full or the pipeline has stopped.
     func send(_ message: Message) -> Bool {
         guard !isStopped, queue.count < Pipeline.queueMax else { return false }
         queue.append(message)

@@ -69,7 +69,7 @@ final class Prober: HTTP1ResponseHandler {
     }
 }
 
-/// `{"OK":true,"Now":"2026-11-21T02:22:29.679231598Z"}` and a newline.
+/// The body of a /raft/probing response: `{"OK":true,"Now":"2026-11-21T02:22:29.679231598Z"}` and a newline.
 package enum ProbeResponse {
     package static func encode(_ wall: UInt64) -> Bytes {
         Bytes("{\"OK\":true,\"Now\":\"\(ProbeTimestamp.text(wall))\"}\n".utf8)

@@ -49,7 +49,7 @@ final class SnapshotFileSink: SnapshotSink, @unchecked Sendable {
         guard fsync(descriptor) == 0 else { throw failed("fsync") }
         guard close(descriptor) == 0 else { throw failed("close") }
         descriptor = -1
-        // Once Raft has accepted the snapshot, the member cannot go back to its own store.
+        // Validate the image now: once Raft has accepted the snapshot, the member cannot go back to its own store.
         guard checks else { return }
         var check = RecordCheck()
         do throws(ImageLoadError) {

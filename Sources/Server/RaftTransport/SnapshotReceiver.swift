@@ -1,5 +1,5 @@
-// POST /raft/snapshot: a length, a message, and the database up to the end of the body. The database goes to the disk as it
-// arrives, into a file or straight into a store. When the disk is slower than the network, the network waits.
+// Receives POST /raft/snapshot, whose body is a length, a Raft message and the database. The database is written as it arrives, to a file
+// or directly into a store. Reading from the socket pauses when the disk falls behind.
 
 import HTTP1
 import Linux
@@ -14,7 +14,7 @@ package final class SnapshotReceiver: HTTPBodyReceiver {
     static let messageBytesMax = 64 << 20
     /// How many snapshots may arrive at the same time.
     static let concurrencyMax = 4
-    /// Bytes handed to the disk but not written yet: reading stops above the first limit and continues below the second.
+    /// Backpressure limits for bytes queued for the disk: reading pauses above `aheadMax`, and resumes below `aheadLow`.
     static let aheadMax = 8 << 20
     static let aheadLow = 2 << 20
 

@@ -12,13 +12,13 @@ import Transport
 final class SnapshotSender: HTTP1ResponseHandler, HTTP1BodySource {
     static let chunkBytes = 256 << 10
     static let chunksAhead = 8
-    /// Before the member answers, it has to sync the file, which may be large.
+    /// The timeout for the receiver's response. It is long because the receiver first syncs the whole database.
     static let responseTimeout: UInt64 = 300_000_000_000
-    /// How long the member may go without reading anything. Meanwhile the store has to keep an old state, and grows.
+    /// How long the receiver may stall without reading. It is limited because the open read transaction makes the store grow.
     static let timeout: UInt64 = 60_000_000_000
 
     private unowned let peer: Peer
-    /// Nil once all of it was read, so that the store can reuse its pages.
+    /// The database being sent. Set to nil once it has been read, so that the store can reuse its pages.
     private var database: (any DatabaseSource)?
     private var prefix: Bytes
     private let origin: HTTPOrigin

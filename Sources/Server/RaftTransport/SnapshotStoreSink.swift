@@ -1,6 +1,5 @@
-// Builds a store from a database while it arrives: each pair is read from its page and stored. A gibibyte is thus written once,
-// instead of being written to a file, synced, read, and written again. This works only for images that say where their buckets are
-// (`BoltTree`), as ours do.
+// Builds a store directly from an incoming snapshot image. The data is thus written once, instead of being written to a file, synced, read,
+// and written again. This needs the locations of the buckets in advance (`BoltTree`), which only Covey members send.
 
 import Formats
 import LMDB

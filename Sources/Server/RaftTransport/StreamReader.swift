@@ -1,5 +1,5 @@
-// A stream that we opened with a member: GET /raft/stream/KIND/OURS, answered with an endless series of messages for us. When it
-// breaks it is opened again, at most every 100 ms.
+// Reads a Raft stream from a peer: GET /raft/stream/KIND/LOCAL-ID, whose response is an endless sequence of messages. It reconnects after a
+// failure, at most every 100 ms.
 
 import HTTP1
 import Linux
@@ -11,7 +11,7 @@ import Transport
 
 final class StreamReader: HTTP1ResponseHandler {
     static let retryInterval: UInt64 = 100_000_000
-    /// Members send three heartbeats within this time.
+    /// The stream counts as dead after this long without data. Peers send three link heartbeats in this time.
     static let idleTimeout: UInt64 = 5_000_000_000
     /// The limit for the text of an error.
     private static let textBytesMax = 4096
@@ -92,7 +92,7 @@ final class StreamReader: HTTP1ResponseHandler {
         guard status == 200 else { return }
         guard PeerHeaders.streamVersion(head.fields) != nil else {
             call?.cancel()
-            return broken("the member's version has no streams: \(head.fields[PeerHeaders.Name.version] ?? "none")")
+            return broken("the peer's version does not support Raft streams: \(head.fields[PeerHeaders.Name.version] ?? "none")")
         }
         isConnected = true
         log(.info, "established TCP streaming connection with remote peer")

@@ -52,9 +52,9 @@ final class StreamWriter: CallObserver {
         return .sent(bytes: bytes)
     }
 
-    /// A peer that receives nothing for five seconds considers this member dead.
+    /// Sends a keep-alive, because a peer that receives nothing for five seconds closes the stream.
     func sendLinkHeartbeat() {
-        // Queued messages serve the same purpose.
+        // No heartbeat is needed while messages are queued.
         guard server.isOpen(call), server.queuedBytes(call) == 0 else { return }
         server.sendChunk(call) { output in
             switch kind {

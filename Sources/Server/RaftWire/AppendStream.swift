@@ -53,7 +53,7 @@ package struct AppendStreamEncoder {
 package struct AppendStreamDecoder {
     /// The most bytes of entries in a frame, or of a single message.
     package static let frameBytesMax = 512 << 20
-    /// More entries than any version sends in one append.
+    /// The limit for the number of entries in a frame, which is more than any etcd release sends.
     package static let entriesMax = 1 << 20
 
     private enum State {
@@ -86,7 +86,7 @@ package struct AppendStreamDecoder {
     /// Calls `deliver` for each complete append. After an error the stream cannot continue.
     package mutating func feed(_ bytes: RawSpan, _ deliver: (Message) -> Void) throws(PeerWireError) {
         if bytes.byteCount == 0 { return }
-        // The gatherer is moved out during the call, so that `step` can mutate the other properties.
+        // Move the frame assembler out of `self` during the call, so that `step` can mutate the other properties.
         var gatherer = FrameAssembler()
         swap(&gatherer, &self.gatherer)
         var need = self.need

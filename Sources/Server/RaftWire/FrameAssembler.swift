@@ -4,7 +4,7 @@
 import Primitives
 
 struct FrameAssembler {
-    /// How much memory is reserved in advance, because an announced length may be wrong.
+    /// The most memory reserved in advance for a chunk, because its announced length is untrusted.
     private static let reserveMax = 1 << 20
 
     private var gathered: Bytes = []
@@ -36,7 +36,7 @@ struct FrameAssembler {
 }
 
 extension RawSpan {
-    /// The eight bytes, most significant first.
+    /// Decodes this eight-byte span as a big-endian integer.
     var bigEndian64: UInt64 {
         invariant(byteCount == 8, "a length has 8 bytes, not \(byteCount)")
         return unsafe unsafeLoadUnaligned(as: UInt64.self).bigEndian

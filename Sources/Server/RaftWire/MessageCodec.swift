@@ -164,7 +164,7 @@ package enum MessageCodec {
             data: snapshot.data ?? [])
     }
 
-    /// Checks what consensus assumes about the entries of an append.
+    /// Checks that an append's entries have consecutive indexes and valid, non-decreasing terms, as Raft assumes.
     static func checkOrder(_ message: Message) throws(PeerWireError) {
         var index = message.index
         var term: Term = 0
@@ -177,7 +177,7 @@ package enum MessageCodec {
         }
     }
 
-    /// Whether the message only shows that the connection works. Consensus does not need it.
+    /// Whether the message is only a connection keep-alive, which is not passed to Raft.
     package static func isLinkHeartbeat(_ message: Message) -> Bool {
         message.kind == .heartbeat && message.to == .none && message.from == .none
     }

@@ -1,4 +1,4 @@
-// What the member needs from the access log, which belongs to the client API: a way to complete the record of a call.
+// The member's interface to the access log, which lives in the API module. It only completes the record of a call.
 
 import GRPC
 import Primitives

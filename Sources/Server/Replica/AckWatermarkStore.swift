@@ -25,7 +25,7 @@ final class AckWatermarkStore {
     private unowned let member: ReplicaServer
     private let ownFile: UnsyncedRecordFile?
     private var recorded: AckWatermark?
-    /// No entry has been recorded since the last heartbeat.
+    /// Whether the next new entry triggers a write of the watermark file. Reset at every heartbeat.
     private var recordsNextEntry = true
     private let peersFile: UnsyncedRecordFile
     private var watermarks: [MemberID: AckWatermark]
@@ -39,7 +39,7 @@ final class AckWatermarkStore {
     private var seconds = 0
     private var heldVotes: [MemberID: Message] = [:]
     private var hasLoggedWriteError = false
-    /// The term in the fence file; nil if the member is not fenced.
+    /// The term stored in the fencing file; nil if the member is not fenced.
     private(set) var fencedAfter: Term?
 
     init(_ member: ReplicaServer, fencedAfter: Term?) {
@@ -63,8 +63,8 @@ final class AckWatermarkStore {
 
     // MARK: This member's watermark
 
-    /// Called after each loop iteration; without an election this costs three comparisons. The first entry after a heartbeat or after
-    /// startup is recorded too, because many entries may be acknowledged before the next heartbeat and the file would reflect none of them.
+    /// Writes the watermark file after a change of term or vote; called after each loop iteration. It is also written for the first entry
+    /// after a heartbeat or startup, or it would reflect none of the many entries that may be acknowledged before the next heartbeat.
     func recordIfNeeded() {
         guard ownFile != nil else { return }
         if recorded?.term != member.raft.term || recorded?.vote != member.raft.vote {
@@ -193,8 +193,8 @@ final class AckWatermarkStore {
         member.loop.iterateAgain()
     }
 
-    /// Holds back a vote request until the candidate has responded, because it may know a later watermark of this member. Returns true if
-    /// the message was held.
+    /// Defers a vote request until watermarks have been exchanged with the candidate, which may know that this member has lost data.
+    /// Returns true if the message was deferred.
     func holds(_ message: Message) -> Bool {
         guard message.kind == .vote || message.kind == .preVote, !responded.contains(message.from),
             let candidate = others.first(where: { $0.id == message.from })
@@ -232,7 +232,7 @@ extension AckWatermark {
 
     fileprivate init?(_ numbers: ArraySlice<UInt64>) {
         let numbers = Array(numbers)
-        // Terms go up one by one, so no real member comes near this number.
+        // Reject an implausibly high term: terms increase by one, so no real member gets near this limit.
         guard numbers.count == 4, numbers[0] < RaftNode.counterMax / 2 else { return nil }
         self.init(term: numbers[0], vote: MemberID(numbers[1]), index: numbers[2], logTerm: numbers[3])
     }

@@ -12,7 +12,7 @@ final class ApplyTimes {
 
     private let family: LabelledMetric<Histogram>
     private let requests: LabelledMetric<Histogram>
-    /// The frequent kinds, two entries for each: failed and succeeded.
+    /// Cached histograms for the frequent request kinds, two per kind: failed and succeeded.
     private var frequent: [Times?]
     /// When the last entry was applied.
     private(set) var mark: UInt64 = 0
@@ -52,7 +52,7 @@ final class ApplyTimes {
         return times
     }
 
-    /// etcd still uses legacy v2 requests to publish a member's name and the cluster version.
+    /// The method label of a v2 request. etcd still uses these to publish a member's name and the cluster version.
     private static func legacyMethod(_ data: Bytes) -> String {
         var method = (try? Request(decoding: data.rawSpan))?.method ?? ""
         if method.isEmpty, let entry = try? InternalRaftRequest(decoding: data.rawSpan), case .v2(let wrapped)? = entry.kind {

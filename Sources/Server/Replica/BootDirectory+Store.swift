@@ -11,7 +11,7 @@ import StateMachine
 import WAL
 
 extension BootDirectory {
-    /// What the log knows about the member.
+    /// The member's identity, snapshot index and member list, as read from its WAL.
     package struct LogSummary {
         package var identity: LogIdentity
         /// The store must have applied at least this entry, because the log starts after it.
@@ -32,7 +32,7 @@ extension BootDirectory {
         (try? FileSystem.read(directory.damageFile)).map { String(decoding: $0.prefix { $0 != 0x0a }, as: UTF8.self) }
     }
 
-    /// Creates a marker file, because from here on damage may crash the process before it can record the cause.
+    /// Creates a marker file that makes the next start examine the store, in case damage crashes this process before it can be recorded.
     package func setCrashMarker() throws(BootError) {
         // The file need not survive a loss of power, so it is not synced.
         try onDisk { () throws(SystemError) in try UnsyncedRecordFile(directory.trialFile).write([[1]]) }
@@ -56,9 +56,9 @@ extension BootDirectory {
     }
 
     package func examineStore(alive: () -> Void) throws(BootError) -> StoreDamageReport {
-        // The page cache may still hold data that never reached the disk.
+        // Evict the page cache first, because it may hold data that never reached the disk.
         try onDisk { () throws(SystemError) in if try directory.evictPageCache().isEmpty { lock.notePageCacheEvicted() } }
-        // Whatever the damage was, the next start rebuilds the index from the data.
+        // Remove the saved index, which may be damaged too. The next start rebuilds it from the data.
         LMDBStore.removeSavedIndex(directory.store)
         return StoreVerifier.run(directory.store, alive: alive)
     }

@@ -10,7 +10,7 @@ package protocol CallInterceptor: AnyObject {
     /// Called when a read has finished waiting and is about to be served.
     func willRead()
 
-    /// Called when a long entry has made its changes and can still yield, which is the time to iterate over them. They are not visible yet.
+    /// Called when an incrementally applied entry has made its changes, before they are visible. Iterating over them here can still yield.
     func didChangeManyKeys(in kv: KeyValueStore)
 
     /// Called when a write has been applied, just before its response is sent.

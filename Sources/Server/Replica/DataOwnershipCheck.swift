@@ -37,7 +37,7 @@ package struct DataOwnershipCheck: Sendable {
         return configuredMember(members).map { $0.id != found.member } ?? false
     }
 
-    /// The member that has this name at this address.
+    /// The member in the stored member list that has this server's configured name and peer URL.
     private func configuredMember(_ members: Membership) -> MemberRecord? {
         members.members.first { $0.name == name && $0.peerURLs.contains(where: peerURLs.contains) }
     }

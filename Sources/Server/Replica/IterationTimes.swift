@@ -5,7 +5,7 @@ import Primitives
 import Telemetry
 
 package struct IterationTimes {
-    /// Shorter parts are not worth reporting.
+    /// Work that takes less time than this is not recorded by name.
     static let partLeast: UInt64 = 2_000_000
     private static let partsMax = 8
 
@@ -28,7 +28,7 @@ package struct IterationTimes {
         if parts.count > IterationTimes.partsMax { parts = parts.sorted { $0.took > $1.took }.dropLast() }
     }
 
-    /// Returns what took long in the loop iteration, longest first.
+    /// Records an iteration's duration, and returns its slow parts, longest first.
     mutating func end(_ took: UInt64) -> [(what: String, took: UInt64)] {
         counts[took <= 1_000_000 ? 0 : Self.bounds.prefixCount { $0 < took }] += 1
         sum &+= took

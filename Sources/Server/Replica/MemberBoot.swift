@@ -103,7 +103,7 @@ package struct DataFormatVersions: Sendable, Equatable {
     package init(current: Int, newest: Int) { (self.current, self.newest) = (current, newest) }
 }
 
-/// A locked data directory, before there is a member.
+/// A data directory that is locked by this process, but whose member has not been opened yet.
 package struct BootDirectory {
     package let directory: DataDirectory
     let lock: DirectoryLock
@@ -144,7 +144,7 @@ package struct BootDirectory {
             change.nodeId = ids[i].rawValue
             change.context = member.additionContext
             var data = change.encoded()
-            // The id is the first field: one byte for the tag and one for the zero.
+            // Remove the ConfChange's `id` field, which is encoded first as two bytes: its tag and a zero.
             if level.omitsBootstrapID { data.removeFirst(2) }
             records.append(LogEntry(term: 1, index: LogIndex(number + 1), kind: 1, data: data))
         }
@@ -244,7 +244,7 @@ package enum MemberBoot {
             hardState: recovered.state.map { HardState(term: $0.term, vote: $0.vote, commit: $0.commit) }, entries: entries, state)
         guard !restart.lacksCommitted else {
             throw .lost(
-                "\(directory.wal) ends at entry \(restart.lastIndex), and entry \(restart.hardState.commit) was committed: "
+                "\(directory.wal) ends at entry \(restart.lastIndex), but entry \(restart.hardState.commit) was committed: "
                     + "the log was restored without the rest of the data, or its disk lost writes. Nothing was changed. Restore the whole "
                     + "directory, or let the member fetch all data from the others: covey member rebuild, or remove it and add it "
                     + "again with an empty directory")
@@ -383,8 +383,8 @@ package enum MemberBoot {
     }
 }
 
-/// Passes completions on to the member. It is made before the member, which is safe because nothing completes before the member
-/// proposes.
+/// Forwards WAL and store completions to the member, which is created after them. None is lost, because nothing is written before the
+/// member exists.
 final class CompletionRelay: @unchecked Sendable {
     // Set once on the main thread before the loop runs, and only read there afterwards.
     weak var member: ReplicaServer?

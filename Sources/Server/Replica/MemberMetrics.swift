@@ -20,6 +20,6 @@ package struct MemberMetrics {
     package var storeCheckedBytes: UInt64 = 0
     /// When the last full check of the store ended, in seconds since 1970; 0 if none has since startup.
     package var storeCheckedAt: UInt64 = 0
-    /// In seconds since 1970; 0 when there was no compaction since the start.
+    /// When the last compaction ended, in seconds since 1970; 0 if none has since startup.
     package var lastCompaction: Int64 = 0
 }

@@ -34,7 +34,7 @@ package struct PendingProposals<Waiter> {
         return id
     }
 
-    /// Returns an id for which nobody waits.
+    /// Returns a request ID for a proposal whose result is discarded.
     package mutating func anonymousID() -> UInt64 {
         // The id takes a slot without a waiter, so that the ring stays contiguous.
         let id = ids.next()

@@ -54,7 +54,7 @@ package final class PublishedView: Sendable {
 package struct PublishedViews {
     private var views: [PublishedView] = []
     private var last: (number: UInt64, facts: PublishedState.Facts?) = (0, nil)
-    /// How often users or roles may have changed.
+    /// A counter that increases whenever users or roles may have changed.
     package var permissions: UInt64 = 0
 
     package var servedReads: [ClientVersionCount] { views.flatMap { window in window.servedReads.withLock { $0 } } }

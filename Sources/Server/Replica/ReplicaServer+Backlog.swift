@@ -22,9 +22,9 @@ package enum WriteBacklog: String, CaseIterable {
 
     fileprivate var explanation: String {
         switch self {
-        case .outcomes: "too many writes wait for their result; check that enough other members run"
-        case .log: "the disk of the log is too slow for the writes; see etcd_disk_wal_fsync_duration_seconds"
-        case .store: "the disk of the store is too slow for the writes; see etcd_disk_backend_commit_duration_seconds"
+        case .outcomes: "too many writes are waiting to be committed; check that a quorum of members is running"
+        case .log: "the WAL disk cannot keep up with the writes; see etcd_disk_wal_fsync_duration_seconds"
+        case .store: "the store's disk cannot keep up with the writes; see etcd_disk_backend_commit_duration_seconds"
         case .entries: "entries are committed faster than they are applied"
         }
     }

@@ -30,7 +30,7 @@ extension ReplicaServer {
         onVersionChanged()
     }
 
-    /// Called at every heartbeat. Checks whether the snapshot that a lower release needs is on the disk.
+    /// Called at every heartbeat. Logs that the server is ready to downgrade, once the snapshot that the lower release needs is on disk.
     func noteDowngrade() {
         guard snapshotNeededAt > 0, snapshots.lastIndex >= snapshotNeededAt else { return }
         snapshotNeededAt = 0

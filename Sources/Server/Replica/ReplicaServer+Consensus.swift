@@ -79,8 +79,8 @@ extension ReplicaServer {
         onLeaderChanged()
     }
 
-    /// Called when the first entry of a new term is applied. Proposals given to earlier leaders have been applied by now or are
-    /// lost, except those still on their way. Their callers need not wait for the whole timeout.
+    /// Fails the proposals that were sent to former leaders, so that their callers need not wait for the whole timeout. Called when the
+    /// first entry of a new term is applied. It waits half an election timeout first, for proposals that are still in transit.
     private func expireProposalsOfFormerLeaders() {
         let bound = formerOffered
         guard bound > 0, waiters.count > 0 else { return }
@@ -119,7 +119,7 @@ extension ReplicaServer {
         do throws(LogError) { try snapshots.synced(ticket, keepingSegments: keepsLog) } catch { halt("\(error)") }
     }
 
-    /// Reports every sync that takes a second. A disk that is generally slow is reported only once a minute.
+    /// Logs every sync that takes over a second, and at most once a minute that the average is over 50 ms.
     private func checkSyncDuration(_ took: UInt64) {
         usualSync = (usualSync * 15 + took) / 16
         if took > 1_000_000_000 { return logSlowSync(took, "1s") }
@@ -168,13 +168,13 @@ extension ReplicaServer {
 
     // MARK: Applying
 
-    /// `before`: the index after which applying was paused.
+    /// Applies committed entries until the time slice ends. `before`: when resuming, the index of the entry that precedes them.
     func apply(_ entries: ArraySlice<Entry>, after before: LogIndex = 0) {
         applyTimes?.begin()
         let end = sliceEnd(least: 2_000_000)
         var last = entries.last?.index ?? before
         if sendLarge != nil { state.responseWeightMax = ReplicaServer.largeChunkWeight }
-        // Entries that the store already has are skipped. Raft learns its own configuration from the list in the store.
+        // Skip entries that the store already has. This includes membership changes, because Raft was initialized from the stored list.
         for place in entries.indices where !core.hasApplied(entries[place]) {
             let entry = entries[place]
             if entry.kind == .normal {
@@ -285,7 +285,7 @@ extension ReplicaServer {
             if compactionStarted == 0 { compactionStarted = Linux.Clock.monotonic() }
             onCompacted(state.kv.compactedRevision)
         case .termBegan:
-            // Older etcd leaders drop the requests that arrive before the first entry of their term is committed.
+            // Retry pending ReadIndex requests: older etcd leaders drop those that arrive before the first entry of their term commits.
             retryReads(askedBefore: .max)
             expireProposalsOfFormerLeaders()
             if raft.isLeader, entry.term == raft.term { onLeaderChanged() }
@@ -298,7 +298,7 @@ extension ReplicaServer {
             onAlarmsChanged()
         case .clusterVersionChanged(let version, let former): versionChanged(to: version, from: former, at: entry.index)
         case .permissionsChanged: onPermissionsChanged()
-        case .halt: break  // Not applied: see `apply`.
+        case .halt: break  // Already handled in `finish`.
         }
     }
 

@@ -30,8 +30,8 @@ package final class IncrementalApply {
     fileprivate var quotasChanged = false
     fileprivate var deferredReads: [() -> Void] = []
     fileprivate var sliceEnd: UInt64 = 0
-    /// Reallocated after each slice. glibc coalesces freed small blocks at the next large allocation, and doing that for all keys of a
-    /// large lease at once took 30 ms.
+    /// A dummy allocation, renewed after each slice so that glibc coalesces freed blocks a little at a time. It does that at the next large
+    /// allocation, which took 30 ms after all keys of a large lease had been freed.
     fileprivate var largeBlock: Bytes = []
 
     fileprivate init(_ entry: Entry, _ request: LoggedRequest, _ waiter: ReplicaServer.Waiter?) {
@@ -91,7 +91,8 @@ extension ReplicaServer {
         if !isStopped { apply(rest.entries, after: rest.after) }
     }
 
-    /// For reads of the keys of leases. Unlike the key-value store, the lessor does not hide the changes of an unfinished entry.
+    /// Runs `read` now, or after the incremental apply in progress. Needed to read a lease's keys, because the lessor exposes partial
+    /// changes.
     package func betweenEntries(_ read: @escaping () -> Void) {
         if let incrementalApply { incrementalApply.deferredReads.append(read) } else { read() }
     }
@@ -110,7 +111,7 @@ extension ReplicaServer {
 
     /// Called at every yield point. Returns true if the caller is the long entry's coroutine, which yields if its slice is over.
     func yieldIncrementalApply() -> Bool {
-        // Readers can only be shown the previous state while the write transaction is open.
+        // Yield only while the write transaction is open, because only then can its changes be hidden from readers.
         guard let long = incrementalApply, long.work.isRunning, state.kv.isWriting else { return false }
         if Linux.Clock.monotonic() > long.sliceEnd { long.work.yield() }
         return true

@@ -69,13 +69,13 @@ extension ReplicaServer: PeerTransportOwner {
 
     private static let heldRemovalsMax = 16
 
-    /// Called at every heartbeat. If the leadership cannot be handed over within half the time that the proposer waits, the leader
-    /// is removed anyway.
+    /// Called at every heartbeat. Proposes the deferred removals of this member once leadership has moved, or after half the request
+    /// timeout.
     func releaseRemovals() {
         guard let first = heldRemovals.first else { return }
         let isHandedOver = !raft.isLeader && leadershipIsSettled
         if !isHandedOver, loop.now &- first.started < settings.requestTimeout / 2 {
-            // Raft gives up a transfer after an election timeout, when the other member was too slow. Then it is tried again.
+            // Raft abandons a transfer after an election timeout if the target is too slow, so start it again.
             if raft.isLeader, raft.leaderTransferee == .none, let next = successor(of: identity.member) {
                 raft.transferLeader(to: next)
             }
@@ -90,7 +90,7 @@ extension ReplicaServer: PeerTransportOwner {
 
     private func removesSelf(_ entry: Entry) -> Bool {
         guard entry.kind == .confChange, let data = entry.data else { return false }
-        // All members will notice an undecodable entry when they apply it.
+        // An undecodable entry is reported when it is applied, not here.
         guard let change = try? RaftPB.ConfChange(decoding: data.rawSpan) else { return false }
         return change.type == .confChangeRemoveNode && change.nodeId == identity.member.rawValue
     }
@@ -122,14 +122,14 @@ extension ReplicaServer: PeerTransportOwner {
         }
     }
 
-    /// Whether a member can be reached, which decides whether the membership may change.
+    /// How stable the connection to a member is. The strict reconfiguration check uses this.
     package func reach(_ id: MemberID) -> Membership.Connectivity {
         if id == identity.member { return .steady }
         guard let since = transport?.activeSince(id) else { return .away }
         return loop.now &- since >= 5_000_000_000 ? .steady : .recent
     }
 
-    /// Whether this learner has nearly all that the leader has, so that it may become a voter; nil when it is unknown here.
+    /// Whether a learner has at least 90 % of the leader's log, so that it may be promoted; nil if its progress is unknown to this member.
     package func isInSync(_ learner: MemberID) -> Bool? {
         let status = raft.peerStatus
         guard let own = status.first(where: { $0.id == identity.member }), let other = status.first(where: { $0.id == learner })

@@ -21,7 +21,7 @@ extension ReplicaServer {
         loop.iterateAgain()
     }
 
-    /// The same for lease calls, which clients expect to survive an election.
+    /// Like `linearizable`, but retries after a leader change. For lease calls, which clients expect to survive an election.
     package func linearizableAcrossElections(_ body: @escaping (GRPCStatus?) -> Void) {
         let deadline = loop.now + settings.requestTimeout
         func attempt() {

@@ -9,8 +9,8 @@ import RaftTransport
 import StateMachine
 
 extension ReplicaServer {
-    /// Marks a snapshot that was requested for a repair. Raft treats any snapshot as coming from a leader, so running members discard
-    /// these.
+    /// The message context of a snapshot that was requested for a store repair. A running member discards such a snapshot, because Raft
+    /// would treat its sender as the leader.
     static let repairMarker = Bytes("mend".utf8)
 
     func sendRevisions(_ body: Bytes, _ response: @escaping (PeerEndpointResponse) -> Void) {

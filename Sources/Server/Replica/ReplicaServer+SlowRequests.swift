@@ -130,7 +130,7 @@ package enum RequestLogFormat {
         return nanoseconds < 1_000_000 ? "\(nanoseconds / 1_000)\u{b5}s" : "\(nanoseconds / 1_000_000)ms"
     }
 
-    /// The call that made a proposal; nil for quick ones, and for the members' own proposals.
+    /// The gRPC method of an encoded proposal; nil for kinds other than key-value writes, compactions, lease grants and revocations.
     static func method(_ data: Bytes) -> String? {
         switch (try? InternalRaftRequestView(decoding: data.rawSpan))?.kindField {
         case RequestKind.put: "/etcdserverpb.KV/Put"

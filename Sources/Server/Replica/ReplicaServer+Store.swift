@@ -60,7 +60,7 @@ extension ReplicaServer {
         if !core.batches.wait(body) { body() }
     }
 
-    /// Called by a store's thread. Reports of a store that was replaced are ignored.
+    /// Called when the store has committed a batch. Completions from a store that has since been replaced are ignored.
     func batchCommitted(_ number: UInt64, generation: Int, _ error: StoreError?) {
         guard !isStopped, generation == storeGeneration else { return }
         if let error { return halt("\(error)") }
@@ -111,7 +111,7 @@ extension ReplicaServer {
             }
             for done in waiters { done(error) }
         }
-        // The last deletions of a compaction are still in the open batch.
+        // Submit the open batch first, because it holds the last deletions of a compaction.
         submitBatch(force: true)
         store.defragment { error in mailbox.post { box.value(error) } }
     }
@@ -120,20 +120,20 @@ extension ReplicaServer {
 
     /// Caps the entries kept in memory: 5,000 entries of a megabyte would exceed most stores. A follower that lags more gets a snapshot.
     private static let catchUpBytesMost = 256 << 20
-    /// The same cap for a member without peers.
+    /// The cap on the entries kept in memory by a member without peers.
     private static let unsentBytesMost = 4 << 20
 
     /// Drops stored entries from raft's in-memory log, keeping some so that briefly disconnected followers can catch up.
     private func forgetEntries() {
         guard !keepsLog else { return }
         let kept = isAlone ? 64 : settings.catchUpEntries
-        // Forgets many entries at once, but fewer when the settings keep only few.
+        // Compact the log in steps of up to 1,000 entries, or fewer if --snapshot-catchup-entries is smaller.
         let step = isAlone ? 1_000 : min(1_000, settings.catchUpEntries)
         let bytes = connectedPeers.isEmpty ? ReplicaServer.unsentBytesMost : ReplicaServer.catchUpBytesMost
         if let index = core.batches.compactableIndex(core.raft, kept: kept, atLeast: step, bytesMost: bytes) { raft.compact(to: index) }
     }
 
-    /// True during a transfer and shortly after it.
+    /// Whether the log must not be compacted: during a snapshot transfer or installation, and shortly after a transfer.
     var keepsLog: Bool { transfersUnderWay > 0 || loop.now < transferGrace || isInstalling }
 
     /// Writes a `.snap` file in the background, and then its snapshot record to the WAL.
@@ -195,7 +195,7 @@ extension ReplicaServer {
         if !isFinished { loop.iterateAgain() } else { finishCompactions() }
     }
 
-    /// The index and the store are compacted in the same slices, so one pause counts for both.
+    /// Records the duration of a compaction slice. A slice compacts both the index and the store, so it counts for both metrics.
     private func noteCompaction(_ began: UInt64, isFinished: Bool) {
         let now = Linux.Clock.monotonic()
         iterationTimes.note("compaction", now &- began)
@@ -217,7 +217,7 @@ extension ReplicaServer {
         guard !compactionWaiters.isEmpty else { return }
         let waiting = compactionWaiters
         compactionWaiters = []
-        // "Physically" means that the records are gone from the store, not only from memory.
+        // A physical compaction responds only after the deletions have been committed to the store.
         whenStored { [weak self] in
             for waiter in waiting { self?.respond(waiter.reply, .success(waiter.response)) }
         }

@@ -1,13 +1,13 @@
 // Transfers whole stores between members, for a member that is too far behind for the log. Both directions stream from and to the
 // disk on other threads, while the member continues serving.
 //
-//     Raft wants a snapshot sent -> an image of the store, with the index and the members it stands for -> transport
-//     transport received one     -> <index>.snap.db, or store.received when it came as one of ours does
-//                                -> Raft accepts -> .snap file and mark in the log
-//                                -> store.new built from the image, if it is one
+//     Raft wants a snapshot sent -> an image of the store, with its applied index and member list -> transport
+//     transport received one     -> <index>.snap.db from etcd, or a finished store.received from Covey
+//                                -> Raft accepts -> .snap file, and snapshot record in the WAL
+//                                -> for a .snap.db image: store.new is built from it
 //                                -> swapped with the store -> Raft continues from there
 //
-// After a crash in between, the mark is in the log and the image or the received store beside it; Boot continues from there.
+// After a crash in between, `MemberBoot` finds the snapshot record and the received image or store, and completes the installation.
 
 import Formats
 import GRPC
@@ -131,7 +131,7 @@ extension ReplicaServer {
         loop.iterateAgain()
     }
 
-    /// Files that cannot be removed now are found at the next start.
+    /// Deletes a received database. Errors are ignored, because the next start removes leftovers.
     private func discard(_ database: ReceivedDatabase) {
         switch database {
         case .image(let path): _ = unsafe unlink(path)
@@ -139,7 +139,7 @@ extension ReplicaServer {
         }
     }
 
-    /// Called when Raft accepts the snapshot. This member's history begins there from now on.
+    /// Called when Raft accepts a received snapshot. Records it in the WAL, and starts installing its store.
     func accept(_ snapshot: Snapshot) {
         let metadata = snapshot.metadata
         guard let (index, database) = received, index == metadata.index else {

@@ -30,7 +30,7 @@ extension ReplicaServer {
         let now = Linux.Clock.monotonic()
         guard now &- max(lastRaftService, loop.now) > settings.heartbeat / 4, !isStopped, !isServicingRaft else { return }
         lastRaftService = now
-        // A snapshot that has just arrived is installed by the current loop iteration itself.
+        // Do not run Raft while a received snapshot is pending, because it cannot be installed at a yield point.
         guard let transport, !isAlone, received == nil else { return }
         isServicingRaft = true
         loop.serveUrgent()
@@ -84,7 +84,7 @@ extension ReplicaServer {
                 isStarting = false
                 return
             }
-            // No client waits for the last iteration either, which saves the index.
+            // Do not log the last iteration, which saves the index at shutdown while no client is waiting.
             guard !isStopped, let suppressedCount = long.note(took, now: loop.now) else { return }
             let what = parts.map { "\($0.what) \(RequestLogFormat.duration($0.took))" }.joined(separator: ", ")
             let emit = took > SlowIterationLimiter.alarming ? warn : report

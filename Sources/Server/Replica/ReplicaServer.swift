@@ -60,7 +60,7 @@ package final class ReplicaServer {
         package var requestTimeout: UInt64 { 5_000_000_000 + 2 * electionTimeout }
     }
 
-    /// A request whose result somebody waits for.
+    /// A proposed request whose caller is waiting for the result.
     struct Waiter {
         var reply: Reply
         var started: UInt64
@@ -79,12 +79,12 @@ package final class ReplicaServer {
     let lock: DirectoryLock
     package let log: DiskLog
     let core: MemberCore
-    /// A snapshot from another member replaces the store, and the state with it.
+    /// The backend store. It is replaced, together with the state machine, when a snapshot is installed.
     package internal(set) var store: LMDBStore
     package let hub: WatchHub
     let makeState: (LMDBStore) throws(RestoreError) -> StateMachine
     let openStore: (_ generation: Int) throws(StoreError) -> LMDBStore
-    /// Distinguishes the current store from replaced ones, whose reports are ignored.
+    /// Incremented when the store is replaced, so that late completions from the old store can be ignored.
     var storeGeneration = 0
 
     /// Nil in single-member tests.
@@ -164,7 +164,7 @@ package final class ReplicaServer {
     package internal(set) var leaderSince: UInt64 = 0
     /// Since when there has been no leader, in monotonic nanoseconds; 0 while there is one.
     package internal(set) var leaderlessSince: UInt64
-    /// Requests that began before this time were offered to earlier leaders.
+    /// Proposals that began before this time were sent to former leaders.
     var formerOffered: UInt64 = 0
     var lastTicket: WriteTicket = 0
     package var lastSync = SyncTiming()
@@ -188,7 +188,7 @@ package final class ReplicaServer {
     let snapshots: SnapFileManager
     /// A .snap file must cover this entry soon, however few entries there were since the last file; see `snapshotNeeded`.
     var snapshotNeededAt: LogIndex = 0
-    /// The last entry in a form that crashes 3.7 members.
+    /// The index of the last v2 entry in the log. Such entries crash etcd 3.7 members.
     var legacyIndex: LogIndex
     var quotaAlarmProposed = false
     /// Whether this member is a candidate.
@@ -246,8 +246,7 @@ package final class ReplicaServer {
         @inline(__always) _read { yield core.raft }
         @inline(__always) _modify { yield &core.raft }
     }
-    /// Whether this leader has applied an entry of its own term. Only then does it know what is committed, and may it decide about
-    /// leases.
+    /// Whether this leader has applied an entry of its own term. Only then does it know what is committed, and may expire or renew leases.
     package var isEstablishedLeader: Bool { core.isEstablishedLeader }
     /// The last entry that is durable in the store.
     package var storedIndex: LogIndex { core.batches.storedIndex }
@@ -312,12 +311,12 @@ package final class ReplicaServer {
         propose(type(of: request).requestKind, request.encoded().rawSpan, who, compactsTo, reply)
     }
 
-    /// The same for a request whose bytes have been checked.
+    /// Proposes an encoded request that has already been validated.
     package func propose(_ request: borrowing CheckedRequest, identity who: Identity, _ reply: Reply) {
         request.withBody { propose(request.kind, $0, who, 0, reply) }
     }
 
-    /// `onlyIn`: the term of a leader's own proposal, which is void in any other term.
+    /// `onlyIn`: if not 0, the proposal is dropped unless this member is still the leader of that term.
     private func propose(
         _ kindField: UInt32, _ body: RawSpan, _ who: Identity, _ compactsTo: Int64, _ reply: Reply, onlyIn term: Term = 0
     ) {
@@ -350,7 +349,7 @@ package final class ReplicaServer {
 
     package func propose(_ change: RaftPB.ConfChange) { proposeEntry(kind: .confChange, change.encoded()) }
 
-    /// Proposes an entry in the older form, for releases that do not know the request yet.
+    /// Proposes a v2 entry, for clusters with members that do not understand the v3 form of the request.
     package func propose(_ entry: LegacyEntry) { proposeEntry(kind: .normal, entry.data) }
 
     private func proposeEntry(kind: Entry.Kind, _ data: Bytes) {
@@ -358,7 +357,7 @@ package final class ReplicaServer {
         core.proposals.add(Proposal(kind: kind, data: data, started: loop.now))
     }
 
-    /// Returns an id for an entry that is created elsewhere, whose result `reply` waits for.
+    /// Registers `reply` as a waiter, and returns the request ID to put into an entry that the caller encodes itself.
     package func registerID(_ reply: Reply) -> UInt64 {
         waiters.add(Waiter(reply: reply, started: loop.now), deadline: loop.now &+ settings.requestTimeout)
     }
@@ -400,7 +399,7 @@ package final class ReplicaServer {
         state.kv.releaseView()
     }
 
-    /// Returns the monotonic time.
+    /// Updates the state machine's clock, and returns the monotonic time.
     @discardableResult
     package func setClock() -> UInt64 {
         let wall = Linux.Clock.wall(), now = Linux.Clock.monotonic()
@@ -414,7 +413,7 @@ package final class ReplicaServer {
     private func tick() {
         guard !isStopped else { return }
         setClock()
-        // Followers that do not hear from the leader for too long elect another one.
+        // Report a late heartbeat, because it may make followers elect another leader.
         if raft.isLeader, !isAlone, lastTick > 0, loop.now > lastTick, loop.now &- lastTick > 2 * settings.heartbeat {
             metrics.lateHeartbeats += 1
             noteLateHeartbeat(by: loop.now &- lastTick &- 2 * settings.heartbeat)
@@ -464,7 +463,7 @@ package final class ReplicaServer {
         guard isExpiringLeases else { return }
         loop.afterIteration { [weak self] in
             self?.expireLeases()
-            // Revocations are proposed in a loop iteration.
+            // Run another loop iteration, which passes the revocations to Raft.
             self?.loop.iterateAgain()
         }
     }
@@ -476,7 +475,7 @@ package final class ReplicaServer {
         propose(RequestKind.leaseRevoke, request.encoded().rawSpan, rootIdentity, 0, makeLeaseExpiryReply(), onlyIn: raft.term)
     }
 
-    /// The server's own requests pass all permission checks.
+    /// The identity for the server's own requests, which passes all permission checks.
     package var rootIdentity: Identity {
         state.auth.isEnabled ? Identity(user: Bytes("root".utf8), authRevision: state.auth.revision) : .anonymous
     }
@@ -484,7 +483,7 @@ package final class ReplicaServer {
     /// See `MemberCore.renew` for when the result may be sent to a client.
     package func renew(_ lease: LeaseID, isCounted: Bool = true) -> Lessor.Renewal {
         let renewal = core.renew(lease, now: Nanoseconds(loop.now), isCounted: isCounted)
-        // Otherwise the next leader would continue with the remaining time from before this renewal.
+        // Clear the lease's checkpoint, or the next leader would restore the remaining TTL from before this renewal.
         if case .renewed(_, clearCheckpoint: true) = renewal { proposeCheckpoints([(lease, 0)]) }
         return renewal
     }
@@ -532,7 +531,8 @@ package final class ReplicaServer {
         propose(
             request,
             .body { [weak self] result in
-                // The alarm may have been lost with a leader. The next request that does not fit raises it again.
+                // The proposal may have been lost in a leader change. Allow the next request that exceeds the quota to raise the alarm
+                // again.
                 if case .failure = result { self?.quotaAlarmProposed = false }
             })
     }
@@ -551,7 +551,7 @@ package final class ReplicaServer {
     func halt(_ reason: String) {
         guard !isStopped else { return }
         if isServicingRaft {
-            // Clients are failed when the current long work is done.
+            // At a yield point, defer the halt until the long-running work has finished.
             if deferredReady == nil { deferredReady = DeferredReady() }
             deferredReady?.halt = reason
             return
@@ -561,7 +561,7 @@ package final class ReplicaServer {
         onHalt(reason)
     }
 
-    /// A committed entry cannot be applied.
+    /// Halts because a committed entry cannot be applied, which a restart does not fix.
     func halt(_ reason: HaltReason) {
         needsOperator = true
         halt("\(reason)")
@@ -588,7 +588,7 @@ package final class ReplicaServer {
             .min { transport.activeSince($0) ?? .max < transport.activeSince($1) ?? .max }
     }
 
-    /// Hands the leadership over before a planned stop, if another member can take it. Calls `done` then, or after a while.
+    /// Transfers leadership before a planned stop, if possible. Calls `done` when there is a new leader, or after the request timeout.
     package func transferLeadershipBeforeStop(_ done: @escaping () -> Void) {
         guard raft.isLeader, !isAlone, !isStopped, !isExpelled, let target = successor(of: identity.member) else { return done() }
         report("leadership transfer starting", [("current-leader-member-id", "\(identity.member)"), ("transferee-member-id", "\(target)")])

@@ -58,7 +58,7 @@ package struct Caller {
     package var requiresLeader = false
     /// The call came through the JSON gateway, where certificates do not identify a user.
     package var isGateway = false
-    /// The call itself. Only the gateway sets it, because its replies do not contain it.
+    /// The HTTP call of a gateway request, whose `Reply` does not carry it. Nil for gRPC calls.
     package var call: Call?
     /// The `traceparent` header of a gateway call. For gRPC calls it is read from the call's metadata.
     package var traceParent: Bytes?

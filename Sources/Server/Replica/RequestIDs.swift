@@ -18,7 +18,7 @@ package struct RequestIDs {
         return member | low
     }
 
-    /// How many ids after `first` this one was issued. For the ids of other members this is a meaningless large number.
+    /// How many IDs after `first` this one was issued; `.max` if another member issued it.
     package static func distance(from first: UInt64, to id: UInt64) -> UInt64 {
         id >> 48 == first >> 48 ? (id &- first) & 0xffff_ffff_ffff : .max
     }

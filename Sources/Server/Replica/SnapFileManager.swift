@@ -36,7 +36,7 @@ final class SnapFileManager {
 
     func isDue(at index: LogIndex, needed: LogIndex) -> Bool { marks.isDue(at: index, bytes: bytes, needed: needed) }
 
-    /// Describes the store as it will be once it has the batch that is submitted now.
+    /// Captures the `.snap` file to write once the batch that is being submitted has been committed.
     func describe(_ file: SnapFile) { marks.capture(file, bytes: bytes) }
 
     /// Returns the file to write now that the store has everything up to `index`.

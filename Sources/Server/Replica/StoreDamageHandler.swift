@@ -22,7 +22,7 @@ package final class StoreDamageHandler: Sendable {
         self.logger = logger
     }
 
-    /// Any thread may call this.
+    /// Records the damage and re-executes the process. Any thread may call this; it does not return.
     package func found(_ damage: StoreDamage) {
         // The first thread re-executes the process; any others block until then.
         let isFirst = hasEnded.withLock { hasEnded in
@@ -48,11 +48,11 @@ package final class StoreDamageHandler: Sendable {
 
     /// Re-executes the binary, keeping the PID that systemd, a container or a shell supervises.
     package static func reexecute() -> Never {
-        // Nothing pings the watchdog until startup has finished.
+        // Ping the systemd watchdog now, because the new process does not ping it until startup has finished.
         try? SystemdNotifier().watchdog()
         unsafe setenv(variable, "true", 1)
         unsafe execv("/proc/self/exe", CommandLine.unsafeArgv)
-        // The process supervisor restarts the server.
+        // If execv fails, exit so that the supervisor restarts the server.
         _exit(1)
     }
 }

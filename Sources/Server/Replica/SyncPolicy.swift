@@ -1,12 +1,12 @@
-// Decides which thread syncs the log. While the disk is fast the main thread does it, which saves two thread switches. That
-// thread also serves connections, so one slow sync is enough to move the work to the log's thread, where a slow disk delays only
-// those who wait for it. The work moves back only after many fast syncs in a row.
+// Decides which thread syncs the WAL. While the disk is fast, the main thread does, which saves two thread switches. But it also serves
+// connections, so slow syncs move the work to the WAL thread, where they delay only the requests that need the disk. The work moves back
+// after many consecutive fast syncs.
 
 struct SyncPolicy {
-    /// Longer than a good disk takes. A single slow sync may be chance; several in a short time mean a slow disk.
+    /// A sync that takes longer than this counts as slow. After `slowMost` of them, syncing moves to the WAL thread.
     static let slow: UInt64 = 3_000_000
     static let slowMost = 5
-    /// A single sync this slow is enough: it exceeds what calls that do not need the disk should wait.
+    /// A single sync that takes longer than this moves syncing to the WAL thread immediately.
     static let outstanding: UInt64 = 20_000_000
     static let quickInARow = 20
 

@@ -30,8 +30,7 @@ package final class MemberCore {
         case followLeader(SoftState)
         /// The log continues from this snapshot, whose store was received with it: record it in the WAL, and `install` the store.
         case accept(Snapshot)
-        /// Write these to the log in this order. The hard state must not name a commit index without its entries, even after an
-        /// incomplete write.
+        /// Append the entries to the WAL, then the hard state. In this order, even a torn write cannot leave a commit index beyond the log.
         case write([Entry], HardState?)
         /// Send these without waiting for the next sync. The leader's disk works in parallel with those of its followers.
         case send([Message])
@@ -49,8 +48,7 @@ package final class MemberCore {
     package var proposals = WaitingProposals()
     package var reads = PendingReads()
     package var batches: StoreCommitTracker
-    /// Whether this leader has applied an entry of its own term. Only then does it know what is committed, and may it decide about
-    /// leases.
+    /// Whether this leader has applied an entry of its own term. Only then does it know what is committed, and may expire or renew leases.
     package private(set) var isEstablishedLeader = false
 
     private var stage = Stage.gather
@@ -122,8 +120,8 @@ package final class MemberCore {
         return hasStopped
     }
 
-    /// Whether reads can be served at once, because the applied state includes everything that was acknowledged. A single voter
-    /// acknowledges nothing before it is applied. A voter that is being added may do so as soon as it has applied its own addition.
+    /// Whether linearizable reads need no ReadIndex round. That holds for a sole voter, which applies every write before acknowledging it,
+    /// unless a membership change is pending: a newly added voter could acknowledge writes before this member applies them.
     package var readsAtOnce: Bool { isEstablishedLeader && raft.isOnlyVoter && raft.pendingConfIndex <= raft.log.applied }
 
     /// Sends a ReadIndex request for the waiting reads. Returns the reads that can run at once without one.
@@ -134,8 +132,8 @@ package final class MemberCore {
         return []
     }
 
-    /// The result may be sent to a client only after a linearizable read: this member may have been deposed, or may not have applied
-    /// the grant or the revocation yet. `now` is passed in because the clock of the last loop iteration may be a heartbeat old.
+    /// Renews a lease. Send the result to a client only after a linearizable read: this member may have been deposed, or may not have
+    /// applied the grant or revocation yet. `now` is passed in because the state machine's clock may be a heartbeat old.
     package func renew(_ lease: LeaseID, now: Nanoseconds, isCounted: Bool = true) -> Lessor.Renewal {
         state.lessor.renew(lease, now: max(now, state.clock.now), isCounted: isCounted)
     }
@@ -158,14 +156,14 @@ package final class MemberCore {
         return applied
     }
 
-    /// An empty entry by another member means that a change of members was refused. It does not begin a term.
+    /// Called when an empty entry is applied. If it is of this leader's term, the leader becomes established and takes over the leases.
     private func termBegan(_ term: Term) {
         guard raft.isLeader, term == raft.term, !isEstablishedLeader else { return }
         isEstablishedLeader = true
         state.lessor.promote(now: state.clock.now)
     }
 
-    /// Applies a change of members both to the list and to raft.
+    /// Applies a membership change to both the member list and Raft's configuration.
     package func applyMembership(_ entry: Entry) -> AppliedMembershipChange {
         let data = entry.data ?? []
         let applied = state.applyMembershipChange(index: entry.index, term: entry.term, data: data.rawSpan)

@@ -106,7 +106,7 @@ package struct PendingReads {
         }
         for request in asked where request.started < moment { expired += request.reads }
         asked.removeAll { $0.started < moment }
-        // The index may never be applied: the disk may have stalled, or the response may be wrong.
+        // Confirmed reads expire too, because their index may never be applied: the disk may have stalled, or the index may be wrong.
         for group in confirmed where group.asked < moment { expired += group.reads }
         confirmed.removeAll { $0.asked < moment }
         return expired

@@ -14,10 +14,10 @@ extension RaftNode.Restart {
         snapshotTerm = mark.term
         self.entries = entries
         applied = state.appliedIndex
-        // A change that is in progress is left out: the entries of the log beyond the store are applied again.
+        // Use the membership in the store. Later membership changes are in the log, and are applied again.
         confState = ConfState(
             voters: state.membership.voters.map(\.id), learners: state.membership.members.filter(\.isLearner).map(\.id))
-        // A new commit index alone is not synced, but everything that was applied must have been committed.
+        // The WAL's commit index may be stale, because it is not synced on its own. Everything that was applied must have been committed.
         self.hardState.commit = max(self.hardState.commit, state.appliedIndex)
     }
 

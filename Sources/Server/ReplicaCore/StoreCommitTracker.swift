@@ -1,5 +1,5 @@
-// Tracks how far the store is behind the applied entries. Batches become durable in order, and each knows the index it reaches. The
-// log need not keep what the store has.
+// Tracks how far the store lags behind the applied entries. Batches are committed in order, and each records the index of its last entry.
+// Log entries up to `storedIndex` may be compacted.
 //
 //     applied  ...........................|
 //     batches  | 7 (committed) | 8 | 9    |  being filled
@@ -61,7 +61,7 @@ package struct StoreCommitTracker {
         underWay = []
     }
 
-    /// Returns the waiters of a store that was replaced. The content of the new store was durable before it arrived.
+    /// Removes and returns the waiters after the store was replaced. They can run immediately, because the new store is already durable.
     package mutating func takeWaiters() -> [() -> Void] {
         defer { waiters = [] }
         return waiters.map(\.body)

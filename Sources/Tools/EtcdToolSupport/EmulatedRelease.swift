@@ -25,8 +25,8 @@ package struct EmulatedRelease: Sendable, Equatable {
 
     // MARK: Commands and options by release
 
-    /// Options that were added in a release. Older releases refuse them. When no release is chosen they are accepted, but under
-    /// etcd's name the help, which is that of 3.5, does not list them.
+    /// Options that were added in release `first`, and are rejected when an older one is emulated. With `auto` they are accepted, but
+    /// hidden from the help of etcdctl and etcdutl, which is that of 3.5.
     package func since(_ first: CompatibilityVersion, _ options: Option...) -> [Option] {
         options.compactMap { option in
             guard has(first...CompatibilityVersion.newest) else { return nil }

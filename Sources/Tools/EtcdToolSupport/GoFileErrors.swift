@@ -21,8 +21,8 @@ package enum GoFileErrors {
     /// Advice for a file that could not be written.
     package static func advice(_ error: SystemError) -> String {
         switch error.code {
-        case ENOSPC, EDQUOT, EFBIG: "there is no space for the file: free some, or name another path; no partial file was left behind"
-        case EACCES, EPERM, EROFS: "name a path that this user may write to"
+        case ENOSPC, EDQUOT, EFBIG: "not enough disk space: free some, or choose another path; no partial file was left behind"
+        case EACCES, EPERM, EROFS: "choose a path that this user can write to"
         case ENOENT: "create the directory first"
         default: ""
         }

@@ -19,7 +19,7 @@ package struct ToolError: Error, Equatable, Sendable {
     }
 
     package var code: Int32
-    /// Empty when everything has been printed already.
+    /// The error message; empty if the command has already printed it.
     package var message: String
     /// A suggested remedy. Under etcdctl's name it goes to a separate log line, so that the text that scripts match is unchanged.
     package var advice = ""

@@ -51,7 +51,7 @@ package enum EtcdctlMain {
         }
     }
 
-    /// There is only one API, but scripts may still name a version.
+    /// The error for an unsupported ETCDCTL_API value; nil if it is 3 or unset.
     private static func refusedVersion(_ version: String?) -> String? {
         switch version {
         case nil, "3": nil

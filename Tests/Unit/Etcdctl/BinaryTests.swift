@@ -104,7 +104,7 @@ private enum BuiltBinary {
         let save = "trap '' XFSZ; ulimit -f 64; \(ExternalTools.covey) ctl --endpoints \(server.endpoint) snapshot save \(target)"
         let saved = Subprocess.run("/bin/bash", ["-c", save])
         #expect(saved.status == 5)
-        #expect(saved.output.contains("there is no space for the file"), "\(saved.output)")
+        #expect(saved.output.contains("not enough disk space"), "\(saved.output)")
         let left = Subprocess.run("/bin/sh", ["-c", "ls \(target)*"])
         #expect(left.status != 0, "\(left.output)")
     }

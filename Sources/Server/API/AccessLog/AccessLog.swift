@@ -51,13 +51,13 @@ package final class AccessLog: AccessRecorder {
     private static let delay: UInt64 = 50_000_000
 
     let filter: Filter
-    /// Identifies the callers and provides the store's revision.
+    /// The replica that is being logged. It resolves credentials to users and provides the store's revision.
     unowned var member: ReplicaServer?
     private let loop: EventLoop
     private let writer: AccessLogWriter
     private var notes: InFlightAccesses
     private var refusalBudget: RefusalBudget
-    /// The number of refused calls since startup that were counted but not logged, and how many of those the log has reported.
+    /// The number of rejected calls that were left out of the log since startup. `reportedRefusals` of them have been reported in it.
     package private(set) var omittedRefusals = 0
     private var reportedRefusals = 0
     private var isFlushScheduled = false
@@ -77,8 +77,8 @@ package final class AccessLog: AccessRecorder {
     /// The number of records dropped because the disk was too slow.
     package var lostCount: Int { writer.lostCount }
 
-    /// Starts a record, or returns nil if the filter matches none of the keys. `isEarly`: the keys are only known when the call completes.
-    /// `read` extracts the keys from the request.
+    /// Starts a record, or returns nil if the filter matches none of the keys. `read` extracts the keys from the request. With `isEarly`
+    /// the record is always started, because the keys are only known when the call completes.
     func beginRecord(
         _ method: AccessLogMethod, _ caller: Caller, _ reply: Reply, byteCount: Int = 0, isEarly: Bool = false,
         _ read: (inout AccessedKeys) -> Void = { _ in }
@@ -128,7 +128,8 @@ package final class AccessLog: AccessRecorder {
         guard write() else { unreachable("a call longer than a page") }
     }
 
-    /// Whether a failed call certainly had no effect. After a timeout a user's write may have been applied, so it is always recorded.
+    /// Whether a failed call was rejected, and so certainly had no effect. A timeout of an authenticated user's call does not count,
+    /// because the write may have been applied.
     private func isRefusal(_ failure: GRPCStatus, of caller: Caller?, _ member: ReplicaServer) -> Bool {
         guard [.unavailable, .deadlineExceeded, .cancelled, .unknown].contains(failure.code) else { return true }
         if failure == EtcdError.tooManyRequests { return true }
@@ -151,14 +152,15 @@ package final class AccessLog: AccessRecorder {
         loop.schedule(after: Self.delay) { [self] in flush() }
     }
 
-    /// While the writer is busy, records accumulate in one page, because a nearly empty page takes as much memory as a full one.
+    /// Passes the buffered records to the writer thread if it is idle. Otherwise they keep accumulating in one batch, because a nearly
+    /// empty batch takes as much memory as a full one.
     private func flush() {
         isFlushScheduled = false
         guard !notes.page.isEmpty else { return }
         if writer.isIdle { handOver() } else { scheduleFlush() }
     }
 
-    /// The count of omitted refusals is written only together with other records, so that refusals alone add no lines.
+    /// Passes the current batch to the writer thread. The count of omitted refusals goes with it, so that refusals alone add no lines.
     private func handOver() {
         guard !notes.page.isEmpty || omittedRefusals > reportedRefusals else { return }
         var page = notes.takePage()

@@ -19,7 +19,7 @@ struct AccessedKeys {
         count = 0
     }
 
-    /// `end`: empty for a single key, as in requests.
+    /// Adds a key or range if it matches the filter. As in requests, `end` is empty for a single key.
     mutating func add(_ verb: AccessLogKeys.Verb, _ key: RawSpan, _ end: RawSpan) {
         guard verb.isRead ? wanted.reads : wanted.writes, wanted.touches(key, end) else { return }
         list.append(verb, key, end)
@@ -53,7 +53,8 @@ struct AccessedKeys {
     /// displace operations when a line is full.
     mutating func txn(_ message: RawSpan) {
         if !walk(message, .operations, depth: 1), let normalized = try? TxnRequest(decoding: message).encoded() {
-            // The server executes the decoded request, which merges duplicate fields, whereas a view sees only the last one.
+            // An operation has duplicate protobuf fields. The server merges them, but a view sees only the last, so use the re-encoded
+            // form.
             removeAll()
             walk(normalized.rawSpan, .operations, depth: 1)
             if wanted.reads { walk(normalized.rawSpan, .compares, depth: 1) }
@@ -64,7 +65,7 @@ struct AccessedKeys {
 
     private enum Pass { case operations, compares }
 
-    /// Returns false when an operation contains more than a single request.
+    /// Adds the keys of a transaction. Returns false if an operation has duplicate or extra fields, so that keys may have been missed.
     @discardableResult
     private mutating func walk(_ txn: RawSpan, _ pass: Pass, depth: Int) -> Bool {
         guard let request = try? TxnRequestView(decoding: txn) else { return true }

@@ -12,7 +12,7 @@ struct InFlightAccesses {
         var keys: AccessedKeys
         var started: UInt64 = 0
         var caller = 0
-        /// The caller's unverified credentials, kept if they may determine the user name.
+        /// The caller's unverified credentials, from which the user name is resolved when the call ends; nil if there are none.
         var claim: Caller?
     }
 
@@ -61,7 +61,7 @@ struct InFlightAccesses {
         entries[Int(note.slot)].keys.add(verb, key, key.extracting(first: 0))
     }
 
-    /// Appends the call's record to the page. Returns false if the page is full.
+    /// Appends the call's record to the current batch. Returns false if the batch is full.
     mutating func write(
         _ note: AccessLogHandle, responseBytes: Int, revision: Int64, isChange: Bool, monotonic: UInt64, wall: UInt64, user: Bytes,
         failure: Bytes
@@ -100,10 +100,10 @@ private struct AccessCallers {
         /// The server's unique serial number for the connection.
         var connection: UInt64 = 0
         var text: Bytes
-        /// The last page that contains `text`, and its index among that page's callers.
+        /// The number of the last batch that contains `text`. `number` is the index of `text` in that batch's list of callers.
         var page = 0
         var number = 0
-        /// In-flight calls. They are logged even if their connection has closed.
+        /// The number of in-flight calls. The entry is kept until they are logged, even if the connection has closed.
         var waiting = 0
         var isGone = false
     }

@@ -1,5 +1,5 @@
-// Limits how much of the access log refused calls may take. Anybody can cause refusals, so without a limit an unauthenticated client
-// could rotate all other records away. Only other records refill the budget. Time does not, because any rate fills the log eventually.
+// Limits the share of the access log that rejected calls may take. Without a limit, an unauthenticated client could flood the log until all
+// other records are rotated out. The budget is refilled by other records and not by time, because any fixed rate fills the log eventually.
 
 struct RefusalBudget {
     /// Refusals may use 1/`share` of the log: initially of one file's size, and then of the bytes that other records use.
@@ -13,7 +13,8 @@ struct RefusalBudget {
         available = capacity
     }
 
-    /// Whether a refusal may be recorded. `textBytes`: its keys, user and error. It is charged for the longest line these can make.
+    /// Charges the budget for logging a rejected call; false if it is exhausted. The charge is the longest line that `textBytes` bytes of
+    /// keys, user name and error can produce after escaping.
     mutating func admitRefusal(textBytes: Int) -> Bool {
         let cost = 5 * textBytes + 512
         guard cost <= available else { return false }

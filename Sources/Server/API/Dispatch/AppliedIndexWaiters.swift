@@ -39,7 +39,7 @@ final class AppliedIndexWaiters {
 
     /// Whether the error could be caused merely by this member not having applied a change yet.
     private static func mayBeStale(_ error: GRPCStatus) -> Bool {
-        // These describe this member's role and connections, and must also be reported when there is no quorum.
+        // These errors depend on this member's role and connections, not on its applied state, and must be returned without a quorum too.
         if error == EtcdError.notLeader || error == EtcdError.notEnoughStartedMembers { return false }
         // Failed preconditions include prefix quotas, a peer URL in use and a member that is not a learner.
         return error.code == .failedPrecondition || error == EtcdError.permissionDenied || error == EtcdError.futureRevision

@@ -31,11 +31,11 @@ extension StateMachine {
         return identity
     }
 
-    /// Resolves the caller's user now, for a call that may outlive the caller's token.
+    /// Returns the caller with its user name resolved, for a call that may outlive the caller's token.
     func settled(_ caller: Caller) throws(GRPCStatus) -> Caller {
         let identity = try identify(caller)
         guard auth.isEnabled, !caller.isInternal else { return caller }
-        // Check now whether a signed token is outdated, because only the user name is kept.
+        // Reject a JWT with an outdated auth revision now, because from here on only the user name is kept.
         try auth.checkUser(identity)
         var caller = caller
         caller.user = identity.user
@@ -54,7 +54,7 @@ extension Caller {
         isGateway = context.metadata("grpcgateway-accept") != nil
     }
 
-    /// The metadata that this file and `ClientVersions` read.
+    /// The gRPC metadata keys that this file and `ClientVersions` read.
     package static let metadataRead = ["token", "authorization", "hasleader", "grpcgateway-accept", "client-api-version"]
 
     /// The certificate common name that a host's agent uses for health checks. Operators may create a user with this name.

@@ -1,5 +1,5 @@
-// Counts calls by the version of the client library, which Go's library sends with each call. Every call passes here, so the
-// version is read from the metadata only when a different client calls than last time.
+// Counts calls by the client library version, which etcd's Go client sends as metadata. This runs for every call, so the last version seen
+// is cached and compared first.
 
 import Primitives
 import Replica
@@ -11,14 +11,14 @@ package final class ClientVersions {
     package private(set) var counts = [ClientVersionCount(version: Bytes("unknown".utf8))]
     private var last = 0
 
-    /// Limits the memory that clients can fill with made-up versions. All further ones share one count.
+    /// Limits the memory that clients can fill with made-up versions. Versions beyond the limit are counted as "other".
     static let versionsMax = 64
     static let versionBytesMax = 32
 
     func unary(_ context: CallContext, hasMetadata: Bool) { counts[hasMetadata ? find(context) : 0].unary &+= 1 }
     func stream(_ context: CallContext) { counts[find(context)].streams &+= 1 }
 
-    /// Calls through the gateway never name a version.
+    /// Counts a call through the JSON gateway, which never carries a client version.
     package func gateway(isStream: Bool) { if isStream { counts[0].streams &+= 1 } else { counts[0].unary &+= 1 } }
 
     /// These counts together with those of additional I/O threads.

@@ -29,11 +29,11 @@ package final class MethodTable {
     /// Who may call a method. Checked first, before the request is decoded.
     enum Admission { case anyone, user, administrator }
 
-    /// Which state a method sees; docs/spec/freshness.md lists it for every method.
+    /// The read consistency of a method; docs/spec/freshness.md lists it for every method.
     enum Freshness {
-        /// What this member has applied. For methods that go through the log, and those that describe this member.
+        /// The state that this member has applied. For methods that go through the Raft log, and those that describe this member.
         case local
-        /// At least everything that was acknowledged anywhere before the call arrived.
+        /// A state that includes every write that any member acknowledged before the call arrived.
         case linearizable
     }
 
@@ -68,8 +68,8 @@ package final class MethodTable {
             })
     }
 
-    /// Registers a unary method with the callers who may use it. `serve` must have no effect when it throws, because it may be
-    /// called again; see `refuse`.
+    /// Registers a unary method that is restricted to the callers in `admission`. `serve` must have no effect when it throws, because it
+    /// may be retried after this member has caught up (`AppliedIndexWaiters.refuse`).
     func add<Message: WireMessage>(
         _ method: String, for admission: Admission, _ type: Message.Type, freshness: Freshness = .local,
         _ serve: @escaping (Identity, Message, Reply) throws(GRPCStatus) -> Void

@@ -32,7 +32,7 @@ final class IOThreadReadService: IOLoopService {
     private let versions = ClientVersions()
     private let durations: Histogram?
     private var times: DurationSampler
-    /// A store view opened while the state with this number was published. Kept until the end of the loop iteration.
+    /// The open store view, and the sequence number of the published state it belongs to. Kept until the end of the loop iteration.
     private var view: (number: UInt64, view: any StoreView)?
     private var pairs = LocatedPairs()
     /// The linearizable reads that arrived in this loop iteration, and their messages. `waitingCount` includes earlier iterations.
@@ -72,7 +72,7 @@ final class IOThreadReadService: IOLoopService {
         let (reads, bytes) = waiting
         waiting = ([], [])
         member.request { (replica, response: @escaping (GRPCStatus?) -> Void) in
-            // The view is published again at the end of the iteration.
+            // Respond after the iteration, when the main thread has published a view with the newly applied entries.
             replica.linearizable { [loop = replica.loop] failure in loop.afterIteration { response(failure) } }
         } then: { [unowned self] failure in
             waitingCount -= reads.count
@@ -90,7 +90,7 @@ final class IOThreadReadService: IOLoopService {
     }
 
     private func respond(_ context: CallContext, _ message: RawSpan, isConfirmed: Bool) -> Outcome {
-        // The main thread finds the same errors and reports them.
+        // Forward an invalid request to the main thread, which returns the error.
         guard let request = try? RangeRequestView(decoding: message), (try? RequestChecks.range(request)) != nil else {
             return .forward
         }

@@ -48,7 +48,7 @@ final class ReadPermissionCache {
             var caller = Caller()
             (caller.token, caller.commonName, caller.isGateway) = (credentials.token, credentials.commonName, credentials.isGateway)
             member.setClock()
-            // The call itself also goes to the main thread, which returns the error.
+            // Errors are ignored here: the client's call was also forwarded to the main thread, which returns the error to it.
             let keys = (try? member.state.identify(caller)).flatMap { member.state.auth.readableKeys($0) }
             response((Validity(permissions: member.publishedViews.permissions, second: member.state.clock.unixTime), keys))
         } then: { [unowned self] response in

@@ -16,7 +16,7 @@ package final class ChunkReader {
     private unowned let longReads: LongReadScheduler
     private weak var owner: (any LongRead)?
     private let aheadMax: Int
-    /// Prefetched chunks. Some may still be in the hands of a reader thread.
+    /// Prefetched chunks. A reader thread may still be filling some of them.
     private var ahead = Deque<Chunk>()
     /// The buffer of a sent chunk, kept for reuse.
     private var spare: Bytes = []
@@ -39,12 +39,12 @@ package final class ChunkReader {
     /// Whether the last chunk was taken.
     package var isFinished: Bool { ahead.isEmpty && cursor.isFinished }
 
-    /// Measures another part. True when `rest.bytesLeft` is known.
+    /// Runs one step of computing the response's size. Returns true when `cursor.bytesLeft` is known.
     package func measure() throws(GRPCStatus) -> Bool {
         do throws(KeyValueError) { return try cursor.measure(longReads.member.state.kv) } catch { throw GRPCStatus(error) }
     }
 
-    /// Nil while the next chunk is being read; the owner is resumed when it is there. A chunk may be empty.
+    /// Returns the next chunk, which may be empty. Returns nil if it is still being read; the owner is resumed when it is ready.
     func takeChunk() -> Bytes? {
         guard ahead.first?.isRead == true else {
             isAwaited = true
@@ -56,7 +56,7 @@ package final class ChunkReader {
         return bytes
     }
 
-    /// `takeChunk`, and then `readAhead`.
+    /// Returns the result of `takeChunk`, and starts prefetching further chunks.
     package func next(weightMax: Int) throws(GRPCStatus) -> Bytes? {
         let chunk = takeChunk()
         try readAhead(weightMax: weightMax)

@@ -37,7 +37,7 @@ final class ChunkedResponse: LongRead, ResponseSource {
         return false
     }
 
-    /// False while the size is not known yet.
+    /// Measures the response and sets the length in its gRPC frame header. Returns false while measuring is incomplete.
     private func announce(_ chunks: ChunkReader) throws(GRPCStatus) -> Bool {
         guard try chunks.measure() else { return false }
         let size = longReads.server.queuedBytes(call) - GRPCFraming.headerSize + chunks.cursor.bytesLeft
@@ -80,7 +80,7 @@ final class ChunkedResponse: LongRead, ResponseSource {
 
     private func end() {
         guard chunks != nil else { return }
-        // Compactions no longer have to keep this revision.
+        // Releasing the reader unpins its revision, so that compaction can proceed.
         chunks = nil
         longReads.end(self)
     }

@@ -16,7 +16,7 @@ final class ChunkedStreamMessage: LongRead {
     private var beginning: Bytes?
     private var chunks: ChunkReader?
     private var waitsForWritable = false
-    /// Called when everything was sent, or with the reason why it cannot be.
+    /// Called with `.ok` when the message has been sent, or with the error that prevented it.
     private let done: (GRPCStatus) -> Void
 
     init(

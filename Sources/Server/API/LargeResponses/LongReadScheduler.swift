@@ -26,7 +26,7 @@ package protocol LongRead: IncrementalWork {
     var queuedBytes: Int { get }
     /// The revision that compactions must keep for this read.
     var revision: Int64? { get }
-    /// Ends the read, because a compaction has waited long enough.
+    /// Aborts the read, because it has blocked a compaction for too long.
     func abort()
     /// Whether the read counts toward its client's limit of concurrent large reads.
     var countsTowardLimit: Bool { get }
@@ -39,11 +39,11 @@ extension LongRead {
 package final class LongReadScheduler {
     /// The time budget for all long reads per loop iteration. The last step may overrun it by 0.1 to 0.2 ms.
     private static let sliceNanoseconds: UInt64 = 500_000
-    /// How long a compaction waits for a client that reads nothing, and for one that reads very slowly.
+    /// How long a read without progress may block a compaction. `durationMax` is the limit for a read that progresses slowly.
     private static let stallTimeout: UInt64 = 10_000_000_000
     private static let durationMax: UInt64 = 600_000_000_000
     private static let stallCheckInterval: UInt64 = 1_000_000_000
-    /// Readers are bound by memory latency, so two read almost twice as much as one. The main thread can send what four of them read.
+    /// The most reader threads. They scale almost linearly, being bound by memory latency, but the main thread only keeps up with four.
     private static let readersMax = 4
 
     private struct Open {
@@ -70,7 +70,7 @@ package final class LongReadScheduler {
     private lazy var tasks = [Int](repeating: 0, count: readers.count)
     /// The ranges served synchronously in the current loop iteration.
     private var served = (iteration: UInt64(0), since: UInt64(0), bytes: 0)
-    /// The responses to which these chunks belong. Without them, a compaction could delete what is still to be read.
+    /// The responses that have chunks on reader threads. Retaining their cursors keeps compaction from deleting the pairs being read.
     private var beingRead: [ObjectIdentifier: (rest: ResponseCursor, chunks: Int)] = [:]
 
     init(_ member: ReplicaServer, _ server: HTTPServer) {
@@ -82,7 +82,8 @@ package final class LongReadScheduler {
     private static let largeChunksMax = 32
     private var areChunksLarge: Bool { open.count < LongReadScheduler.largeChunksMax }
 
-    /// The part of a response that is built at once. A smaller response is not a long read at all. See `RangeOptions.weight`.
+    /// The size of the first part of a response, which is built synchronously (see `RangeOptions.weight`). Only larger responses are
+    /// chunked.
     var beginningWeight: Int { areChunksLarge ? 1 << 20 : 64 << 10 }
     var chunkWeight: Int { areChunksLarge ? ReplicaServer.largeChunkWeight : 32 << 10 }
 
@@ -98,7 +99,8 @@ package final class LongReadScheduler {
     var isBudgetExhausted: Bool {
         if isDue { return true }
         guard served.iteration == member.loop.iterations else { return false }
-        // A small response can be much work: a count in the past, or the first of a sorted list.
+        // Check the elapsed time too, because a small response can be expensive: a count at an old revision, or a sorted range with a
+        // limit.
         return served.bytes >= LongReadScheduler.servedBytesMax
             || Linux.Clock.monotonic() &- served.since > LongReadScheduler.sliceNanoseconds
     }
@@ -168,7 +170,7 @@ package final class LongReadScheduler {
         noteWork()
     }
 
-    /// While the main thread has long reads to serve, the WAL is synced on a background thread.
+    /// Lets the member know whether long reads are pending. If so, it syncs the WAL on a background thread to keep the main thread free.
     private func noteWork() { member.hasLongReads = isDue || !beingRead.isEmpty }
 
     private func schedule() {

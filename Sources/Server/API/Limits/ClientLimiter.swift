@@ -25,7 +25,7 @@ package final class ClientLimiter {
         limits = isEnabled ? ClientRateBuckets(rules) : nil
     }
 
-    /// Applies the client's rate limits. The cluster's own hosts are exempt, because they manage the cluster.
+    /// Charges the call to its client, and returns an error if a rate limit is exceeded. The cluster's own hosts are exempt.
     package func overLimit(_ caller: Caller, _ call: Call) -> GRPCStatus? {
         guard limits != nil, let peer = server.peer(of: call), !peer.isHost else { return nil }
         let user = member.state.auth.isEnabled && caller.token != nil ? (try? member.state.identify(caller))?.user : nil
@@ -38,7 +38,7 @@ package final class ClientLimiter {
         if let call = caller.call { try admitLargeRead(from: call.connection) }
     }
 
-    /// Called when a response has turned out to be a large one, before anything of it is sent.
+    /// Throws if the client has reached its limit of concurrent large reads. Called before any part of a large response is sent.
     func admitLargeRead(from connection: Int32) throws(GRPCStatus) {
         guard let limits, let peer = server.peer(ofConnection: connection), !peer.isHost else { return }
         try limits.admitLargeRead(peer.commonName ?? peer.host, underWay: longReads.count(of: peer))

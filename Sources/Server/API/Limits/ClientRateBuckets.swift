@@ -8,7 +8,7 @@ import Primitives
 import Transport
 
 package struct ClientLimit: Sendable, Equatable {
-    /// Per second.
+    /// Requests per second. `bytes` is per second too.
     package var requests: UInt64?
     package var bytes: UInt64?
     /// The number of large ranges in progress at the same time.
@@ -23,7 +23,7 @@ package struct ClientLimit: Sendable, Equatable {
 
 package struct ClientLimitRules: Sendable, Equatable {
     package var byName: [String: ClientLimit] = [:]
-    /// For each client that has no limit of its own.
+    /// The default limit, for each client that is not in `byName`.
     package var others: ClientLimit?
 
     package init() {}
@@ -68,7 +68,7 @@ package struct ClientLimitRules: Sendable, Equatable {
 
 struct ClientRateBuckets {
     private struct Budget {
-        /// Negative after an overdraft.
+        /// The remaining requests and bytes. `bytes` is negative while the client is over its limit.
         var requests: Double
         var bytes: Double
         var at: UInt64
@@ -114,7 +114,7 @@ struct ClientRateBuckets {
         throw Self.refusal(client, "\(most) large reads at a time")
     }
 
-    /// Uses a status code that clients retry.
+    /// The error for a client over its limit. Its status code is one that clients retry.
     private static func refusal(_ client: String, _ limit: String) -> GRPCStatus {
         GRPCStatus(.unavailable, "covey: too many requests: \(client) may make \(limit)")
     }

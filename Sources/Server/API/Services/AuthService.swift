@@ -58,7 +58,7 @@ final class AuthService {
         addPasswordChanges(service, in: methods)
         methods.add(service + "Authenticate", AuthenticateRequest.self) {
             [unowned self] (caller, request, reply) throws(GRPCStatus) in
-            // Another member may just have added the user, or enabled authentication.
+            // Catch up first, because the user may just have been added, or authentication enabled, through another member.
             member.linearizable { [unowned self] failure in
                 if let failure { return member.respond(reply, .failure(failure)) }
                 guard state.auth.isEnabled else { return member.respond(reply, .failure(EtcdError.authNotEnabled)) }

@@ -21,14 +21,14 @@ final class ChangesService {
 
     private var state: StateMachine { member.state }
 
-    /// The size of a response. It may be larger by one revision, because revisions are never split.
+    /// The size limit of a response. It may be exceeded by one revision, because revisions are never split.
     private static let changesBytesMax = 1 << 20
 
     func register(in methods: MethodTable) {
         methods.add(RPC.Changes.read.path, for: .administrator, CoveyPB.ChangesRequest.self) {
             [unowned self] (_, request, reply) throws(GRPCStatus) in
             let (store, current) = (member.store, state.kv.currentRevision)
-            // Fast path: an up-to-date reader polls often.
+            // Fast path: there are no new changes. This is the common case, because an up-to-date client polls.
             if request.firstRevision > current {
                 return member.respond(
                     reply, with: CoveyPB.ChangesResponse(lastRevision: request.firstRevision - 1, currentRevision: current))

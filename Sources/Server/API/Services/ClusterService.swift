@@ -57,7 +57,7 @@ package final class ClusterService {
         }
         methods.add("/etcdserverpb.Cluster/MemberUpdate", for: .administrator, MemberUpdateRequest.self) {
             [unowned self] (_, request, reply) throws(GRPCStatus) in
-            // Upstream's members crash on an update with URLs that they cannot parse.
+            // Validate the URLs first: etcd members crash when they apply an update with unparsable URLs.
             guard PeerURLs.validated(request.peerURLs) != nil else { throw EtcdError.memberBadURLs }
             try propose(.update(MemberID(request.id), peerURLs: request.peerURLs), reply) { [unowned self] in
                 var response = MemberUpdateResponse()
@@ -70,7 +70,8 @@ package final class ClusterService {
             [unowned self] (caller, request, reply) throws(GRPCStatus) in
             _ = try state.requireAdmin(caller)
             try state.membership.check(.promote(MemberID(request.id)))
-            // Only a token that has just been verified may go into a header.
+            // The token is forwarded to the leader in an HTTP header. That is only safe if it was verified above, which requires auth to be
+            // on.
             let token = state.auth.isEnabled ? caller.token.map { String(decoding: $0, as: UTF8.self) } : nil
             promote(MemberID(request.id), token: token) { [unowned self] result in
                 member.respond(

@@ -1,6 +1,6 @@
-// A range over many pairs that arrived after this loop iteration had used its budget for such ranges. It queues with the long reads, which
-// are scheduled round-robin by connection, and is then served in one step. A put therefore waits for one range, not for those of sixteen
-// clients.
+// A large range request that is postponed because the current loop iteration has used up its budget for large ranges. It is queued with the
+// long reads, round-robin by connection, and later served in one step. A put therefore waits for at most one large range, however many
+// clients send them.
 
 import GRPC
 import Primitives

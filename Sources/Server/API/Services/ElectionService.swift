@@ -222,7 +222,7 @@ final class ObserveStream: StreamHandler {
         }
     }
 
-    /// With a leader, this follows the values of its key until the key is deleted. Without one, it waits for the first key.
+    /// Watches the current leader's key until it is deleted. If there is no leader, watches the prefix for the first candidate.
     private func follow(from revision: Int64) {
         watch?.close()
         var create = WatchCreateRequest()

@@ -1,6 +1,5 @@
-// Reads and writes of keys. Serializable reads, and all reads on a single voter, are answered at once from the applied state.
-// Others wait until the leader has confirmed how far this member must have applied. Writes are checked, in the order in which
-// clients see the errors, and then proposed.
+// The KV service. Serializable reads, and all reads on a single voter, are served immediately from the applied state. Other reads wait for
+// a ReadIndex round. Writes are validated, in the order that determines which error a client gets, and then proposed.
 
 import GRPC
 import Linux
@@ -82,7 +81,8 @@ package final class KVService {
         }
     }
 
-    /// Sends what `make` appends, then the remainder that it returns, provided the client's limit on large reads allows it.
+    /// Sends a read response. `make` encodes its beginning and returns a cursor for any remainder, which is subject to the large-read
+    /// limit.
     @inline(__always)
     private func read(_ caller: Caller, _ reply: Reply, isLarge: Bool, _ make: (inout Bytes) throws(GRPCStatus) -> ResponseCursor?) {
         guard let call = reply.call else {
@@ -115,7 +115,8 @@ package final class KVService {
         reply.began(member.accessLog, responseBytes: bytes, isWanted ? failure : GRPCStatus(.cancelled, "context canceled"))
     }
 
-    /// A cheap guess based on the usual encoding: a key followed by a range end. Other field orders are valid, and return false.
+    /// Whether an encoded RangeRequest has a `range_end`. A cheap heuristic: it returns false unless that field directly follows a short
+    /// key.
     private func hasRangeEnd(_ message: RawSpan) -> Bool {
         guard message.byteCount > 2, message[byte: 0] == 0x0a, message[byte: 1] < 0x80 else { return false }
         let next = 2 + Int(message[byte: 1])
@@ -212,10 +213,11 @@ package final class KVService {
             }
             try state.checkTxnProposal(message, identity, facts, compares: compares)
             try member.checkSpace(read.facts.cost)
-            // etcd members before 3.5.33, 3.6.14 and 3.7.1 would apply a nested put that all other members reject, so do not propose it.
+            // Under a NOSPACE alarm, do not propose a txn that puts. etcd before 3.5.33, 3.6.14 and 3.7.1 would apply a nested put that all
+            // other members reject.
             if facts.cost > 0, state.alarms.isOutOfSpace, !state.alarms.isCorrupt {
                 if isSettled || member.canReadLocally { throw EtcdError.noSpace }
-                // The alarm may have been disarmed at another member.
+                // Catch up and retry, because the alarm may have been disarmed through another member.
                 return waiters.afterReadIndex(message, reply) { [unowned self] in txn(caller, $0, reply, isSettled: true) }
             }
             if !member.quotas.isEmpty, let reservedReply = try quotas.reserve(member.quotas.growth(ofTxn: message, state.kv), reply) {

@@ -1,5 +1,5 @@
-// Leases. Grants and revocations go through the log. Renewals and queries do not: only the leader knows how much time is left, so
-// it answers them, and other members forward them to it. Every response follows a linearizable read (docs/spec/freshness.md).
+// The Lease service. Grants and revocations go through the Raft log. Renewals and TTL queries are forwarded to the leader, because only it
+// tracks the remaining time. Every response follows a linearizable read (docs/spec/freshness.md).
 
 import GRPC
 import Linux
@@ -76,7 +76,7 @@ package final class LeaseService {
     /// The largest number of leases, or of keys of a lease, that is encoded on the main thread.
     static let listedAtOnceMax = 1_000
 
-    /// The response without the keys, after a linearizable read. Nil when the lease exists and this member is not the leader.
+    /// The LeaseTimeToLive response without keys; call after a linearizable read. Nil if the lease exists and the leader must be queried.
     package func timeToLive(_ id: LeaseID) -> LeaseTimeToLiveResponse? {
         guard let times = state.lessor.timeToLive(id, now: state.clock.now) else {
             return LeaseTimeToLiveResponse(header: state.responseHeader, id: id.rawValue, ttl: -1)
@@ -132,8 +132,8 @@ package final class LeaseService {
     }
 }
 
-/// Responds to each request in order. On the leader, all requests that have arrived share one linearizable read. For an expired
-/// lease the response waits until the lease is really gone.
+/// A LeaseKeepAlive stream. Responses are sent in request order. On the leader, all queued requests share one linearizable read. For an
+/// expired lease, the response waits until the lease has been revoked.
 final class KeepAliveStream: StreamHandler {
     private static let waitingMax = 1 << 20
     /// How often the revocation of an expired lease is polled.
@@ -182,7 +182,7 @@ final class KeepAliveStream: StreamHandler {
         }
     }
 
-    /// `count`: how many of the waiting requests had arrived before the read.
+    /// Renews the first `count` waiting leases: those requested before the linearizable read began.
     private func renewAsLeader(_ count: Int) {
         for id in Array(waiting.prefix(count)) where !isOver {
             switch service.member.renew(id) {

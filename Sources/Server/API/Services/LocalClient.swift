@@ -32,7 +32,7 @@ final class LocalClient {
         } catch { throw Self.asUnknown(error) }
     }
 
-    /// The errors of elections and locks have no codes of their own.
+    /// Replaces the status code with Unknown, which is the code of all election and lock errors.
     static func asUnknown(_ status: GRPCStatus) -> GRPCStatus { GRPCStatus(.unknown, status.message) }
 
     /// Calls a unary method as `caller`, and returns the decoded response or the error.
@@ -54,7 +54,7 @@ final class LocalClient {
             })
     }
 
-    /// Creates a key that belongs to one lease, unless it exists. Candidates and lock waiters hold such keys.
+    /// Creates a key attached to `lease`, unless the key exists. Election candidates and lock waiters each hold such a key.
     func putOwned(
         _ key: Bytes, _ value: Bytes, lease: Int64, _ caller: Caller,
         _ done: @escaping (Result<(header: ResponseHeader, existing: KeyValue?), GRPCStatus>) -> Void
@@ -85,7 +85,7 @@ final class LocalClient {
         }
     }
 
-    /// The given lease, or a new one of 60 seconds.
+    /// Passes `lease` to `done`. If it is 0, grants a new lease with a TTL of 60 seconds instead.
     func leaseOrNew(_ lease: Int64, _ caller: Caller, _ done: @escaping (Result<Int64, GRPCStatus>) -> Void) {
         guard lease == 0 else { return done(.success(lease)) }
         var grant = LeaseGrantRequest()
@@ -159,7 +159,7 @@ final class LocalWatch: StreamOutlet {
     private var stream: WatchStream?
     private let onResponse: (WatchResponse) -> Void
     private(set) var isClosed = false
-    /// A message that comes in parts, and how many of its bytes are missing.
+    /// A chunked message that is being reassembled, and the number of bytes still missing.
     private var gathered: (bytes: Bytes, rest: Int) = ([], 0)
 
     init(_ client: LocalClient, _ caller: Caller, _ create: WatchCreateRequest, _ take: @escaping (WatchResponse) -> Void) {

@@ -77,14 +77,14 @@ package final class MaintenanceService {
         }
     }
 
-    /// The versions of this server, of the cluster, and of the store.
+    /// The JSON body of GET /version: the server, cluster and storage versions.
     package var versions: String {
         let cluster = state.membership.version.map { "\($0)" } ?? "not_decided"
         let storage = member.compatibilityVersion.hasStorageVersion ? ",\"storage\":\"\(storageVersion ?? "unknown")\"" : ""
         return "{\"etcdserver\":\"\(member.serverVersion)\",\"etcdcluster\":\"\(cluster)\"\(storage)}"
     }
 
-    /// Follows the cluster's version. Up to 3.5 a store does not record its own, and is reported as 3.5.
+    /// The storage version, derived from the cluster version. Releases up to 3.5 have no storage version, and are reported as 3.5.
     var storageVersion: String? { state.membership.version.map { "\($0.storageVersion ?? CompatibilityVersion.v3_5.version)" } }
 
     func status() -> StatusResponse {
@@ -112,7 +112,7 @@ package final class MaintenanceService {
         return response
     }
 
-    /// Hands the leadership over, and waits until the other member leads.
+    /// Transfers leadership, and waits until `target` is the leader.
     private func moveLeader(to target: MemberID, _ done: @escaping (Result<Void, GRPCStatus>) -> Void) {
         guard target != member.identity.member else { return done(.success(())) }
         let deadline = member.loop.now + member.settings.requestTimeout

@@ -17,7 +17,7 @@ final class RangeStream: StreamHandler, LongRead {
     private var chunks: ChunkReader?
     /// A large response that cannot be split into messages.
     private var single: ChunkedStreamMessage?
-    /// The store's revision when the read began, which all parts of the response show.
+    /// The store's revision when the read began. It is reported in the response header.
     private var shownRevision: Int64 = 0
     private var keysMax = 10
     private var hasStarted = false
@@ -38,7 +38,7 @@ final class RangeStream: StreamHandler, LongRead {
     var connection: Int32 { outlet.connection }
     var queuedBytes: Int { outlet.queuedBytes }
     var revision: Int64? { chunks?.cursor.revision }
-    /// The weight of one message; see `RangeOptions.weight`.
+    /// The size limit of one message, in the units of `RangeOptions.weight`.
     private var chunkWeight: Int { min(outlet.chunkBytes, longReads.chunkWeight) }
 
     func message(_ message: RawSpan) {
@@ -74,12 +74,12 @@ final class RangeStream: StreamHandler, LongRead {
         try limiter.admitLargeRead(from: connection)
         shownRevision = member.state.kv.visibleRevision
         let rest = ResponseCursor(try member.state.kv.openRange(request.key, request.rangeEnd, options))
-        // The size of one message decides how many keys the next has.
+        // Prefetch only one chunk, because each message's size determines the key limit of the next.
         chunks = ChunkReader(longReads, rest, for: self, aheadMax: 1)
         longReads.begin(self)
     }
 
-    /// Answers in one message: a count, or pairs whose order is known only after the last one was read.
+    /// Sends the whole result as one message. Used for count-only requests and for results that must be sorted.
     private func sendSingleMessage(_ request: borrowing RangeRequestView) throws(GRPCStatus) {
         var body: Bytes = []
         if let rest = try member.state.serveRange(request, weightMax: chunkWeight, into: &body) {
@@ -108,7 +108,7 @@ final class RangeStream: StreamHandler, LongRead {
             return false
         }
         guard var pairs else { return false }
-        // The last chunk ends with `more` and `count`.
+        // Only the last message has a header. Its chunk already ends with the encoded `more` and `count` fields.
         var head = RangeResponse()
         if chunks.isFinished {
             head.header = member.state.responseHeader
@@ -144,7 +144,7 @@ final class RangeStream: StreamHandler, LongRead {
 
     func cancelled() {
         isOver = true
-        // Compactions no longer have to keep this revision.
+        // Releasing the reader unpins its revision, so that compaction can proceed.
         chunks = nil
         single.take()?.cancel()
         longReads.end(self)

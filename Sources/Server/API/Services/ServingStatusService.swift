@@ -25,7 +25,7 @@ package final class ServingStatusService {
         methods.add(stream: "/grpc.health.v1.Health/Watch") { [unowned self] _, outlet in HealthStream(self, outlet) }
     }
 
-    /// Notifies the streams that watch the health.
+    /// Sets the serving status, and sends it to all Health.Watch streams if it has changed.
     package func setServing(_ serving: Bool) {
         guard serving != isServing else { return }
         isServing = serving

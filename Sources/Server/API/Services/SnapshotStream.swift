@@ -56,7 +56,7 @@ final class SnapshotStream: StreamHandler {
         switch result {
         case .failure(let error): end(GRPCStatus(.internal, "cannot read the store: \(error)"))
         case .success(let chunks):
-            // The stores of 3.5 have no version.
+            // The storage version is empty in a 3.5 cluster, which has none.
             let version = member.state.membership.version?.storageVersion.map { "\($0)" } ?? ""
             var queued = 0
             for chunk in chunks {
@@ -113,7 +113,7 @@ final class SnapshotStream: StreamHandler {
     }
 }
 
-/// Builds the chunks on the scanning thread.
+/// Reads the chunks of a snapshot on the scan thread.
 final class SnapshotProducer {
     struct Chunk: Sendable {
         var bytes: Bytes
@@ -121,7 +121,7 @@ final class SnapshotProducer {
         var isLast: Bool
     }
 
-    /// Only the scanning thread uses the image. It is released there or, after the end of the stream, on any thread.
+    /// Holds the snapshot image. Safe: only the scan thread uses it, and other threads release it only after the stream has ended.
     private final class Box: @unchecked Sendable {
         var image: SnapshotImage?
     }
@@ -149,7 +149,7 @@ final class SnapshotProducer {
         return .success(readChunks(image, count, bytes))
     }
 
-    /// The digest is sent in a message of its own.
+    /// Reads up to `count` chunks of the image. The trailing digest gets a chunk of its own.
     private static func readChunks(_ image: SnapshotImage, _ count: Int, _ bytes: Int) -> [Chunk] {
         var chunks: [Chunk] = []
         let digestBytes = image.fileBytes - image.imageBytes

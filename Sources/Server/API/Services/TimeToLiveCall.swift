@@ -28,7 +28,7 @@ struct TimeToLiveCall {
     private func queryLeader() {
         var forwarded = LeasePB.LeaseInternalRequest()
         forwarded.leaseTimeToLiveRequest = LeaseTimeToLiveRequest(id: request.id)
-        // A newly elected leader knows the remaining TTL only after it has applied the first entry of its term.
+        // If this member becomes the leader, restart after a delay: it knows the TTLs only once it has applied an entry of its term.
         let restart = {
             _ = service.member.loop.schedule(after: 1_000_000) { start() }
         }
@@ -38,7 +38,7 @@ struct TimeToLiveCall {
     }
 
     private func response(in reply: PeerResponse) throws(GRPCStatus) -> LeaseTimeToLiveResponse {
-        // This is not an error: a lease that does not exist has no time left.
+        // A missing lease is not an error; it is reported with a TTL of -1.
         if reply.status == 404 { return LeaseTimeToLiveResponse(id: request.id, ttl: -1) }
         guard reply.status == 200, let response = (try? LeasePB.LeaseInternalResponse(decoding: reply.body))?.leaseTimeToLiveResponse
         else { throw GRPCStatus(.unknown, reply.text) }
@@ -52,7 +52,7 @@ struct TimeToLiveCall {
 
     private func sendWithKeys(_ response: LeaseTimeToLiveResponse) throws(GRPCStatus) {
         guard let keys = service.member.state.lessor.keys(of: id) else { return send(LeaseTimeToLiveResponse(id: request.id, ttl: -1)) }
-        // Checked here, so that it covers exactly the keys that are sent.
+        // Authorize only now, so that the check covers exactly the keys that are sent.
         try service.member.state.authoriseTimeToLive(id, withKeys: true, try service.member.state.identify(caller))
         var response = response
         guard keys.count > LeaseService.listedAtOnceMax else {

@@ -13,28 +13,28 @@ import Replica
 final class WatchBacklog: LongRead {
     enum Events {
         case none
-        /// `ends`: where its messages end.
+        /// Events that are already encoded. `ends`: the byte offset at which each message (fragment) ends.
         case encoded(WatchEventBlock, ends: [Int])
         case stored(StoredEvents)
     }
 
     /// Sending pauses while more than this many bytes are queued for the client.
     private static let queuedMax = 64 << 10
-    /// The memory of an item without its events.
+    /// The estimated memory overhead of a queued item, excluding its events.
     private static let itemBytes = 256
 
     private unowned let longReads: LongReadScheduler
     private let outlet: any StreamOutlet
     private var items = Deque<(head: Bytes, events: Events, bytes: Int)>()
-    /// The memory that the items keep alive.
+    /// The number of bytes of memory that the queued items retain.
     private(set) var bytes = 0
     /// Progress within the first item: the index of the current message, and the event bytes sent so far.
     private var message = 0
     private var sent = 0
     private var isWaiting = false
-    /// The revisions of the stored events among the items.
+    /// The number of queued `.stored` items per revision. Compaction must keep these revisions.
     private var revisions: [Int64: Int] = [:]
-    /// Called when everything was sent, or with the reason why it cannot be.
+    /// Called with nil when the queue has been sent, or with the error that prevented it.
     private var done: ((GRPCStatus?) -> Void)?
 
     init(_ longReads: LongReadScheduler, _ outlet: any StreamOutlet, _ done: @escaping (GRPCStatus?) -> Void) {
@@ -56,7 +56,7 @@ final class WatchBacklog: LongRead {
         return last === block
     }
 
-    /// `head`: what comes before the events in each message.
+    /// Queues a response. `head`: the encoded fields that precede the events in each message.
     func add(_ head: Bytes, _ events: Events) {
         var size = Self.itemBytes
         if case .encoded(let block, _) = events, !endsWith(block) { size += block.bytes.count }

@@ -17,10 +17,10 @@ package final class WatchService: WatchSink {
 
     let member: ReplicaServer
     fileprivate let longReads: LongReadScheduler
-    /// Indexed by tag. A tag can be reused, because the hub resets it to 0 when it closes the stream. Tag 0 is never assigned.
+    /// The open streams, indexed by their tag in the `WatchHub`. Tag 0 marks a closed stream there, so freed tags can be reused safely.
     private var streams: [WatchStream?] = [nil]
     private var freeTags: [UInt64] = []
-    /// A member may deliver a million events a second.
+    /// Delivery times are only sampled, because a member may deliver a million events per second.
     private var times = DurationSampler()
 
     /// The event bytes copied to streams in the current loop iteration.
@@ -98,7 +98,7 @@ final class WatchStream: StreamHandler {
     private var backlog: WatchBacklog?
     private let chunkBytes: Int
     private var progressTimer: TimerID?
-    /// The user of this stream, once authenticated. The token may expire, but the permission to read stays.
+    /// The authenticated user of this stream. It is kept so that the stream stays authorized after its token expires.
     private var user: Bytes?
 
     init(_ service: WatchService, _ caller: Caller, _ outlet: any StreamOutlet) {
@@ -162,7 +162,7 @@ final class WatchStream: StreamHandler {
         guard auth.isEnabled, !caller.isInternal else { return }
         let identity =
             if let user { Identity(user: user, authRevision: auth.revision) } else { try member.state.identify(caller) }
-        // Check now whether a signed token is outdated, because only the user name is kept.
+        // Reject a JWT with an outdated auth revision now, because from here on only the user name is kept.
         try auth.checkUser(identity)
         user = identity.user
         try auth.check(identity, .read, key: key, rangeEnd: rangeEnd)
@@ -208,7 +208,7 @@ final class WatchStream: StreamHandler {
     func deliver(_ delivery: WatchDelivery) -> Bool {
         guard !isOver else { return true }
         guard backlog == nil ? queued < WatchService.queueBytesMax : backlogAccepts(for: delivery) else {
-            // The queue may have emptied in the meantime.
+            // Request a `writable` callback: `queued` may be outdated, and the queue may already have drained.
             outlet.notifyWritable()
             return false
         }
@@ -239,7 +239,7 @@ final class WatchStream: StreamHandler {
         return true
     }
 
-    /// Events are encoded once for all watchers. Only the small head in front of them differs.
+    /// Sends one message of events. The events are encoded once for all watchers; only the header and watch ID are added here.
     private func send(_ delivery: WatchDelivery, _ events: Bytes, _ part: Range<Int>, isFragment: Bool) {
         let (revision, id) = (delivery.revision, delivery.watchID)
         queued =
@@ -304,7 +304,7 @@ final class WatchStream: StreamHandler {
         }
     }
 
-    /// The client may send no more requests, but events continue.
+    /// The client has closed its sending side. Events continue to be delivered.
     func halfClosed() {}
 
     func cancelled() {

@@ -1,4 +1,4 @@
-// The trace a caller belongs to, in the header `traceparent` of the W3C: VERSION-TRACE-SPAN-FLAGS, in lower-case hexadecimal digits.
+// Parses the W3C `traceparent` header, which identifies the caller's trace: VERSION-TRACE-SPAN-FLAGS in lower-case hexadecimal.
 
 import Primitives
 
@@ -13,7 +13,7 @@ struct TraceContext: Equatable {
     /// The caller records this trace, and expects others to do the same.
     var isSampled: Bool
 
-    /// Nil when the header is not valid, which is the same as none.
+    /// Returns nil for an invalid header, which is then treated as absent.
     init?(_ header: Bytes) {
         let dash = UInt8(ascii: "-")
         guard header.count >= 55, header[2] == dash, header[35] == dash, header[52] == dash,

@@ -7,7 +7,7 @@ import Protobuf
 
 enum TraceValue {
     case text(String)
-    /// A key, or another name that can have any bytes.
+    /// Arbitrary bytes, such as a key.
     case bytes(Bytes)
     case integer(Int64)
     case bool(Bool)
@@ -32,7 +32,7 @@ struct TraceSpan {
     /// The error message of a server-side failure.
     var failure: String?
 
-    /// `wallAhead`: how far the time of day is ahead of the monotonic clock.
+    /// Encodes the span as an OTLP `Span`. `wallAhead`: wall-clock time minus monotonic time, in nanoseconds.
     func encoded(wallAhead: UInt64) -> Bytes {
         var bytes: Bytes = []
         var traceID: Bytes = []
@@ -115,7 +115,7 @@ extension Bytes {
 }
 
 extension GRPCStatus {
-    /// As OpenTelemetry spells it: INVALID_ARGUMENT.
+    /// The status code in OpenTelemetry's spelling, such as INVALID_ARGUMENT.
     var codeInTraces: String {
         if code == .cancelled { return "CANCELLED" }
         if code == .ok { return "OK" }
@@ -127,7 +127,7 @@ extension GRPCStatus {
         return text
     }
 
-    /// A server's fault, not the caller's, by OpenTelemetry's rule for servers.
+    /// Whether OpenTelemetry's conventions count this status as a server error rather than a client error.
     var isFaultOfServer: Bool {
         [.unknown, .deadlineExceeded, .unimplemented, .internal, .unavailable, .dataLoss].contains(code)
     }

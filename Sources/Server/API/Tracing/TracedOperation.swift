@@ -9,7 +9,7 @@ struct TracedOperation {
     /// Whether the request is a linearizable read.
     var isLinearizableRead = false
 
-    /// Nil for calls that have no name of their own, and for messages that cannot be read.
+    /// Returns nil for methods that get no operation span, and for undecodable messages.
     init?(_ method: String, _ message: RawSpan) {
         do throws(WireError) {
             switch method {

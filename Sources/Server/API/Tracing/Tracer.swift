@@ -33,7 +33,7 @@ package final class Tracer {
         report("distributed tracing enabled", [("address", settings.address), ("sampling-rate", "\(settings.perMillion)")])
     }
 
-    /// The span of a call that begins; nil when it is not traced.
+    /// Starts the span of a call. Returns nil if the call is not sampled.
     func begin(_ method: String, _ context: CallContext, at start: UInt64) -> TraceSpan? {
         begin(method, within: context.metadata("traceparent"), context.peer, at: start)
     }

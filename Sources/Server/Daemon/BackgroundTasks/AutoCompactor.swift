@@ -1,5 +1,5 @@
-// Deletes old revisions automatically when configured, by age (`periodic`) or by number (`revision`). Only the leader proposes
-// compactions. Every member keeps count, so that a new leader can continue at once.
+// Compacts old revisions automatically, by age (`periodic`) or by count (`revision`). Only the leader proposes compactions, but every
+// member samples revisions, so that a new leader can continue immediately.
 
 import GRPC
 import Primitives
@@ -31,7 +31,7 @@ package final class AutoCompactor {
         schedule()
     }
 
-    /// A tenth of the time between compactions, which is the period but at most an hour.
+    /// The timer interval. In periodic mode it is a tenth of the retention period, and at most six minutes.
     private var interval: UInt64 {
         switch rule {
         case .periodic(let period): max(min(period, AutoCompactor.hour) / 10, 1_000_000)

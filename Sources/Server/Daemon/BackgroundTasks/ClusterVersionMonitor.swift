@@ -9,8 +9,7 @@ import StateMachine
 
 package final class ClusterVersionMonitor {
     private static let interval: UInt64 = 4_000_000_000
-    /// How long a new cluster waits for unreachable members before it sets its version. Without them the version would be the uninformative
-    /// 3.0.
+    /// How long the leader of a new cluster waits for unreachable members before it sets the cluster version to the fallback, 3.0.
     private static let timeout: UInt64 = 2_000_000_000
     private static let pause: UInt64 = 100_000_000
 

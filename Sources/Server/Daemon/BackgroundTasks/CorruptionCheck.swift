@@ -22,7 +22,7 @@ import Telemetry
 package final class CorruptionCheck {
     struct Hash: Equatable {
         var hash: UInt32
-        /// The current revision of the member that answered, not the one that was hashed.
+        /// The responding member's current revision, not the revision that was hashed.
         var revision: Int64
         var compactRevision: Int64
     }
@@ -151,7 +151,7 @@ package final class CorruptionCheck {
     }
 
     private func compare(_ own: StoreHash, _ revision: Int64, _ responses: [PeerHash]) {
-        // This is read after the others have answered, so an intact member cannot be ahead of it.
+        // Read the current revision after the peers have responded, so that no healthy peer can be ahead of it.
         let latest = max(revision, member.state.kv.currentRevision)
         for (id, response) in responses {
             guard case .success(let response) = response else { continue }
@@ -194,7 +194,7 @@ package final class CorruptionCheck {
         }
     }
 
-    /// False when older compactions should be checked as well.
+    /// Logs the result for one compaction, and raises the alarm on a mismatch. Returns false if older compactions must be checked too.
     private func judge(_ own: StoreHash, _ responses: [PeerHash]) -> Bool {
         let rule = rule(own, responses)
         let revisions = [("revision", "\(own.revision)"), ("compactRevision", "\(own.compactRevision)")]
@@ -228,7 +228,7 @@ package final class CorruptionCheck {
 
     // MARK: The alarm
 
-    /// `.none` means that some member has wrong data, but nobody knows which one.
+    /// Raises the CORRUPT alarm for member `id`. `.none` means that the hashes differ, but the corrupt member cannot be identified.
     private func raiseAlarm(_ id: MemberID, at revision: Int64, _ reason: String) {
         member.journal(.warn, .hashMismatch, [("remote-peer-id", "\(id)"), ("revision", "\(revision)"), ("reason", reason)])
         guard !member.state.alarms.list(.corrupt).contains(where: { $0.member == id.rawValue }) else { return }

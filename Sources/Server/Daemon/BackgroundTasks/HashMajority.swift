@@ -5,8 +5,8 @@
 //     A (leader) 7, B 9, C 9           A, the leader itself, is corrupt
 //     A (leader) 7, B 9, C unreachable   undecided
 //
-// Only hashes over the same stretch of history can be compared. Members are therefore skipped when their previous compaction was a
-// different one, when they have restarted since, or when their release has no such check.
+// Hashes are only comparable if they cover the same revision range. A member is therefore skipped if its previous compaction was at a
+// different revision, if it has restarted since, or if its release lacks this check.
 
 import MVCC
 import Primitives

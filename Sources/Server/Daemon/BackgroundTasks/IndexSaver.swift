@@ -10,12 +10,12 @@ import Replica
 import StateMachine
 
 final class IndexSaver {
-    /// Startup takes two seconds per million revisions that the saved index does not cover.
+    /// The index is saved after this many new revisions. Each million revisions that it does not cover adds two seconds to startup.
     static let revisionsMin = 2_000_000
-    /// The size of the index of a million keys. A smaller index is rebuilt within a second, regardless of the number of revisions.
+    /// A smaller index (under about a million keys) is not saved, because it can be rebuilt within a second.
     static let bytesMin = 60 << 20
     private static let pollInterval: UInt64 = 1_000_000_000
-    /// One step takes 0.1 to 0.2 ms.
+    /// The number of keys saved per step, which takes 0.1 to 0.2 ms.
     private static let keysInStep = 1_000
     private static let pause: UInt64 = 1_000_000
     private static let portionBytes = 1 << 20
@@ -58,7 +58,7 @@ final class IndexSaver {
     private func saveIfDue() {
         guard !member.isStopped else { return }
         let kv = member.state.kv
-        // Saving at most four keys per new revision costs less disk I/O than writing those revisions did.
+        // Require one new revision per four keys, so that saving the index costs less disk I/O than writing those revisions did.
         guard kv.indexUsedBytes >= bytesMin, kv.unsavedRevisions >= max(revisionsMin, kv.keyCount / 4) else {
             return schedule(Self.pollInterval)
         }
@@ -100,7 +100,7 @@ final class IndexSaver {
         }
     }
 
-    /// Changes made while the index was being written must be committed to the store before the index becomes valid.
+    /// Activates the saved index, after committing the changes that were made to the store while it was being written.
     private func use(_ job: Job) {
         guard isStillValid(job) else { return }
         guard member.incrementalApply == nil else {

@@ -33,7 +33,7 @@ package final class MemberPublisher {
         self.name = name
         self.clientURLs = clientURLs
         self.done = done
-        // Members that are not up yet need no report here.
+        // Do not log unreachable members: during startup they may simply not be running yet.
         versions = MemberVersions(member) { _, _ in }
     }
 

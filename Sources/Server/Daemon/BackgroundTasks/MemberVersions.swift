@@ -41,7 +41,7 @@ package final class MemberVersions {
         }
     }
 
-    /// `etcdserver` or `etcdcluster` of a response.
+    /// Parses the field `name` ("etcdserver" or "etcdcluster") of a GET /version response.
     static func version(_ name: String, in response: PeerResponse) -> ClusterVersion? {
         guard response.status == 200, let object = try? JSONValue(parsing: response.body) else { return nil }
         return object[name]?.string.flatMap { ClusterVersion($0) }

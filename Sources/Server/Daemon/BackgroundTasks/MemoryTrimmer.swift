@@ -8,7 +8,7 @@ import Replica
 
 final class MemoryTrimmer {
     private static let interval: UInt64 = 10_000_000_000
-    /// Smaller amounts are left alone, because every 64 KiB that is needed again costs a page fault.
+    /// Store pages are only released when more file-backed memory than this is resident, because reloading costs a page fault per 64 KiB.
     private static let bytesMost = 32 << 20
 
     /// Trimming the heap locks the allocator, so it runs only once in this many intervals.
@@ -25,7 +25,7 @@ final class MemoryTrimmer {
         schedule { [unowned member] in member.transfers.run(member.loop, Self.releaseCodePages) {} }
     }
 
-    /// This takes some milliseconds.
+    /// Drops the executable's code pages from resident memory. Takes a few milliseconds.
     @Sendable private static func releaseCodePages() { MappedPages.release(of: "/proc/self/exe", .code) }
 
     private func schedule(_ once: @escaping () -> Void = {}) {

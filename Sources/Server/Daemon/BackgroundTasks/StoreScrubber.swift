@@ -35,7 +35,7 @@ final class StoreScrubber {
         schedule()
     }
 
-    /// A small store is read in one step, a large one in many. `again`: the last step has read nothing.
+    /// Schedules the next step, spreading the steps evenly over the interval. `again`: the last step read nothing, so retry soon.
     private func schedule(again: Bool = false) {
         let steps = UInt64(max(1, member.store.usedBytes / Self.stepBytes))
         let time = isReadOnce ? interval : min(interval, Self.firstInterval)

@@ -20,10 +20,10 @@ package struct FeatureGates: Sendable, Equatable {
 
     /// Gates that have no effect here. The text is logged when one is set to something other than its default.
     package static let notes: [String: String] = [
-        "StopGRPCServiceOnDefrag": "defragmentation does not hold up requests",
-        "TxnModeWriteWithSharedBuffer": "transactions read from one view of the store in any case",
-        "FastLeaseKeepAlive": "a lease is kept alive without waiting for the log in any case",
-        "PriorityRequest": "no request overtakes another",
+        "StopGRPCServiceOnDefrag": "defragmentation does not block requests",
+        "TxnModeWriteWithSharedBuffer": "transactions always read from a single view of the store",
+        "FastLeaseKeepAlive": "lease renewals never wait for the Raft log",
+        "PriorityRequest": "requests are not prioritized",
     ]
 
     private var chosen: [String: Bool] = [:]

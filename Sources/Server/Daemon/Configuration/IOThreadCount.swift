@@ -8,8 +8,7 @@ package enum IOThreadCount {
     /// `wanted`: the value of --io-threads; 0 chooses by the number of processors.
     ///
     /// An additional I/O thread only helps if it has a processor to itself. On a small machine the WAL, the store and TLS handshakes need
-    /// the other processors, and passing calls between threads is pure overhead. One member cannot feed more than a few threads with
-    /// writes.
+    /// the other processors, and passing calls between threads is pure overhead. Write throughput does not grow beyond a few I/O threads.
     package static func chosen(_ wanted: UInt64, processors: Int) -> Int {
         if wanted > 0 { return min(Int(clamping: wanted), most) }
         return processors < 4 ? 1 : processors < 8 ? 2 : 3

@@ -6,7 +6,7 @@ import Compatibility
 import Telemetry
 
 package enum ServerCommandLine {
-    /// A message to be logged as soon as there is a log.
+    /// A message that is logged once the logger has been set up.
     package struct Notice: Sendable {
         package var level: LogLevel
         package var message: String
@@ -81,7 +81,7 @@ package enum ServerCommandLine {
         }
     }
 
-    /// Why a file could not be read, in the system's words: `no such file or directory`.
+    /// Why a file could not be read, as an errno description such as `no such file or directory`.
     package struct FileUnreadable: Error, Sendable {
         package var reason: String
         package init(_ reason: String) { self.reason = reason }

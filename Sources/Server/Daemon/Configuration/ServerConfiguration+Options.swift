@@ -13,7 +13,7 @@ package struct ConfigurationError: Error, Equatable, Sendable, CustomStringConve
 }
 
 extension ServerConfiguration {
-    /// Combines the options. Each value has already been parsed successfully.
+    /// Builds the configuration from option values that have already been validated individually.
     package init(_ given: OptionValues) throws(ConfigurationError) {
         let values = try ServerConfiguration.withOldSpellings(given)
         func urls(_ name: String) throws(ConfigurationError) -> [MemberURL] {
@@ -127,7 +127,7 @@ extension ServerConfiguration {
         }
     }
 
-    /// Ids are written in hexadecimal, as `member list` shows them.
+    /// Parses a member or cluster ID flag, in hexadecimal as `etcdctl member list` prints it. Nil if the flag is empty.
     private static func identifier(_ flag: String, _ values: OptionValues) throws(ConfigurationError) -> UInt64? {
         let text = values.text(flag)
         guard !text.isEmpty else { return nil }
@@ -224,7 +224,7 @@ extension ServerConfiguration {
         }
         if values.bool("enable-log-rotation") {
             settings.rotation = LogRotation()
-            // The number of outputs is checked before the options are read.
+            // Validate the log outputs before parsing the rotation settings, so that an error in the outputs is reported first.
             do throws(LogSettings.ValidationError) { try settings.verify() } catch {
                 throw ConfigurationError(error.description)
             }

@@ -83,14 +83,14 @@ package struct ServerConfiguration: Sendable {
     package var transactionOperationsMax: UInt64
     package var requestBytesMax: UInt64
     package var concurrentStreamsMax: UInt32
-    /// While this file exists, only the clients it lists are admitted. Empty: all.
+    /// While this file exists, only the clients it lists are admitted. An empty path admits all clients.
     package var clientAdmissionFile: String
     package var clientLimits: ClientLimitRules
     package var keepAlive: KeepAlive
     /// The number of I/O threads; 0 chooses by the number of processors.
     package var ioThreads: UInt64
     package var reusePort: Bool
-    /// The member to which the data must belong; nil: see `DataOwnershipCheck`.
+    /// The member ID that the data directory must have. If nil, `DataOwnershipCheck` compares names and peer URLs instead.
     package var expectedMember: MemberID?
     package var expectedCluster: ClusterID?
     /// The path of the ack watermark file, outside the data directory; empty for none.
@@ -111,7 +111,7 @@ package struct ServerConfiguration: Sendable {
     package var forceNewCluster: Bool
     /// The etcd compatibility version; nil to follow the cluster version.
     package var compatibilityVersion: CompatibilityVersion?
-    /// The v2 API was both requested and excluded.
+    /// Whether --enable-v2 was given together with --v2-deprecation=write-only.
     package var hasConflictingV2Flags = false
 
     // Security

@@ -1,5 +1,5 @@
-// Every flag of the server, from etcd 3.4 to 3.7. Names and defaults are those of etcd 3.5; where versions differ, the newest value
-// that 3.5 accepts. Flags that have no effect here are listed in `ServerOptions.notes`, and the server says so when one is used.
+// Every server flag of etcd 3.4 to 3.7, and Covey's own. Names and defaults follow etcd 3.5; where releases differ, the default is the
+// newest one that 3.5 accepts. Flags without effect are listed in `ServerOptions.notes`, and setting one logs a warning.
 
 import CLI
 import Compatibility
@@ -63,7 +63,7 @@ package enum ServerOptions {
             "snapshot-count", uint, default: "100000", "Applied entries between Raft snapshots (10000 with --api-level 3.6 or later).",
             group: "Member"),
         Option(
-            "snapshot-catchup-entries", uint, default: "5000", "Entries kept behind a snapshot for slow followers.",
+            "snapshot-catchup-entries", uint, default: "5000", "Entries kept after a snapshot so that slow followers can catch up.",
             group: "Member"),
         Option("heartbeat-interval", uint, default: "100", "Milliseconds between heartbeats.", group: "Member"),
         Option(
@@ -76,7 +76,7 @@ package enum ServerOptions {
         urls("listen-client-urls", "http://localhost:2379", "URLs to listen on for clients.", group: "Member"),
         urls(
             "listen-client-http-urls", "",
-            "URLs for clients' HTTP requests only; the client URLs then speak gRPC only.", group: "Member"),
+            "URLs to listen on for clients' HTTP requests; --listen-client-urls then serve only gRPC.", group: "Member"),
         Option("max-snapshots", uint, default: "5", "Accepted for compatibility.", group: "Member"),
         Option("max-wals", uint, default: "5", "Accepted for compatibility.", group: "Member"),
         Option(
@@ -88,12 +88,12 @@ package enum ServerOptions {
             group: "Member"),
         Option(
             "backend-batch-limit", .integer(bits: 64), default: "0",
-            "Most operations in one commit of the store (0: the default).", group: "Member"),
-        Option("max-txn-ops", uint, default: "128", "Most operations in one transaction.", group: "Member"),
-        Option("max-request-bytes", uint, default: "1572864", "Largest request of a client.", group: "Member"),
+            "Maximum number of operations in one commit of the store (0: the default).", group: "Member"),
+        Option("max-txn-ops", uint, default: "128", "Maximum number of operations in a transaction.", group: "Member"),
+        Option("max-request-bytes", uint, default: "1572864", "Maximum size of a client request, in bytes.", group: "Member"),
         Option(
             "max-concurrent-streams", .unsigned(bits: 32), default: "4294967295",
-            "Most concurrent streams of one client connection.", group: "Member"),
+            "Maximum number of concurrent streams per client connection.", group: "Member"),
         Option(
             "client-limits",
             "Per-client limits by user, certificate name or address (* for any other client): 'batch requests=100 bytes=20MB "
@@ -113,17 +113,17 @@ package enum ServerOptions {
                 + "with four or more processors, additional threads help while the main thread is busy).", group: "Member"),
         Option("socket-reuse-port", .bool, "Set SO_REUSEPORT on listeners.", group: "Member"),
         Option("socket-reuse-address", .bool, "Accepted for compatibility: SO_REUSEADDR is always set.", group: "Member"),
-        Option("raft-read-timeout", .duration, default: "5s", "Accepted for compatibility: it is 5s.", group: "Member"),
-        Option("raft-write-timeout", .duration, default: "5s", "Accepted for compatibility: it is 5s.", group: "Member"),
+        Option("raft-read-timeout", .duration, default: "5s", "Accepted for compatibility: always 5s.", group: "Member"),
+        Option("raft-write-timeout", .duration, default: "5s", "Accepted for compatibility: always 5s.", group: "Member"),
         Option("memory-mlock", .bool, "Accepted for compatibility.", group: "Member"),
     ]
 
     private static let clustering: [Option] = [
         urls(
             "initial-advertise-peer-urls", "http://localhost:2380",
-            "This member's peer URLs as the others should know them.", group: "Clustering"),
+            "This member's peer URLs to advertise to the other members.", group: "Clustering"),
         urls(
-            "advertise-client-urls", "http://localhost:2379", "This member's client URLs as clients should know them.",
+            "advertise-client-urls", "http://localhost:2379", "This member's client URLs to advertise to clients.",
             group: "Clustering"),
         Option(
             "initial-cluster", default: "default=http://localhost:2380", "The members at bootstrap: name=url,name=url.",
@@ -175,7 +175,7 @@ package enum ServerOptions {
         Option("discovery", "Not supported (v2 discovery): use --discovery-token or --discovery-srv.", group: "Clustering"),
         Option("discovery-proxy", "Not supported (v2 discovery).", group: "Clustering"),
         one(
-            of: ["exit", "proxy"], "discovery-fallback", "exit", "What to do when discovery fails: exit, whatever is given.",
+            of: ["exit", "proxy"], "discovery-fallback", "exit", "Accepted for compatibility: a failed discovery always exits.",
             group: "Clustering"),
         one(
             of: ["auto"] + CompatibilityVersion.all.map(\.name), "api-level", "auto",
@@ -194,13 +194,13 @@ package enum ServerOptions {
         Option("key-file", "Private key for --cert-file.", group: "Security"),
         Option("client-cert-file", "Accepted for compatibility.", group: "Security"),
         Option("client-key-file", "Accepted for compatibility.", group: "Security"),
-        Option("client-cert-auth", .bool, "Require certificates of clients.", group: "Security"),
+        Option("client-cert-auth", .bool, "Require clients to present a certificate.", group: "Security"),
         Option(
             "client-admission-file",
             "While this file exists, only this host and clients with a common name listed in it are admitted.", group: "Security"),
         Option("client-crl-file", "List of revoked client certificates.", group: "Security"),
         Option(
-            "client-cert-allowed-hostname", "Names of which a client certificate must carry one, comma separated.",
+            "client-cert-allowed-hostname", "Host names allowed in client certificates, comma separated.",
             group: "Security"),
         Option("trusted-ca-file", "CA of client certificates.", group: "Security"),
         Option("auto-tls", .bool, "Make a self-signed certificate for the client URLs.", group: "Security"),
@@ -208,7 +208,7 @@ package enum ServerOptions {
         Option("peer-key-file", "Private key for --peer-cert-file.", group: "Security"),
         Option("peer-client-cert-file", "Certificate used to connect to other members.", group: "Security"),
         Option("peer-client-key-file", "Private key for --peer-client-cert-file.", group: "Security"),
-        Option("peer-client-cert-auth", .bool, "Require certificates of other members.", group: "Security"),
+        Option("peer-client-cert-auth", .bool, "Require other members to present a certificate.", group: "Security"),
         Option("peer-trusted-ca-file", "CA of the members' certificates.", group: "Security"),
         Option("peer-auto-tls", .bool, "Make a self-signed certificate for the peer URLs.", group: "Security"),
         Option("peer-crl-file", "List of revoked member certificates.", group: "Security"),
@@ -216,13 +216,13 @@ package enum ServerOptions {
             "peer-cert-allowed-cn", "Common names allowed in members' certificates, comma separated.", group: "Security"
         ),
         Option(
-            "peer-cert-allowed-hostname", "Names of which a member's certificate must carry one, comma separated.",
+            "peer-cert-allowed-hostname", "Host names allowed in members' certificates, comma separated.",
             group: "Security"),
         Option(
             "peer-skip-client-san-verification", .bool, "Do not compare members' addresses with their certificates.",
             group: "Security"),
         Option(
-            "self-signed-cert-validity", uint, default: "1", "Years a certificate of auto-tls is valid.",
+            "self-signed-cert-validity", uint, default: "1", "Validity of --auto-tls certificates, in years.",
             group: "Security"),
         Option("cipher-suites", "TLS 1.2 cipher suites, comma separated (empty: a safe choice).", group: "Security"),
         Option(
@@ -242,13 +242,13 @@ package enum ServerOptions {
             "auth-token", default: "simple",
             "'simple', or jwt with its options: jwt,pub-key=F,priv-key=F,sign-method=RS256,ttl=10m.", group: "Auth"),
         Option("bcrypt-cost", uint, default: "10", "Cost of hashing a password, 4 to 31.", group: "Auth"),
-        Option("auth-token-ttl", uint, default: "300", "Seconds a simple token lives.", group: "Auth"),
+        Option("auth-token-ttl", uint, default: "300", "Lifetime of a simple token, in seconds.", group: "Auth"),
     ]
 
     private static let monitoring: [Option] = [
         Option("enable-pprof", .bool, "Accepted for compatibility.", group: "Profiling and Monitoring"),
         Option(
-            "metrics", default: "basic", "'extensive' adds the latency of calls.", group: "Profiling and Monitoring",
+            "metrics", default: "basic", "'extensive' adds gRPC latency histograms.", group: "Profiling and Monitoring",
             choices: ["basic", "extensive"]),
         urls(
             "listen-metrics-urls", "", "More URLs for /metrics and the health checks.",
@@ -268,7 +268,7 @@ package enum ServerOptions {
     ]
 
     private static let logging: [Option] = [
-        Option("logger", default: "zap", "The form of log lines; only 'zap'.", group: "Logging"),
+        Option("logger", default: "zap", "Logger to use; only 'zap' is supported.", group: "Logging"),
         Option(
             "log-outputs", default: "default",
             "'default', 'stdout', 'stderr', 'systemd/journal' or files, comma separated.", group: "Logging"),
@@ -281,7 +281,7 @@ package enum ServerOptions {
         Option(
             "log-rotation-config-json",
             default: "{\"maxsize\": 100, \"maxage\": 0, \"maxbackups\": 0, \"localtime\": false, \"compress\": false}",
-            "How to rotate the log file: megabytes, days, files.", group: "Logging"),
+            "Log rotation settings: maxsize in megabytes, maxage in days, maxbackups in files.", group: "Logging"),
         Option(
             "warning-unary-request-duration", .duration, default: "300ms", "Requests that take longer are logged.",
             group: "Logging"),
@@ -332,7 +332,7 @@ package enum ServerOptions {
         Option(
             "bootstrap-defrag-threshold-megabytes", uint, default: "0",
             "Defragment at start when at least this much can be freed (0: never).", group: "Features"),
-        Option("max-learners", int, default: "1", "Most learners in the cluster.", group: "Features"),
+        Option("max-learners", int, default: "1", "Maximum number of learners in the cluster.", group: "Features"),
         Option("feature-gates", .text, "Name=true,Name=false.", group: "Features", check: FeatureGates.refusal),
     ]
 
@@ -416,35 +416,35 @@ package enum ServerOptions {
             "--v2-deprecation is deprecated and scheduled for removal in v3.8. The default value is enforced, ignoring user input.",
     ]
 
-    /// Flags that have no effect here, or a different one. The text is logged when one is set. `FeatureGates` has the same for
-    /// gates.
+    /// Flags that have no effect in Covey, or a different one, with the reason that is logged when one is set. See also
+    /// `FeatureGates.notes`.
     package static let notes: [String: String] = {
         let v2 = "the v2 API is not served"
         let proxy = "the v2 proxy is not available"
         let compactions = "compactions run between requests, for a few milliseconds at a time"
         return [
-            "backend-bbolt-freelist-type": "the store is not bbolt and keeps no free list to choose",
+            "backend-bbolt-freelist-type": "the store is LMDB, not bbolt",
             "client-cert-file": "the JSON gateway is a part of the server and needs no certificate",
             "client-key-file": "the JSON gateway is a part of the server and needs no certificate",
             "compaction-batch-limit": compactions,
             "compaction-sleep-interval": compactions,
             "debug": "use --log-level=debug",
-            "discovery-fallback": "there is no v2 proxy: a failed discovery always ends the start",
+            "discovery-fallback": "there is no v2 proxy, so the server always exits when discovery fails",
             "enable-pprof": "this is not a Go program, so there are no Go profiles; use perf(1)",
             "enable-v2": v2,
             "experimental-enable-v2v3": v2,
             "log-package-levels": "use --log-level",
-            "max-snapshots": "the last five are kept",
-            "max-wals": "only what the last two snapshot files need is kept",
-            "memory-mlock": "the store is in the kernel's cache; MemoryLow= in the unit keeps it there",
-            "next-cluster-version-compatible": "only 3.4 needs it",
+            "max-snapshots": "the last five snapshot files are always kept",
+            "max-wals": "only the WAL files needed by the last two snapshots are kept",
+            "memory-mlock": "the store is held in the page cache; set MemoryLow= in the systemd unit to keep it resident",
+            "next-cluster-version-compatible": "only etcd 3.4 needs this flag",
             "proxy-dial-timeout": proxy, "proxy-failure-wait": proxy, "proxy-read-timeout": proxy, "proxy-refresh-interval": proxy,
             "proxy-write-timeout": proxy,
-            "raft-read-timeout": "a connection between members ends after five seconds of silence",
-            "raft-write-timeout": "a connection between members ends when it accepts no data for five seconds",
-            "socket-reuse-address": "listeners have SO_REUSEADDR in any case",
-            "unsafe-no-fsync": "acknowledged writes are on the disk in any case",
-            "v2-deprecation": "there is no v2 store; data directories of etcd that hold keys of the v2 API are not taken over",
+            "raft-read-timeout": "the read timeout of peer connections is always five seconds",
+            "raft-write-timeout": "the write timeout of peer connections is always five seconds",
+            "socket-reuse-address": "SO_REUSEADDR is always set on listeners",
+            "unsafe-no-fsync": "writes are always synced before they are acknowledged",
+            "v2-deprecation": "there is no v2 store; an etcd data directory that contains v2 keys cannot be imported",
         ]
     }()
 

@@ -71,7 +71,7 @@ final class ClusterDiscovery: Sendable {
     private let settings: ServerConfiguration.Discovery
     private let report: Report
 
-    /// `member`: the id that this server will have. Must be called on the loop's thread.
+    /// `member`: this server's future member ID. Must be called on the event loop's thread.
     init(
         _ settings: ServerConfiguration.Discovery, member: MemberID, name: String, urls: [MemberURL],
         report: @escaping Report

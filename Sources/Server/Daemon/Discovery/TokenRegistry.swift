@@ -3,8 +3,7 @@
 //     /_etcd/registry/TOKEN/_config/size         3
 //     /_etcd/registry/TOKEN/members/8e9e05c5...  a=http://10.0.0.1:2380
 //
-// A member that restarts before the others have come keeps its place: its id follows from its URLs and the token, so its key is the
-// same.
+// A member that restarts before the others have registered keeps its position, because its key is derived from its URLs and the token.
 
 import CoveyClient
 import Primitives

@@ -1,6 +1,6 @@
-// Admits only listed clients while a cluster is being created, because what others wrote would be lost if the cluster were given
-// up. Whoever creates the cluster lists the common names in a file, one on each line, and removes the file when the cluster is
-// ready; no restart is needed. Connections from the host itself are always admitted.
+// Admits only listed clients while a cluster is being bootstrapped, because other clients' writes would be lost if the bootstrap were
+// aborted. The bootstrap writes the allowed common names to a file, one per line, and removes the file when the cluster is ready; no
+// restart is needed. Loopback connections are always admitted.
 //
 // The file is read for each connection while it exists. Once it is gone, it is never checked again.
 

@@ -20,16 +20,16 @@ extension HTTPServer {
 extension HTTPServer.Limits {
     fileprivate init(_ configuration: ServerConfiguration) {
         self.init()
-        // The length of a gRPC message has only four bytes.
+        // Cap the limit at the range of gRPC's 32-bit length prefix.
         messageBytesMax = min(Int(clamping: configuration.requestBytesMax), Int(UInt32.max)) + 524_288
-        // The same size in JSON: a third more for base64, and the rest for names, quotes and spaces.
+        // A JSON body is larger than its protobuf message: a third more for base64, plus field names, quotes and spaces.
         bodyBytesMax = 2 * messageBytesMax
         maxConcurrentStreams = configuration.concurrentStreamsMax
         metadataRead = Caller.metadataRead + (configuration.traces == nil ? [] : [Tracer.header])
         pingIntervalMin = UInt64(max(0, configuration.keepAlive.minimumInterval))
         if configuration.keepAlive.interval > 0 { keepaliveInterval = UInt64(configuration.keepAlive.interval) }
         if configuration.keepAlive.timeout > 0 { keepaliveTimeout = UInt64(configuration.keepAlive.timeout) }
-        // A live client keeps reading its socket, however slow the application is.
+        // Disconnect a client that reads nothing for five minutes. A gRPC library keeps reading even when its application is slow.
         writeTimeout = 300_000_000_000
     }
 }

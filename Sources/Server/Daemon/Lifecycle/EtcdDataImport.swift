@@ -40,12 +40,12 @@ struct EtcdDataImport {
                 }
             ) { message, fields in logger.log(.info, message, list: fields.map { ($0.0, .text($0.1)) }) }
         }
-        // The whole data has to be read and written, which may take minutes.
+        // An import rewrites all data and may take minutes, so let signals terminate the process meanwhile.
         let reason = configuration.importsEtcdData ? ProcessControl.endedBySignals(ask) : ask()
         return reason.map { ($0, isForGood) }
     }
 
-    /// Applies the same checks as a start on Covey's own data.
+    /// Why this server must not run on the imported data, or nil. These are the checks of a normal start.
     private func objection(_ identity: LogIdentity, _ members: Membership) -> String? {
         let own = (configuration.compatibilityVersion ?? .newest).version
         if let cluster = members.version, cluster.release > own.release {

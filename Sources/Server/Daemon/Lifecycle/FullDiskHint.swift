@@ -5,7 +5,7 @@ import Linux
 
 enum FullDiskHint {
     private static let belowBytes: UInt64 = 4 << 20
-    /// The errors that a full disk can cause. Any other has its own cause, however little space is left.
+    /// The error texts that a full disk can cause. Other errors get no hint, even if the disk is full.
     private static let symptoms = [ENOSPC, EDQUOT, EIO].map { unsafe String(cString: strerror($0)).lowercased() }
 
     /// Prefixes `reason` with an explanation and a remedy if the data or WAL disk is full.

@@ -4,7 +4,7 @@ import Glibc
 import Linux
 
 enum GoErrorText {
-    /// Writes the kernel's error at the end of a text in lower case, as Go does.
+    /// If `text` ends with an errno description, converts that description to lower case, as Go prints it.
     static func asGo(_ text: String) -> String {
         guard let words = all.first(where: { text.hasSuffix(": " + $0) }) else { return text }
         return text.dropLast(words.count) + words.prefix(1).lowercased() + words.dropFirst()

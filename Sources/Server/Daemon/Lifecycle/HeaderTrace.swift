@@ -1,5 +1,5 @@
-// GODEBUG=http2debug=2 makes etcd print the headers of every request that arrives over HTTP/2. People use that to see what a proxy
-// made of them, so it does the same here, in the same form. The values of secrets are left out.
+// With GODEBUG=http2debug=2, etcd prints the headers of every HTTP/2 request, which helps to debug proxies. Covey prints them in the same
+// format, with secrets redacted.
 
 import CLI
 import HTTP2

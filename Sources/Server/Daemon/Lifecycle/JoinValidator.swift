@@ -44,7 +44,7 @@ final class JoinValidator {
         cluster.members.filter { $0.name != configuration.name }.flatMap { $0.urls.map(\.description) }.sorted()
     }
 
-    /// Asks the other members for their lists one by one, until `isEnough` returns true.
+    /// Fetches the member list from each other member in sequence, until `isEnough` returns true.
     private func fetch(
         timeout: UInt64, until isEnough: @escaping (RemoteCluster) -> Bool, then done: @escaping () -> Void
     ) {
@@ -74,8 +74,8 @@ final class JoinValidator {
         return RemoteCluster(id: ClusterID(id), members: members)
     }
 
-    /// A member that has published its attributes has acknowledged entries and cast votes. Without its data it would forget both. If it
-    /// then voted again in the same term, a leader could be elected that lacks acknowledged data.
+    /// Returns a failure if the cluster shows that this member has run before. It has then lost its log and its votes, and voting again in
+    /// the same term could elect a leader that lacks acknowledged data.
     private static func startedBefore(_ own: MemberID, _ remote: RemoteCluster) -> Failure? {
         guard let known = remote.members.first(where: { $0.id == own }), !known.clientURLs.isEmpty else { return nil }
         return Failure(
@@ -95,7 +95,7 @@ final class JoinValidator {
         }
     }
 
-    /// In an existing cluster, finds out which member this is.
+    /// Determines this member's ID and the cluster ID by querying the members of an existing cluster.
     func join(_ done: @escaping (Result<LogIdentity, Failure>) -> Void) {
         join(until: Linux.Clock.monotonic() + Self.timeout, done)
     }

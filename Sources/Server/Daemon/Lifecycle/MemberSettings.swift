@@ -7,7 +7,7 @@ import Replica
 import StateMachine
 
 extension ServerConfiguration {
-    /// `joinedAt`: the version of the cluster that the member has joined with this start.
+    /// `joinedAt`: the cluster version, if the member has just joined an existing cluster; otherwise nil.
     func memberSettings(joinedAt version: ClusterVersion?) -> ReplicaServer.Settings {
         var settings = ReplicaServer.Settings()
         settings.name = name

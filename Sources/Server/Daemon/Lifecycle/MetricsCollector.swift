@@ -26,7 +26,7 @@ final class MetricsCollector {
     private var scrapesWaiting = 0
     /// The number of clients by the CA that issued their certificates: those of the last day, and those connected now.
     var clientCertificates: () -> [String: (recent: Int, open: Int)] = { [:] }
-    /// Records of the access log that were not written.
+    /// Returns the number of access log records that were dropped.
     var lostAccesses: () -> Int = { 0 }
     var omittedRefusals: () -> Int = { 0 }
     /// Reads the /health counters at scrape time.
@@ -48,7 +48,7 @@ final class MetricsCollector {
             sent.append(metrics.grpc.msgSentTotal.child(list))
             ok.append(metrics.grpc.handledTotal.child(["OK"] + list))
         }
-        // All counters exist from the start. Otherwise the first failure would not show in a rate.
+        // Create all counters at zero. Otherwise Prometheus's rate() would miss the first failure.
         for code in 0...GRPCCode.unauthenticated.rawValue {
             for list in labels { _ = metrics.grpc.handledTotal.child([GRPCCode(rawValue: code).name] + list) }
         }
@@ -74,7 +74,7 @@ final class MetricsCollector {
         }
     }
 
-    /// This reads the clock twice for each call, so it is only done on request: at log level debug, or for extensive metrics.
+    /// Times every call, but only with debug logging or extensive metrics, because it costs two clock reads per call.
     private func observeDurations(_ logger: Logger) {
         let children = metrics.grpc.handlingSeconds.map { durations in labels.map { durations.child($0) } }
         let isLogged = logger.isOn(.debug)
@@ -90,7 +90,7 @@ final class MetricsCollector {
         }
     }
 
-    /// The number of prefixes exported with the most bytes written, and again with the fastest growth.
+    /// How many prefixes are exported for each of two rankings: most bytes written, and fastest growth.
     private static let prefixesShown = 10
 
     private static let serverStreams: Set<String> = [
@@ -111,7 +111,7 @@ final class MetricsCollector {
             }
             return String(decoding: metrics.registry.exposition(withoutLabel: showsKeys ? nil : CoveyMetrics.keyLabel), as: UTF8.self)
         }
-        // If scrapes arrive faster than that, render inline. This uses the scraper's own time slice, and the queue stays bounded.
+        // If too many scrapes are queued, render inline. This uses the scraper's own time slice, and the queue stays bounded.
         guard scrapesWaiting < MetricsCollector.scrapesWaitingMax else { return done(write()) }
         scrapesWaiting += 1
         writer.run(server.loop, write) { [weak self] text in

@@ -119,7 +119,7 @@ final class RunningServer {
     // MARK: Start
 
     func start() -> Bool {
-        // This comes before any listener, because it decides how many connections can be accepted.
+        // Raise the file descriptor limit before creating listeners, because it determines how many connections they accept.
         DescriptorLimit.raise()
         do throws(SystemError) {
             // This comes before any thread is created, because threads inherit the blocked signals.
@@ -227,7 +227,7 @@ final class RunningServer {
         return true
     }
 
-    /// Learns the members through v3 discovery. This may take until all the others have come.
+    /// Finds the initial members through v3 discovery, which waits until all of them have registered.
     private func discover(_ directory: BootDirectory) -> Bool {
         var configuration = configuration
         // The ids of the cluster and its members are derived from the token.
@@ -276,7 +276,7 @@ final class RunningServer {
     }
 
     private func created(_ failure: String?, _ create: @escaping () throws(BootError) -> Void) {
-        // Deferred to the next loop iteration, because the probe itself may be the caller.
+        // Deferred to the next loop iteration, because this may be called from the bootstrap transport, which is stopped below.
         loop.schedule(after: 0) { [weak self] in
             guard let self, !isStopping else { return }
             probe?.stop()
@@ -349,7 +349,7 @@ final class RunningServer {
         transport.journal = member.journal
         transport.otherServers = { [weak self] in [self?.server, self?.metricsServer].compactMap { $0 } }
         for other in joinedMembers { transport.addRemote(other.id, listedAt: other.peerURLs) }
-        // Problems with other members. The transport reports the same one at most every half minute.
+        // Log problems with peers. The transport reports each one at most every 30 seconds.
         transport.report = { [weak self] in self?.log($1, $2, level: $0) }
         do throws(SystemError) {
             for url in configuration.listenPeerURLs {
@@ -389,7 +389,7 @@ final class RunningServer {
                     if refusal != nil || !openRepaired() { shutDown() }
                 })
         else { return false }
-        // The repair may wait for other members indefinitely. Refused clients try another member; queued ones would hang.
+        // Close the client listeners, because the repair may take indefinitely. Clients then fail over instead of hanging in the backlog.
         for listener in clientListeners { listener.stop() }
         clientListeners = []
         do throws(SystemError) { for url in configuration.listenPeerURLs { try probe?.listen("\(url)") } } catch {
@@ -476,7 +476,7 @@ final class RunningServer {
     private func bindClients(includingMetrics: Bool) throws(SystemError) {
         let admission = ClientAdmission(configuration.clientAdmissionFile)
         for url in configuration.listenClientURLs {
-            // The same address may be given for both http and https. Then the first bytes of each connection decide.
+            // If an address is listed with both http and https, bind it once. The first bytes of each connection select the protocol.
             let twin = configuration.listenClientURLs.first { $0 != url && $0.address == url.address }
             if let twin, twin.usesTLS { continue }
             try listen(url, into: \.clientListeners) { [weak self] descriptor in
@@ -530,7 +530,7 @@ final class RunningServer {
 
     private func session(_ url: MemberURL) -> TLSSession? { url.usesTLS ? tls?.clients?.makeServerSession() : nil }
 
-    /// The servers whose connections share the descriptors.
+    /// All servers of this process. They share the file descriptor limit, so a connection of any of them may be evicted.
     private var servers: [HTTPServer] { [server, metricsServer, transport?.server].compactMap { $0 } }
 
     private func metrics() -> HTTPServer {
@@ -563,7 +563,7 @@ final class RunningServer {
         }
     }
 
-    /// Called when the cluster knows this member's name, so that it can serve clients.
+    /// Called when this member's name and client URLs have been published through Raft. Starts the corruption checks, then serves clients.
     private func published() {
         guard !isServing, !isStopping, let api else { return }
         let check = CorruptionCheck(api.member, api.maintenance)

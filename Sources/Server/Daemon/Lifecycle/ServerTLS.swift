@@ -1,5 +1,4 @@
-// The TLS settings of a server: the certificates that it shows to clients and peers, what it demands of them, and the certificate
-// that it shows when it connects to its peers.
+// The server's three TLS contexts: for incoming client connections, for incoming peer connections, and for outgoing peer connections.
 
 import Crypto
 import Linux
@@ -52,7 +51,7 @@ struct ServerTLS {
         _ configuration: ServerConfiguration, _ tls: ServerConfiguration.TLS, isPeer: Bool
     ) throws -> TLSConfiguration? {
         var certificate = tls.certFile, key = tls.keyFile
-        // As in etcd, naming a CA means that clients need certificates.
+        // As in etcd, setting a trusted CA file implies that client certificates are required.
         var verifies = tls.requiresClientCertificate || !tls.trustedCAFile.isEmpty
         if tls.isEmpty {
             guard tls.selfSigned else { return nil }

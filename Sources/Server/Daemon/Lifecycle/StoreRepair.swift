@@ -44,7 +44,7 @@ final class StoreRepair: NotReadyPeerHandler {
     /// Some peers were unavailable, so a retry may succeed.
     private var isIncomplete = false
 
-    /// Nil when the store need not be repaired. `transport` makes one for this member's identity.
+    /// Returns nil if the store needs no repair. `transport` creates the peer transport for this member's identity.
     init?(
         _ directory: BootDirectory, transport: (LogIdentity, any PeerTransportOwner) -> PeerTransport,
         log: @escaping (String, [(String, String)]) -> Void, done: @escaping (Outcome) -> Void
@@ -63,7 +63,7 @@ final class StoreRepair: NotReadyPeerHandler {
         logSummary = try directory.readLogSummary()
         super.init()
         self.transport = transport(logSummary.identity, self)
-        // The list in the store is newer than the one of the last snapshot.
+        // Prefer the member list in the store, which is newer than the one in the last snapshot.
         let stored = findings.members.compactMap { MemberRecord(json: $0) }
         others = (stored.isEmpty ? logSummary.members : stored).filter { $0.id != logSummary.identity.member && !$0.peerURLs.isEmpty }
     }
@@ -189,7 +189,7 @@ final class StoreRepair: NotReadyPeerHandler {
         guard isIncomplete else { return finish(.unrepairable("\(findings.summary). No other member can repair it. Next: \(advice)")) }
         let wait = "the store is damaged; waiting for a member that can repair it"
         if logged.insert(wait).inserted { log(wait, [("what", findings.summary), ("next", advice)]) }
-        // Without systemd there is nobody to notify, and the log has the same message.
+        // Errors are ignored: systemd may be absent, and the message is also in the log.
         try? SystemdNotifier().status(wait)
         try? SystemdNotifier().watchdog()
         transport.loop.schedule(after: Self.pause) { [weak self] in self?.attempt() }
@@ -202,7 +202,7 @@ final class StoreRepair: NotReadyPeerHandler {
             return log("ignored a received store", [("from", "\(message.from)"), ("path", database.path)])
         }
         do throws(BootError) { try directory.replaceStore(snapshot, directoryPath) } catch {
-            // `wait` continues to the next member.
+            // No retry is needed here: `wait` times out and tries the next member.
             return log("failed to replace the damaged store with the received one", [("error", "\(error)")])
         }
         finish(.repaired(by: "the store of member \(others.first { $0.id == message.from }?.name ?? "\(message.from)")"))

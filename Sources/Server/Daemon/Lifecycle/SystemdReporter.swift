@@ -25,7 +25,7 @@ final class SystemdReporter {
         return nil
     }
 
-    /// `systemctl status` shows the reason until the server runs again.
+    /// Reports a fatal error to systemd. `systemctl status` shows it until the server runs again.
     static func failed(_ reason: String) { try? SystemdNotifier().stopping(status: reason) }
 
     func stopping() { try? manager.stopping(status: "stopping") }

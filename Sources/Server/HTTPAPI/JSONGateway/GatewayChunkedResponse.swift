@@ -13,7 +13,7 @@ import StateMachine
 import Transport
 
 final class GatewayChunkedResponse: LongRead, CallObserver {
-    /// Sends a part of the text. False when the client has gone.
+    /// Sends a chunk of the JSON text. Returns false if the client has disconnected.
     typealias Send = (_ text: Bytes, _ isLast: Bool) -> Bool
 
     /// Chunks are smaller than for gRPC, because JSON costs several times as much as copying.
@@ -30,7 +30,7 @@ final class GatewayChunkedResponse: LongRead, CallObserver {
     /// Nil once the response is complete.
     private var chunks: ChunkReader?
     private var isMeasured: Bool
-    /// What was read last, and how much of it is converted.
+    /// The current protobuf chunk. Its first `converted` bytes have been converted to JSON.
     private var chunk: Bytes = []
     private var converted = 0
 
@@ -88,7 +88,7 @@ final class GatewayChunkedResponse: LongRead, CallObserver {
         return self.chunks != nil
     }
 
-    /// The status has already been sent, so only an aborted response can show that something is missing.
+    /// Aborts the response. The HTTP status has already been sent, so this is the only way to signal that the body is incomplete.
     private func fail(_ code: GRPCCode) -> Bool {
         end(code)
         api.server.abort(call)
@@ -100,7 +100,7 @@ final class GatewayChunkedResponse: LongRead, CallObserver {
 
     private func end(_ code: GRPCCode) {
         guard chunks != nil else { return }
-        // Compactions no longer have to keep this revision.
+        // Releasing the reader unpins its revision, so that compaction can proceed.
         chunks = nil
         count.ended(code)
         api.longReads.end(self)

@@ -12,7 +12,7 @@ final class GatewayCodec {
     static let shortMax = 16 << 10
     /// The maximum total size of the texts queued for the background thread; further ones are rejected.
     private static let waitingBytesMax = 64 << 20
-    static let isBusy = GRPCStatus(.resourceExhausted, "too many large requests wait to be read; try again")
+    static let isBusy = GRPCStatus(.resourceExhausted, "too many large requests are waiting to be parsed; try again")
 
     private let loop: EventLoop
     private lazy var thread = Worker(name: "json", isLowPriority: true)
@@ -20,15 +20,15 @@ final class GatewayCodec {
 
     init(_ loop: EventLoop) { self.loop = loop }
 
-    /// The messages read from a text, up to the first error.
+    /// The protobuf messages parsed from a JSON body, up to the first error.
     struct Requests: Sendable {
         var messages: [Bytes] = []
         var failure: JSONError?
     }
 
-    /// Reads all requests in a text, or only the first one. In the second case an empty text is an empty message, and anything
-    /// after the first request is ignored. `behind`: another text of the same client is still being read, and this one must not
-    /// overtake it. False when too much is waiting.
+    /// Converts the JSON requests in `text` to protobuf. Returns false if the background queue is full.
+    /// Unless `all` is set, only the first request is parsed, and an empty text counts as an empty message. `behind` forces the use of the
+    /// background queue, to preserve order while an earlier text of the same client is still in it.
     func read(
         _ text: Bytes, as descriptor: MessageDescriptor, _ rules: JSONGatewayRules, all: Bool, behind: Bool = false,
         _ done: @escaping (Requests) -> Void
@@ -46,7 +46,7 @@ final class GatewayCodec {
         return true
     }
 
-    /// Converts a response to JSON. Responses are never refused, however much is waiting, because their work has already been done.
+    /// Converts a response to JSON. The queue limit does not apply, because the request has already been executed.
     func write(_ message: Bytes, as descriptor: MessageDescriptor, _ done: @escaping (Bytes) -> Void) {
         guard message.count > GatewayCodec.shortMax else { return done(JSONGateway.json(message, descriptor)) }
         thread.run(loop, { JSONGateway.json(message, descriptor) }, done)

@@ -11,9 +11,9 @@ import Replica
 import Transport
 
 protocol GatewaySink: AnyObject {
-    /// Called before the first line. The status is 200 unless the stream failed at once.
+    /// Called before the first line with the HTTP status, which is 200 unless the stream failed immediately.
     func start(_ status: Int)
-    /// Sends a part of a line, without a line break. Returns how many bytes wait for the peer; nil when it has gone.
+    /// Sends part of a line, without a line break. Returns the number of bytes queued for the client; nil if it has disconnected.
     func part(_ text: Bytes, isLast: Bool) -> Int?
     func end()
 }
@@ -76,7 +76,7 @@ final class GatewayStream: StreamOutlet, CallObserver {
     private var count: GatewayCallMetrics?
     private var hasHead = false
     private var lastQueued = -1
-    /// A message that is sent in parts, and how many of its bytes are missing.
+    /// The state of a chunked message: its JSON converter, and the number of bytes still to come.
     private var partial: (json: StreamingJSONConverter, rest: Int)?
     private var isOver = false
 
@@ -88,8 +88,7 @@ final class GatewayStream: StreamOutlet, CallObserver {
         self.sink = sink
     }
 
-    /// Reads a whole body and sends its messages, up to the first error. `failed` is called when not even the first one can be
-    /// read.
+    /// Parses the request body and passes its messages to the service, up to the first error. Calls `failed` if no message can be parsed.
     func start(
         _ body: Bytes, _ reader: GatewayCodec, _ caller: Caller, _ deadline: UInt64, _ failed: @escaping (GRPCStatus) -> Void
     ) {
@@ -111,7 +110,7 @@ final class GatewayStream: StreamOutlet, CallObserver {
         count = GatewayCallMetrics(api, method, call)
         if let refusal = api.limiter.overLimit(caller, call) { return finish(refusal) }
         let service = open(caller, self)
-        // It may have ended already.
+        // The service may have finished the stream while opening it.
         if isOver { return }
         trace = api.tracing.traced(service, method.path, caller)
         stream = trace ?? service
@@ -179,7 +178,7 @@ final class GatewayStream: StreamOutlet, CallObserver {
         count?.ended(status.code)
         sendHead(status.isOK ? 200 : status.code.httpStatus())
         defer { stream = nil }
-        // In the middle of a line, only an aborted response can show that something is missing.
+        // An error line cannot follow a partial line, so abort the response to signal that it is incomplete.
         if partial != nil { return api.server.abort(call) }
         if !status.isOK { _ = sink.line(form.errorLine(status)) }
         sink.end()

@@ -28,7 +28,7 @@ final class GatewayWebSocket: HTTPBodyReceiver, GatewaySink {
     private var parser: WebSocketParser
     private var stream: GatewayStream?
     private var hasReceivedRequest = false
-    /// A part of a line was sent, and its next frame continues it.
+    /// Whether a fragmented WebSocket message is in progress, so that the next frame is a continuation.
     private var isInMessage = false
     private var isOver = false
     /// The number of messages being parsed on the background thread. Later messages must not overtake them.
@@ -102,7 +102,7 @@ final class GatewayWebSocket: HTTPBodyReceiver, GatewaySink {
         return headers
     }
 
-    /// Answers the handshake and takes over the connection. `request` must have passed `refusal`.
+    /// Completes the handshake and takes over the connection. `refusal` must have returned nil for `request`.
     static func open(
         _ gateway: JSONGateway, _ api: ClientAPI, _ request: HTTPRequest, _ call: Call, _ caller: Caller, _ deadline: UInt64,
         _ method: MethodDescriptor, isStream: Bool
@@ -111,7 +111,7 @@ final class GatewayWebSocket: HTTPBodyReceiver, GatewaySink {
         api.server.upgrade(call, headers: upgrade(request), socket)
     }
 
-    /// The same for an unknown path. As in etcd, the response comes through the socket.
+    /// Upgrades a request for an unknown path, sends "Not Found" over the WebSocket and closes it, as etcd does.
     static func openNotFound(_ api: ClientAPI, _ request: HTTPRequest, _ call: Call) {
         let nobody = DiscardingReceiver()
         api.server.upgrade(call, headers: upgrade(request), nobody)

@@ -16,8 +16,8 @@ package final class JSONGateway {
     private unowned let server: HTTPServer
     private let methods: [String: MethodDescriptor]
     let reader: GatewayCodec
-    /// Set when client certificates are required. The gateway ignores the name in a certificate, so with users enabled it refuses
-    /// certificates that have one.
+    /// Whether to reject client certificates with a common name while authentication is enabled, because the gateway would ignore that
+    /// name. Set when client certificates are required.
     package var refusesNamedCertificates = false
 
     package init(_ api: ClientAPI) {
@@ -32,8 +32,8 @@ package final class JSONGateway {
 
     static func isGatewayPath(_ path: String) -> Bool { path.hasPrefix("/v3/") || path.hasPrefix("/v3beta/") }
 
-    /// With authentication on, refuses to read a long body, or one of unknown length, from a caller without credentials. The
-    /// decision needs only the head. (Short bodies get the same response from the service.)
+    /// The error for rejecting a request from its headers alone, or nil. With authentication on, a long body, or one of unknown length, is
+    /// not read unless the caller has valid credentials. For short bodies, the service returns the same error.
     func refusalUnread(_ request: HTTPRequest) -> GRPCStatus? {
         let length = request.header("content-length").flatMap { Int($0) }
         guard length ?? (request.method == "POST" ? .max : 0) > GatewayCodec.shortMax, JSONGateway.isGatewayPath(request.path),

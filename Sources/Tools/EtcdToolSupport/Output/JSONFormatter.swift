@@ -122,7 +122,7 @@ struct JSONFormatter {
     }
 
     private mutating func array<Element>(_ elements: [Element], _ write: (inout JSONWriter, Element) -> Void) {
-        // In Go, a list that was never filled is null.
+        // Go encodes a nil slice as null, not as [].
         if elements.isEmpty { return json.null() }
         json.beginArray()
         for element in elements { write(&json, element) }
@@ -276,7 +276,7 @@ extension JSONWriter {
     }
 
     fileprivate mutating func strings(_ texts: [String]) {
-        // In Go, a list that was never filled is null.
+        // Go encodes a nil slice as null, not as [].
         if texts.isEmpty { return null() }
         beginArray()
         for text in texts { string(text) }

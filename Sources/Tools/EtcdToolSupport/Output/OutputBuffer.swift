@@ -5,7 +5,7 @@ import Primitives
 struct OutputBuffer {
     private(set) var bytes: Bytes = []
 
-    /// Arguments are written with exactly the bytes that were typed.
+    /// Appends a line. Bytes of arguments that were not valid UTF-8 are restored (see `ArgumentText`).
     mutating func line(_ text: String = "") {
         bytes.append(contentsOf: ArgumentText.bytes(of: text))
         bytes.append(0x0a)
@@ -23,9 +23,9 @@ struct OutputBuffer {
 extension UInt64 {
     /// Lower-case hexadecimal.
     package var hex: String { String(self, radix: 16) }
-    /// Sixteen columns, padded with blanks.
+    /// Hexadecimal, padded with spaces to sixteen characters.
     var paddedHex: String { padded(hex, with: " ") }
-    /// Sixteen digits, padded with zeros.
+    /// Hexadecimal, padded with zeros to sixteen digits.
     package var fullHex: String { padded(hex, with: "0") }
 
     private func padded(_ text: String, with filler: Character) -> String {
@@ -34,8 +34,8 @@ extension UInt64 {
 }
 
 extension Int64 {
-    /// Hexadecimal with a sign, in which other tools print and read lease ids.
+    /// Signed hexadecimal, the format of lease IDs in etcd's tools.
     package var hex: String { String(self, radix: 16) }
-    /// Sixteen columns, padded with zeros.
+    /// Signed hexadecimal, padded with zeros to sixteen characters.
     package var fullHex: String { self < 0 ? "-" + magnitude.fullHex.dropFirst() : magnitude.fullHex }
 }

@@ -5,18 +5,18 @@ import Compatibility
 package struct OutputConventions: Sendable, Equatable {
     package enum TableStyle: Sendable { case dashes, boxes }
 
-    /// Whether the output shows the storage version, quota and downgrade of a status, the revision of a hash, and the version and
-    /// number of keys of a snapshot.
+    /// Whether the output has the fields added in 3.6: a status's storage version, quota and downgrade state, a hash's revision, and a
+    /// snapshot's version and key count.
     package let showsStorage: Bool
-    /// Whether `--hex` also applies to ids in the format `fields`, which then leaves out a revision of zero.
+    /// Whether the `fields` format applies `--hex` to IDs, and omits a zero revision.
     let hasHexFields: Bool
     /// Whether the output says "added as learner".
     let showsLearners: Bool
     /// Whether the output says "Finished defragmenting … took 3ms".
     package let showsDurations: Bool
-    /// Whether deleting a range starts only after two seconds, unless `--range` confirms it.
+    /// Whether `del` waits two seconds before deleting a range, unless `--range` is given.
     package let delaysRangeDelete: Bool
-    /// The key for client URLs in member lists with hexadecimal ids.
+    /// The JSON key for client URLs in `member list --hex`, which 3.5 misspells.
     let hexClientURLs: String
     /// Whether `--hex` applies to all JSON responses about members, which then omit empty fields.
     let hasHexMembers: Bool

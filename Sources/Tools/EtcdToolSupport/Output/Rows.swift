@@ -45,7 +45,7 @@ enum StatusRows {
 
     private static func size(_ bytes: Int64) -> String { ByteSize.format(UInt64(clamping: bytes)) }
 
-    /// The free part of a store in per cent. An empty store has none.
+    /// The percentage of the store that is not in use; 0% for an empty store.
     private static func free(_ status: StatusResponse) -> String {
         guard status.dbSize > 0 else { return "0%" }
         let (hundredfold, isOver) = status.dbSizeInUse.multipliedReportingOverflow(by: 100)

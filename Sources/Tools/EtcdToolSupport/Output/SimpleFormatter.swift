@@ -58,7 +58,7 @@ package struct SimpleFormatter {
         for row in rows { lines.line(row.joined(separator: ", ")) }
     }
 
-    /// The line for an unhealthy endpoint, which belongs on standard error.
+    /// The output line of `endpoint health` for one endpoint.
     package static func health(_ check: EndpointHealth) -> String {
         if let error = check.error {
             return "\(check.endpoint) is unhealthy: failed to commit proposal: \(error)"

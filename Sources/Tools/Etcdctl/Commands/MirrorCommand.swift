@@ -69,7 +69,7 @@ struct Mirror: Sendable {
         func add(_ more: Int) { count.add(Int64(more), ordering: .relaxed) }
     }
 
-    /// Ends only with an error. With a revision, only later changes are copied.
+    /// Mirrors until an error occurs. If `revision` is not 0, it skips the initial copy and starts with the changes from that revision.
     func run(from revision: Int64) async throws(ClientError) {
         var next = revision
         if revision == 0 { next = try await copyAll() + 1 }

@@ -93,7 +93,7 @@ enum SnapshotCommands {
     }
 }
 
-/// Checks the SHA-256 at the end of a snapshot stream while the stream is written. For that it always holds back the last bytes.
+/// Verifies the SHA-256 digest at the end of a snapshot stream. The last 32 bytes received are kept unhashed, as they may be the digest.
 struct SnapshotDigest {
     private let hash = SHA256Digest()
     private var tail: Bytes = []

@@ -32,7 +32,7 @@ package struct PrefixUsageTally: Sendable {
     /// The number of smaller groups that were dropped.
     package private(set) var leftOut = 0
 
-    /// `compacted`: everything older than this revision is gone.
+    /// `compacted`: the store's compaction revision.
     package init(prefix: Bytes, separator: UInt8, depth: Int, compacted: Int64, linesMax: Int) {
         self.separator = separator
         self.depth = depth

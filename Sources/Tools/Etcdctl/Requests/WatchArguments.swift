@@ -74,7 +74,7 @@ package struct WatchArguments: Equatable, Sendable {
 package enum InteractiveWatchLine: Sendable {
     case watch(WatchArguments)
     case progress
-    /// The text goes to standard error, and the next line is read.
+    /// An invalid line. The message is printed to standard error, and reading continues.
     case refused(String)
     /// An unknown flag or an invalid value, which ends the process as it does for a non-interactive `watch`.
     case wrong(ToolError)

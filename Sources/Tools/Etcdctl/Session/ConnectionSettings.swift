@@ -27,7 +27,7 @@ struct ConnectionSettings: Sendable {
                 takesInsecure: values.bool("insecure-discovery"))
         }
         dialTimeout = invocation.duration("dial-timeout")
-        // Servers close connections that send probes more often than this.
+        // Enforce a minimum, because servers close connections that send keepalive pings too often.
         keepaliveInterval = max(invocation.duration("keepalive-time"), .seconds(10))
         keepaliveTimeout = invocation.duration("keepalive-timeout")
         let sendMax = values.integer("max-request-bytes")
@@ -65,7 +65,7 @@ struct ConnectionSettings: Sendable {
     }
 }
 
-/// The TLS flags for one cluster: `--cert` and its relatives, or `--dest-cert` and its relatives.
+/// The TLS flags for one cluster: `--cert`, `--key` and `--cacert`, or their `--dest-` counterparts.
 struct CertificateFlags {
     private let certificate: String
     private let key: String

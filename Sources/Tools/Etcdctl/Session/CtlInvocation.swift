@@ -80,6 +80,6 @@ struct CtlInvocation: Sendable {
 }
 
 extension Option {
-    /// A known variable that does not set an option.
+    /// A hidden placeholder option, so that its environment variable is not reported as unrecognized.
     fileprivate init(_ name: String) { self.init(name, .text, "", hidden: true) }
 }

@@ -17,8 +17,8 @@ struct CtlSession: Sendable {
     var console: ToolConsole { invocation.console }
     var values: OptionValues { invocation.values }
 
-    /// Reads the environment, creates the client, and logs in if a user was given. A failed login has another exit code than a
-    /// failed request. `logsIn`: false to log in with the first request.
+    /// Reads the environment, creates the client, and logs in if a user was given. Logging in first lets a failed login have its own exit
+    /// code. With `logsIn` false, the login happens with the first request.
     init(_ invocation: CtlInvocation, logsIn: Bool = true) async throws(ToolError) {
         var invocation = invocation
         try invocation.readEnvironment()
