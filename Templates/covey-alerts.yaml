@@ -5,14 +5,14 @@ groups:
   - name: covey
     rules:
       - alert: CoveyClusterUnknown
-        expr: min by (cluster) (covey_cluster_level) == 4
+        expr: min by (cluster) (covey_cluster_health_status) == 4
         for: 2m
         labels: {severity: critical}
         annotations:
           summary: "No agent knows the state of cluster {{ $labels.cluster }}."
           remedy: "covey status; covey doctor"
       - alert: CoveyNoQuorum
-        expr: max by (cluster) (covey_cluster_level) == 3
+        expr: max by (cluster) (covey_cluster_health_status) == 3
         for: 30s
         labels: {severity: critical}
         annotations:
@@ -62,14 +62,14 @@ groups:
           remedy: "journalctl -u covey-server@{{ $labels.cluster }} -x"
       - alert: CoveyBackupMissed
         # A scheduled backup was not verified, or a target is failing.
-        expr: covey_member_trouble{trouble=~"backup.(missed|target)"} > 0
+        expr: covey_member_problem{problem=~"backup.(missed|target)"} > 0
         for: 5m
         labels: {severity: warning}
         annotations:
-          summary: "{{ $labels.instance }} reports a problem with the backups of {{ $labels.cluster }}: {{ $labels.trouble }}."
+          summary: "{{ $labels.instance }} reports a problem with the backups of {{ $labels.cluster }}: {{ $labels.problem }}."
           remedy: "covey backup now shows the reason; journalctl -u covey-backup@{{ $labels.cluster }}"
       - alert: CoveyNoBackup
-        expr: covey_member_trouble{trouble="backup.none"} > 0
+        expr: covey_member_problem{problem="backup.none"} > 0
         for: 1m
         labels: {severity: critical}
         annotations:
@@ -84,11 +84,11 @@ groups:
           summary: "The last verified backup of {{ $labels.cluster }} is {{ $value | humanizeDuration }} old."
           remedy: "covey status; covey backup now shows why there is no newer one"
       - alert: CoveyMemberAtRisk
-        expr: covey_member_trouble{trouble!~"backup.*"} > 0
+        expr: covey_member_problem{problem!~"backup.*"} > 0
         for: 1m
         labels: {severity: critical}
         annotations:
-          summary: "The member of {{ $labels.cluster }} on {{ $labels.instance }} is at risk: {{ $labels.trouble }}."
+          summary: "The member of {{ $labels.cluster }} on {{ $labels.instance }} is at risk: {{ $labels.problem }}."
           remedy: "covey status shows the remedy; journalctl -u covey-agent -x"
       - alert: CoveyMemberStopped
         expr: covey_member_running == 0

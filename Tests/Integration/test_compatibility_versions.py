@@ -21,7 +21,7 @@ FLAGS = {**mixed.SHORT_LOG, "etcd36": SHORT_LOG_FLAGS, "etcd37": SHORT_LOG_FLAGS
 
 
 def compatibility(name):
-    return ["--api-level", name]
+    return ["--compatibility-version", name]
 
 
 def versions(node):

@@ -211,6 +211,6 @@ def test_unreadable_fencing_file_stops_the_start(scenario):
     node = scenario.cluster(1)[1]
     node.stop()
     # Reading a directory fails even for root.
-    os.mkdir(node.data + "/member/silent")
+    os.mkdir(node.data + "/member/fenced")
     node.start()
-    expect(node.ended() != 0 and "member/silent" in node.log(), "the member refuses to start and names the file")
+    expect(node.ended() != 0 and "member/fenced" in node.log(), "the member refuses to start and names the file")

@@ -392,7 +392,7 @@ def test_a_full_store_serves_what_needs_no_space(scenario):
 def test_ranges_decide_about_transactions_at_3_7(scenario):
     """etcd 18667 (21432). A 3.7 member proposes a transaction without checking it; every member then rejects it if one of its ranges
     cannot be read. This test sends such proposals."""
-    c = scenario.cluster(2, flags={"covey": FAST_BCRYPT + ["--api-level", "3.7"]})
+    c = scenario.cluster(2, flags={"covey": FAST_BCRYPT + ["--compatibility-version", "3.7"]})
     leader, follower = c.leader(), c.followers()[0]
     until("the cluster is at 3.7", lambda: all('"etcdcluster":"3.7.0"' in n.http("/version")[1] for n in c))
     leader_id, follower_id = leader.id, follower.id

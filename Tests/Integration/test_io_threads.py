@@ -24,7 +24,7 @@ def another_connection(node):
 
 
 def io_thread_reads(node):
-    return node.metric("covey_loop_reads_total")
+    return node.metric("covey_io_thread_reads_total")
 
 
 def until_an_io_thread_serves(node, **request):

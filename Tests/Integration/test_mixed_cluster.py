@@ -266,7 +266,7 @@ def test_all_kinds_under_load(scenario):
 def test_rolling_replacement(scenario):
     """Replaces three etcd members with Covey members one by one, and back again, while a writer and a watcher run."""
     # Pin the version: a cluster of only Covey members would upgrade itself, and etcd 3.5 could not rejoin.
-    c = scenario.cluster(kind=["etcd35"] * 3, flags={"covey": ["--api-level", "3.5"]})
+    c = scenario.cluster(kind=["etcd35"] * 3, flags={"covey": ["--compatibility-version", "3.5"]})
     writer = Writer(lambda: c.running)
     watch = Watch(lambda: c.running, b"w/", b"w0", 1)
     until("writes flow", lambda: len(writer.acknowledged) > 50)

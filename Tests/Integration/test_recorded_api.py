@@ -521,4 +521,4 @@ def test_responses_match_etcd35(env, name):
 @pytest.mark.parametrize("name", recordings("vectors-3.7"))
 def test_responses_match_etcd37(env, name):
     """Covers what 3.5 lacks: the second version of the JSON gateway, streamed ranges, and downgrades."""
-    expect_same_responses(env, env.server + " --api-level 3.7", "vectors-3.7/" + name, "deviations-3.7.json")
+    expect_same_responses(env, env.server + " --compatibility-version 3.7", "vectors-3.7/" + name, "deviations-3.7.json")

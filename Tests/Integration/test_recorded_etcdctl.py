@@ -165,7 +165,7 @@ class Replay:
 
     def start(self, argv, environment, stdin, out=subprocess.PIPE, error=subprocess.PIPE, tool="etcdctl"):
         if self.version:
-            environment = {"ETCDCTL_API_LEVEL": self.version, "ETCDUTL_API_LEVEL": self.version, **environment}
+            environment = {"ETCDCTL_COMPATIBILITY_VERSION": self.version, "ETCDUTL_COMPATIBILITY_VERSION": self.version, **environment}
             # Covey's data directories have no such file; the tools take the directory itself.
             argv = [word.replace("/member/snap/db", "") for word in argv]
         return subprocess.Popen(
@@ -447,4 +447,4 @@ def test_etcds_etcdctl_against_covey(env, etcd35, recording):
     pytest.param("cluster3-3.6.14", marks=pytest.mark.manual), pytest.param("cluster3-3.7.1", marks=pytest.mark.manual)])
 def test_later_compatibility_versions(env, recording):
     version = recording.rsplit("-", 1)[1][:3]
-    replay(env.server + " --api-level " + version, env.covey, recording)
+    replay(env.server + " --compatibility-version " + version, env.covey, recording)

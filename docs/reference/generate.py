@@ -21,7 +21,7 @@ from pathlib import Path
 HERE = Path(__file__).resolve().parent
 ROOT = HERE.parent.parent
 BEGIN, END = "<!-- generated:begin (do not edit; run `make reference`) -->\n", "<!-- generated:end -->\n"
-# Variables such as ETCD_* and ETCDCTL_API_LEVEL would change the output.
+# Variables such as ETCD_* and ETCDCTL_COMPATIBILITY_VERSION would change the output.
 ENVIRONMENT = {name: value for name, value in os.environ.items() if not name.startswith(("ETCD", "COVEY"))}
 
 

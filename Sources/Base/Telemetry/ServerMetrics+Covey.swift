@@ -30,8 +30,8 @@ package struct CoveyMetrics: Sendable {
         loopIterationDurationSeconds = registry.histogram(
             "covey_loop_iteration_duration_seconds", "Duration of one iteration of the main event loop",
             Self.loopIterationBounds)
-        loopConnections = registry.gauge("covey_loop_connections", "Client connections served by I/O threads")
-        loopReadsTotal = registry.counter("covey_loop_reads_total", "Range requests served by I/O threads without the main event loop")
+        loopConnections = registry.gauge("covey_io_thread_connections", "Client connections served by I/O threads")
+        loopReadsTotal = registry.counter("covey_io_thread_reads_total", "Range requests served by I/O threads without the main event loop")
         refusedWritesTotal = registry.counters(
             "covey_refused_writes_total", "Writes refused with 'too many requests', by overloaded component", ["reason"])
         refusedAppendsTotal = registry.counter(

@@ -165,7 +165,7 @@ extension PeerTransport {
                 if body.isEmpty { return server.respond(call, .error(400, "error unmarshalling request"), []) }
                 dispatch(.leaseTimeToLive(body: body), call, [])
             }
-        case "/covey/promise", "/covey/revisions", "/covey/store":
+        case "/covey/ack-watermark", "/covey/revisions", "/covey/store":
             guard allow("POST", request, call) else { return nil }
             guard request.header("x-etcd-cluster-id") == "\(identity.cluster)" else {
                 server.respond(call, .error(412, PeerHeaders.otherCluster), clusterHeader)

@@ -48,7 +48,7 @@ package enum PeerEndpoint: Equatable, Sendable {
     case leaseKeepAlive(body: Bytes)
     /// POST /leases/internal: a LeaseInternalRequest, which is never empty.
     case leaseTimeToLive(body: Bytes)
-    /// POST /covey/promise: only known to Covey; see `AckWatermarkStore`.
+    /// POST /covey/ack-watermark: only known to Covey; see `AckWatermarkStore`.
     case ackWatermark(body: Bytes)
     /// POST /covey/revisions and /covey/store: store repair, also only known to Covey.
     case revisions(body: Bytes)

@@ -1,10 +1,10 @@
 // Stores ack watermarks (the latest term, vote and index that a member has acknowledged) where they survive a rollback of that member's
 // data directory:
 //
-//   --ack-watermark-file    this member's own watermark. Written, without a sync, at each election, at each heartbeat and at the
-//                           first entry after it.
-//   DATA/member/neighbours  the peers' watermarks, which they send every second while they change. A leader also records here
-//                           once per term that it led, which shows after a disaster whether any data can be missing.
+//   --ack-watermark-file         this member's own watermark. Written, without a sync, at each election, at each heartbeat and at
+//                                the first entry after it.
+//   DATA/member/peer-watermarks  the peers' watermarks, which they send every second while they change. A leader also records its
+//                                own here once per term, which shows after a disaster whether any data can be missing.
 //
 // `AckWatermark` in the Raft module explains why. At startup, a member first fetches its own watermark from its peers. It waits at most an
 // election timeout for them, but always queries a candidate before voting for it. etcd members do not support the request; with them, only
@@ -172,7 +172,7 @@ final class AckWatermarkStore {
         let watermark = member.raft.ackWatermark.map(\.numbers) ?? []
         let body = ([member.identity.member.rawValue] + watermark).map { String($0, radix: 16) }.joined(separator: " ")
         let request = PeerRequest(
-            other.peerURLs, "/covey/promise", method: "POST", body: Bytes(body.utf8), cluster: member.identity.cluster,
+            other.peerURLs, "/covey/ack-watermark", method: "POST", body: Bytes(body.utf8), cluster: member.identity.cluster,
             timeout: member.settings.electionTimeout)
         transport.fetch(request) { [weak self] result in self?.exchangeCompleted(other.id, result) }
     }

@@ -8,7 +8,7 @@ import Raft
 
 package enum WriteBacklog: String, CaseIterable {
     /// Proposals whose callers wait for the result.
-    case outcomes
+    case proposals
     /// Bytes that are not in the log yet.
     case log
     /// Changes that are not in the store yet.
@@ -16,13 +16,13 @@ package enum WriteBacklog: String, CaseIterable {
     /// Entries that are not applied yet.
     case entries
 
-    static let outcomesMax = 50_000
+    static let proposalsMax = 50_000
     static let entriesMax: LogIndex = 5_000
     static let entryBytesMax = 256 << 20
 
     fileprivate var explanation: String {
         switch self {
-        case .outcomes: "too many writes are waiting to be committed; check that a quorum of members is running"
+        case .proposals: "too many writes are waiting to be committed; check that a quorum of members is running"
         case .log: "the WAL disk cannot keep up with the writes; see etcd_disk_wal_fsync_duration_seconds"
         case .store: "the store's disk cannot keep up with the writes; see etcd_disk_backend_commit_duration_seconds"
         case .entries: "entries are committed faster than they are applied"
@@ -33,7 +33,7 @@ package enum WriteBacklog: String, CaseIterable {
 extension ReplicaServer {
     /// The backlog that is over its limit, if any. Checked on every write.
     var backlog: WriteBacklog? {
-        if waiters.count > WriteBacklog.outcomesMax { return .outcomes }
+        if waiters.count > WriteBacklog.proposalsMax { return .proposals }
         if log.isBacklogged { return .log }
         if store.isBacklogged { return .store }
         if raft.log.committed > state.appliedIndex + WriteBacklog.entriesMax || raft.log.waitingBytes > WriteBacklog.entryBytesMax {
@@ -63,9 +63,9 @@ extension ReplicaServer {
         warn(
             "rejecting writes because a backlog is full",
             [
-                ("waits-for", backlog.rawValue), ("reason", backlog.explanation), ("outcomes", "\(waiters.count)"),
+                ("backlog", backlog.rawValue), ("reason", backlog.explanation), ("proposals", "\(waiters.count)"),
                 ("store-bytes", "\(store.waitingBytes)"), ("entry-bytes", "\(raft.waitingBytes)"),
-                ("refused-so-far", "\(metrics.refusedWrites.values.reduce(0, +))"),
+                ("refused-total", "\(metrics.refusedWrites.values.reduce(0, +))"),
             ])
     }
 }

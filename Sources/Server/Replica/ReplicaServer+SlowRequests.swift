@@ -113,7 +113,7 @@ extension ReplicaServer {
             "linearizable read took too long",
             [
                 ("took", RequestLogFormat.duration(took)), ("expected-duration", RequestLogFormat.duration(settings.slowRequest)),
-                ("until-asked", RequestLogFormat.duration(max(asked, started) - started)),
+                ("until-requested", RequestLogFormat.duration(max(asked, started) - started)),
                 ("until-confirmed", RequestLogFormat.duration(max(confirmed, asked) - asked)),
                 ("until-applied", RequestLogFormat.duration(loop.now &- max(confirmed, asked))), ("suppressed", "\(suppressedCount)"),
             ])

@@ -509,7 +509,7 @@ package final class ReplicaServer {
         for prefix in quotas.ignored.prefix(8) {
             warn(
                 "a quota is not enforced: its limit is not a number of bytes, or there are too many quotas",
-                [("prefix", AccessLogKeyEscaping.text(prefix)), ("most", "\(PrefixQuotas.countMax)")])
+                [("prefix", AccessLogKeyEscaping.text(prefix)), ("max-quotas", "\(PrefixQuotas.countMax)")])
         }
     }
 

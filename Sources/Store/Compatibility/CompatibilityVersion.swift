@@ -1,5 +1,5 @@
-// The table of differences between etcd's minor versions: what a server of each writes, reads, accepts and prints. The compatibility
-// version is set with --api-level, or follows the cluster version. Other code consults this table and never compares versions itself.
+// The table of differences between etcd's minor versions: what a server of each writes, reads, accepts and prints. A server's version is
+// set with --compatibility-version, or follows the cluster version. Other code consults this table and never compares versions itself.
 //
 //     compatibility version   the version that a server reports, and the form of its responses   fixed while the server runs
 //     cluster version         the lowest of all members: what the log and the store may contain  set by the leader

@@ -2,8 +2,8 @@
 //
 //   DATA/member/wal/*.wal      the log            DATA/member/store/       the store (LMDB)
 //   DATA/member/snap/*.snap    raft snapshots     DATA/member/covey.json   the format
-//   DATA/member/neighbours     the ack watermarks of peers; DATA/member/silent exists while the member is fenced
-//   DATA/member/damaged        the damage found in the store; DATA/member/unproven exists during the first minute of each start
+//   DATA/member/peer-watermarks  the ack watermarks of peers; DATA/member/fenced exists while the member is fenced
+//   DATA/member/damaged        the damage found in the store; DATA/member/crash-marker exists during the first minute of each start
 //
 // Only one process at a time can use a directory; it holds a lock on DATA/member/lock. A directory written by etcd (it has snap/db
 // and no covey.json) is refused, unless --import-etcd-data converts it.
@@ -71,15 +71,15 @@ package struct DataDirectory: Sendable {
     package var receivedStore: String { store + ".received" }
     package var formatFile: String { member + "/covey.json" }
     /// The file that records the newest vote and entry that each other member has acknowledged (see `AckWatermark`).
-    package var peerWatermarksFile: String { member + "/neighbours" }
+    package var peerWatermarksFile: String { member + "/peer-watermarks" }
     /// Exists while this member is fenced (it neither votes nor campaigns), because it has lost state that it had acknowledged.
-    package var fencingFile: String { member + "/silent" }
+    package var fencingFile: String { member + "/fenced" }
     package var lockFile: String { member + "/lock" }
     /// The file that describes store damage that has been found but not repaired yet.
     package var damageFile: String { member + "/damaged" }
     /// A marker file that exists during the first minute after each start. If it is found at startup, store damage may have crashed the
     /// previous process.
-    package var trialFile: String { member + "/unproven" }
+    package var trialFile: String { member + "/crash-marker" }
 
     /// True when a member has used this directory before.
     package var isUsed: Bool { FileSystem.entryExists(wal) || FileSystem.entryExists(store) || FileSystem.entryExists(snap.path + "/db") }

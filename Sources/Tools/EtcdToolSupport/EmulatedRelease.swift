@@ -1,10 +1,10 @@
 // The etcd release whose etcdctl and etcdutl are emulated. Commands, flags, tables and messages differ between releases, and scripts are
 // written for one of them.
 //
-//     --api-level 3.6         exactly that release's commands, output and errors
-//     auto, the default       accepts the commands and flags of all releases; the output matches the release of the member
+//     --compatibility-version 3.6    exactly that release's commands, output and errors
+//     auto, the default              accepts the commands and flags of all releases; the output matches the release of the member
 //
-// The variables ETCDCTL_API_LEVEL and ETCDUTL_API_LEVEL set a default for the flag.
+// The variables ETCDCTL_COMPATIBILITY_VERSION and ETCDUTL_COMPATIBILITY_VERSION set a default for the flag.
 
 import CLI
 import Compatibility
@@ -67,7 +67,7 @@ package struct EmulatedRelease: Sendable, Equatable {
 
     // MARK: Choosing
 
-    /// The `--api-level` option. Callers hide it when the binary is invoked as etcdctl or etcdutl, which do not have it.
+    /// The `--compatibility-version` option. Callers hide it when the binary is invoked as etcdctl or etcdutl, which do not have it.
     package static func option(hidden: Bool) -> Option {
         Option(
             optionName, default: "auto", "etcd release to emulate: 3.5, 3.6, 3.7, or auto to match the member's version",
@@ -79,7 +79,7 @@ package struct EmulatedRelease: Sendable, Equatable {
         versions.compactMap { ClusterVersion($0) }.min().map(CompatibilityVersion.least(for:)) ?? .standard
     }
 
-    private static let optionName = "api-level"
+    private static let optionName = "compatibility-version"
 
     /// Determines the emulated release before the command line is parsed, because the release decides which commands and flags exist.
     package static func chosen(_ words: [String], _ variable: String?, isEtcds: Bool) throws(ToolError) -> EmulatedRelease {

@@ -20,7 +20,7 @@ package enum EtcdctlMain {
         let words = RawArguments.exact(arguments)
         let release: EmulatedRelease
         do throws(ToolError) {
-            release = try .chosen(words, environment.value("ETCDCTL_API_LEVEL"), isEtcds: isEtcdctl)
+            release = try .chosen(words, environment.value("ETCDCTL_COMPATIBILITY_VERSION"), isEtcds: isEtcdctl)
         } catch {
             console.show(error)
             return error.code

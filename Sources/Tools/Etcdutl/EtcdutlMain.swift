@@ -23,7 +23,7 @@ package enum EtcdutlMain {
         let words = RawArguments.exact(arguments)
         let release: EmulatedRelease
         do throws(ToolError) {
-            release = try .chosen(words, variables["ETCDUTL_API_LEVEL"], isEtcds: isEtcdutl)
+            release = try .chosen(words, variables["ETCDUTL_COMPATIBILITY_VERSION"], isEtcds: isEtcdutl)
         } catch {
             console.console.show(error)
             return error.code

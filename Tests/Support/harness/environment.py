@@ -17,7 +17,7 @@ class Environment:
         self.covey = os.path.abspath(options.covey)
         self.server = shlex.join([self.covey, "server"])
         # For comparisons with etcd 3.5.1.
-        self.server35 = self.server + " --api-level 3.5"
+        self.server35 = self.server + " --compatibility-version 3.5"
         self._etcd35, self._fuzzer = os.path.abspath(options.etcd35), os.path.abspath(options.fuzzer)
         self.commands = {"covey": [self.covey, "server"], "etcd35": [os.path.join(self._etcd35, "etcd")]}
         for kind in ("etcd34", "etcd36", "etcd37"):

@@ -9,7 +9,7 @@ FLAGS = ["--max-txn-ops", "5000", "--heartbeat-interval", "20", "--election-time
 
 
 def single(scenario, kind="covey", flags=(), start=True):
-    compatibility = ["--api-level", "3.5"] if kind == "covey" else []
+    compatibility = ["--compatibility-version", "3.5"] if kind == "covey" else []
     cluster = scenario.unstarted(1, kind=kind, flags={"all": FLAGS + compatibility + list(flags)})
     return run(cluster[1]) if start else cluster[1]
 

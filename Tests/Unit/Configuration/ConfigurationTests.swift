@@ -156,7 +156,7 @@ private func notices(_ outcome: ServerCommandLine.Outcome) -> [ServerCommandLine
             "cannot specify both flags: --experimental-compact-hash-check-enabled=true and --feature-gates=CompactHashCheck=true "
                 + "at the same time, please just use --feature-gates=CompactHashCheck=true"
         ),
-        (["--api-level=3.6", "extra"], "\"extra\" is not a valid flag"),
+        (["--compatibility-version=3.6", "extra"], "\"extra\" is not a valid flag"),
         (["--config-file", "nosuch.yml"], "open nosuch.yml: no such file or directory"),
     ])
     func `use etcd's messages`(words: [String], message: String) {
@@ -168,7 +168,7 @@ private func notices(_ outcome: ServerCommandLine.Outcome) -> [ServerCommandLine
         (["--initial-cluster-state=bogus"], "invalid value \"bogus\" for flag -initial-cluster-state: invalid value\n"),
         (["--v2-deprecation=zz"], "invalid value \"zz\" for flag -v2-deprecation: invalid value \"zz\"\n"),
         (
-            ["--api-level=3.6", "--v2-deprecation=not-yet"],
+            ["--compatibility-version=3.6", "--v2-deprecation=not-yet"],
             "invalid value \"not-yet\" for flag -v2-deprecation: invalid value \"not-yet\" (etcd 3.6 has no v2 API: leave the flag out)\n"
         ),
         (
@@ -470,10 +470,10 @@ private func notices(_ outcome: ServerCommandLine.Outcome) -> [ServerCommandLine
     }
 
     @Test func `a compatibility version sets its defaults and reported version`() throws {
-        #expect(try #require(configuration(["--api-level=3.6"])).snapshotCount == 10_000)
-        #expect(try #require(configuration(["--api-level=3.6", "--snapshot-count=7"])).snapshotCount == 7)
-        guard case .print(let flagged) = read(["--api-level=3.7", "--version"]),
-            case .print(let variable) = read(["--version"], ["ETCD_API_LEVEL=3.6"])
+        #expect(try #require(configuration(["--compatibility-version=3.6"])).snapshotCount == 10_000)
+        #expect(try #require(configuration(["--compatibility-version=3.6", "--snapshot-count=7"])).snapshotCount == 7)
+        guard case .print(let flagged) = read(["--compatibility-version=3.7", "--version"]),
+            case .print(let variable) = read(["--version"], ["ETCD_COMPATIBILITY_VERSION=3.6"])
         else {
             Issue.record("no text")
             return

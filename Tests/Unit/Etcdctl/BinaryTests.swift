@@ -66,10 +66,10 @@ private enum BuiltBinary {
         #expect(run.output.contains("conflicting environment variable is shadowed by corresponding command-line flag"))
     }
 
-    @Test func `emulates the member's release unless --api-level is set`() async {
+    @Test func `emulates the member's release unless --compatibility-version is set`() async {
         let directory = temporaryDirectory("level")
         #expect(symlink(ExternalTools.covey, directory + "/etcd") == 0)
-        let server = await TestEtcdServer(directory + "/etcd", ["--api-level", "3.7"]).start()
+        let server = await TestEtcdServer(directory + "/etcd", ["--compatibility-version", "3.7"]).start()
         func hashes(_ words: String..., environment: [String: String] = [:]) -> Subprocess {
             Subprocess.run(
                 BuiltBinary.etcdctl,
@@ -77,11 +77,11 @@ private enum BuiltBinary {
                     + words, environment: environment)
         }
         #expect(hashes().output.contains("│ HASH REVISION │"))
-        #expect(!hashes("--api-level=3.5").output.contains("HASH REVISION"))
-        #expect(hashes(environment: ["ETCDCTL_API_LEVEL": "3.6"]).output.contains("| HASH REVISION |"))
-        let refused = hashes("--api-level=3.4")
+        #expect(!hashes("--compatibility-version=3.5").output.contains("HASH REVISION"))
+        #expect(hashes(environment: ["ETCDCTL_COMPATIBILITY_VERSION": "3.6"]).output.contains("| HASH REVISION |"))
+        let refused = hashes("--compatibility-version=3.4")
         #expect(refused.status == 128)
-        #expect(refused.output == "Error: --api-level \"3.4\": allowed are 3.5, 3.6, 3.7 and auto\n")
+        #expect(refused.output == "Error: --compatibility-version \"3.4\": allowed are 3.5, 3.6, 3.7 and auto\n")
     }
 
     @Test(.enabled(if: ExternalTools.required(ExternalTools.etcd35)))

@@ -57,7 +57,7 @@ import Testing
         metrics.recordAgentCertificate(secondsLeft: 77)
         let lines = lines(metrics)
         for line in [
-            "covey_cluster_level{cluster=\"main\"} 2", "covey_cluster_voters{cluster=\"main\"} 3",
+            "covey_cluster_health_status{cluster=\"main\"} 2", "covey_cluster_voters{cluster=\"main\"} 3",
             "covey_cluster_voters_healthy{cluster=\"main\"} 2", "covey_cluster_quorum{cluster=\"main\"} 2",
             "covey_cluster_tolerance{cluster=\"main\"} 0", "covey_cluster_has_leader{cluster=\"main\"} 1",
             "covey_cluster_generation{cluster=\"main\"} 4", "covey_cluster_observed_age_seconds{cluster=\"main\"} 5",
@@ -89,7 +89,7 @@ import Testing
         var blind = try observation()
         blind.report = nil
         metrics.record(blind)
-        #expect(lines(metrics).contains("covey_cluster_level{cluster=\"main\"} 4"))
+        #expect(lines(metrics).contains("covey_cluster_health_status{cluster=\"main\"} 4"))
         #expect(!metrics.text.contains("covey_cluster_voters{"))
         metrics.retainClusters([])
         #expect(!metrics.text.contains("\"main\""))

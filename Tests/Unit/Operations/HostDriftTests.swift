@@ -158,7 +158,7 @@ import Testing
     @Test func `data that is older than the acknowledged writes is reported`() throws {
         let hosted = keeper.cluster("main")
         #expect(try keeper.observe("main").troubles == [])
-        try write("7\n", to: directory + "/var/lib/covey/main/member/silent")
+        try write("7\n", to: directory + "/var/lib/covey/main/member/fenced")
         let seen = try keeper.observe("main").troubles
         #expect(seen.map(\.name) == ["data.old"] && seen[0].remedy.contains("covey recover plan"), "\(seen)")
         hosted.health.logChanges(try keeper.observe("main"))

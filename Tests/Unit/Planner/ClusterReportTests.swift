@@ -221,10 +221,10 @@ import Testing
         }
         var page = HostMetrics(
             """
-            # TYPE covey_member_trouble gauge
-            covey_member_trouble{cluster="t",trouble="data.gone"} 0
-            covey_member_trouble{cluster="t",trouble="disk.full"} 1
-            covey_member_trouble{cluster="u",trouble="data.gone"} 1
+            # TYPE covey_member_problem gauge
+            covey_member_problem{cluster="t",problem="data.gone"} 0
+            covey_member_problem{cluster="t",problem="disk.full"} 1
+            covey_member_problem{cluster="u",problem="data.gone"} 1
             covey_member_differences{cluster="t"} 2
             """, of: "t")
         #expect(page.findings == [.disk] && page.differences == 2 && page.syncTime == nil)

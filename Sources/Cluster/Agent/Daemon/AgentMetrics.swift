@@ -94,7 +94,7 @@ final class AgentMetrics: Sendable {
 
     private func declareCluster() {
         each(
-            "covey_cluster_level", "Cluster health: 0 healthy, 1 degraded, 2 at risk, 3 no quorum, 4 unknown."
+            "covey_cluster_health_status", "Cluster health: 0 healthy, 1 degraded, 2 at risk, 3 no quorum, 4 unknown."
         ) { Double($0.report?.level.rawValue ?? ClusterReport.Level.unknown.rawValue) }
         each("covey_cluster_voters", "Number of voters in the membership ledger.") { $0.report.map { Double($0.voters) } }
         each("covey_cluster_voters_healthy", "Number of voters that are reachable and healthy.") {
@@ -131,7 +131,7 @@ final class AgentMetrics: Sendable {
         registry.read(HostMetrics.troubleFamily, "1 while the labeled problem affects this host's member.") { [unowned self] in
             observations.withLock { $0 }.values.sorted { $0.cluster < $1.cluster }.flatMap { observed in
                 HealthProblem.allCases.map {
-                    .init(observed.findings.contains($0) ? 1 : 0, [("cluster", observed.cluster), ("trouble", $0.rawValue)])
+                    .init(observed.findings.contains($0) ? 1 : 0, [("cluster", observed.cluster), ("problem", $0.rawValue)])
                 }
             }
         }

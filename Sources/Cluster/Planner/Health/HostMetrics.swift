@@ -20,7 +20,7 @@ package struct HostMetrics: Sendable, Equatable {
     package static let browserPort = 2374
 
     package static let syncFamily = "covey_member_sync_seconds"
-    package static let troubleFamily = "covey_member_trouble"
+    package static let troubleFamily = "covey_member_problem"
     package static let differenceFamily = "covey_member_differences"
     package static let diskFreeFamily = "covey_member_disk_free_bytes"
     package static let diskSizeFamily = "covey_member_disk_size_bytes"
@@ -37,7 +37,7 @@ package struct HostMetrics: Sendable, Equatable {
             if line.hasPrefix(Self.syncFamily + "{") { syncTime = UInt64(value * 1e9) }
             if line.hasPrefix(Self.differenceFamily + "{") { differences = Int(value) }
             if line.hasPrefix(Self.troubleFamily + "{"), value > 0 {
-                findings += HealthProblem.allCases.filter { line.contains("trouble=\"\($0.rawValue)\"") }
+                findings += HealthProblem.allCases.filter { line.contains("problem=\"\($0.rawValue)\"") }
             }
         }
         if size > 0, free >= 0 { disk = DiskCapacity(freeBytes: UInt64(free), sizeBytes: UInt64(size)) }

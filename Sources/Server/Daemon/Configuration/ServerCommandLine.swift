@@ -44,9 +44,10 @@ package enum ServerCommandLine {
             return .usageError(error.description + "\n" + usage(program))
         }
         let level = CompatibilityVersion(
-            named: values.isSet("api-level") ? values.text("api-level") : environment.value("ETCD_API_LEVEL") ?? "")
+            named: values.isSet("compatibility-version")
+                ? values.text("compatibility-version") : environment.value("ETCD_COMPATIBILITY_VERSION") ?? "")
         if let level, level != .v3_5, values.isSet("v2-deprecation"), values.text("v2-deprecation") == "not-yet" {
-            // An explicit --api-level also applies that release's validation: "not-yet" would mean that the v2 API is still served.
+            // An explicit version also applies that release's validation: "not-yet" would mean that the v2 API is still served.
             return .usageError(
                 "invalid value \"not-yet\" for flag -v2-deprecation: invalid value \"not-yet\" (etcd \(level.name) has no v2 API: "
                     + "leave the flag out)\n" + usage(program))

@@ -30,7 +30,7 @@ extension ServerConfiguration {
         dataDirectory = dataDirectoryIsDefault ? values.text("name") + ".etcd" : values.text("data-dir")
         walDirectory = values.text("wal-dir")
         walDirectIO = values.bool("wal-direct-io")
-        compatibilityVersion = CompatibilityVersion(named: values.text("api-level"))
+        compatibilityVersion = CompatibilityVersion(named: values.text("compatibility-version"))
         let snapshotCount = values.isSet("snapshot-count") ? values.unsigned("snapshot-count") : 0
         self.snapshotCount = snapshotCount == 0 ? (compatibilityVersion ?? .standard).snapshotCount : snapshotCount
         snapshotCatchupEntries = values.unsigned("snapshot-catchup-entries")

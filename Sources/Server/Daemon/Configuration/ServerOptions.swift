@@ -60,8 +60,8 @@ package enum ServerOptions {
             "Import a data directory of etcd 3.4 to 3.7 and run as the same member. The original is kept in it as member.etcd.",
             group: "Member"),
         Option(
-            "snapshot-count", uint, default: "100000", "Applied entries between Raft snapshots (10000 with --api-level 3.6 or later).",
-            group: "Member"),
+            "snapshot-count", uint, default: "100000",
+            "Applied entries between Raft snapshots (10000 with --compatibility-version 3.6 or later).", group: "Member"),
         Option(
             "snapshot-catchup-entries", uint, default: "5000", "Entries kept after a snapshot so that slow followers can catch up.",
             group: "Member"),
@@ -178,7 +178,7 @@ package enum ServerOptions {
             of: ["exit", "proxy"], "discovery-fallback", "exit", "Accepted for compatibility: a failed discovery always exits.",
             group: "Clustering"),
         one(
-            of: ["auto"] + CompatibilityVersion.all.map(\.name), "api-level", "auto",
+            of: ["auto"] + CompatibilityVersion.all.map(\.name), "compatibility-version", "auto",
             "etcd compatibility version: 3.5, 3.6, 3.7, or auto to follow the cluster version, which is the lowest of all members.",
             group: "Clustering",
             reason: { "\(GoText.quote($0)) is none of auto, \(CompatibilityVersion.all.map(\.name).joined(separator: ", "))" }),

@@ -77,8 +77,8 @@ package enum HaltReason: Error, Equatable, Sendable, CustomStringConvertible {
                 + HaltReason.remedy
         case .clusterVersionAboveOwn(let cluster, let own):
             "invalid downgrade; server version is lower than determined cluster version: the cluster is at \(cluster.short), this "
-                + "member at \(own.short). Start it with --api-level=\(cluster.short) or higher, with a newer release if it has no such "
-                + "version, or downgrade the cluster first, with `downgrade enable`."
+                + "member at \(own.short). Start it with --compatibility-version=\(cluster.short) or higher, with a newer release if "
+                + "it has no such version, or downgrade the cluster first, with `downgrade enable`."
         case .termBehindStore(let index, let term, let storeTerm):
             "committed entry \(index) has term \(term), but the store has applied term \(storeTerm): the store is damaged or belongs to "
                 + "another log. Replace the member from a healthy one, or restore a backup."

@@ -8,7 +8,7 @@ enum ToolCommands {
         let name = invocation.root.name
         let level = invocation.release.shownLevel
         invocation.console.line("\(name) version: \(CtlVersion.shown(name, invocation.release))")
-        if !invocation.console.isEtcdctl { invocation.console.line("etcdctl level: \(level.release)") }
+        if !invocation.console.isEtcdctl { invocation.console.line("Emulated etcdctl: \(level.release)") }
         invocation.console.line("API version: \(level.name)")
     }
 

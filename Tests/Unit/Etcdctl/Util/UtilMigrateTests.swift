@@ -12,7 +12,7 @@ import Testing
     }
 
     private func version() -> String {
-        workshop.called("etcdutl", ["--api-level=3.6", "snapshot", "status", "old/member/snap/db"]).output
+        workshop.called("etcdutl", ["--compatibility-version=3.6", "snapshot", "status", "old/member/snap/db"]).output
             .split(separator: ",", omittingEmptySubsequences: false).last.map { $0.filter { !$0.isWhitespace } } ?? ""
     }
 
@@ -36,7 +36,7 @@ import Testing
             (["3.4"], 128, "target version \"3.4\" not supported. Minimal \"3.5\""),
             (["x.y"], 128, "failed to parse target version: strconv.ParseInt: parsing \"x\": invalid syntax"),
             (["3.8"], 1, "cannot create migration plan: version \"3.8.0\" is not supported"),
-            (["3.7", "--api-level=3.6"], 1, "cannot create migration plan: version \"3.7.0\" is not supported"),
+            (["3.7", "--compatibility-version=3.6"], 1, "cannot create migration plan: version \"3.7.0\" is not supported"),
         ] as [([String], Int32, String)])
     func `invalid versions are refused with etcdutl's messages`(words: [String], status: Int32, error: String) {
         workshop.unpack("3.6.14", as: "old")

@@ -87,7 +87,7 @@ struct `Util: interoperability with etcd` {
         #expect(workshop.util("verify", "new").status == 0)
 
         // Pin the compatibility version; otherwise the cluster version would rise above what the real etcd supports.
-        let ours = await workshop.server(on: "new", like: real, ["--api-level", "3.5"]).start()
+        let ours = await workshop.server(on: "new", like: real, ["--compatibility-version", "3.5"]).start()
         #expect(control.hashKV == hash)
         #expect(control("get", "", "--prefix") == keys)
         #expect(control("member", "list").contains(", started, m0, http://127.0.0.1:\(real.peerPort)"))
