@@ -142,8 +142,8 @@ let package = Package(
         module(
             "Backup", "Sources/Cluster/Backup/Archive",
             [
-                "BackupModel", "BackupTargets", "CLinux", "CoveyClient", "Crypto", "Digest", "Formats", "Inventory", "LMDB", "Linux",
-                "MVCC", "Primitives", "Protobuf", "WAL", "Zstandard",
+                "BackupModel", "BackupTargets", "CoveyClient", "Crypto", "Digest", "Formats", "Inventory", "LMDB", "Linux", "MVCC",
+                "Primitives", "Protobuf", "WAL", "Zstandard",
             ]),
         module(
             "Certificates", "Sources/Cluster/Certificates",
@@ -171,15 +171,15 @@ let package = Package(
         module(
             "Agent", "Sources/Cluster/Agent",
             [
-                "AgentAPI", "Backup", "CLI", "CLinux", "Certificates", "Compatibility", "Console", "CoveyClient", "Crypto", "GRPC", "HTTP1",
-                "Host", "Inventory", "JSON", "Linux", "Operations", "Planner", "Primitives", "Protobuf", "Recovery", "Systemd", "TLS",
-                "Telemetry", "Transport", "YAML",
+                "AgentAPI", "Backup", "CLI", "Certificates", "Compatibility", "Console", "CoveyClient", "Crypto", "GRPC", "HTTP1", "Host",
+                "Inventory", "JSON", "Linux", "Operations", "Planner", "Primitives", "Protobuf", "Recovery", "Systemd", "TLS", "Telemetry",
+                "Transport", "YAML",
             ]),
         module(
             "Console", "Sources/Cluster/Console",
             [
-                "CLinux", "Crypto", "Digest", "HTTP1", "Inventory", "JSON", "Linux", "Operations", "Planner", "Primitives", "Protobuf",
-                "TLS", "Transport",
+                "Crypto", "Digest", "HTTP1", "Inventory", "JSON", "Linux", "Operations", "Planner", "Primitives", "Protobuf", "TLS",
+                "Transport",
             ],
             resources: [.embedInCode("Page/page.html"), .embedInCode("Page/page.css"), .embedInCode("Page/page.js")]),
 
@@ -202,9 +202,9 @@ let package = Package(
         module(
             "CoveyCLI", "Sources/Tools/CoveyCLI",
             [
-                "AgentAPI", "Backup", "BackupModel", "BackupTargets", "CLI", "CLinux", "Certificates", "Compatibility", "Console",
-                "CoveyClient", "Crypto", "Digest", "Formats", "GRPC", "Inventory", "JSON", "Linux", "Operations", "Planner", "Primitives",
-                "Protobuf", "Recovery", "TLS", "Telemetry", "Transport",
+                "AgentAPI", "Backup", "BackupModel", "BackupTargets", "CLI", "Certificates", "Compatibility", "Console", "CoveyClient",
+                "Crypto", "Digest", "Formats", "GRPC", "Inventory", "JSON", "Linux", "Operations", "Planner", "Primitives", "Protobuf",
+                "Recovery", "TLS", "Telemetry", "Transport",
             ]),
         module(
             "Proxies", "Sources/Tools/Proxies",

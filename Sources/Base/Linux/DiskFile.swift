@@ -13,9 +13,7 @@ package struct DiskFile: ~Copyable {
     package private(set) var bypassesCache = false
 
     package init(opening path: String, _ flags: Int32, mode: mode_t = 0o600) throws(SystemError) {
-        let descriptor = unsafe covey_open(path, flags, mode)
-        guard descriptor >= 0 else { throw SystemError("open", path) }
-        self.descriptor = descriptor
+        descriptor = try FileSystem.openDescriptor(path, flags, mode: mode)
         self.path = path
     }
 
@@ -36,12 +34,30 @@ package struct DiskFile: ~Copyable {
 
     package func size() throws(SystemError) -> Int { Int(try status().st_size) }
 
+    /// Takes a shared `flock` until the file is closed. Returns false if another process holds an exclusive one.
+    package func tryLockShared() throws(SystemError) -> Bool {
+        if flock(descriptor, LOCK_SH | LOCK_NB) == 0 { return true }
+        guard errno == EWOULDBLOCK else { throw SystemError("flock", path) }
+        return false
+    }
+
     /// Turns direct I/O on or off. If the file system refuses, the setting stays as it was.
     package mutating func bypassCache(_ bypass: Bool = true) {
         if covey_bypass_cache(descriptor, bypass ? 1 : 0) == 0 { bypassesCache = bypass }
     }
 
     // MARK: Writing
+
+    /// Writes all of `bytes` at the current position, which is the end for a file opened with `O_APPEND`.
+    package func append(_ bytes: [UInt8]) throws(SystemError) {
+        var done = 0
+        while done < bytes.count {
+            let count = unsafe bytes[done...].withUnsafeBytes { unsafe Glibc.write(descriptor, $0.baseAddress, $0.count) }
+            if count < 0 && errno == EINTR { continue }
+            guard count > 0 else { throw SystemError("write", path, code: count == 0 ? EIO : errno) }
+            done += count
+        }
+    }
 
     /// Writes all of `bytes[range]`, or throws.
     package func write(_ bytes: [UInt8], _ range: Range<Int>, at offset: Int, _ failpoint: Failpoint? = nil) throws(SystemError) {
@@ -113,6 +129,13 @@ package struct DiskFile: ~Copyable {
 
     /// Reads exactly this range. Fails with `EIO` if the file ends before it does.
     package func read(_ part: Range<Int>) throws(SystemError) -> [UInt8] {
+        let bytes = try readAvailable(part)
+        guard bytes.count == part.count else { throw SystemError("read", path, code: EIO) }
+        return bytes
+    }
+
+    /// Reads this range, or less if the file ends before it does.
+    package func readAvailable(_ part: Range<Int>) throws(SystemError) -> [UInt8] {
         var failure: Int32 = 0
         let bytes = unsafe [UInt8](unsafeUninitializedCapacity: part.count) { buffer, count in
             while count < part.count {
@@ -121,7 +144,6 @@ package struct DiskFile: ~Copyable {
                 if got > 0 {
                     count += got
                 } else if got == 0 {
-                    failure = EIO
                     break
                 } else if errno != EINTR {
                     failure = errno

@@ -1,24 +1,60 @@
 // File operations on paths. Failures are thrown as `SystemError`, with the call and the path. See `DiskFile` for open files, and
 // `NewFile` for contents that do not fit in memory.
+//
+// An error never means "absent": the functions named `...IfExists` and the `exists` family return a negative result only when the kernel
+// reports that there is no such file. Code that must continue after an error uses `bestEffort`, `mayExist` or `isAccessible`.
 
+import CLinux
 import Glibc
 import Primitives
+
+/// Runs a file operation whose failure is harmless, such as reading an optional statistic from `/proc`. Returns nil if it fails.
+@discardableResult
+package func bestEffort<Value>(_ body: () throws -> Value) -> Value? { try? body() }
 
 package enum FileSystem {
     // MARK: Inspecting
 
-    /// Follows symbolic links. Also false if the path cannot be checked, for example without search permission.
-    package static func exists(_ path: String) -> Bool { unsafe access(path, F_OK) == 0 }
-
-    /// Like `exists`, but does not follow a final symbolic link, so a dangling link counts.
-    package static func entryExists(_ path: String) -> Bool {
+    package static func status(_ path: String, followingLinks: Bool = true) throws(SystemError) -> FileStatus {
         var status = stat()
-        return unsafe lstat(path, &status) == 0
+        let result = if followingLinks { unsafe stat(path, &status) } else { unsafe lstat(path, &status) }
+        guard result == 0 else { throw SystemError("stat", path) }
+        return FileStatus(status)
     }
 
-    package static func isDirectory(_ path: String) -> Bool {
-        var status = stat()
-        return unsafe stat(path, &status) == 0 && status.st_mode & S_IFMT == S_IFDIR
+    /// Nil if nothing exists at `path`. That includes a path below a regular file (`ENOTDIR`), because tools probe paths that may
+    /// name either a file or a directory.
+    package static func statusIfExists(_ path: String, followingLinks: Bool = true) throws(SystemError) -> FileStatus? {
+        do throws(SystemError) { return try status(path, followingLinks: followingLinks) } catch {
+            guard error.code == ENOENT || error.code == ENOTDIR else { throw error }
+            return nil
+        }
+    }
+
+    /// Follows symbolic links.
+    package static func exists(_ path: String) throws(SystemError) -> Bool { try statusIfExists(path) != nil }
+
+    /// Like `exists`, but does not follow a final symbolic link, so a dangling link counts.
+    package static func entryExists(_ path: String) throws(SystemError) -> Bool { try statusIfExists(path, followingLinks: false) != nil }
+
+    package static func isDirectory(_ path: String) throws(SystemError) -> Bool { try statusIfExists(path)?.isDirectory == true }
+
+    /// False only if the path is known not to exist. Use it where "present" is the safe assumption, or where the next operation on the
+    /// path reports the error.
+    package static func mayExist(_ path: String) -> Bool { bestEffort { try exists(path) } ?? true }
+
+    /// True only if the path exists and this process can reach it. Use it to choose among locations, never to prove that a file is absent.
+    package static func isAccessible(_ path: String) -> Bool { bestEffort { try exists(path) } ?? false }
+
+    /// The target of a symbolic link. Empty if the path does not exist or is not a link.
+    package static func linkTarget(_ path: String) throws(SystemError) -> String {
+        var buffer = [CChar](repeating: 0, count: 4096)
+        let count = unsafe readlink(path, &buffer, buffer.count)
+        guard count >= 0 else {
+            guard errno == ENOENT || errno == EINVAL else { throw SystemError("readlink", path) }
+            return ""
+        }
+        return String(decoding: buffer[..<count].map { UInt8(bitPattern: $0) }, as: UTF8.self)
     }
 
     package static func size(_ path: String) throws(SystemError) -> Int { try DiskFile(opening: path, O_RDONLY).size() }
@@ -42,12 +78,54 @@ package enum FileSystem {
         }
     }
 
-    /// Like `names(in:)`, but a missing or unreadable directory counts as empty. Do not use it to prove that a file is absent.
-    package static func namesIfReadable(in path: String) -> [String] { (try? names(in: path)) ?? [] }
+    /// Like `names(in:)`, but a missing directory counts as empty.
+    package static func namesIfExists(in path: String) throws(SystemError) -> [String] {
+        try ifExists { () throws(SystemError) in try names(in: path) } ?? []
+    }
+
+    /// Turns `ENOENT`, and no other error, into nil.
+    package static func ifExists<Value>(_ body: () throws(SystemError) -> Value) throws(SystemError) -> Value? {
+        do throws(SystemError) { return try body() } catch {
+            guard error.code == ENOENT else { throw error }
+            return nil
+        }
+    }
+
+    /// A mounted file system.
+    package struct Volume {
+        /// Space reserved for root does not count.
+        package var freeBytes: UInt64
+        /// Zero if the file system reports no size, as ramfs and some FUSE drivers do.
+        package var sizeBytes: UInt64
+        package var isMountedNoexec: Bool
+    }
+
+    package static func volume(of path: String) throws(SystemError) -> Volume {
+        var status = statvfs()
+        guard unsafe statvfs(path, &status) == 0 else { throw SystemError("statvfs", path) }
+        let noexec: UInt = 8  // ST_NOEXEC
+        return Volume(
+            freeBytes: UInt64(status.f_bavail) * UInt64(status.f_frsize), sizeBytes: UInt64(status.f_blocks) * UInt64(status.f_frsize),
+            isMountedNoexec: status.f_flag & noexec != 0)
+    }
+
+    /// The magic number of the file system's type, as listed in statfs(2).
+    package static func volumeType(of path: String) throws(SystemError) -> UInt32 {
+        let type = unsafe covey_file_system(path)
+        guard type != 0 else { throw SystemError("statfs", path) }
+        return type
+    }
 
     package static func parent(of path: String) -> String {
         guard let slash = path.lastIndex(of: "/") else { return "." }
         return slash == path.startIndex ? "/" : String(path[..<slash])
+    }
+
+    /// Opens a file with `O_CLOEXEC`, for owners that do their own I/O on the descriptor and close it. Others use `DiskFile`.
+    package static func openDescriptor(_ path: String, _ flags: Int32, mode: mode_t = 0o600) throws(SystemError) -> Int32 {
+        let descriptor = unsafe covey_open(path, flags, mode)
+        guard descriptor >= 0 else { throw SystemError("open", path) }
+        return descriptor
     }
 
     // MARK: Reading
@@ -64,6 +142,11 @@ package enum FileSystem {
     /// Reads to the end of the file, which may also be a pipe or in `/proc`. Fails with `EFBIG` beyond `bytesMax`.
     package static func read(_ path: String, bytesMax: Int = defaultBytesMax) throws(SystemError) -> [UInt8] {
         try readWithMode(path, bytesMax: bytesMax).bytes
+    }
+
+    /// Like `read`, but nil if the file does not exist.
+    package static func readIfExists(_ path: String) throws(SystemError) -> [UInt8]? {
+        try ifExists { () throws(SystemError) in try read(path) }
     }
 
     /// Like `read`. The mode comes from the same descriptor, so it cannot belong to a file that replaced this one.
@@ -101,7 +184,7 @@ package enum FileSystem {
             try file.close()
             guard unsafe Glibc.rename(temporary, path) == 0 else { throw SystemError("rename", path) }
         } catch {
-            unsafe unlink(temporary)  // best effort: the first error is the one to report
+            removeBestEffort(temporary)  // the first error is the one to report
             throw error
         }
     }
@@ -118,7 +201,7 @@ package enum FileSystem {
             try file.close()
             try rename(temporary, to: path, renaming)
         } catch {
-            unsafe unlink(temporary)  // best effort: the first error is the one to report
+            removeBestEffort(temporary)  // the first error is the one to report
             throw error
         }
         try syncParent(of: path)
@@ -132,10 +215,10 @@ package enum FileSystem {
         try rename(path + ".new", to: path)
     }
 
-    /// Copies a file atomically and durably. The copy has mode 600.
-    package static func copy(_ from: String, to: String) throws(SystemError) {
+    /// Copies a file atomically and durably. The umask applies to `mode`.
+    package static func copy(_ from: String, to: String, mode: UInt32 = 0o600) throws(SystemError) {
         let source = try DiskFile(opening: from, O_RDONLY)
-        var target = try NewFile(to, temporaryPath: to + ".tmp")
+        var target = try NewFile(to, temporaryPath: to + ".tmp", mode: mode)
         while let chunk = try source.readChunk(bytesMax: 1 << 20) { try target.append(chunk) }
         try target.finish()
     }
@@ -143,6 +226,25 @@ package enum FileSystem {
     package static func rename(_ from: String, to: String, _ failpoint: Failpoint? = nil) throws(SystemError) {
         if case .fail(let errno) = failpoint?.hit() ?? .proceed { throw SystemError("rename", from, code: errno) }
         guard unsafe Glibc.rename(from, to) == 0 else { throw SystemError("rename", from, code: errno) }
+    }
+
+    // MARK: Links, modes and owners
+
+    package static func makeSymbolicLink(_ path: String, to target: String) throws(SystemError) {
+        guard unsafe symlink(target, path) == 0 else { throw SystemError("link", path) }
+    }
+
+    package static func makeHardLink(_ path: String, to target: String) throws(SystemError) {
+        guard unsafe link(target, path) == 0 else { throw SystemError("link", path) }
+    }
+
+    package static func setMode(_ path: String, _ mode: UInt32) throws(SystemError) {
+        guard unsafe chmod(path, mode) == 0 else { throw SystemError("chmod", path) }
+    }
+
+    /// Does not follow a final symbolic link.
+    package static func setOwner(_ path: String, user: UInt32, group: UInt32) throws(SystemError) {
+        guard unsafe lchown(path, user, group) == 0 else { throw SystemError("chown", path) }
     }
 
     // MARK: Syncing
@@ -164,13 +266,13 @@ package enum FileSystem {
     package static func makeDirectory(_ path: String) throws(SystemError) -> Bool {
         if unsafe mkdir(path, 0o700) == 0 { return true }
         let code = errno
-        guard code == EEXIST, isDirectory(path) else { throw SystemError("mkdir", path, code: code) }
+        guard code == EEXIST, try isDirectory(path) else { throw SystemError("mkdir", path, code: code) }
         return false
     }
 
     /// Creates a directory and its missing parents, unless something exists at `path`. The umask applies to `mode`.
     package static func makeDirectories(_ path: String, mode: UInt32 = 0o700) throws(SystemError) {
-        if exists(path) { return }
+        if isAccessible(path) { return }  // otherwise mkdir reports the error
         if let slash = path.lastIndex(of: "/"), slash > path.startIndex { try makeDirectories(String(path[..<slash]), mode: mode) }
         guard unsafe mkdir(path, mode) == 0 || errno == EEXIST else { throw SystemError("mkdir", path) }
     }
@@ -178,31 +280,39 @@ package enum FileSystem {
     // MARK: Removing. All of these succeed if the path does not exist.
 
     package static func remove(_ path: String) throws(SystemError) {
-        guard unsafe unlink(path) == 0 || errno == ENOENT else { throw SystemError("remove", path) }
+        guard unsafe unlink(path) != 0 else { return }
+        let code = errno
+        // A read-only file system reports EROFS even for a name that does not exist.
+        if code == ENOENT || code == EROFS && !mayExist(path) { return }
+        throw SystemError("remove", path, code: code)
+    }
+
+    /// Removes a temporary file whose survival only costs space.
+    package static func removeBestEffort(_ path: String) { bestEffort { try remove(path) } }
+
+    /// Fails if the directory is not empty.
+    package static func removeEmptyDirectory(_ path: String) throws(SystemError) {
+        guard unsafe rmdir(path) == 0 || errno == ENOENT else { throw SystemError("rmdir", path) }
     }
 
     /// Removes a file and syncs its directory.
     package static func removeDurably(_ path: String) throws(SystemError) {
         try remove(path)
-        if exists(parent(of: path)) { try syncParent(of: path) }
+        if try exists(parent(of: path)) { try syncParent(of: path) }
     }
 
     /// Removes a directory and the files in it. Fails if it has a subdirectory.
     package static func removeFlatDirectory(_ path: String) throws(SystemError) {
-        guard entryExists(path) else { return }
+        guard try entryExists(path) else { return }
         for name in try names(in: path) { try remove(path + "/" + name) }
-        guard unsafe rmdir(path) == 0 else { throw SystemError("rmdir", path) }
+        try removeEmptyDirectory(path)
     }
 
     /// Removes a file, or a directory recursively. Symbolic links are removed, not followed.
     package static func removeTree(_ path: String) throws(SystemError) {
-        var status = stat()
-        guard unsafe lstat(path, &status) == 0 else {
-            if errno == ENOENT || errno == ENOTDIR { return }
-            throw SystemError("stat", path)
-        }
-        guard status.st_mode & S_IFMT == S_IFDIR else { return try remove(path) }
+        guard let status = try statusIfExists(path, followingLinks: false) else { return }
+        guard status.isDirectory else { return try remove(path) }
         for name in try names(in: path) { try removeTree(path + "/" + name) }
-        guard unsafe rmdir(path) == 0 || errno == ENOENT else { throw SystemError("rmdir", path) }
+        try removeEmptyDirectory(path)
     }
 }

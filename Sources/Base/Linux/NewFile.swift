@@ -16,7 +16,7 @@ package struct NewFile: ~Copyable {
         self.temporaryPath = temporaryPath
     }
 
-    deinit { if !isRenamed { unsafe unlink(temporaryPath) } }
+    deinit { if !isRenamed { FileSystem.removeBestEffort(temporaryPath) } }
 
     package mutating func append(_ bytes: [UInt8]) throws(SystemError) {
         try file.write(bytes, bytes.indices, at: length)

@@ -69,9 +69,7 @@ package final class FileSink: LogSink {
 
 enum LogFile {
     static func open(_ path: String) throws(SystemError) -> Int32 {
-        let descriptor = unsafe Glibc.open(path, O_WRONLY | O_CREAT | O_APPEND | O_CLOEXEC, 0o600)
-        guard descriptor >= 0 else { throw SystemError("open", path) }
-        return descriptor
+        try FileSystem.openDescriptor(path, O_WRONLY | O_CREAT | O_APPEND)
     }
 
     /// Writes all bytes. Returns false if some could not be written.

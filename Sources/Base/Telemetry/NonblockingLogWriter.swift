@@ -45,7 +45,7 @@ final class NonblockingLogWriter: Sendable {
             descriptor = fcntl(shared, F_DUPFD_CLOEXEC, 3)
         case S_IFIFO, S_IFCHR:
             isSocket = false
-            descriptor = unsafe open("/proc/self/fd/\(shared)", O_WRONLY | O_NONBLOCK | O_NOCTTY | O_CLOEXEC)
+            descriptor = bestEffort { try FileSystem.openDescriptor("/proc/self/fd/\(shared)", O_WRONLY | O_NONBLOCK | O_NOCTTY) } ?? -1
         default: return nil
         }
         if descriptor < 0 { return nil }

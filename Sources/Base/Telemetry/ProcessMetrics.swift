@@ -62,7 +62,7 @@ package enum ProcessMetrics {
     }
 
     package static func openDescriptors() -> Int? {
-        let names = FileSystem.namesIfReadable(in: "/proc/self/fd")
+        let names = bestEffort { try FileSystem.names(in: "/proc/self/fd") } ?? []
         // Do not count the descriptor that was opened to list the directory.
         return names.isEmpty ? nil : names.count - 1
     }

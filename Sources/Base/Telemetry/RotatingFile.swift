@@ -100,7 +100,8 @@ package final class RotatingFileSink: LogSink {
     private func rotate(_ state: inout State, _ now: UInt64) {
         reap(&state)
         let backup = backupName(now)
-        guard unsafe rename(path, backup) == 0 else { return }
+        // A message about the failure would follow every line, because each of them retries the rotation.
+        guard bestEffort({ try FileSystem.rename(path, to: backup) }) != nil else { return }
         do {
             let fresh = try LogFile.open(path)
             close(state.descriptor)
@@ -110,14 +111,16 @@ package final class RotatingFileSink: LogSink {
             LogFile.writeAll(Array("cannot start a new log file: \(error)\n".utf8), to: state.descriptor)
             return
         }
-        removeOld(now)
+        do throws(SystemError) { try removeOld(now) } catch {
+            LogFile.writeAll(Array("cannot remove old log files: \(error)\n".utf8), to: state.descriptor)
+        }
         if rotation.compress, let process = startCompressor(backup) { state.compressors.append(process) }
     }
 
     /// The paths of the current log file and its rotated predecessors, newest first.
-    package static func files(of path: String) -> [String] {
+    package static func files(of path: String) throws(SystemError) -> [String] {
         let (directory, prefix, suffix) = names(path)
-        let before = FileSystem.namesIfReadable(in: directory).filter { $0.hasPrefix(prefix) && $0.hasSuffix(suffix) }
+        let before = try FileSystem.namesIfExists(in: directory).filter { $0.hasPrefix(prefix) && $0.hasSuffix(suffix) }
         return [path] + before.sorted(by: >).map { directory + "/" + $0 }
     }
 
@@ -143,10 +146,10 @@ package final class RotatingFileSink: LogSink {
     }
 
     /// Deletes rotated files that exceed the count or age limit. Their names contain a timestamp, so they sort by age.
-    private func removeOld(_ now: UInt64) {
+    private func removeOld(_ now: UInt64) throws(SystemError) {
         guard rotation.maxBackups > 0 || rotation.maxAgeDays > 0 else { return }
         let (directory, prefix, suffix) = Self.names(path)
-        let names = FileSystem.namesIfReadable(in: directory).filter {
+        let names = try FileSystem.namesIfExists(in: directory).filter {
             $0.hasPrefix(prefix) && ($0.hasSuffix(suffix) || $0.hasSuffix(suffix + ".gz"))
         }.sorted()
         var keep = names[...]
@@ -156,7 +159,8 @@ package final class RotatingFileSink: LogSink {
             let limit = prefix + LogTime.fileName(oldest, local: rotation.localTime)
             keep = keep.drop { $0 < limit }
         }
-        for name in names.dropLast(keep.count) { unsafe unlink(directory + "/" + name) }
+        // One file that cannot be removed must not keep the others.
+        for name in names.dropLast(keep.count) { FileSystem.removeBestEffort(directory + "/" + name) }
     }
 
     /// gzip runs in the background and replaces the file with `file.gz`.

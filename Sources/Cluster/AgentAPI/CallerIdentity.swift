@@ -31,7 +31,8 @@ package struct CallerIdentity: Sendable {
     /// operator`.
     package static func ofOperator(_ directory: StateDirectory, _ inventory: Inventory) throws(PKIError) -> CallerIdentity {
         var caSet: ClusterCAs?
-        if ClusterCAs.areOnThisMachine(directory) || !FileSystem.exists(ClusterCAs.operatorDirectory(directory) + "/agent.crt") {
+        let hasGrant = try PKIFile.exists(ClusterCAs.operatorDirectory(directory) + "/agent.crt")
+        if ClusterCAs.areOnThisMachine(directory) || !hasGrant {
             caSet = try ClusterCAs(directory, inventory)
         } else {
             try OperatorGrant.check(directory, inventory)

@@ -38,12 +38,12 @@ package struct CAStore: Sendable {
 
     private mutating func reload() throws(PKIError) {
         func certificate(_ place: String) throws(PKIError) -> Certificate? {
-            FileSystem.exists(path(place, "crt")) ? try Self.certificate(path(place, "crt")) : nil
+            try PKIFile.exists(path(place, "crt")) ? Self.certificate(path(place, "crt")) : nil
         }
         current = try Self.certificate(path("", "crt"))
         next = try certificate(".next")
         former = try certificate(".former")
-        crossCertificate = FileSystem.exists(path(".bridge", "crt")) ? try PKIFile.read(path(".bridge", "crt")) : []
+        crossCertificate = try PKIFile.readIfExists(path(".bridge", "crt")) ?? []
     }
 
     private static func certificate(_ path: String) throws(PKIError) -> Certificate { try Certificate.load(path)[0] }
@@ -69,9 +69,9 @@ package struct CAStore: Sendable {
     }
 
     /// The serial numbers of the operators' certificates that the former authority had issued when it was replaced.
-    package var formerOperatorSerials: Set<String> {
+    package func formerOperatorSerials() throws(PKIError) -> Set<String> {
         // A missing file means that there were none.
-        let bytes = (try? FileSystem.read(path(".former", "operators"))) ?? []
+        let bytes = try PKIFile.readIfExists(path(".former", "operators")) ?? []
         return Set(String(decoding: bytes, as: UTF8.self).split(separator: "\n").map(String.init))
     }
 
@@ -99,7 +99,7 @@ package struct CAStore: Sendable {
             let key = try PrivateKey.load(path(".next", "key"), mustBePrivate: true)
             try PKIFile.write(try old.issue(profile, for: key).pem, to: path(".bridge", "crt"), mode: 0o644)
         } else {
-            unsafe unlink(path(".bridge", "crt"))
+            try PKIFile.remove(path(".bridge", "crt"))
         }
         try PKIFile.write(Array(operators.joined(separator: "\n").utf8), to: path(".former", "operators"), mode: 0o600)
         try PKIFile.write(old.key.pem, to: path(".former", "key"), mode: 0o600)
@@ -115,9 +115,9 @@ package struct CAStore: Sendable {
         let place = "\(directory)/retired"
         try PKIFile.makeDirectories(place)
         let kept = "\(place)/\(name)-\(Hexadecimal.encode(former.serial).prefix(16))"
-        if FileSystem.exists(path(".former", "key")) { try Self.move(path(".former", "key"), kept + ".key") }
+        if try PKIFile.exists(path(".former", "key")) { try Self.move(path(".former", "key"), kept + ".key") }
         try Self.move(path(".former", "crt"), kept + ".crt")
-        unsafe unlink(path(".former", "operators"))
+        try PKIFile.remove(path(".former", "operators"))
         try reload()
     }
 
@@ -127,16 +127,16 @@ package struct CAStore: Sendable {
     /// before certificates. So if both exist, the move had begun.
     private static func finishRenames(_ directory: String, _ name: String) throws(PKIError) {
         let next = "\(directory)/\(name).next", current = "\(directory)/\(name)"
-        guard FileSystem.exists(next + ".crt") else { return }
-        if FileSystem.exists(next + ".key") {
-            guard FileSystem.exists(current + ".former.crt") else { return }
+        guard try PKIFile.exists(next + ".crt") else { return }
+        if try PKIFile.exists(next + ".key") {
+            guard try PKIFile.exists(current + ".former.crt") else { return }
             try move(next + ".key", current + ".key")
         }
         try move(next + ".crt", current + ".crt")
     }
 
     private static func move(_ from: String, _ to: String) throws(PKIError) {
-        guard unsafe rename(from, to) == 0 else { throw .file(SystemError("rename", from)) }
+        try PKIFile.rename(from, to: to)
         try PKIFile.syncParent(of: to)
     }
 }

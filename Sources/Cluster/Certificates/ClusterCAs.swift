@@ -31,7 +31,7 @@ package struct ClusterCAs {
     package static func operatorDirectory(_ directory: StateDirectory) -> String { directory.root + "/operator" }
 
     /// Whether this machine has the authorities' keys.
-    package static func areOnThisMachine(_ directory: StateDirectory) -> Bool { FileSystem.exists(directory.pki + "/agent-ca.key") }
+    package static func areOnThisMachine(_ directory: StateDirectory) -> Bool { FileSystem.mayExist(directory.pki + "/agent-ca.key") }
 
     /// For the first enrolment, which creates missing authorities. Anywhere else that would start a second cluster that takes
     /// itself for the first.
@@ -83,7 +83,8 @@ package struct ClusterCAs {
     ) throws(PKIError) -> CertificateAuthority {
         let certificate = "\(directory.pki)/\(role)-ca.crt"
         let key = "\(directory.pki)/\(role)-ca.key"
-        if FileSystem.exists(certificate) || FileSystem.exists(key) {
+        let (hasCertificate, hasKey) = (try PKIFile.exists(certificate), try PKIFile.exists(key))
+        if hasCertificate || hasKey {
             // What a crash left between two renames is finished first.
             do throws(PKIError) { if let held = IntermediateCAKind(rawValue: role) { _ = try CAStore(directory.pki, held) } } catch {
                 throw incompletePairError(certificate, key) ?? error
@@ -114,7 +115,7 @@ package struct ClusterCAs {
 
     /// A folder that was copied or put back in part.
     private static func incompletePairError(_ certificate: String, _ key: String) -> PKIError? {
-        [certificate, key].first { !FileSystem.exists($0) }.map {
+        [certificate, key].first { !FileSystem.mayExist($0) }.map {
             .library(
                 what: $0,
                 reason: "does not exist, but the CA's other file (key or certificate) does. Nothing was changed. Restore the file "
@@ -133,11 +134,11 @@ package struct ClusterCAs {
             try PKIFile.makeDirectories(place)
             let trusted = bundle(file == "client" ? .client : .agent)
             // While an authority is being replaced, both are trusted.
-            if (try? FileSystem.read(place + "/ca.crt")) != trusted { try PKIFile.write(trusted, to: place + "/ca.crt", mode: 0o644) }
+            if try PKIFile.readIfExists(place + "/ca.crt") != trusted { try PKIFile.write(trusted, to: place + "/ca.crt", mode: 0o644) }
             let path = "\(place)/\(file).crt"
             // A certificate that cannot be read is replaced.
             if let there = try? Certificate.load(path).first, now - there.notBefore < seconds * 2 / 3,
-                FileSystem.exists("\(place)/\(file).key"),
+                try PKIFile.exists("\(place)/\(file).key"),
                 CertificateChain.verificationError([there], trusted: [ca.certificate], usages: [.client], at: now) == nil
             {
                 continue

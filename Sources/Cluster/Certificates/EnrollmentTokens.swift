@@ -57,9 +57,8 @@ package struct EnrollmentTokens: Sendable {
     package func redeem(_ token: String, for host: String, now: Int64) throws(Refusal) {
         let path = try check(token, for: host, now: now)
         // When two hosts use the token at the same moment, only one succeeds.
-        guard unsafe rename(path + ".json", path + ".used") == 0 else {
-            if errno == ENOENT { throw .used }
-            throw .records("\(SystemError("rename", path))")
+        do throws(SystemError) { try FileSystem.rename(path + ".json", to: path + ".used") } catch {
+            throw error.code == ENOENT ? .used : .records("\(error)")
         }
         do throws(SystemError) { try FileSystem.syncParent(of: path) } catch { throw .records("\(error)") }
     }
@@ -70,13 +69,16 @@ package struct EnrollmentTokens: Sendable {
         let parts = token.split(separator: ".", omittingEmptySubsequences: false).map(String.init)
         guard parts.count == 2, Self.isHexadecimal(parts[0], 8), Self.isHexadecimal(parts[1], 32) else { throw .notValid }
         let path = "\(directory)/\(parts[0])"
-        let isUsed = !FileSystem.exists(path + ".json") && FileSystem.exists(path + ".used")
-        // Callers cannot tell a missing token from one that cannot be read.
-        guard let bytes = try? FileSystem.read(path + (isUsed ? ".used" : ".json")),
-            let json = try? JSONValue(parsing: bytes), let hash = json["hash"]?.string, let meant = json["host"]?.string,
+        let unused: [UInt8]?
+        var bytes: [UInt8]?
+        do throws(SystemError) {
+            unused = try FileSystem.readIfExists(path + ".json")
+            if unused == nil { bytes = try FileSystem.readIfExists(path + ".used") } else { bytes = unused }
+        } catch { throw .records(error.reason) }  // without the path: the caller is not authenticated
+        guard let bytes, let json = try? JSONValue(parsing: bytes), let hash = json["hash"]?.string, let meant = json["host"]?.string,
             let expires = json["expires"]?.int64, ConstantTime.equal(Array(hash.utf8), Array(Self.hash(parts[1]).utf8))
         else { throw .notValid }
-        if isUsed { throw .used }
+        if unused == nil { throw .used }
         guard now < expires else { throw .expired(secondsAgo: now - expires) }
         guard host == meant else { throw .otherHost(asked: host, meant: meant) }
         return path
@@ -84,10 +86,12 @@ package struct EnrollmentTokens: Sendable {
 
     /// Deletes tokens that expired more than a day ago.
     package func removeExpired(now: Int64) {
-        for name in FileSystem.namesIfReadable(in: directory) {
-            // A token that cannot be read is of no use either.
-            let json = (try? FileSystem.read("\(directory)/\(name)")).flatMap { try? JSONValue(parsing: $0) }
-            if now - (json?["expires"]?.int64 ?? 0) > 86_400 { unsafe unlink("\(directory)/\(name)") }
+        // Expired tokens are refused anyway, so one that cannot be read or removed now is left for the next call.
+        for name in bestEffort({ try FileSystem.names(in: directory) }) ?? [] {
+            guard let bytes = bestEffort({ try FileSystem.read("\(directory)/\(name)") }) else { continue }
+            // A damaged token is of no use either.
+            let json = try? JSONValue(parsing: bytes)
+            if now - (json?["expires"]?.int64 ?? 0) > 86_400 { FileSystem.removeBestEffort("\(directory)/\(name)") }
         }
     }
 

@@ -56,8 +56,8 @@ package struct ExternalCertificate {
     /// Whether these files differ from the ones in use.
     package func differs(_ kind: CertificateKind, than directory: String) -> Bool {
         // Files that cannot be read count as different.
-        (try? FileSystem.read("\(directory)/\(kind.rawValue).crt")) != certificate
-            || (try? FileSystem.read("\(directory)/\(kind.ca.bundle)")) != bundle
+        bestEffort { try FileSystem.read("\(directory)/\(kind.rawValue).crt") } != certificate
+            || bestEffort { try FileSystem.read("\(directory)/\(kind.ca.bundle)") } != bundle
     }
 
     package func write(_ kind: CertificateKind, to directory: String) throws(PKIError) {
@@ -77,7 +77,7 @@ package struct ExternalOperatorCertificate {
         // Of an adopted cluster `covey adopt` has put them in place. When this is one of the hosts, the folder has what the host shows
         // its member.
         let isAdopted = inventory.hosts.contains { $0.unit != nil }
-        let isInPlace = isAdopted && FileSystem.exists(place + "/client.crt")
+        let isInPlace = isAdopted && FileSystem.mayExist(place + "/client.crt")
         let path = (isInPlace ? place : given) + "/client"
         let ca = isInPlace ? place + "/ca.crt" : "\(given)/\(CARole.client.bundle)"
         bundle = try PKIFile.read(ca)

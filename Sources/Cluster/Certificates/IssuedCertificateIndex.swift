@@ -6,7 +6,6 @@
 //     /etc/covey/agent/authorities/main/issued      by a host that holds an authority
 //     /var/lib/covey-agent/main/revoked             what this host takes from nobody any more
 
-import CLinux
 import Crypto
 import Glibc
 import JSON
@@ -24,9 +23,9 @@ package struct IssuedCertificateIndex: Sendable {
     package init(_ path: String) { self.path = path }
 
     /// The certificates that have not expired, each once, the oldest first.
-    package func all(now: Int64) -> [AgentPB.IssuedCertificate] {
+    package func all(now: Int64) throws(PKIError) -> [AgentPB.IssuedCertificate] {
         // A missing book is empty.
-        guard let bytes = try? FileSystem.read(path) else { return [] }
+        guard let bytes = try PKIFile.readIfExists(path) else { return [] }
         var seen: Set<String> = []
         return bytes.split(separator: 0x0a).compactMap { line in
             // A crash may cut the last line short. It was never acknowledged, so it is skipped.
@@ -39,18 +38,19 @@ package struct IssuedCertificateIndex: Sendable {
     /// The records are on the disk when this returns.
     package func add(_ records: [AgentPB.IssuedCertificate], now: Int64) throws(PKIError) {
         guard !records.isEmpty else { return }
-        var status = stat()
-        if unsafe stat(path, &status) == 0, status.st_size > Self.bytesMax {
+        if let status = try PKIFile.perform({ () throws(SystemError) in try FileSystem.statusIfExists(path) }),
+            status.size > Self.bytesMax
+        {
             return try PKIFile.write(Self.lines(all(now: now) + records), to: path, mode: 0o600)
         }
         // The line break ends a line that a crash may have cut short.
         let text = Array("\n".utf8) + Self.lines(records)
-        let descriptor = unsafe covey_open(path, O_WRONLY | O_CREAT | O_APPEND, 0o600)
-        guard descriptor >= 0 else { throw .file(SystemError("open", path)) }
-        defer { close(descriptor) }
-        // A single write, because others may append at the same time.
-        let written = unsafe text.withUnsafeBytes { unsafe write(descriptor, $0.baseAddress, $0.count) }
-        guard written == text.count, fsync(descriptor) == 0 else { throw .file(SystemError("write", path)) }
+        try PKIFile.perform { () throws(SystemError) in
+            let file = try DiskFile(opening: path, O_WRONLY | O_CREAT | O_APPEND)
+            // A single write, because others may append at the same time.
+            try file.append(text)
+            try file.sync()
+        }
     }
 
     private static func lines(_ records: [AgentPB.IssuedCertificate]) -> [UInt8] {

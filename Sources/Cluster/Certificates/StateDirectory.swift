@@ -29,7 +29,7 @@ package struct StateDirectory: Sendable, Equatable {
         try PKIFile.makeDirectories(root)
         let ignored = root.split(separator: "/").dropLast().map { "/" + $0 }.joined() + "/.gitignore"
         // If only the cluster's own folder can be written, the owner of the others has taken care of this.
-        if !FileSystem.exists(ignored) { try? FileSystem.write(Array("*\n".utf8), to: ignored, mode: 0o644) }
+        if !FileSystem.mayExist(ignored) { bestEffort { try FileSystem.write(Array("*\n".utf8), to: ignored, mode: 0o644) } }
     }
 
     package var ledger: String { root + "/ledger.json" }
@@ -44,15 +44,15 @@ package struct StateDirectory: Sendable, Equatable {
     package func log(_ name: String) -> String { member(name) + "/log" }
     package func identity(_ name: String) -> String { member(name) + "/identity.json" }
 
-    /// Whether the member has data on disk.
-    package func hasData(_ name: String) -> Bool { FileSystem.exists(data(name) + "/member") }
+    /// Whether the member has data on disk. A directory that cannot be read may hold some.
+    package func hasData(_ name: String) -> Bool { FileSystem.mayExist(data(name) + "/member") }
 
     /// Moves a member's data and identity aside, and returns their new place.
     package func quarantine(_ name: String, stamp: String) throws(PKIError) -> String {
         let place = "\(root)/quarantine/\(stamp)-\(name)"
         try PKIFile.makeDirectories(place)
-        for (from, to) in [(data(name), "data"), (identity(name), "identity.json")] where FileSystem.exists(from) {
-            guard unsafe rename(from, "\(place)/\(to)") == 0 else { throw .file(SystemError("rename", from)) }
+        for (from, to) in [(data(name), "data"), (identity(name), "identity.json")] where try PKIFile.exists(from) {
+            try PKIFile.rename(from, to: "\(place)/\(to)")
         }
         return place
     }

@@ -1,7 +1,6 @@
 // Stores the last day of a cluster's plots in a fixed-size ring file. There is a record every twenty seconds, at an offset derived from its
 // time. Reading skips records that are stale, torn or invalid. The file is never synced; after a power failure the plots have a gap.
 
-import CLinux
 import Crypto
 import Glibc
 import Linux
@@ -20,18 +19,15 @@ package struct PlotHistoryFile: Sendable {
 
     /// Saves a point. Errors are ignored, because they only leave a gap in the plots.
     package func add(_ pace: ClusterRates) {
-        let descriptor = unsafe covey_open(path, O_WRONLY | O_CREAT | O_NOFOLLOW, 0o600)
-        guard descriptor >= 0 else { return }
-        defer { close(descriptor) }
         let place = pace.time / Self.interval % Self.places * Int64(ClusterRates.recordBytes)
         let record = pace.record
-        _ = unsafe record.withUnsafeBytes { unsafe pwrite(descriptor, $0.baseAddress, $0.count, off_t(place)) }
+        bestEffort { try DiskFile(opening: path, O_WRONLY | O_CREAT | O_NOFOLLOW).write(record, record.indices, at: Int(place)) }
     }
 
     /// The points of the last hours, the oldest first. `now`: seconds since 1970.
     package func read(now: Int64) -> [ClusterRates] {
-        // There is no file before the first point.
-        guard let bytes = try? FileSystem.read(path) else { return [] }
+        // There is no file before the first point. An unreadable one only leaves the plots empty.
+        guard let bytes = bestEffort({ try FileSystem.read(path) }) else { return [] }
         let since = now - Int64(Self.pointsShown) * Self.interval
         var points: [ClusterRates] = []
         for start in stride(from: 0, to: min(bytes.count, Int(Self.places) * ClusterRates.recordBytes), by: ClusterRates.recordBytes) {

@@ -128,15 +128,12 @@ package final class TLSContext: Sendable {
     private static func stamp(_ files: [String]) -> FileState {
         var stamp = FileState()
         for file in files {
-            var status = stat()
-            guard unsafe stat(file, &status) == 0 else {
+            // Loading the files reports the error.
+            guard let status = bestEffort({ try FileSystem.status(file) }) else {
                 stamp.parts += [-1]
                 continue
             }
-            stamp.parts += [
-                Int64(bitPattern: UInt64(status.st_ino)), Int64(status.st_size), Int64(status.st_mtim.tv_sec),
-                Int64(status.st_mtim.tv_nsec), Int64(status.st_ctim.tv_sec), Int64(status.st_ctim.tv_nsec),
-            ]
+            stamp.parts += status.stamp
         }
         return stamp
     }

@@ -91,17 +91,8 @@ package enum ServerCommand {
     }
 
     static func readFile(_ path: String) -> Result<[UInt8], ServerCommandLine.FileUnreadable> {
-        let file = unsafe fopen(path, "r")
-        guard let file = unsafe file else {
-            return .failure(ServerCommandLine.FileUnreadable(unsafe String(cString: strerror(errno)).lowercased()))
-        }
-        defer { unsafe fclose(file) }
-        var bytes: [UInt8] = []
-        var buffer = [UInt8](repeating: 0, count: 65536)
-        while true {
-            let count = unsafe fread(&buffer, 1, buffer.count, file)
-            if count == 0 { return .success(bytes) }
-            bytes += buffer[..<count]
+        do throws(SystemError) { return .success(try FileSystem.read(path)) } catch {
+            return .failure(ServerCommandLine.FileUnreadable(error.reason.lowercased()))
         }
     }
 

@@ -60,7 +60,7 @@ final class SnapshotFileSink: SnapshotSink, @unchecked Sendable {
     func remove() {
         if descriptor >= 0 { close(descriptor) }
         descriptor = -1
-        unsafe unlink(path)
+        FileSystem.removeBestEffort(path)
     }
 
     var result: ReceivedDatabase { .image(path: path) }
@@ -68,7 +68,8 @@ final class SnapshotFileSink: SnapshotSink, @unchecked Sendable {
     private func failed(_ call: String) -> PeerFailure { PeerFailure(description: "\(SystemError(call, path))") }
 
     private func create() throws(PeerFailure) {
-        descriptor = unsafe open(path, O_WRONLY | O_CREAT | O_EXCL | O_CLOEXEC, 0o600)
-        guard descriptor >= 0 else { throw failed("create") }
+        do throws(SystemError) { descriptor = try FileSystem.openDescriptor(path, O_WRONLY | O_CREAT | O_EXCL) } catch {
+            throw PeerFailure(description: "\(SystemError("create", path, code: error.code))")
+        }
     }
 }

@@ -55,7 +55,7 @@ final class SnapshotStoreSink: SnapshotSink, @unchecked Sendable {
     /// An unfinished bulk load removes its own files when released. The files of a finished one must be removed here.
     func remove() {
         load = nil
-        try? FileSystem.removeFlatDirectory(directory)
+        bestEffort { try FileSystem.removeFlatDirectory(directory) }
     }
 
     private func mappingErrors(_ body: () throws -> Void) throws(PeerFailure) {

@@ -42,20 +42,30 @@ final class AckWatermarkStore {
     /// The term stored in the fencing file; nil if the member is not fenced.
     private(set) var fencedAfter: Term?
 
-    init(_ member: ReplicaServer, fencedAfter: Term?) {
+    init(_ member: ReplicaServer, fencedAfter: Term?, peers: [MemberID: AckWatermark]) {
         self.member = member
         self.fencedAfter = fencedAfter
         ownFile = member.settings.ackWatermarkFile.isEmpty ? nil : UnsyncedRecordFile(member.settings.ackWatermarkFile)
         peersFile = UnsyncedRecordFile(member.directory.peerWatermarksFile)
-        watermarks = Dictionary(
-            peersFile.read().compactMap { line in
+        watermarks = peers
+    }
+
+    /// The watermarks that a restarting member had recorded for its peers.
+    static func readPeers(_ directory: DataDirectory) throws(BootError) -> [MemberID: AckWatermark] {
+        Dictionary(
+            try lines(of: directory.peerWatermarksFile).compactMap { line in
                 line.count == 5 ? AckWatermark(line[1...]).map { (MemberID(line[0]), $0) } : nil
             }, uniquingKeysWith: { $1 })
     }
 
+    /// An unreadable file stops the start, because it may hold the only evidence that data was rolled back.
+    private static func lines(of path: String) throws(BootError) -> [[UInt64]] {
+        do throws(SystemError) { return try UnsyncedRecordFile(path).read() } catch { throw .disk(error) }
+    }
+
     /// The watermark that a restarting member recorded earlier; nil if there is no file or it belongs to another member.
-    static func read(_ path: String, _ identity: LogIdentity) -> AckWatermark? {
-        guard !path.isEmpty, let line = UnsyncedRecordFile(path).read().first, line.count == 6, line[0] == identity.cluster.rawValue,
+    static func read(_ path: String, _ identity: LogIdentity) throws(BootError) -> AckWatermark? {
+        guard !path.isEmpty, let line = try lines(of: path).first, line.count == 6, line[0] == identity.cluster.rawValue,
             line[1] == identity.member.rawValue
         else { return nil }
         return AckWatermark(line[2...])
@@ -106,7 +116,7 @@ final class AckWatermarkStore {
             let known = [id] + others.map(\.id)
             watermarks = watermarks.filter { known.contains($0.key) }
             // Peers resend their watermarks, so a failed write is harmless. A failing disk is reported by the WAL or the store.
-            try? peersFile.write(watermarks.sorted { $0.key < $1.key }.map { [$0.key.rawValue] + $0.value.numbers })
+            bestEffort { try peersFile.write(watermarks.sorted { $0.key < $1.key }.map { [$0.key.rawValue] + $0.value.numbers }) }
         }
         guard let watermark = member.raft.ackWatermark, watermark != lastSent else { return }
         lastSent = watermark
@@ -138,12 +148,10 @@ final class AckWatermarkStore {
     }
 
     static func readFence(_ directory: DataDirectory) throws(BootError) -> Term? {
-        let bytes: Bytes
-        do throws(SystemError) { bytes = try FileSystem.read(directory.fencingFile) } catch {
-            // The file exists only after data loss was detected. An unreadable one must not let the member vote again.
-            guard error.code == ENOENT else { throw .disk(error) }
-            return nil
-        }
+        // The file exists only after data loss was detected. An unreadable one must not let the member vote again.
+        let bytes: Bytes?
+        do throws(SystemError) { bytes = try FileSystem.readIfExists(directory.fencingFile) } catch { throw .disk(error) }
+        guard let bytes else { return nil }
         return Term(String(decoding: bytes.prefix { $0 != 0x0a }, as: UTF8.self)) ?? .max - 1
     }
 

@@ -22,14 +22,16 @@ extension BootDirectory {
 
     /// Whether the store must be examined: the previous process recorded damage, or ran for less than a minute.
     package var needsExamination: Bool {
-        FileSystem.entryExists(directory.store)
-            && (FileSystem.entryExists(directory.damageFile) || FileSystem.entryExists(directory.trialFile)
+        FileSystem.mayExist(directory.store)
+            && (FileSystem.mayExist(directory.damageFile) || FileSystem.mayExist(directory.trialFile)
                 || ProcessControl.variable(StoreDamageHandler.variable) != nil)
     }
 
-    /// The damage that the previous process recorded, if any.
+    /// The damage that the previous process recorded, if any, or the reason why its record cannot be read. For logging only.
     package var recordedDamage: String? {
-        (try? FileSystem.read(directory.damageFile)).map { String(decoding: $0.prefix { $0 != 0x0a }, as: UTF8.self) }
+        do throws(SystemError) {
+            return try FileSystem.readIfExists(directory.damageFile).map { String(decoding: $0.prefix { $0 != 0x0a }, as: UTF8.self) }
+        } catch { return "unknown (\(error))" }
     }
 
     /// Creates a marker file that makes the next start examine the store, in case damage crashes this process before it can be recorded.
@@ -45,7 +47,7 @@ extension BootDirectory {
     /// Records damage for the host's agent and for the next start, which retries the repair.
     package func note(damage: String) {
         // Ignore a write error: the damage is also logged to the journal.
-        try? FileSystem.replace(directory.damageFile, with: Bytes((damage + "\n").utf8))
+        bestEffort { try FileSystem.replace(directory.damageFile, with: Bytes((damage + "\n").utf8)) }
     }
 
     package func clearDamageMarkers() throws(BootError) {

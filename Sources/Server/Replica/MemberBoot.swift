@@ -70,6 +70,7 @@ struct OpenedMember {
     var state: StateMachine
     var restart: RaftNode.Restart
     var fencedAfter: Term?
+    var peerWatermarks: [MemberID: AckWatermark]
     var snapshotIndex: LogIndex
     var snapshotIndexes: [LogIndex]
     var makeState: (LMDBStore) throws(RestoreError) -> StateMachine
@@ -116,7 +117,7 @@ package struct BootDirectory {
         directory = DataDirectory(root, wal: wal)
         do throws(DataDirectoryError) { lock = try directory.prepare() } catch { throw .directory(error) }
         do throws(SystemError) { try StoreSwap.recover(directory.store) } catch { throw .disk(error) }
-        isNew = !DiskLog.exists(directory.wal)
+        do throws(LogError) { isNew = try !DiskLog.exists(directory.wal) } catch { throw .log(error) }
     }
 
     package var permissionWarning: String? { directory.permissionWarning }
@@ -255,16 +256,18 @@ package enum MemberBoot {
                     + "message. Rebuild the member (covey member rebuild), or restore the cluster from a backup")
         }
         let fencedAfter = try AckWatermarkStore.readFence(directory)
+        let peerWatermarks = try AckWatermarkStore.readPeers(directory)
         if forceNewCluster {
             // --force-new-cluster deliberately discards the ack watermark and any fence.
             try makeAlone(&restart, recovered.identity.member, state, log)
         } else {
-            restart.ackWatermark = AckWatermarkStore.read(ackWatermarkFile, recovered.identity)
+            restart.ackWatermark = try AckWatermarkStore.read(ackWatermarkFile, recovered.identity)
             restart.fencedAfter = fencedAfter
         }
         return OpenedMember(
             identity: recovered.identity, directory: directory, lock: boot.lock, log: log, store: store, state: state,
-            restart: restart, fencedAfter: fencedAfter, snapshotIndex: mark.index, snapshotIndexes: snapshotIndexes, makeState: makeState,
+            restart: restart, fencedAfter: fencedAfter, peerWatermarks: peerWatermarks, snapshotIndex: mark.index,
+            snapshotIndexes: snapshotIndexes, makeState: makeState,
             openStore: openStore, yieldPoint: yieldPoint, notes: notes)
     }
 
@@ -272,7 +275,7 @@ package enum MemberBoot {
     /// unchanged until there is enough free space for the copy.
     private static func addSums(_ directory: DataDirectory, _ notes: inout [String]) {
         // Other problems with the store are reported when it is opened. It must be closed while it is copied.
-        guard directory.storeHasChecksums, LMDBStore.exists(directory.store), LMDBStore.lacksChecksums(directory.store) else { return }
+        guard directory.storeHasChecksums, FileSystem.mayExist(directory.store), LMDBStore.lacksChecksums(directory.store) else { return }
         do {
             let new = directory.store + ".new"
             try FileSystem.removeFlatDirectory(new)
@@ -291,7 +294,7 @@ package enum MemberBoot {
     ) throws(BootError) -> (LMDBStore, StateMachine) {
         let image = directory.snap.imagePath(mark.index)
         func hasReceived() throws(BootError) -> Bool {
-            if FileSystem.entryExists(image) { return true }
+            if FileSystem.mayExist(image) { return true }
             guard let index = try receivedIndex(directory) else { return false }
             return index >= mark.index
         }
@@ -303,7 +306,7 @@ package enum MemberBoot {
             } catch { throw .store(error) }
             do throws(RestoreError) { return (store, try makeState(store)) } catch { throw .restore(error) }
         }
-        if LMDBStore.exists(directory.store) {
+        if FileSystem.mayExist(directory.store) {
             let opened = try open()
             if opened.1.appliedIndex >= mark.index { return opened }
             guard try hasReceived() else {
@@ -321,7 +324,7 @@ package enum MemberBoot {
             throw .refused("\(directory.store) is missing; restore the member from a backup, or replace it")
         }
         var new = directory.receivedStore
-        if FileSystem.entryExists(image) {
+        if FileSystem.mayExist(image) {
             new = directory.store + ".new"
             notes.append("restoring the store from the received snapshot \(image)")
             do throws(ImageLoadError) {
@@ -344,7 +347,7 @@ package enum MemberBoot {
 
     /// The index of a store that was received with a snapshot; nil when there is none.
     private static func receivedIndex(_ directory: DataDirectory) throws(BootError) -> LogIndex? {
-        guard LMDBStore.exists(directory.receivedStore) else { return nil }
+        guard FileSystem.mayExist(directory.receivedStore) else { return nil }
         do throws(StoreError) {
             let store = try LMDBStore.open(directory.receivedStore)
             return StateMachine.appliedIndex(in: store.view())

@@ -134,8 +134,8 @@ extension ReplicaServer {
     /// Deletes a received database. Errors are ignored, because the next start removes leftovers.
     private func discard(_ database: ReceivedDatabase) {
         switch database {
-        case .image(let path): _ = unsafe unlink(path)
-        case .store(let directory): try? FileSystem.removeFlatDirectory(directory)
+        case .image(let path): FileSystem.removeBestEffort(path)
+        case .store(let directory): bestEffort { try FileSystem.removeFlatDirectory(directory) }
         }
     }
 
@@ -222,14 +222,14 @@ extension ReplicaServer {
 enum StoreSwap {
     static func swap(new: String, current: String) throws(SystemError) {
         try removeOld(current)
-        if FileSystem.entryExists(current) { try FileSystem.rename(current, to: current + ".old") }
+        if try FileSystem.entryExists(current) { try FileSystem.rename(current, to: current + ".old") }
         try FileSystem.rename(new, to: current, .snapshotSwap)
         try FileSystem.syncDirectory(FileSystem.parent(of: current))
     }
 
     /// Restores the old store after a crash between the two renames. The caller then checks for a pending replacement.
     static func recover(_ current: String) throws(SystemError) {
-        guard !FileSystem.entryExists(current), FileSystem.entryExists(current + ".old") else { return }
+        guard try !FileSystem.entryExists(current), try FileSystem.entryExists(current + ".old") else { return }
         try FileSystem.rename(current + ".old", to: current)
         try FileSystem.syncDirectory(FileSystem.parent(of: current))
     }

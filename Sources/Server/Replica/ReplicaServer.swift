@@ -230,7 +230,7 @@ package final class ReplicaServer {
             RaftNode(settings: raftSettings, seed: Linux.Clock.wall() ^ opened.identity.member.rawValue, restart: opened.restart),
             opened.state, fencedAfter: opened.fencedAfter)
         leaderlessSince = loop.now
-        ackWatermarks = AckWatermarkStore(self, fencedAfter: opened.fencedAfter)
+        ackWatermarks = AckWatermarkStore(self, fencedAfter: opened.fencedAfter, peers: opened.peerWatermarks)
         loop.atEndOfIteration { [unowned self] in runIteration() }
         opened.yieldPoint.onYield = { [unowned self] in serviceRaft() }
         var diskWaits = DiskStallDetector()

@@ -41,7 +41,9 @@ package final class StoreDamageHandler: Sendable {
             "the store is damaged; restarting to repair it from other members",
             ["path": .text(damage.path), "what": .text(damage.what)])
         // If the disk is full, the environment variable that `reexecute` sets triggers the examination instead.
-        try? FileSystem.replace(noteFile, with: Bytes((damage.what + "\n").utf8))
+        do throws(SystemError) { try FileSystem.replace(noteFile, with: Bytes((damage.what + "\n").utf8)) } catch {
+            logger.error("failed to record the store damage", ["error": .text("\(error)")])
+        }
     }
 
     static let variable = "COVEY_STORE_IN_DOUBT"

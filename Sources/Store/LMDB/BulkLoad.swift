@@ -4,6 +4,7 @@
 import CLMDB
 import CLinux
 import Glibc
+import Linux
 import MVCC
 import Primitives
 
@@ -25,9 +26,11 @@ import Primitives
         self.path = path
         bytesPerCommit = min(64 << 20, mapBytes / 16)
         building = path + ".tmp"
-        if LMDBStore.exists(path) { throw .exists(path: path) }
+        if try onFiles({ () throws(SystemError) in try FileSystem.exists(path) }) { throw .exists(path: path) }
         BulkLoad.remove(building)
-        guard unsafe mkdir(building, 0o700) == 0 else { throw .failed(call: "mkdir", path: building, code: errno) }
+        guard try onFiles({ [building] () throws(SystemError) in try FileSystem.makeDirectory(building) }) else {
+            throw .failed(call: "mkdir", path: building, code: EEXIST)
+        }
         environment = try LMDBEnvironment(building, mapBytes: mapBytes, creating: true, sums: sums, flags: UInt32(MDB_NOSYNC))
     }
 
@@ -61,13 +64,13 @@ import Primitives
         try commit()
         unsafe try check(mdb_env_sync(environment.handle, 1), "sync", building)
         self.environment = nil
-        // The lock file is not needed, because LMDB creates a new one.
-        guard unsafe unlink(building + "/lock.mdb") == 0 || errno == ENOENT else {
-            throw .failed(call: "remove", path: building + "/lock.mdb", code: errno)
+        try onFiles { () throws(SystemError) in
+            // The lock file is not needed, because LMDB creates a new one.
+            try FileSystem.remove(building + "/lock.mdb")
+            try FileSystem.syncDirectory(building)
+            try FileSystem.rename(building, to: path)
+            try FileSystem.syncParent(of: path)
         }
-        try BulkLoad.sync(building)
-        guard unsafe rename(building, path) == 0 else { throw .failed(call: "rename", path: building, code: errno) }
-        try BulkLoad.sync(parent(path))
     }
 
     private func open() throws(StoreError) -> LMDBEnvironment {
@@ -96,21 +99,9 @@ import Primitives
         if let environment { _ = covey_start_writeback(try environment.descriptor()) }
     }
 
-    private func parent(_ path: String) -> String {
-        guard let slash = path.lastIndex(of: "/") else { return "." }
-        return slash == path.startIndex ? "/" : String(path[..<slash])
-    }
-
-    private static func sync(_ directory: String) throws(StoreError) {
-        let descriptor = unsafe Glibc.open(directory, O_RDONLY | O_DIRECTORY | O_CLOEXEC)
-        guard descriptor >= 0 else { throw .failed(call: "open", path: directory, code: errno) }
-        defer { close(descriptor) }
-        guard fsync(descriptor) == 0 else { throw .failed(call: "fsync", path: directory, code: errno) }
-    }
-
-    /// Deletes the files of an interrupted load. Errors are ignored here, because the following `mkdir` then fails and reports them.
-    private static func remove(_ directory: String) {
-        for name in ["data.mdb", "lock.mdb"] { _ = unsafe unlink(directory + "/" + name) }
-        _ = unsafe rmdir(directory)
+    /// Removes what an interrupted load left. If that fails, creating the directory reports why.
+    static func remove(_ directory: String) {
+        for name in ["data.mdb", "lock.mdb"] { FileSystem.removeBestEffort(directory + "/" + name) }
+        bestEffort { try FileSystem.removeEmptyDirectory(directory) }
     }
 }

@@ -70,7 +70,7 @@ final class Defragmentation {
     /// Removes the files of an unfinished defragmentation.
     static func removeCopy(in directory: String) throws(StoreError) {
         for path in [directory + "/" + copyFile, directory + "/" + copyLockFile] {
-            guard unsafe unlink(path) == 0 || errno == ENOENT else { throw .failed(call: "remove", path: path, code: errno) }
+            try onFiles { () throws(SystemError) in try FileSystem.remove(path) }
         }
     }
 
@@ -207,19 +207,20 @@ final class Defragmentation {
     func replaceSource() throws(DefragmentationError) {
         invariant(position == nil && missed.isEmpty, "the copy has everything that was committed")
         let path = source.path
-        let directory = unsafe open(path, O_RDONLY | O_DIRECTORY | O_CLOEXEC)
-        guard directory >= 0 else { throw .copyFailed(.failed(call: "open", path: path, code: errno)) }
-        defer { close(directory) }
+        let directory: DiskFile
+        do throws(SystemError) { directory = try DiskFile(opening: path, O_RDONLY | O_DIRECTORY) } catch {
+            throw .copyFailed(StoreError(error))
+        }
         if case .fail(let errno) = Failpoint.storeDefragRename.hit() { throw .copyFailed(.failed(call: "rename", path: path, code: errno)) }
         // The lock file holds no durable state: LMDB initializes it whenever the store is opened.
         for (from, to) in [(Defragmentation.copyLockFile, "lock.mdb"), (Defragmentation.copyFile, LMDBEnvironment.dataFile)] {
-            guard unsafe renameat(directory, from, directory, to) == 0 else {
-                throw .copyFailed(.failed(call: "rename", path: path + "/" + from, code: errno))
+            do throws(SystemError) { try FileSystem.rename(path + "/" + from, to: path + "/" + to) } catch {
+                throw .copyFailed(StoreError(error))
             }
         }
         if case .fail(let errno) = Failpoint.storeDefragRenamed.hit() {
             throw .storeFailed(.failed(call: "fsync", path: path, code: errno))
         }
-        guard fsync(directory) == 0 else { throw .storeFailed(.failed(call: "fsync", path: path, code: errno)) }
+        do throws(SystemError) { try directory.sync() } catch { throw .storeFailed(StoreError(error)) }
     }
 }

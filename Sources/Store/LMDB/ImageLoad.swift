@@ -3,6 +3,7 @@
 
 import Formats
 import Glibc
+import Linux
 import MVCC
 import Primitives
 
@@ -31,7 +32,7 @@ package enum ImageLoad {
         adding: (BulkLoad) throws(StoreError) -> Void = { _ in }
     ) throws(ImageLoadError) {
         try withImage(path) { image in
-            discard(directory)
+            BulkLoad.remove(directory)
             let load = try BulkLoad(directory, sums: sums)
             for table in StoreTable.allCases where !tables.contains(table) {
                 guard let bucket = try bucket(table, image, path) else { continue }
@@ -67,8 +68,10 @@ package enum ImageLoad {
     }
 
     private static func withImage(_ path: String, _ body: (BoltImage) throws -> Void) throws(ImageLoadError) {
-        let descriptor = unsafe open(path, O_RDONLY | O_CLOEXEC)
-        guard descriptor >= 0 else { throw .file(call: "open", path: path, code: errno) }
+        let descriptor: Int32
+        do throws(SystemError) { descriptor = try FileSystem.openDescriptor(path, O_RDONLY) } catch {
+            throw .file(call: error.call, path: path, code: error.code)
+        }
         defer { close(descriptor) }
         var status = stat()
         guard unsafe fstat(descriptor, &status) == 0 else { throw .file(call: "stat", path: path, code: errno) }
@@ -102,8 +105,4 @@ package enum ImageLoad {
         return bytes
     }
 
-    private static func discard(_ directory: String) {
-        for name in ["data.mdb", "lock.mdb"] { _ = unsafe unlink(directory + "/" + name) }
-        _ = unsafe rmdir(directory)
-    }
 }

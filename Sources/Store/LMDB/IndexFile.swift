@@ -28,12 +28,11 @@ package final class IndexFile: SavedIndexWriter, SavedIndexReader, @unchecked Se
     private static func path(_ directory: String) -> String { directory + "/index" }
     private static func newPath(_ directory: String) -> String { directory + "/index.new" }
 
-    static func remove(_ directory: String) { for path in [path(directory), newPath(directory)] { _ = unsafe unlink(path) } }
+    static func remove(_ directory: String) { for path in [path(directory), newPath(directory)] { FileSystem.removeBestEffort(path) } }
 
-    /// The size of the saved index file in `directory`; 0 if there is none.
+    /// Zero when there is none that can be used. The index is then rebuilt from the store.
     static func byteCount(_ directory: String) -> Int {
-        var status = stat()
-        return unsafe stat(path(directory), &status) == 0 ? Int(status.st_size) : 0
+        bestEffort { try FileSystem.status(path(directory)).size } ?? 0
     }
 
     // MARK: Writing
@@ -41,9 +40,11 @@ package final class IndexFile: SavedIndexWriter, SavedIndexReader, @unchecked Se
     static func create(_ directory: String) throws(StoreError) -> IndexFile {
         let path = newPath(directory)
         // An abandoned save may still be writing to a file of this name.
-        _ = unsafe unlink(path)
-        let descriptor = unsafe covey_open(path, O_WRONLY | O_CREAT | O_EXCL, 0o600)
-        guard descriptor >= 0 else { throw .failed(call: "create", path: path, code: errno) }
+        FileSystem.removeBestEffort(path)
+        let descriptor: Int32
+        do throws(SystemError) { descriptor = try FileSystem.openDescriptor(path, O_WRONLY | O_CREAT | O_EXCL) } catch {
+            throw .failed(call: "create", path: path, code: error.code)
+        }
         let number = SavedIndexRecord.newNumber()
         let file = IndexFile(path, descriptor, number)
         file.write(number.rawSpan)
@@ -84,12 +85,12 @@ package final class IndexFile: SavedIndexWriter, SavedIndexReader, @unchecked Se
     }
 
     /// Removes a file that will not be used.
-    package func discard() { _ = unsafe unlink(path) }
+    package func discard() { FileSystem.removeBestEffort(path) }
 
     /// Replaces the previous saved index with this file.
     func publish(in directory: String) throws(StoreError) {
         let place = IndexFile.path(directory)
-        guard unsafe rename(path, place) == 0 else { throw .failed(call: "rename", path: path, code: errno) }
+        try onFiles { () throws(SystemError) in try FileSystem.rename(path, to: place) }
         path = place
     }
 
@@ -98,8 +99,8 @@ package final class IndexFile: SavedIndexWriter, SavedIndexReader, @unchecked Se
     /// Opens the saved index file for reading; nil if it is missing or its ID is not `number`.
     static func open(_ directory: String, number: Bytes) -> IndexFile? {
         let path = path(directory)
-        let descriptor = unsafe covey_open(path, O_RDONLY, 0)
-        guard descriptor >= 0 else { return nil }
+        // The file is only a cache: without it, the index is rebuilt from the store.
+        guard let descriptor = bestEffort({ try FileSystem.openDescriptor(path, O_RDONLY) }) else { return nil }
         let file = IndexFile(path, descriptor, number)
         var found = Bytes(repeating: 0, count: number.count)
         // Safe: `read` writes only within the array's own storage.

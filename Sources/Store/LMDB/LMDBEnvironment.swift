@@ -107,12 +107,11 @@ package struct StoreOptions: Sendable {
 
     /// Throws if the data file is missing or empty. LMDB would treat an empty file as a new store and overwrite it.
     private static func checkFile(_ file: String) throws(StoreError) {
-        var status = stat()
-        guard unsafe stat(file, &status) == 0 else {
-            if errno == ENOENT { throw .missing(path: file) }
-            throw .failed(call: "stat", path: file, code: errno)
+        let status = try onFiles { () throws(SystemError) in
+            try FileSystem.ifExists { () throws(SystemError) in try FileSystem.status(file) }
         }
-        if status.st_size == 0 { throw .damaged(path: file, what: "it is empty") }
+        guard let status else { throw .missing(path: file) }
+        if status.size == 0 { throw .damaged(path: file, what: "it is empty") }
     }
 
     /// Throws if the file is truncated. This uses `pread`, because reading a mapped page beyond the end of the file raises SIGBUS.

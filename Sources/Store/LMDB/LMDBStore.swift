@@ -34,11 +34,6 @@ package final class LMDBStore: OrderedStore, Sendable {
         try load.finish()
     }
 
-    package static func exists(_ path: String) -> Bool {
-        var status = stat()
-        return unsafe stat(path, &status) == 0
-    }
-
     /// Whether the store at `path` has the old format without record checksums. False if it cannot be opened.
     package static func lacksChecksums(_ path: String) -> Bool {
         guard let environment = try? LMDBEnvironment(path, mapBytes: StoreOptions().mapBytes, creating: false) else { return false }

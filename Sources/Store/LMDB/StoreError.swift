@@ -2,6 +2,7 @@
 
 import CLMDB
 import Glibc
+import Linux
 
 package enum StoreError: Error, Equatable, Sendable, CustomStringConvertible {
     /// A call of LMDB or of the system failed. `code` is an errno or one of LMDB's own codes.
@@ -61,4 +62,13 @@ package enum StoreError: Error, Equatable, Sendable, CustomStringConvertible {
 /// Throws unless LMDB's return code is success.
 func check(_ code: Int32, _ call: String, _ path: String) throws(StoreError) {
     if code != MDB_SUCCESS { throw .failed(call: call, path: path, code: code) }
+}
+
+extension StoreError {
+    init(_ error: SystemError) { self = .failed(call: error.call, path: error.subject, code: error.code) }
+}
+
+/// Runs file operations, and reports their failure as a `StoreError`.
+func onFiles<Value>(_ body: () throws(SystemError) -> Value) throws(StoreError) -> Value {
+    do { return try body() } catch { throw StoreError(error) }
 }

@@ -11,6 +11,7 @@
 
 import CLinux
 import Glibc
+import Linux
 import MVCC
 import Primitives
 
@@ -57,8 +58,7 @@ final class StorePages {
 
     init(_ path: String, bypassingCache: Bool) throws(StoreError) {
         self.path = path
-        descriptor = unsafe open(path, O_RDONLY | O_CLOEXEC)
-        guard descriptor >= 0 else { throw .failed(call: "open", path: path, code: errno) }
+        descriptor = try onFiles { () throws(SystemError) in try FileSystem.openDescriptor(path, O_RDONLY) }
         // If direct I/O is unavailable, as on tmpfs, reads go through the page cache.
         bypassesCache = bypassingCache && covey_bypass_cache(descriptor, 1) == 0
         dropBuffers()

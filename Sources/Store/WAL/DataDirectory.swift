@@ -82,7 +82,7 @@ package struct DataDirectory: Sendable {
     package var trialFile: String { member + "/crash-marker" }
 
     /// True when a member has used this directory before.
-    package var isUsed: Bool { FileSystem.entryExists(wal) || FileSystem.entryExists(store) || FileSystem.entryExists(snap.path + "/db") }
+    package var isUsed: Bool { FileSystem.mayExist(wal) || FileSystem.mayExist(store) || FileSystem.mayExist(snap.path + "/db") }
 
     /// Creates missing directories with access for this user only, takes the lock, and checks the format. Keep the returned lock.
     package func prepare() throws(DataDirectoryError) -> DirectoryLock {
@@ -121,8 +121,8 @@ package struct DataDirectory: Sendable {
     /// files that could not be evicted; none on an in-memory file system.
     package func evictPageCache() throws(SystemError) -> [String] {
         var kept: [String] = []
-        for directory in [wal, snap.path, store, receivedStore] where FileSystem.isDirectory(directory) {
-            for name in try FileSystem.names(in: directory) where !FileSystem.isDirectory(directory + "/" + name) {
+        for directory in [wal, snap.path, store, receivedStore] where try FileSystem.isDirectory(directory) {
+            for name in try FileSystem.names(in: directory) where try !FileSystem.isDirectory(directory + "/" + name) {
                 let path = directory + "/" + name
                 do throws(SystemError) {
                     if try PageCache.evict(path) > 0 { kept.append(path) }
@@ -134,9 +134,9 @@ package struct DataDirectory: Sendable {
 
     /// The warning for a directory that other users can read; nil when they cannot.
     package var permissionWarning: String? {
-        var status = stat()
-        guard unsafe stat(root, &status) == 0, status.st_mode & 0o077 != 0 else { return nil }
-        let mode = String(status.st_mode & 0o777, radix: 8)
+        // Opening the directory has already reported any error.
+        guard let status = bestEffort({ try FileSystem.status(root) }), status.mode & 0o077 != 0 else { return nil }
+        let mode = String(status.mode & 0o777, radix: 8)
         return "directory \"\(root)\" exists, but its permission is \(mode). The recommended permission is 700 "
             + "to prevent possible unprivileged access to the data"
     }
@@ -144,8 +144,8 @@ package struct DataDirectory: Sendable {
     // MARK: The format
 
     private func checkFormat() throws(DataDirectoryError) {
-        guard FileSystem.entryExists(formatFile) else {
-            if FileSystem.entryExists(snap.path + "/db") { throw .writtenByEtcd(root) }
+        guard try onDisk({ () throws(SystemError) in try FileSystem.entryExists(formatFile) }) else {
+            if try onDisk({ () throws(SystemError) in try FileSystem.entryExists(snap.path + "/db") }) { throw .writtenByEtcd(root) }
             return try onDisk { () throws(SystemError) in try claim() }
         }
         let (found, program) = try readFormat()
@@ -188,7 +188,7 @@ package struct DataDirectory: Sendable {
 
     private func makeParents(of path: String) throws(SystemError) {
         let parent = FileSystem.parent(of: path)
-        guard parent != path, parent != ".", !FileSystem.entryExists(parent) else { return }
+        guard parent != path, parent != ".", try !FileSystem.entryExists(parent) else { return }
         try makeParents(of: parent)
         try FileSystem.makeDirectory(parent)
     }
@@ -209,8 +209,7 @@ package final class DirectoryLock: Sendable {
     package func notePageCacheEvicted() { isRead.store(true, ordering: .relaxed) }
 
     package init(_ path: String) throws(DataDirectoryError) {
-        descriptor = unsafe open(path, O_RDWR | O_CREAT | O_CLOEXEC, 0o600)
-        guard descriptor >= 0 else { throw .disk(SystemError("open", path, code: errno)) }
+        do throws(SystemError) { descriptor = try FileSystem.openDescriptor(path, O_RDWR | O_CREAT) } catch { throw .disk(error) }
         guard flock(descriptor, LOCK_EX | LOCK_NB) == 0 else {
             let code = errno
             close(descriptor)

@@ -81,7 +81,7 @@ package final class DiskLog {
     package static func create(_ directory: String, firstSegment: Bytes, _ options: LogOptions = LogOptions())
         throws(LogError)
     {
-        if FileSystem.entryExists(directory) {
+        if try disk({ () throws(SystemError) in try FileSystem.entryExists(directory) }) {
             let names = try disk { () throws(SystemError) in try FileSystem.names(in: directory) }
             guard names.isEmpty else { throw .exists(directory) }
         }
@@ -100,7 +100,7 @@ package final class DiskLog {
                 try segment.sync(.logSync)
             }
             try FileSystem.syncDirectory(building)
-            if unsafe rmdir(directory) != 0, errno != ENOENT { throw SystemError("rmdir", directory, code: errno) }
+            try FileSystem.removeEmptyDirectory(directory)
             try FileSystem.rename(building, to: directory)
             try FileSystem.syncDirectory(FileSystem.parent(of: directory))
         }
@@ -116,9 +116,8 @@ package final class DiskLog {
         try file.fillWithZeros(0..<bytes)
     }
 
-    package static func exists(_ directory: String) -> Bool {
-        // An unreadable directory does not count as a log yet; opening it will report the reason.
-        ((try? LogSegments.list(directory)) ?? []).isEmpty == false
+    package static func exists(_ directory: String) throws(LogError) -> Bool {
+        try disk { () throws(SystemError) in try FileSystem.namesIfExists(in: directory) }.contains { SegmentName($0) != nil }
     }
 
     /// Reads a log without changing it, for tools and checks. An incomplete last write is ignored.
@@ -400,7 +399,7 @@ private final class Shared: Sendable {
         if !chunks.isEmpty { write(chunks) }
         for task in tasks {
             // If a segment cannot be removed, it only costs space, and it is removed after a restart.
-            if case .remove(let paths) = task { for path in paths { try? FileSystem.remove(path) } }
+            if case .remove(let paths) = task { for path in paths { FileSystem.removeBestEffort(path) } }
             if case .reserveNext = task { next.reserve() }
         }
     }

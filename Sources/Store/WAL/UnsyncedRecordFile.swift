@@ -15,9 +15,9 @@ package final class UnsyncedRecordFile {
     package init(_ path: String) { self.path = path }
 
     /// Reads the lines of the file; empty when there are none or the file is not intact.
-    package func read() -> [[UInt64]] {
+    package func read() throws(SystemError) -> [[UInt64]] {
         // A missing file counts as empty.
-        guard let bytes = try? FileSystem.read(path) else { return [] }
+        guard let bytes = try FileSystem.readIfExists(path) else { return [] }
         let text = String(decoding: bytes, as: UTF8.self)
         guard let end = text.range(of: Self.checksumWord) else { return [] }
         let body = text[..<end.lower]

@@ -10,6 +10,18 @@ package enum GoFileErrors {
         return nil
     }
 
+    package static func exists(_ path: String) throws(ToolError) -> Bool {
+        do throws(SystemError) { return try FileSystem.exists(path) } catch { throw ToolError(.error, describe(error)) }
+    }
+
+    package static func entryExists(_ path: String) throws(ToolError) -> Bool {
+        do throws(SystemError) { return try FileSystem.entryExists(path) } catch { throw ToolError(.error, describe(error)) }
+    }
+
+    package static func isDirectory(_ path: String) throws(ToolError) -> Bool {
+        do throws(SystemError) { return try FileSystem.isDirectory(path) } catch { throw ToolError(.error, describe(error)) }
+    }
+
     package static func sync(_ path: String) throws(ToolError) {
         do throws(SystemError) { try FileSystem.syncFile(path) } catch { throw ToolError(.error, describe(error)) }
     }

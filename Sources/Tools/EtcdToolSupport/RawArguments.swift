@@ -9,7 +9,7 @@ package enum RawArguments {
     package static func exact(_ words: [String]) -> [String] {
         // If /proc cannot be read, the runtime's arguments are used.
         guard words.contains(where: { $0.unicodeScalars.contains("\u{fffd}") }),
-            let bytes = try? FileSystem.read("/proc/self/cmdline")
+            let bytes = bestEffort({ try FileSystem.read("/proc/self/cmdline") })
         else { return words }
         let all = bytes.split(separator: 0, omittingEmptySubsequences: false).dropLast()
         guard all.count >= words.count else { return words }

@@ -97,8 +97,8 @@ final class CrashWorkload {
         var options = LogOptions()
         options.segmentBytes = 8 << 10
         options.bypassesCache = !seed.isMultiple(of: 4)
-        if !LMDBStore.exists(directory.store) { try LMDBStore.create(directory.store) }
-        if !DiskLog.exists(directory.wal) {
+        if try !FileSystem.exists(directory.store) { try LMDBStore.create(directory.store) }
+        if try !DiskLog.exists(directory.wal) {
             guard acknowledged == 0 else { throw CheckFailed(what: "the log is gone") }
             try DiskLog.create(
                 directory.wal, identity: LogIdentity(member: MemberID(1), cluster: ClusterID(2)), options)

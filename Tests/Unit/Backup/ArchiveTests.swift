@@ -185,7 +185,7 @@ private func bucket(_ name: String, _ path: String) throws -> [[UInt8]: [UInt8]]
         for damaged in [Array(bytes.dropLast()), Array(bytes.dropLast(5000)), bytes + [0], []] {
             try FileSystem.write(damaged, to: path, mode: 0o600)
             #expect(throws: ArchiveError.self) { try archive.restore(chain, with: [owner], to: directory("x.db")) }
-            #expect(!FileSystem.exists(directory("x.db")))
+            #expect(try !FileSystem.exists(directory("x.db")))
         }
     }
 
@@ -275,10 +275,10 @@ private func bucket(_ name: String, _ path: String) throws -> [[UInt8]: [UInt8]]
         }
     }
 
-    @Test func `an unmounted share is not written to`() {
+    @Test func `an unmounted share is not written to`() throws {
         let target = DirectoryTarget("/nonexistent/share", name: "near")
         #expect(throws: TargetError.self) { try target.writeAll("a/b", [1]) }
-        #expect(!FileSystem.exists("/nonexistent"))
+        #expect(try !FileSystem.exists("/nonexistent"))
     }
 
     @Test func `pruning removes unfinished backups and keeps retained ones`() throws {

@@ -45,7 +45,7 @@ import Testing
         let chain = try check()
         #expect(chain.broken == nil && chain.count == second.count && chain.head == second.head)
         let first0 = try #require(chain.first)
-        #expect(first0 > 0 && AuditLogReader.segments(directory).count <= 3)
+        #expect(try first0 > 0 && AuditLogReader.segments(directory).count <= 3)
         #expect(chain.remarks.contains { $0.contains("records 0 to") || $0.contains("are removed") }, "\(chain.remarks)")
         // A file that is removed by hand leaves no record of its removal.
         unlink(file(first0))
@@ -123,17 +123,17 @@ import Testing
     @Test func `a re-enrolled host may start a new log once`() throws {
         let machine = StateDirectory(directory, cluster: "main")
         try machine.create()
-        AuditCheckpoints(machine).markReenrolled("kv1")
-        #expect(!AuditCheckpoints(machine).wasEnrolledAgain("kv1"), "its log was never read")
+        try AuditCheckpoints(machine).markReenrolled("kv1")
+        #expect(try !AuditCheckpoints(machine).wasEnrolledAgain("kv1"), "its log was never read")
         var log = try log()
         try write(["a", "b"], &log)
         let chain = try check()
-        AuditCheckpoints(machine).update([("kv1", chain), ("kv2", chain)])
-        AuditCheckpoints(machine).markReenrolled("kv1")
-        let memory = AuditCheckpoints(machine)
+        try AuditCheckpoints(machine).update([("kv1", chain), ("kv2", chain)])
+        try AuditCheckpoints(machine).markReenrolled("kv1")
+        let memory = try AuditCheckpoints(machine)
         #expect(memory.wasEnrolledAgain("kv1") && !memory.wasEnrolledAgain("kv2") && memory.anchor("kv1")?.record == 1)
         memory.update([("kv1", chain)])
-        #expect(!AuditCheckpoints(machine).wasEnrolledAgain("kv1") && AuditCheckpoints(machine).anchor("kv2") != nil)
+        #expect(try !AuditCheckpoints(machine).wasEnrolledAgain("kv1") && AuditCheckpoints(machine).anchor("kv2") != nil)
     }
 
     @Test func `a corrupt log is preserved, and a new file records the corruption once`() throws {
@@ -146,7 +146,7 @@ import Testing
         #expect(again.damage?.contains("record 0") == true)
         try write(["d"], &again)
         let third = try self.log()
-        #expect(third.damage != nil && third.count == again.count && AuditLogReader.segments(directory).count == 2)
+        #expect(try third.damage != nil && third.count == again.count && AuditLogReader.segments(directory).count == 2)
         #expect(try FileSystem.read(file()) == bytes)
         #expect(try check().broken?.record == 0)
     }
@@ -235,7 +235,7 @@ import Testing
         let audit = directory + "/var/lib/covey-agent/main/audit"
         #expect(rename(audit, audit + ".away") == 0)
         #expect(throws: GRPCStatus.self) { try pause(keeper, 1) }
-        #expect(!FileSystem.exists(directory + "/var/lib/covey-agent/main/paused"))
+        #expect(try !FileSystem.exists(directory + "/var/lib/covey-agent/main/paused"))
     }
 
     @Test func `the log is read in chunks, byte for byte`() throws {

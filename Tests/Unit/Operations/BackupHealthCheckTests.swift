@@ -58,7 +58,7 @@ import Testing
             try FileSystem.write(Array(report.json.text().utf8), to: place + "/report.json", mode: 0o600)
             let inventory = try InventoryFile.parse(Array(Self.text.utf8), "test").inventory
             let site = HealthCheckContext(cluster: "main", inventory: inventory, unit: AgentPB.UnitState(), data: "", log: "")
-            #expect(BackupHealthCheck.evaluate(site, keeper)?.trouble == one.trouble, "\(one)")
+            #expect(try BackupHealthCheck.evaluate(site, keeper)?.trouble == one.trouble, "\(one)")
         }
         #expect(HealthProblem.backup.verdict == .warn && HealthProblem.backups.verdict == .fail)
     }

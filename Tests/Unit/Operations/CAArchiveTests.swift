@@ -33,13 +33,13 @@ import Testing
         let archive = try CAArchive(encrypted: encrypted, [key], source: "x.age")
         let foreign = #expect(throws: PKIError.self) { try archive.install(in: directory("two", "other"), of: "other") }
         #expect(foreign?.description.contains("does not belong to cluster other") == true)
-        #expect(FileSystem.namesIfReadable(in: directory("two", "other").root).isEmpty, "nothing is left of what was refused")
+        #expect(try FileSystem.namesIfExists(in: directory("two", "other").root).isEmpty, "nothing is left of what was refused")
 
         try archive.install(in: directory("two"), of: "main")
         let there = try ClusterCAs(directory("two"), inventory)
         #expect(there.agents.certificate.fingerprint == made.agents.certificate.fingerprint)
         #expect(try CAStore(directory("two").pki, .peer).names == shelf.names)
-        #expect(Set(made.issuedIndex.all(now: made.now).map(\.serial)).isSubset(of: there.issuedIndex.all(now: made.now).map(\.serial)))
+        #expect(try Set(made.issuedIndex.all(now: made.now).map(\.serial)).isSubset(of: there.issuedIndex.all(now: made.now).map(\.serial)))
         #expect(try FileSystem.readWithMode(directory("two").pki + "/agent-ca.key").mode & 0o077 == 0)
         let again = #expect(throws: PKIError.self) { try archive.install(in: directory("two"), of: "main") }
         #expect(again?.description.contains("already exists") == true)

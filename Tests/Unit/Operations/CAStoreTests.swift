@@ -36,7 +36,7 @@ import Testing
         #expect(try Certificate.chain(pem: shelf.bundle).map(\.commonName) == ["main client CA", "main client CA G2"])
         try shelf.promoteNext(isBridged: true, operators: ["a1", "b2"], now: now)
         #expect(shelf.names == .init(current: "main client CA G2", former: "main client CA"))
-        #expect(shelf.formerOperatorSerials == ["a1", "b2"])
+        #expect(try shelf.formerOperatorSerials() == ["a1", "b2"])
         let leaf = try ca(.client).issue(
             CertificateProfile(commonName: "kv1", hosts: ["10.0.0.1"], now: now, validitySeconds: 600), for: .generate())
         let bridge = try Certificate.chain(pem: shelf.crossCertificate)
@@ -46,8 +46,8 @@ import Testing
         #expect(problem([leaf] + bridge, [old]) == nil, "a client that trusts only the old CA")
         #expect(problem([leaf] + bridge, [shelf.current]) == nil && problem([leaf], [old]) != nil)
         try shelf.retireFormer()
-        #expect(shelf.names == .init(current: "main client CA G2") && shelf.formerOperatorSerials.isEmpty)
-        #expect(FileSystem.namesIfReadable(in: directory + "/retired").count == 2)
+        #expect(try shelf.names == .init(current: "main client CA G2") && shelf.formerOperatorSerials().isEmpty)
+        #expect(try FileSystem.namesIfExists(in: directory + "/retired").count == 2)
         // A second rotation, without a cross-certificate, as for a key that may have been stolen.
         try shelf.createNext(now: now, seconds: 86_400)
         try shelf.promoteNext(isBridged: false, operators: [], now: now)
@@ -63,7 +63,7 @@ import Testing
         }
         for hasMovedKey in [false, true] {
             let copy = temporaryDirectory("shelf-copy")
-            for name in FileSystem.namesIfReadable(in: directory) {
+            for name in try FileSystem.namesIfExists(in: directory) {
                 try FileSystem.write(FileSystem.read("\(directory)/\(name)"), to: "\(copy)/\(name)", mode: 0o600)
             }
             if hasMovedKey { #expect(rename(copy + "/peer-ca.next.key", copy + "/peer-ca.key") == 0) }

@@ -59,9 +59,9 @@ import Testing
             #expect(!text.contains(token.suffix(32)) && text.contains("kv1"))
             #expect(try FileSystem.readWithMode(path).mode & 0o777 == 0o600)
             tokens.removeExpired(now: 1900)
-            #expect(FileSystem.exists(path))
+            #expect(try FileSystem.exists(path))
             tokens.removeExpired(now: 1900 + 86_401)
-            #expect(!FileSystem.exists(path))
+            #expect(try !FileSystem.exists(path))
         }
     }
 

@@ -38,7 +38,7 @@ import Testing
         let corp = try corporate()
         try write(corp)
         let caSet = try given()
-        #expect(!FileSystem.exists(base + "/main/pki/client-ca.key") && FileSystem.exists(base + "/main/pki/peer-ca.key"))
+        #expect(try !FileSystem.exists(base + "/main/pki/client-ca.key") && FileSystem.exists(base + "/main/pki/peer-ca.key"))
         let host = caSet.inventory.hosts[0]
         let csr = try SigningRequest.create(key: try PrivateKey.generate(), commonName: host.name)
         let leaf = try caSet.issue("server", host, csr.pem)
@@ -77,7 +77,7 @@ import Testing
         try FileSystem.write(leaf.pem, to: base + "/corp.crt", mode: 0o644)
         try FileSystem.write(key.pem, to: base + "/corp.key", mode: 0o600)
         #expect(throws: PKIError.self) { try given() }
-        #expect(!FileSystem.exists(base + "/main/client/client.crt"), "nothing was made")
+        #expect(try !FileSystem.exists(base + "/main/client/client.crt"), "nothing was made")
     }
 
     @Test func `the inventory must name both the certificate and the key`() {

@@ -230,7 +230,7 @@ private struct CorporateCA {
         #expect(throws: PKIError.self) { try ClusterCAs.creatingIfMissing(state, inventory) }
         try corp.put(.client, inventory.hosts[0], inventory, in: local)
         let caSet = try ClusterCAs.creatingIfMissing(state, inventory)
-        #expect(!FileSystem.exists(state.pki + "/client-ca.key") && FileSystem.exists(state.pki + "/peer-ca.key"))
+        #expect(try !FileSystem.exists(state.pki + "/client-ca.key") && FileSystem.exists(state.pki + "/peer-ca.key"))
         #expect(try Certificate.load(state.client + "/client.crt")[0].issuer == corp.ca.certificate.subject)
         #expect(try FileSystem.readWithMode(state.client + "/client.key").mode & 0o777 == 0o600)
         #expect(caSet.bundle(.client) == corp.ca.certificate.pem && caSet.localCA(.client) == nil)

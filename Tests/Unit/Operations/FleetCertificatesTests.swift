@@ -70,11 +70,11 @@ import Testing
         #expect(verified.status == 0 && verified.output.contains("21 of 21 handshakes succeed"), "\(verified.output)")
 
         // Without intermediate issuers, nothing is renewed automatically, and their keys are removed.
-        #expect(FileSystem.exists("\(fleet.directory)/n2/etc/covey/agent/authorities/main/client.key"))
+        #expect(try FileSystem.exists("\(fleet.directory)/n2/etc/covey/agent/authorities/main/client.key"))
         try FileSystem.write(Array(fleet.inventory("").utf8), to: fleet.directory + "/cluster.yaml", mode: 0o600)
         let taken = fleet.covey("apply")
         #expect(taken.status == 0 && taken.output.contains("n2  removed the intermediate client CA"), "\(taken.output)")
-        #expect(!FileSystem.exists("\(fleet.directory)/n2/etc/covey/agent/authorities/main/client.key"))
+        #expect(try !FileSystem.exists("\(fleet.directory)/n2/etc/covey/agent/authorities/main/client.key"))
         #expect(fleet.covey("certs", "repair").output.contains("Nothing to repair"))
         try ageIdentity(fleet, "n2", days: 300)
         #expect(eventually { fleet.log("n2").contains("run: covey certs renew n2") }, "\(fleet.log("n2"))")

@@ -9,7 +9,7 @@ import Testing
 
 extension FleetTests {
     private func engines(_ fleet: Fleet) -> [String] {
-        ["n1", "n2", "n3"].map { DataDirectoryFormat.engine("\(fleet.directory)/\($0)/var/lib/covey/main") }
+        ["n1", "n2", "n3"].map { (try? DataDirectoryFormat.engine("\(fleet.directory)/\($0)/var/lib/covey/main")) ?? "unreadable" }
     }
 
     /// Runs without TLS, like most small clusters. The drills cover migration with TLS.

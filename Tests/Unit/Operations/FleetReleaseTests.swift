@@ -20,7 +20,8 @@ extension FleetTests {
     }
 
     private func slot(_ fleet: Fleet, _ host: String) -> String {
-        SymbolicLink.target(of: "\(fleet.directory)/\(host)/etc/covey/main/program").split(separator: "/").dropLast().last.map(String.init)
+        let target = try? FileSystem.linkTarget("\(fleet.directory)/\(host)/etc/covey/main/program")
+        return target?.split(separator: "/").dropLast().last.map(String.init)
             ?? ""
     }
 

@@ -365,7 +365,7 @@ import Testing
         func expectUntouched(_ result: Subprocess, status: Int32, _ text: String) {
             #expect(result.status == status && result.output.contains(text), "\(result.output)")
             for host in ["n1", "n2", "n3"] {
-                #expect(!FileSystem.exists("\(fleet.directory)/\(host)/var/lib/covey/quarantine"), "\(host): \(result.output)")
+                #expect(!FileSystem.mayExist("\(fleet.directory)/\(host)/var/lib/covey/quarantine"), "\(host): \(result.output)")
             }
         }
         var successor = live

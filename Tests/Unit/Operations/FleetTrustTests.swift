@@ -36,7 +36,7 @@ import Testing
         let before = fleet.text("n1/etc/covey/agent/ca.crt")
         let taken = colleague("enroll", "--remote-shell", through)
         #expect(taken.status == 3 && taken.output.contains("this host is already enrolled with"), "\(taken.output)")
-        #expect(fleet.text("n1/etc/covey/agent/ca.crt") == before && !FileSystem.exists(fleet.directory + "/colleague/main/pki"))
+        #expect(try fleet.text("n1/etc/covey/agent/ca.crt") == before && !FileSystem.exists(fleet.directory + "/colleague/main/pki"))
         let refused = colleague("certs", "renew", "n1")
         #expect(refused.status != 0 && refused.output.contains("covey operator request"), "\(refused.output)")
 

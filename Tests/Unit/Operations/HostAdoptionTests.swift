@@ -57,8 +57,8 @@ import Testing
     }
 
     @Test func `an adopted member gets records but no server configuration`() throws {
-        #expect(units.name("main") == "etcd.service")
-        #expect(!FileSystem.exists(configuration) && FileSystem.exists(directory + "/etc/covey/main/cluster.yaml"))
+        #expect(try units.name("main") == "etcd.service")
+        #expect(try !FileSystem.exists(configuration) && FileSystem.exists(directory + "/etc/covey/main/cluster.yaml"))
         #expect(!backend.calls.contains { ["start", "stop", "restart", "mask"].contains($0) }, "\(backend.calls)")
         let seen = try keeper.observe("main")
         #expect(seen.hasData && !seen.needsRestart)
@@ -72,28 +72,28 @@ import Testing
         let refusal = try #require(throws: GRPCStatus.self) { try render(Self.walked) }
         #expect(
             refusal.message.contains("runs under the unit etcd.service") && refusal.message.contains("covey migrate"), "\(refusal.message)")
-        #expect(units.name("main") == "etcd.service" && !FileSystem.exists(configuration))
+        #expect(try units.name("main") == "etcd.service" && !FileSystem.exists(configuration))
     }
 
     @Test func `a stopped adopted member can move to Covey's unit and back`() throws {
         backend.process = 0
         try render(Self.walked)
-        #expect(units.name("main") == nil && FileSystem.exists(configuration))
+        #expect(try units.name("main") == nil && FileSystem.exists(configuration))
         let tmpfiles = directory + "/etc/tmpfiles.d/covey-main.conf"
-        #expect(FileSystem.exists(tmpfiles))
+        #expect(try FileSystem.exists(tmpfiles))
         try render(Self.text)
-        #expect(units.name("main") == "etcd.service")
+        #expect(try units.name("main") == "etcd.service")
         // A tmpfiles.d entry would change the data's owner to Covey's user at the next boot.
-        #expect(!FileSystem.exists(tmpfiles))
+        #expect(try !FileSystem.exists(tmpfiles))
     }
 
     @Test func `a fenced unit gets an unsatisfiable start condition, which unfencing removes`() throws {
         let dropIn = directory + "/etc/systemd/system/etcd.service.d/50-covey.conf"
         try units.setFenced("etcd.service", "main", true)
-        #expect(units.isFenced("etcd.service"))
+        #expect(try units.isFenced("etcd.service"))
         #expect(String(decoding: try FileSystem.read(dropIn), as: UTF8.self).contains("\nConditionPathExists=/etc/covey/main/"))
         try units.setFenced("etcd.service", "main", false)
-        #expect(!units.isFenced("etcd.service") && !FileSystem.exists(directory + "/etc/systemd/system/etcd.service.d"))
+        #expect(try !units.isFenced("etcd.service") && !FileSystem.exists(directory + "/etc/systemd/system/etcd.service.d"))
     }
 
     @Test func `a configuration file is parsed as etcd parses it`() throws {

@@ -217,7 +217,7 @@ import Testing
         try place(text)
         _ = try keeper.releaseLock(AgentPB.ReleaseRequest(header: header(), state: "done"), by: "agent:kv2")
         #expect(refusal { try keeper.mayStep(header(), by: "agent:kv2") } == .aborted)
-        #expect(FileSystem.exists(keeper.directories.audit("main")), "refusals are in the audit log")
+        #expect(try FileSystem.exists(keeper.directories.audit("main")), "refusals are in the audit log")
     }
 
     @Test func `an agent cannot install an uploaded binary`() throws {

@@ -98,7 +98,7 @@ import Testing
         try render()
         #expect(try files() == [])
         #expect(backend.reloads == 1)
-        #expect(FileSystem.namesIfReadable(in: units).contains { $0.hasPrefix("covey-server@main.service.set-aside-") })
+        #expect(try FileSystem.namesIfExists(in: units).contains { $0.hasPrefix("covey-server@main.service.set-aside-") })
     }
 
     @Test func `host-specific settings are kept, reported, and activated by apply`() throws {
@@ -153,6 +153,25 @@ import Testing
         #expect(try files() == [])
         var status = stat()
         #expect(stat(data + "/wal/0.wal", &status) == 0 && status.st_uid == 4711)
+    }
+
+    @Test func `an unreadable file is a finding until it is repaired`() throws {
+        let note = directory + "/var/lib/covey/main/member/damaged"
+        try FileSystem.makeDirectories(note)
+        let seen = try keeper.observe("main").troubles
+        #expect(seen.map(\.name) == ["file.unreadable"] && seen[0].evidence.contains(note), "\(seen)")
+        try FileSystem.removeEmptyDirectory(note)
+        #expect(try keeper.observe("main").troubles == [])
+    }
+
+    @Test func `an unreadable operation record does not release the lock`() throws {
+        let record = keeper.directories.operation("main")
+        try FileSystem.remove(record)
+        try FileSystem.makeDirectories(record)
+        let request = AgentPB.ClaimRequest(cluster: "main", operation: AgentPB.Operation(id: "other", kind: "apply", epoch: 99))
+        let error = #expect(throws: GRPCStatus.self) { try keeper.acquireLock(request, by: "operator") }
+        #expect(error?.message.contains("read \(record)") == true)
+        #expect(try keeper.observe("main").troubles.map(\.name) == ["file.unreadable"])
     }
 
     @Test func `data that is older than the acknowledged writes is reported`() throws {

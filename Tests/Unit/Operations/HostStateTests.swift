@@ -177,7 +177,7 @@ final class RecordingBackend: ServiceBackend {
         #expect(code { try control([.start]) } == .failedPrecondition, "another incarnation")
         try putLog(0xa1, 0xc1)
         _ = try control([.start])
-        #expect(FileSystem.exists(directory + "/var/lib/covey/main.identity.json"), "the identity file is restored from the data")
+        #expect(try FileSystem.exists(directory + "/var/lib/covey/main.identity.json"), "the identity file is restored from the data")
     }
 
     @Test func `data is reported in the directory that a bootstrap would use, and where it cannot be ruled out`() throws {
@@ -233,7 +233,7 @@ final class RecordingBackend: ServiceBackend {
         #expect(code { try setAside() } == .failedPrecondition)
         backend.active = "inactive"
         let place = try setAside().evidence
-        #expect(FileSystem.exists(place + "/member") && !FileSystem.exists(directory + "/var/lib/covey/main/member"))
+        #expect(try FileSystem.exists(place + "/member") && !FileSystem.exists(directory + "/var/lib/covey/main/member"))
         #expect(try !setAside().isChanged)
     }
 
@@ -339,12 +339,12 @@ final class RecordingBackend: ServiceBackend {
         #expect(String(decoding: try FileSystem.read(file), as: UTF8.self) == "root\ncovey-health\n")
         backend.process = 4711
         keeper.cluster("main").admission.open(try keeper.ledger("main"))
-        #expect(FileSystem.exists(file), "it is not there yet")
+        #expect(try FileSystem.exists(file), "it is not there yet")
         ledger.state = .active
         _ = try write(ledger)
-        #expect(FileSystem.exists(file), "an agent that is killed here")
+        #expect(try FileSystem.exists(file), "an agent that is killed here")
         keeper.cluster("main").admission.open(try keeper.ledger("main"))
-        #expect(!FileSystem.exists(file), "the agent lifts the restriction when it next observes the host")
+        #expect(try !FileSystem.exists(file), "the agent lifts the restriction when it next observes the host")
         #expect(try !render().contains("client-admission-file"))
         #expect(try !keeper.observe("main").needsRestart, "a running server sees for itself that it may open")
     }

@@ -103,7 +103,7 @@ private enum RememberRequest: JSONCommandQuery {
     }
 
     private var phases: [String] {
-        StepJournal.tail(keeper.directories.journal("main"), 10).compactMap { line in
+        ((try? StepJournal.tail(keeper.directories.journal("main"), 10)) ?? []).compactMap { line in
             guard let json = try? JSONValue(parsing: line), json["step"]?.string == "remember" else { return nil }
             return json["phase"]?.string
         }
@@ -161,7 +161,9 @@ private enum RememberRequest: JSONCommandQuery {
         let known = try await RememberRequest.respond(CommandRequest(Remember("pepper"), header: header), caller, service)
         #expect(known.facts == .bool(true))
         await #expect(throws: GRPCStatus.self) { try await RememberRequest.respond(CommandRequest(), caller, service) }
-        let seen = await service.host { (phases: StepJournal.tail($0.directories.journal("main"), 1), open: $0.cluster("main").longSteps) }
+        let seen = await service.host {
+            (phases: (try? StepJournal.tail($0.directories.journal("main"), 1)) ?? [], open: $0.cluster("main").longSteps)
+        }
         #expect(seen.phases.first?.contains("\"phase\":\"done\"") == true && seen.open.isEmpty)
     }
 

@@ -119,7 +119,7 @@ import Testing
         #expect(throws: GRPCStatus(.failedPrecondition, "the old data on kv1 has not been quarantined yet")) { try put(keeper) }
         try keeper.move(places.member, to: places.data + "/aside")
         #expect(try put(keeper).isChanged)
-        #expect(places.isActivated(Self.order) && !places.isStaged(Self.order))
+        #expect(try places.isActivated(Self.order) && !places.isStaged(Self.order))
         #expect(try !put(keeper).isChanged)
         #expect(throws: GRPCStatus.self) {
             try keeper.runStep(
@@ -131,18 +131,18 @@ import Testing
         let (keeper, places) = try host(isLogElsewhere: true)
         try FileSystem.makeDirectories(places.member)
         try makeLog(try #require(places.stagedLog), 7)
-        #expect(places.isPartlyActivated(Self.order) && !places.isActivated(Self.order))
+        #expect(try places.isPartlyActivated(Self.order) && !places.isActivated(Self.order))
         #expect(try put(keeper).isChanged)
-        #expect(places.isActivated(Self.order))
+        #expect(try places.isActivated(Self.order))
     }
 
     @Test func `staged data of another attempt is discarded`() throws {
         let (keeper, places) = try host(isLogElsewhere: false)
         try FileSystem.makeDirectories(places.stagedMember)
         try makeLog(places.stagedMember + "/wal", 8)
-        #expect(!places.isStaged(Self.order))
+        #expect(try !places.isStaged(Self.order))
         let left = try keeper.runStep(
             DiscardStagedDataStep.self, CommandRequest(DiscardStagedDataCommand(Self.order), header: header), by: "operator")
-        #expect(left.evidence == "the staged data was moved aside" && !FileSystem.exists(places.staging))
+        #expect(try left.evidence == "the staged data was moved aside" && !FileSystem.exists(places.staging))
     }
 }

@@ -178,7 +178,7 @@ import Testing
         #expect(try Certificate.load("\(directory)/\(old)/server.crt")[0].serial == before.serial)
         time.now += Self.day + 1
         kv2.cluster("main").generations.removeOld()
-        #expect(!FileSystem.exists("\(directory)/\(old)") && FileSystem.exists("\(directory)/\(proof.new)"))
+        #expect(try !FileSystem.exists("\(directory)/\(old)") && FileSystem.exists("\(directory)/\(proof.new)"))
     }
 
     @Test func `certificates that the ports do not serve are rolled back, also after an agent crash`() throws {
@@ -242,7 +242,7 @@ import Testing
         try operation(kv1, 5) { header in
             _ = try kv1.installAuthority(AgentPB.InstallAuthorityRequest(header: header, role: "client"))
         }
-        #expect(!FileSystem.exists(key))
+        #expect(try !FileSystem.exists(key))
         let good = try request("server", commonName: "kv2")
         #expect(refusal { try issue([good]) }?.message.contains("covey ca distribute") == true)
     }
@@ -409,7 +409,7 @@ import Testing
         try FileSystem.write(own, to: directories.pendingKey, mode: 0o600)
         try FileSystem.write(try PrivateKey.generate().pem, to: directories.key, mode: 0o600)
         directories.recoverInterruptedRenewal()
-        #expect(kv2.identity.state().problem == nil && !FileSystem.exists(directories.pendingKey))
+        #expect(try kv2.identity.state().problem == nil && !FileSystem.exists(directories.pendingKey))
     }
 
     @Test func `an expired agent certificate is not renewed, and the remedy is reported`() throws {

@@ -59,7 +59,7 @@ import Testing
         #expect(refusal { try describe(strange, by: "agent:kv2") } == .permissionDenied, "there is no inventory yet")
         try place("kv1: 10.0.0.1, kv2: 10.0.0.2, kv3: 10.0.0.3", "  server: {engine: etcd, binary: \(known)}\n")
         #expect(refusal { try describe(strange, by: "agent:kv2") } == .permissionDenied)
-        #expect(!FileSystem.exists(mark))
+        #expect(try !FileSystem.exists(mark))
         #expect(try describe(known, by: "agent:kv2").engineVersion == "3.5.1")
         #expect(refusal { try describe("", by: "agent:kv2", data: "/etc") } == .permissionDenied, "a directory is not probed either")
         #expect(try describe(strange, by: "operator").engineVersion == "3.5.1" && FileSystem.exists(mark))

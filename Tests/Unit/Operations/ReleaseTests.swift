@@ -99,7 +99,7 @@ private func program(_ directory: String, _ version: String = "1.2.3", padding: 
         let path = try program(directory)
         let store = store
         let manifest = try send(path, store)
-        #expect(store.all().isEmpty, "not before it has been checked")
+        #expect(try store.all().isEmpty, "not before it has been checked")
         #expect(try store.append(manifest.sha256, at: 3, [1]) == manifest.size, "a chunk at the wrong offset is ignored")
         #expect(throws: ReleaseError.self) { try store.append(manifest.sha256, at: manifest.size, [1]) }
         #expect(throws: ReleaseError.self) { try store.append("../" + manifest.sha256.dropFirst(3), at: 0, [1]) }
@@ -114,7 +114,7 @@ private func program(_ directory: String, _ version: String = "1.2.3", padding: 
         _ = try store.append(announced.sha256, at: 0, wrong)
         #expect(throws: ReleaseError.self) { try store.install(announced.sha256, signer: "", now: 5) { _ in } }
         #expect(try store.begin(announced, []) == 0, "it is sent from the start again")
-        #expect(store.all().count == 1)
+        #expect(try store.all().count == 1)
     }
 
     @Test func `a binary whose version differs from its manifest is rejected`() throws {
@@ -149,10 +149,10 @@ private func program(_ directory: String, _ version: String = "1.2.3", padding: 
         #expect(states.map(\.0) == ["slot/checked", "slot/written", "slot/placed"])
         for (point, copy) in states {
             let again = ReleaseStore(copy)
-            #expect(again.all().count == (point == "slot/placed" ? 1 : 0), "\(point)")
+            #expect(try again.all().count == (point == "slot/placed" ? 1 : 0), "\(point)")
             let slot = try install(again) { _ in }
             try again.check(slot)
-            #expect(again.all() == [slot], "\(point)")
+            #expect(try again.all() == [slot], "\(point)")
         }
     }
 
@@ -166,7 +166,7 @@ private func program(_ directory: String, _ version: String = "1.2.3", padding: 
         let failure = #expect(throws: ReleaseError.self) { try store.check(slot) }
         #expect(failure?.description.contains("was modified") == true)
         unlink(store.path(slot))
-        #expect(store.all().first?.problem == "its binary is missing")
+        #expect(try store.all().first?.problem == "its binary is missing")
     }
 
     @Test func `cleanup keeps the newest three releases and those in use`() throws {
@@ -174,11 +174,11 @@ private func program(_ directory: String, _ version: String = "1.2.3", padding: 
             let path = try program(directory, "1.0.\(number)")
             _ = try store.install(package: path, now: Int64(number)) { _ in }
         }
-        let oldest = try #require(store.all().last)
-        let removed = store.clean(inUse: [oldest.name], now: 100)
-        #expect(removed.count == 3 && store.all().map(\.manifest.version) == ["1.0.7", "1.0.6", "1.0.5", "1.0.1"])
-        #expect(FileSystem.namesIfReadable(in: store.directory).allSatisfy { !$0.hasPrefix(".") })
-        #expect(store.clean(inUse: [oldest.name], now: 100).isEmpty)
+        let oldest = try #require(try store.all().last)
+        let removed = try store.clean(inUse: [oldest.name], now: 100)
+        #expect(try removed.count == 3 && store.all().map(\.manifest.version) == ["1.0.7", "1.0.6", "1.0.5", "1.0.1"])
+        #expect(try FileSystem.namesIfExists(in: store.directory).allSatisfy { !$0.hasPrefix(".") })
+        #expect(try store.clean(inUse: [oldest.name], now: 100).isEmpty)
     }
 }
 
@@ -246,7 +246,7 @@ private func program(_ directory: String, _ version: String = "1.2.3", padding: 
             #expect(message.contains("ARTIFACT: ") && message.contains(text), "\(what): \(message)")
             try end(epoch)
         }
-        #expect(!FileSystem.exists(keeper.directories.versions), "nothing was taken")
+        #expect(try !FileSystem.exists(keeper.directories.versions), "nothing was taken")
         try claim(90, "allowUnsigned: true")
         var foreign = manifest
         foreign.platform = "linux/riscv64"
@@ -293,7 +293,7 @@ private func program(_ directory: String, _ version: String = "1.2.3", padding: 
         #expect(keeper.cluster("main").memberRelease.activeRelease() == b)
         #expect(keeper.linkTarget(keeper.directories.previousBinaryLink("main")).contains(a))
         #expect(throws: GRPCStatus.self) { try activate(1, "../../../bin") }
-        let slot = try #require(keeper.releases.slot(a))
+        let slot = try #require(try keeper.releases.slot(a))
         try FileSystem.write([UInt8](repeating: 0x20, count: Int(slot.manifest.size)), to: keeper.releases.path(slot), mode: 0o755)
         #expect(refusal { try activate(1, a) }.contains("was modified"))
         #expect(keeper.cluster("main").memberRelease.activeRelease() == b)
@@ -328,7 +328,7 @@ private func program(_ directory: String, _ version: String = "1.2.3", padding: 
         let name = try install(1, try program(directory + "/made"))
         _ = try activate(1, name)
         try keeper.cluster("main").memberRelease.verifyActiveBinary()
-        let slot = try #require(keeper.releases.slot(name))
+        let slot = try #require(try keeper.releases.slot(name))
         try FileSystem.write([UInt8](repeating: 0x20, count: Int(slot.manifest.size)), to: keeper.releases.path(slot), mode: 0o755)
         #expect(refusal { try keeper.cluster("main").memberRelease.verifyActiveBinary() }.contains("was modified"))
         try keeper.pointLink(keeper.directories.binaryLink("main"), to: "/bin/true")
@@ -342,12 +342,12 @@ private func program(_ directory: String, _ version: String = "1.2.3", padding: 
         keeper.packagedBinary = try program(directory + "/usr", "2.0.0")
         try claim(1, "")
         let slot = try keeper.installSlot(AgentPB.InstallSlotRequest(header: header(1))).slot
-        #expect(slot.hasPrefix("2.0.0-") && keeper.releases.slot(slot)?.signer == "package")
+        #expect(try slot.hasPrefix("2.0.0-") && keeper.releases.slot(slot)?.signer == "package")
         #expect(try !keeper.installSlot(AgentPB.InstallSlotRequest(header: header(1))).isChanged)
         // Packages replace files; what is in the slot stays as it was.
         let path = keeper.packagedBinary
         try FileSystem.write(Array("#!/bin/sh\necho 'covey 2.1.0 (x)'\n".utf8), to: path, mode: 0o755)
-        try keeper.releases.check(try #require(keeper.releases.slot(slot)))
+        try keeper.releases.check(try #require(try keeper.releases.slot(slot)))
         #expect(try keeper.installSlot(AgentPB.InstallSlotRequest(header: header(1))).slot.hasPrefix("2.1.0-"))
         var seen = AgentPB.ObserveResponse()
         keeper.cluster("main").memberRelease.describe(&seen)

@@ -32,7 +32,7 @@ import Testing
         try write()
         let journal = try StepJournal(path)
         #expect(journal.open == ["render"] && journal.damage == nil)
-        #expect(StepJournal.tail(path, 10).count == 3)
+        #expect(try StepJournal.tail(path, 10).count == 3)
     }
 
     @Test func `a torn last line is truncated at any offset, and the journal continues`() throws {

@@ -66,7 +66,7 @@ import Testing
     @Test func `only enrollment creates CAs`() throws {
         let failure = #expect(throws: PKIError.self) { try ClusterCAs(machine("c"), inventory) }
         #expect(failure.map { "\($0)" }?.contains("covey operator request") == true)
-        #expect(!FileSystem.exists(machine("c").root), "nothing is left that looks like one")
+        #expect(try !FileSystem.exists(machine("c").root), "nothing is left that looks like one")
         #expect(throws: PKIError.self) { try CallerIdentity.ofOperator(machine("c"), inventory) }
     }
 
@@ -84,7 +84,7 @@ import Testing
         #expect(leaf.commonName == "operator:alice" && leaf.issuer == root.agents.certificate.subject)
         #expect(HostState.isOperator(leaf.commonName) && !HostState.isOperator("operators") && !HostState.isOperator("agent:operator"))
         #expect(try Certificate.load(identity.toMembers.certificate)[0].commonName == "root")
-        #expect(root.issuedIndex.all(now: root.now).filter { $0.owner == "operator alice" }.count == 2)
+        #expect(try root.issuedIndex.all(now: root.now).filter { $0.owner == "operator alice" }.count == 2)
         // The name in the request differs from the one in its CSR.
         request.name = "bob"
         #expect(throws: PKIError.self) { try OperatorGrant(request, by: root, seconds: 3600) }
@@ -115,9 +115,9 @@ import Testing
         let book = IssuedCertificateIndex(keeper.directories.revoked("main"))
         try FileSystem.write(try FileSystem.read(book.path) + Array("{\"authority\":\"pe".utf8), to: book.path, mode: 0o600)
         #expect(try revoke("client", "43cc", ends: now + 1000).isChanged)
-        #expect(keeper.cluster("main").revocations.all().map(\.serial) == ["41aa", "42bb", "43cc"])
+        #expect(try keeper.cluster("main").revocations.all().map(\.serial) == ["41aa", "42bb", "43cc"])
         now += 500
-        #expect(keeper.cluster("main").revocations.all().map(\.serial) == ["42bb", "43cc"], "what has ended needs no list")
+        #expect(try keeper.cluster("main").revocations.all().map(\.serial) == ["42bb", "43cc"], "what has ended needs no list")
     }
 }
 

@@ -174,17 +174,17 @@ import Testing
         try #require(bound == 0 && listen(listener, 1) == 0)
         let result = place.covey("up", place.file, "--state-dir", place.state)
         #expect(result.status == 3 && result.output.contains("m1 cannot listen on client port \(place.clientPorts[0])"), "\(result.output)")
-        #expect(!FileSystem.exists(place.state + "/t/ledger.json"))
+        #expect(try !FileSystem.exists(place.state + "/t/ledger.json"))
     }
 
-    @Test func `kubeadm gets no certificates without an existing cluster`() {
+    @Test func `kubeadm gets no certificates without an existing cluster`() throws {
         let directory = temporaryDirectory("kubeadm")
         defer { _ = Subprocess.run("/bin/rm", ["-rf", directory]) }
         let inventory = ExternalTools.root + "/Inventory/three-node.yaml"
         let result = Subprocess.run(
             ExternalTools.covey, ["kubeadm", "-f", inventory, "--state-dir", directory + "/state", "--output-dir", directory + "/out"])
         #expect(result.status == 1 && result.output.contains("there is no cluster"), "\(result.output)")
-        #expect(!FileSystem.exists(directory + "/state") && !FileSystem.exists(directory + "/out"))
+        #expect(try !FileSystem.exists(directory + "/state") && !FileSystem.exists(directory + "/out"))
     }
 
     @Test func `an inventory for systemd, or an invalid one, is refused`() throws {

@@ -23,7 +23,7 @@ import Testing
     }
 
     private func open(sliceBytes: Int = 64 << 10, mapBytes: Int = 1 << 20) throws -> LMDBStore {
-        if !LMDBStore.exists(place("store")) { try LMDBStore.create(place("store")) }
+        if try !FileSystem.exists(place("store")) { try LMDBStore.create(place("store")) }
         var options = StoreOptions()
         options.defragmentationSliceBytes = sliceBytes
         options.keptIndexBytesMin = 0

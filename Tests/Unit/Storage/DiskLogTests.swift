@@ -27,7 +27,7 @@ import WAL
 
     @Test func `a new log holds its identity and nothing else`() throws {
         try DiskLog.create(place("wal"), identity: identity, DiskLogTests.small)
-        #expect(DiskLog.exists(place("wal")))
+        #expect(try DiskLog.exists(place("wal")))
         let recovered = try DiskLog.open(place("wal"), from: LogSnapshot(), DiskLogTests.small).recovered
         #expect(recovered.identity == identity)
         #expect(recovered.entries.isEmpty && recovered.state == nil && recovered.repair == nil)
@@ -322,11 +322,11 @@ import WAL
         try write(Array(try read(newest).dropLast()), newest)
         let found = try snap.newest()
         #expect(found.snapshot?.index == 80 && found.broken.count == 1)
-        #expect(FileSystem.entryExists(newest + ".broken"))
+        #expect(try FileSystem.entryExists(newest + ".broken"))
         let removed = try snap.purge()
         #expect(removed.count == 3 + 3)
         #expect(try snap.names().map(\.index) == [80, 70, 60, 50, 40])
-        #expect(FileSystem.entryExists(snap.imagePath(40)) && !FileSystem.entryExists(snap.imagePath(30)))
+        #expect(try FileSystem.entryExists(snap.imagePath(40)) && !FileSystem.entryExists(snap.imagePath(30)))
     }
 
     @Test func `an older release refuses a raised format with advice, and a format is never lowered`() throws {

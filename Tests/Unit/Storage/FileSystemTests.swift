@@ -1,6 +1,7 @@
 import Glibc
 import Linux
 import Testing
+import WAL
 
 @Suite struct FileSystemTests {
     private let place = StorageTestDirectory()
@@ -46,7 +47,7 @@ import Testing
             try DiskFile(opening: "/dev/full", O_WRONLY).write([1], 0..<1, at: 0)
         }
         #expect(throws: SystemError("open", place("missing"), code: ENOENT)) { try FileSystem.names(in: place("missing")) }
-        #expect(FileSystem.namesIfReadable(in: place("missing")) == [])
+        #expect(try FileSystem.namesIfExists(in: place("missing")) == [])
     }
 
     @Test func `removal does not follow links and accepts missing paths`() throws {
@@ -57,13 +58,48 @@ import Testing
         try FileSystem.removeTree(place("tree"))
         try FileSystem.removeTree(place("tree"))
         try FileSystem.removeDurably(place("tree/file"))
-        #expect(!FileSystem.entryExists(place("tree")))
-        #expect(FileSystem.exists(place("outside/kept")))
+        #expect(try !FileSystem.entryExists(place("tree")))
+        #expect(try FileSystem.exists(place("outside/kept")))
     }
 
     @Test func `only entryExists sees a dangling link`() throws {
         try #require(symlink(place("missing"), place("link")) == 0)
-        #expect(FileSystem.entryExists(place("link")))
-        #expect(!FileSystem.exists(place("link")))
+        #expect(try FileSystem.entryExists(place("link")))
+        #expect(try !FileSystem.exists(place("link")))
+    }
+
+    @Test func `only a missing path counts as absent`() throws {
+        try FileSystem.write([1], to: place("file"), mode: 0o600)
+        #expect(try FileSystem.readIfExists(place("file")) == [1])
+        #expect(try FileSystem.readIfExists(place("missing")) == nil)
+        #expect(throws: SystemError("read", place.path, code: EISDIR)) { try FileSystem.readIfExists(place.path) }
+        #expect(throws: SystemError("open", place("file/child"), code: ENOTDIR)) { try FileSystem.readIfExists(place("file/child")) }
+        #expect(throws: SystemError("open", place("file"), code: ENOTDIR)) { try FileSystem.namesIfExists(in: place("file")) }
+        #expect(try !FileSystem.exists(place("file/child")), "nothing can exist below a regular file")
+    }
+
+    @Test func `a path that cannot be examined is neither present nor absent`() throws {
+        try FileSystem.makeSymbolicLink(place("loop"), to: "loop")
+        #expect(try FileSystem.linkTarget(place("loop")) == "loop")
+        #expect(throws: SystemError("stat", place("loop"), code: ELOOP)) { try FileSystem.exists(place("loop")) }
+        #expect(throws: SystemError.self) { try FileSystem.entryExists(place("loop/child")) }
+        #expect(throws: SystemError.self) { try FileSystem.isDirectory(place("loop")) }
+        #expect(throws: SystemError.self) { try FileSystem.linkTarget(place("loop/child")) }
+        #expect(FileSystem.mayExist(place("loop")) && !FileSystem.isAccessible(place("loop")))
+        #expect(!FileSystem.mayExist(place("missing")))
+    }
+
+    @Test func `appended bytes are read back up to the end of the file`() throws {
+        for part in [[1, 2], [3]] as [[UInt8]] { try DiskFile(opening: place("file"), O_WRONLY | O_CREAT | O_APPEND).append(part) }
+        let tail = try DiskFile(opening: place("file"), O_RDONLY).readAvailable(1..<10)
+        #expect(tail == [2, 3])
+        #expect(throws: SystemError("read", place("file"), code: EIO)) { try FileSystem.read(place("file"), 1..<10) }
+    }
+
+    @Test func `an unreadable ack watermark file is an error, a damaged one is empty`() throws {
+        try FileSystem.write([1], to: place("damaged"), mode: 0o600)
+        #expect(try UnsyncedRecordFile(place("damaged")).read().isEmpty)
+        #expect(try UnsyncedRecordFile(place("missing")).read().isEmpty)
+        #expect(throws: SystemError.self) { try UnsyncedRecordFile(place.path).read() }
     }
 }

@@ -245,8 +245,8 @@ import Testing
             let load = try BulkLoad(place("store"), mapBytes: 1 << 20)
             try load.put(.key, bytes("a"), bytes("1"))
         }
-        #expect(!LMDBStore.exists(place("store")))
-        #expect(!LMDBStore.exists(place("store.tmp")))
+        #expect(try !FileSystem.exists(place("store")))
+        #expect(try !FileSystem.exists(place("store.tmp")))
         do {
             let load = try BulkLoad(place("store"), mapBytes: 1 << 20)
             for i in 0..<50_000 {

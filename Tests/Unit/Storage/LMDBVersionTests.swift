@@ -1,6 +1,7 @@
 // Covey parses LMDB's pages itself, so it must refuse a library or a file whose page layout it does not know.
 
 import Glibc
+import Linux
 import TestSupport
 import Testing
 
@@ -21,8 +22,8 @@ import Testing
         #expect(throws: StoreError.unsupportedLibrary(path: place("store"), version: "\(library)")) {
             _ = try LMDBEnvironment(place("store"), mapBytes: 1 << 20, creating: creating, library: library)
         }
-        #expect(LMDBStore.exists(place("store/data.mdb")) == !creating)
-        #expect(!LMDBStore.exists(place("store/lock.mdb")))
+        #expect(try FileSystem.exists(place("store/data.mdb")) == !creating)
+        #expect(try !FileSystem.exists(place("store/lock.mdb")))
     }
 
     @Test(arguments: [0, 1])

@@ -16,7 +16,7 @@ package struct SelfSignedFiles: Equatable, Sendable {
         in directory: String, hosts: [String], years: UInt, isPeer: Bool, now: Int64
     ) throws(PKIError) -> SelfSignedFiles {
         let files = SelfSignedFiles(certificate: directory + "/cert.pem", key: directory + "/key.pem")
-        if FileSystem.exists(files.certificate) && FileSystem.exists(files.key) { return files }
+        if try PKIFile.exists(files.certificate), try PKIFile.exists(files.key) { return files }
         guard years > 0 else {
             throw .library(what: "selfSignedCertValidity is invalid", reason: "it should be greater than 0")
         }

@@ -48,10 +48,10 @@ package struct AccessLogSearch: Sendable {
     /// Throws if the current file cannot be read. Rotated files may be deleted during the search, and are then skipped.
     package func run(in path: String) throws(SystemError) -> SearchResult {
         var found = SearchResult()
-        for (place, file) in RotatingFileSink.files(of: path).enumerated() {
-            let descriptor = unsafe open(file, O_RDONLY | O_CLOEXEC)
-            guard descriptor >= 0 else {
-                if place == 0 { throw SystemError("open", file) }
+        for (place, file) in try RotatingFileSink.files(of: path).enumerated() {
+            let descriptor: Int32
+            do throws(SystemError) { descriptor = try FileSystem.openDescriptor(file, O_RDONLY) } catch {
+                guard place > 0, error.code == ENOENT else { throw error }
                 continue
             }
             defer { close(descriptor) }

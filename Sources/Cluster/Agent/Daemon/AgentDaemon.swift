@@ -69,13 +69,13 @@ final class AgentDaemon {
 
     private init(_ settings: Settings) throws {
         let directories = AgentPaths(root: settings.root)
-        guard FileSystem.exists(directories.hostFile) else {
+        guard let bytes = try FileSystem.readIfExists(directories.hostFile) else {
             throw StartupError(
                 description:
                     "this host is not enrolled (\(directories.hostFile) does not exist); on the operator's machine, run: covey enroll HOST"
             )
         }
-        guard let json = try? JSONValue(parsing: FileSystem.read(directories.hostFile)), let host = HostRecord(json)
+        guard let json = try? JSONValue(parsing: bytes), let host = HostRecord(json)
         else {
             throw StartupError(description: "\(directories.hostFile) cannot be read; enroll this host again")
         }
@@ -84,7 +84,7 @@ final class AgentDaemon {
         }
         let usesSystemd = settings.supervisor.isEmpty ? SystemBus.isPresent : settings.supervisor == "systemd"
         let backend: any ServiceBackend =
-            usesSystemd ? SystemdBackend(AdoptedUnitRegistry(directories: directories)) : ProcessBackend(directories, program: program)
+            try usesSystemd ? SystemdBackend(AdoptedUnitRegistry(directories: directories)) : ProcessBackend(directories, program: program)
         loop = try EventLoop()
         // Must come before any thread is created, because threads inherit the blocked signals.
         var stop: (() -> Void)?
@@ -216,7 +216,7 @@ final class AgentDaemon {
                     cluster: name,
                     port: hosted.inventory?.hosts.first { $0.name == keeper.host.name }?.metricsPort,
                     unit: (try? keeper.backend.state(name)) ?? AgentPB.UnitState(active: "unknown"),
-                    operation: hosted.records.lastOperation(), certificates: hosted.certificates.expiryStatus())
+                    operation: keeper.lastOperation(name), certificates: hosted.certificates.expiryStatus())
             }
             let expiry = keeper.identity.expiryStatus()
             mailbox.post {

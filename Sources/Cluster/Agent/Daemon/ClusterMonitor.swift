@@ -82,7 +82,8 @@ final class ClusterMonitor: @unchecked Sendable {
     private static func local(_ keeper: HostState, _ cluster: String, _ now: Int64) -> LocalSnapshot? {
         // The steps and `covey doctor` report an inventory that cannot be read; there is nothing to look at then.
         guard let inventory = keeper.storedInventory(cluster), let ledger = try? keeper.ledger(cluster),
-            ledger.members.contains(where: { $0.name == keeper.host.name }), let seen = try? keeper.observe(cluster)
+            ledger.members.contains(where: { $0.name == keeper.host.name }),
+            let seen = keeper.fileErrors.reporting(else: nil, { try keeper.observe(cluster) })
         else { return nil }
         keeper.cluster(cluster).health.logChanges(seen)
         return LocalSnapshot(

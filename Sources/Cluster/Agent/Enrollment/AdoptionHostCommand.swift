@@ -41,7 +41,8 @@ struct AdoptionHostCommand {
 
     /// Servers, and not the gateways and proxies that are the same program.
     private func processes() -> [EtcdProcess] {
-        FileSystem.namesIfReadable(in: directories.root + "/proc").compactMap { Int32($0) }.sorted().compactMap(process)
+        // Without /proc no server is found, and the adoption is refused.
+        (bestEffort { try FileSystem.names(in: directories.root + "/proc") } ?? []).compactMap { Int32($0) }.sorted().compactMap(process)
     }
 
     private func process(_ number: Int32) -> EtcdProcess? {
@@ -65,7 +66,7 @@ struct AdoptionHostCommand {
 
     /// A program that was replaced since is still named by its path.
     private func program(_ place: String, _ typed: String) -> String {
-        let path = SymbolicLink.target(of: place + "/exe")
+        let path = bestEffort { try FileSystem.linkTarget(place + "/exe") } ?? ""
         return path.isEmpty ? typed : path.hasSuffix(" (deleted)") ? String(path.dropLast(10)) : path
     }
 
@@ -90,11 +91,11 @@ struct AdoptionHostCommand {
 
     /// Divided by zero bytes. What cannot be read is another user's, or has ended.
     private func texts(_ path: String) -> [String] {
-        ((try? FileSystem.read(path)) ?? []).split(separator: 0).map { String(decoding: $0, as: UTF8.self) }
+        (bestEffort { try FileSystem.read(path) } ?? []).split(separator: 0).map { String(decoding: $0, as: UTF8.self) }
     }
 
     private func lines(_ path: String) -> [String] {
-        ((try? FileSystem.read(path)) ?? []).split(separator: 10).map { String(decoding: $0, as: UTF8.self) }
+        (bestEffort { try FileSystem.read(path) } ?? []).split(separator: 10).map { String(decoding: $0, as: UTF8.self) }
     }
 
     // MARK: Preparing
@@ -110,15 +111,15 @@ struct AdoptionHostCommand {
         // A cluster without TLS has none.
         if !files.isEmpty { try FileSystem.makeDirectories(place, mode: 0o750) }
         for file in files {
-            guard let target = file.value.string, !file.name.contains("/"), FileSystem.exists(directories.root + target) else {
+            guard let target = file.value.string, !file.name.contains("/"), try FileSystem.exists(directories.root + target) else {
                 throw Refused(description: "\(file.value.string ?? file.name) does not exist")
             }
             guard !["/home/", "/root/", "/tmp/", "/var/tmp/", "/run/user/"].contains(where: target.hasPrefix) else {
                 throw Refused(description: "\(target): the agent cannot read home or temporary directories; move the file under /etc")
             }
             let link = "\(place)/\(file.name)"
-            unsafe unlink(link)
-            guard unsafe symlink(directories.root + target, link) == 0 else { throw SystemError("link", link) }
+            try FileSystem.remove(link)
+            try FileSystem.makeSymbolicLink(link, to: directories.root + target)
         }
         try allowDataAccess(cluster, data)
     }

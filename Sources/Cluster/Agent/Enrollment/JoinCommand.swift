@@ -53,7 +53,7 @@ struct JoinCommand {
     /// Makes a key, and returns the request to certify it, in PEM form.
     func prepare(_ name: String) throws -> String {
         guard isPlainName(name) else { throw Refused(description: "\"\(name)\" is not a valid name for a host") }
-        if let bytes = try? FileSystem.read(directories.hostFile), let json = try? JSONValue(parsing: bytes),
+        if let bytes = try FileSystem.readIfExists(directories.hostFile), let json = try? JSONValue(parsing: bytes),
             let old = HostRecord(json), old.name != name, !isForeignAddress(old.address)
         {
             throw Refused(
@@ -61,7 +61,7 @@ struct JoinCommand {
                     + "inventory")
         }
         try FileSystem.makeDirectories(directories.identity, mode: 0o755)
-        guard unsafe chmod(directories.identity, 0o700) == 0 else { throw SystemError("chmod", directories.identity) }
+        try FileSystem.setMode(directories.identity, 0o700)
         let key = try PrivateKey.generate()
         try FileSystem.write(key.pem, to: pendingKey, mode: 0o600)
         let csr = try SigningRequest.create(key: key, commonName: "agent:\(name)")
@@ -96,7 +96,7 @@ struct JoinCommand {
         try FileSystem.write(issuingCA, to: directories.ca, mode: 0o644)
         try FileSystem.write(certificate, to: directories.certificate, mode: 0o644)
         for (from, to) in [(pendingKey, directories.key), (pendingHost, directories.hostFile)] {
-            guard unsafe rename(from, to) == 0 else { throw SystemError("rename", from) }
+            try FileSystem.rename(from, to: to)
         }
         try FileSystem.syncParent(of: directories.key)
         guard SystemBus.isPresent && directories.root.isEmpty else { return false }

@@ -61,7 +61,7 @@ struct TokenJoinCommand: Sendable {
             let request = try command.prepare(host)
             let trusted = directories.ca + ".pending"
             try FileSystem.write(ca.pem, to: trusted, mode: 0o644)
-            defer { unsafe unlink(trusted) }
+            defer { FileSystem.removeBestEffort(trusted) }
             let response: AgentPB.JoinResponse = try await call(
                 .init(trustedCA: trusted, serverName: EnrollmentTokens.serverName), RPC.Enrolment.join,
                 AgentPB.JoinRequest(token: token, host: host, request: Array(request.utf8)))

@@ -28,7 +28,7 @@ struct TrustAnchorPin {
 
     /// The authorities to which the host belongs: none if it was never enrolled, two while one replaces the other.
     private func all() throws(PKIError) -> [Certificate] {
-        FileSystem.exists(directories.ca) ? try Certificate.load(directories.ca) : []
+        try PKIFile.exists(directories.ca) ? Certificate.load(directories.ca) : []
     }
 
     private func current() throws(PKIError) -> Certificate? { try all().first }

@@ -26,8 +26,12 @@ struct BackupWorkerSupervisor: PeriodicTask {
             let inventory = keeper.storedInventory(cluster)
             let isWanted = isMember && inventory?.backup != nil
             // The time since which backups are expected starts anew when they are configured again.
-            if let inventory, inventory.backup == nil { unsafe unlink(keeper.directories.backups(cluster) + "/" + BackupRunner.reportName) }
-            if isWanted { updateHoldFile(keeper, cluster) }
+            keeper.fileErrors.reporting {
+                if let inventory, inventory.backup == nil {
+                    try FileSystem.remove(keeper.directories.backups(cluster) + "/" + BackupRunner.reportName)
+                }
+                if isWanted { try updateHoldFile(keeper, cluster) }
+            }
             guard let runs = try? keeper.backend.isBackupWorkerRunning(cluster), runs != isWanted else { return nil }
             return (cluster, Job(cluster: cluster, isWanted: isWanted))
         }
@@ -37,22 +41,25 @@ struct BackupWorkerSupervisor: PeriodicTask {
     private static let holdSecondsMax: Int64 = 3600
 
     /// A file the process looks for.
-    private func updateHoldFile(_ keeper: HostState, _ cluster: String) {
+    private func updateHoldFile(_ keeper: HostState, _ cluster: String) throws {
         let path = keeper.directories.backups(cluster) + "/" + BackupRunner.holdName
-        let operation = keeper.lastOperation(cluster)
+        let operation = try keeper.cluster(cluster).records.lastOperation()
         let isBusy =
             operation?.state == "open" && operation?.kind != BackupNowCommand.name
             && keeper.now - (operation?.changed ?? 0) < Self.holdSecondsMax
-        if isBusy == FileSystem.exists(path) { return }
+        if try isBusy == FileSystem.exists(path) { return }
+        guard isBusy else { return try FileSystem.remove(path) }
         // Before the first run of the process there is no folder, and nothing to hold back.
-        if isBusy { try? FileSystem.write([], to: path, mode: 0o644) } else { unsafe unlink(path) }
+        _ = try FileSystem.ifExists { () throws(SystemError) in try FileSystem.write([], to: path, mode: 0o644) }
     }
 
     func perform(_ order: Job) async {
         await service.host { keeper in
             // That process may not read the agent's own files, and an adopted member has none of ours. If this fails, it says so.
             if order.isWanted {
-                try? FileSystem.write(Array(keeper.host.name.utf8), to: keeper.directories.hostNameFile(order.cluster), mode: 0o644)
+                keeper.fileErrors.reporting {
+                    try FileSystem.write(Array(keeper.host.name.utf8), to: keeper.directories.hostNameFile(order.cluster), mode: 0o644)
+                }
             }
             do throws(SupervisorError) { try keeper.backend.setBackupWorkerRunning(order.cluster, order.isWanted) } catch {
                 Output.error("covey agent: backups of \(order.cluster): \(error)\n")

@@ -83,7 +83,8 @@ extension HostState {
         // Without the authority no signature can be checked.
         guard let ca = try? Certificate.load(directories.ca), (try? ledger(cluster))?.token == token,
             let signer = IncarnationRecord.verifiedSigner(successor, cluster: cluster, ca: ca),
-            !IssuedCertificateIndex(directories.revoked(cluster)).all(now: now).contains(where: { $0.serial == signer })
+            let revoked = fileErrors.reporting(else: nil, { try self.cluster(cluster).revocations.all() }),
+            !revoked.contains(where: { $0.serial == signer })
         else { return }
         do throws(SupervisorError) { try self.cluster(cluster).server.stopAndMask() } catch {
             return Output.error("covey agent: \(cluster): \(error)\n")

@@ -11,6 +11,8 @@ enum BackupReportQuery: JSONCommandQuery {
     static func facts(
         _ order: BackupStatusQuery, of cluster: String, _ caller: AuditCaller, _ agent: AgentService
     ) async throws(GRPCStatus) -> JSONValue {
-        try await agent.host(as: caller) { keeper throws(GRPCStatus) in keeper.backupReport(cluster)?.json ?? .null }
+        try await agent.host(as: caller) { keeper throws(GRPCStatus) in
+            try keeper.perform { try keeper.backupReport(cluster) }?.json ?? .null
+        }
     }
 }

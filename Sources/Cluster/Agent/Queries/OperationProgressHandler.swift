@@ -23,7 +23,7 @@ enum OperationProgressHandler: JSONCommandQuery {
 extension HostedCluster {
     /// From whoever may carry out the operation.
     func updateProgress(_ update: OperationStatus, from caller: String) throws(GRPCStatus) {
-        guard let operation = records.lastOperation(), operation.id == update.operation, operation.state == "open",
+        guard let operation = try records.lastOperation(), operation.id == update.operation, operation.state == "open",
             HostState.isOperator(caller) || operation.owner == caller
         else { throw keeper.denied("\(update.operation) is not an open operation of \(caller) on this host") }
         if let operationProgress, operationProgress.operation == update.operation, operationProgress.number >= update.number { return }

@@ -13,8 +13,9 @@ enum StepJournalQuery: AgentQuery {
     ) async throws(GRPCStatus) -> AgentPB.ReadJournalResponse {
         try await agent.host(as: caller) { keeper throws(GRPCStatus) in
             try keeper.checkName(request.cluster)
+            let path = keeper.directories.journal(request.cluster)
             return AgentPB.ReadJournalResponse(
-                records: StepJournal.tail(keeper.directories.journal(request.cluster), Int(min(request.limit, 1000))),
+                records: try keeper.perform { try StepJournal.tail(path, Int(min(request.limit, 1000))) },
                 damage: keeper.cluster(request.cluster).records.journalDamage())
         }
     }

@@ -28,8 +28,8 @@ struct APIServerPaths: Sendable {
     var aside: String { "\(asideDirectory)/\(Self.file)" }
     private var ca: String { directory + "/pki/ca.crt" }
 
-    var isManifestActive: Bool { FileSystem.exists(manifest) }
-    var isSetAside: Bool { FileSystem.exists(aside) }
+    var isManifestActive: Bool { FileSystem.mayExist(manifest) }
+    var isSetAside: Bool { FileSystem.mayExist(aside) }
 
     /// If there are two manifests, only a person can say which one is right.
     func check(_ host: String) throws(GRPCStatus) {
@@ -43,10 +43,13 @@ struct APIServerPaths: Sendable {
 
     /// Asks the API server, on a thread that may wait; nil when there is none.
     func probe() -> APIServerState? {
-        guard isManifestActive || isSetAside, let file = try? FileSystem.readWithMode(isManifestActive ? manifest : aside) else {
-            return nil
+        guard isManifestActive || isSetAside else { return nil }
+        let bytes: [UInt8]
+        do throws(SystemError) { bytes = try FileSystem.read(isManifestActive ? manifest : aside) } catch {
+            // The server may be running, so it must not count as stopped.
+            return APIServerState(isSetAside: !isManifestActive, isListening: true, isReady: false, words: "\(error)")
         }
-        let pod = StaticPod(String(decoding: file.bytes, as: UTF8.self))
+        let pod = StaticPod(String(decoding: bytes, as: UTF8.self))
         let address = [pod.flags["bind-address"], pod.flags["advertise-address"]].compactMap(\.self).first { !AddressText.isWildcard($0) }
         let origin = HTTPOrigin(isTLS: true, host: address ?? "127.0.0.1", port: pod.flags["secure-port"] ?? "6443")
         var state = APIServerState(isSetAside: !isManifestActive, isListening: true, isReady: false, words: "")

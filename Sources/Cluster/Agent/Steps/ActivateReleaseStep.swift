@@ -30,7 +30,7 @@ struct ActivateReleaseStep: HostStep {
         _ request: AgentPB.ActivateSlotRequest, coordinatedBy file: InventoryWatcher.Content, _ host: HostState
     ) throws(GRPCStatus) {
         let inventory = file.inventory
-        let slot = host.releases.slot(request.slot)
+        let slot = try host.perform { try host.releases.slot(request.slot) }
         let sha256 = slot?.manifest.sha256
         let isNamed =
             if inventory.installedBinary != nil {
@@ -57,7 +57,7 @@ struct ActivateReleaseStep: HostStep {
             try hosted.files.renderForRelease()
             return Self.package
         }
-        guard let slot = host.releases.slot(order.slot) else {
+        guard let slot = try host.perform({ try host.releases.slot(order.slot) }) else {
             throw GRPCStatus(.failedPrecondition, "release \(order.slot) is not installed on \(host.host.name)")
         }
         try host.perform { () throws(ReleaseError) in try host.releases.check(slot) }
@@ -81,7 +81,10 @@ struct ActivateReleaseStep: HostStep {
         host.crashPoint("activate/linked")
         try hosted.files.renderForRelease()
         guard !order.slot.isEmpty else { return "\(old) -> \(Self.package)" }
-        let removed = host.releases.clean(inUse: hosted.memberRelease.releasesInUse(), now: host.now)
+        // The release is active whether or not old ones can be removed.
+        let removed = host.fileErrors.reporting(else: []) {
+            try host.releases.clean(inUse: hosted.memberRelease.releasesInUse(), now: host.now)
+        }
         return "\(old) -> \(order.slot)" + (removed.isEmpty ? "" : "; removed \(removed.joined(separator: ", "))")
     }
 

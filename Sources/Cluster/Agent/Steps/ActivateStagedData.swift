@@ -25,25 +25,26 @@ struct ActivateStagedDataStep: JSONCommandStep, HostStep {
     }
 
     func alreadyDone() throws(GRPCStatus) -> String? {
-        try MemberDataPaths(order.cluster, host).isActivated(founding) ? "\(founding.identity)" : nil
+        let places = try MemberDataPaths(order.cluster, host)
+        return try host.perform { try places.isActivated(founding) } ? "\(founding.identity)" : nil
     }
 
     func act() throws(GRPCStatus) -> String {
         let places = try MemberDataPaths(order.cluster, host)
         try host.requireServerStopped(order.cluster)
-        if !places.isPartlyActivated(founding) {
-            guard places.isStaged(founding) else {
+        if try !host.perform({ try places.isPartlyActivated(founding) }) {
+            guard try host.perform({ try places.isStaged(founding) }) else {
                 throw GRPCStatus(.failedPrecondition, "\(host.host.name) has no staged data for \(founding.identity)")
             }
-            guard !FileSystem.exists(places.member) else {
+            guard try !host.exists(places.member) else {
                 throw GRPCStatus(.failedPrecondition, "the old data on \(host.host.name) has not been quarantined yet")
             }
             try host.move(places.stagedMember, to: places.member)
             host.crashPoint("put-data-in-place/half")
         }
         if let waiting = places.stagedLog { try host.move(waiting, to: places.log) }
-        unsafe rmdir(places.staging)
-        if let backup = founding.backup { unsafe unlink(places.received(backup.sha256)) }
+        bestEffort { try FileSystem.removeEmptyDirectory(places.staging) }
+        if let backup = founding.backup { FileSystem.removeBestEffort(places.received(backup.sha256)) }
         return "\(founding.identity)"
     }
 

@@ -70,7 +70,7 @@ struct ControlServerStep: HostStep {
         case .pause:
             let text = order.reason.isEmpty ? "no reason given" : order.reason
             try host.perform { () throws(SystemError) in try FileSystem.write(Array(text.utf8), to: pauseFile, mode: 0o600) }
-        case .resume: unsafe unlink(pauseFile)
+        case .resume: try host.perform { try FileSystem.remove(pauseFile) }
         default: throw GRPCStatus(.invalidArgument, "unknown service action: \(verb.rawValue)")
         }
     }

@@ -23,13 +23,14 @@ struct ConvertDataStep: JSONCommandStep, LongRunningStep {
 
     func alreadyDone() throws(GRPCStatus) -> String? {
         let places = try MemberDataPaths(order.cluster, host)
-        return places.engine == engine && !places.isPartlyConverted ? "the data is in \(engine) format" : nil
+        let current = try host.perform { try places.engine }
+        return current == engine && !places.isPartlyConverted ? "the data is in \(engine) format" : nil
     }
 
     func begin() throws(GRPCStatus) -> Plan {
         let places = try MemberDataPaths(order.cluster, host)
         try host.requireServerStopped(order.cluster)
-        guard !places.engine.isEmpty || places.isPartlyConverted else {
+        guard try !host.perform({ try places.engine }).isEmpty || places.isPartlyConverted else {
             throw GRPCStatus(
                 .failedPrecondition,
                 "there is no data in \(host.displayPath(places.data)) on \(host.host.name); to resync from the other members: "

@@ -62,7 +62,7 @@ struct GenerateKeysStep: HostStep {
 extension OperationLock {
     /// The certificates that are made elsewhere, according to the operation's inventory.
     func externalCertificateKinds(_ header: AgentPB.StepHeader) throws(GRPCStatus) -> [CertificateKind] {
-        guard hosted.records.lastOperation()?.inventory.isEmpty == false else { return [] }
+        guard try hosted.records.lastOperation()?.inventory.isEmpty == false else { return [] }
         let inventory = try operationInventory(header)
         return CertificateKind.allCases.filter { ExternalCertificate.directory($0, inventory) != nil }
     }

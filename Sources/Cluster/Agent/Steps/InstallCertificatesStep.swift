@@ -29,7 +29,7 @@ struct InstallCertificatesStep: HostStep {
         let next = host.directories.nextTLS(order.cluster)
         let given = try hosted.operationLock.externalCertificateKinds(order.header)
         let first = order.certificates.first?.name ?? given.first?.rawValue
-        guard FileSystem.exists(next), let first else {
+        guard try host.exists(next), let first else {
             throw GRPCStatus(.failedPrecondition, "no keys were generated for these certificates")
         }
         try host.perform { () throws(PKIError) in try write(to: next, without: given) }

@@ -25,14 +25,14 @@ struct InstallIntermediateCAStep: HostStep {
     init(_ order: AuthorizedRequest<AgentPB.InstallAuthorityRequest>, _ host: HostState) { (self.order, self.host) = (order, host) }
 
     func alreadyDone() -> String? {
-        let isHeld = FileSystem.exists(path + ".key") || FileSystem.exists(path + ".crt")
+        let isHeld = FileSystem.mayExist(path + ".key") || FileSystem.mayExist(path + ".crt")
         return order.pem.isEmpty && !isHeld ? "no intermediate CA to remove" : nil
     }
 
     func act() throws(GRPCStatus) -> String {
         let path = path
         if order.pem.isEmpty {
-            for end in [".key", ".crt", ".key.pending", ".bundle"] { unsafe unlink(path + end) }
+            for end in [".key", ".crt", ".key.pending", ".bundle"] { try host.perform { try FileSystem.remove(path + end) } }
             return "removed the intermediate \(order.role) CA"
         }
         let serial = try host.perform { () throws(PKIError) in
@@ -44,7 +44,7 @@ struct InstallIntermediateCAStep: HostStep {
             if !order.bundle.isEmpty { try PKIFile.write(order.bundle, to: path + ".bundle", mode: 0o644) }
             return Hexadecimal.encode(certificate.serial)
         }
-        try host.check(unsafe rename(path + ".key.pending", path + ".key"), "rename", path + ".key.pending")
+        try host.perform { try FileSystem.rename(path + ".key.pending", to: path + ".key") }
         try host.perform { () throws(SystemError) in try FileSystem.syncParent(of: path) }
         return "installed the intermediate \(order.role) CA, serial \(serial)"
     }

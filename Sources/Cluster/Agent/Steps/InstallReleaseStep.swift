@@ -28,7 +28,7 @@ struct InstallReleaseStep: HostStep {
 
     mutating func act() throws(GRPCStatus) -> String {
         let program = host.cluster(order.cluster).memberRelease
-        let before = Set(host.releases.all().map(\.name))
+        let before = Set(try host.perform { try host.releases.all() }.map(\.name))
         let found = order.sha256.isEmpty ? try program.installPackage(order.header) : try program.installUpload(order.sha256, order.header)
         try host.perform { () throws(ReleaseError) in try host.releases.check(found) }
         try program.checkConfiguration(found)

@@ -22,7 +22,9 @@ struct OfferReleaseStep: HostStep {
     mutating func alreadyDone() throws(GRPCStatus) -> String? {
         let found = try host.cluster(order.cluster).memberRelease.verifyManifest(order.manifest, order.signature, order.header)
         admitted = found
-        guard let there = host.releases.slot(sha256: found.manifest.sha256), there.problem.isEmpty else { return nil }
+        guard let there = try host.perform({ try host.releases.slot(sha256: found.manifest.sha256) }), there.problem.isEmpty else {
+            return nil
+        }
         response.slot = there.name
         return "release \(there.name) is already installed"
     }

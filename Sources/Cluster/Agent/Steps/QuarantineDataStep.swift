@@ -29,9 +29,8 @@ struct QuarantineDataStep: HostStep {
                 "the server on \(host.host.name) is \(state.active); stop it before its data is quarantined")
         }
         let inventory = host.storedInventory(order.cluster)
-        let isThere =
-            FileSystem.exists(directories.data(order.cluster, inventory) + "/member")
-            || FileSystem.exists(host.identityFile(order.cluster, inventory))
+        let paths = [directories.data(order.cluster, inventory) + "/member", host.identityFile(order.cluster, inventory)]
+        let isThere = try host.perform { try paths.contains(where: FileSystem.exists) }
         return isThere ? nil : "there is no data"
     }
 
@@ -45,10 +44,8 @@ struct QuarantineDataStep: HostStep {
         func places(_ moment: Int64) -> [String] { [parent, data].map { "\($0)/quarantine/\(moment)-\(cluster)-\(label)" } }
         let place = try move(
             data + "/member", host.identityFile(cluster, inventory), to: places(HostState.unusedTimestamp(host.now, places)))
-        if let wal = inventory?.walDirectory.map({ directories.root + $0 }), FileSystem.exists(wal) {
-            guard unsafe rename(wal, HostState.unusedPath(host.now) { "\(wal).quarantine-\($0)" }) == 0 else {
-                throw GRPCStatus(.failedPrecondition, "\(SystemError("rename", wal))")
-            }
+        if let wal = inventory?.walDirectory.map({ directories.root + $0 }), try host.exists(wal) {
+            try host.perform { try FileSystem.rename(wal, to: HostState.unusedPath(host.now) { "\(wal).quarantine-\($0)" }) }
         }
         return place
     }
@@ -58,14 +55,16 @@ struct QuarantineDataStep: HostStep {
         var failure = SystemError("rename", data, code: EXDEV)
         for place in places {
             try host.perform { () throws(SystemError) in try FileSystem.makeDirectories(place) }
-            if FileSystem.exists(data), unsafe rename(data, place + "/member") != 0 {
-                failure = SystemError("rename", data)
-                continue
+            if try host.exists(data) {
+                do throws(SystemError) { try FileSystem.rename(data, to: place + "/member") } catch {
+                    failure = error
+                    continue
+                }
             }
-            if FileSystem.exists(identity) {
-                guard let bytes = try? FileSystem.read(identity) else { continue }
-                try host.perform { () throws(SystemError) in try FileSystem.write(bytes, to: place + "/identity.json", mode: 0o600) }
-                unsafe unlink(identity)
+            try host.perform {
+                guard let bytes = try FileSystem.readIfExists(identity) else { return }
+                try FileSystem.write(bytes, to: place + "/identity.json", mode: 0o600)
+                try FileSystem.remove(identity)
             }
             return place
         }

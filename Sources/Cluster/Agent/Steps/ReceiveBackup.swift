@@ -1,7 +1,6 @@
 // Prepares this host to receive a backup in pieces. An interrupted transfer continues where it ended.
 
 import AgentAPI
-import CLinux
 import Crypto
 import GRPC
 import Glibc
@@ -29,7 +28,7 @@ struct ReceiveBackupStep: JSONCommandStep, HostStep {
         let founding = order.wanted().founding
         let places = try MemberDataPaths(order.cluster, host)
         guard let backup = founding.backup else { throw GRPCStatus(.invalidArgument, "the request names no backup") }
-        guard places.isActivated(founding) || places.isStaged(founding) else { return nil }
+        guard try host.perform({ try places.isActivated(founding) || places.isStaged(founding) }) else { return nil }
         received = backup.bytes
         return "the backup has already been restored"
     }
@@ -40,19 +39,14 @@ struct ReceiveBackupStep: JSONCommandStep, HostStep {
         try host.makeDataDirectory(places.data)
         let file = places.received(backup.sha256)
         received = try host.size(of: file) ?? 0
-        var volume = statvfs()
-        if unsafe statvfs(places.data, &volume) == 0 {
-            let free = UInt64(volume.f_bavail) * UInt64(volume.f_frsize)
-            // Space for the file, the store made from it, and a log.
-            let needed = 2 * backup.bytes + Self.logBytes - min(received, backup.bytes)
-            guard free >= needed else {
-                throw GRPCStatus(
-                    .failedPrecondition, "\(host.host.name): \(places.data) has \(free >> 20) MiB free, \(needed >> 20) MiB are needed")
-            }
+        let free = try host.perform { try FileSystem.volume(of: places.data).freeBytes }
+        // Space for the file, the store made from it, and a log.
+        let needed = 2 * backup.bytes + Self.logBytes - min(received, backup.bytes)
+        guard free >= needed else {
+            throw GRPCStatus(
+                .failedPrecondition, "\(host.host.name): \(places.data) has \(free >> 20) MiB free, \(needed >> 20) MiB are needed")
         }
-        let descriptor = unsafe covey_open(file, O_WRONLY | O_CREAT, 0o600)
-        guard descriptor >= 0 else { throw GRPCStatus(.failedPrecondition, "\(host.host.name): \(SystemError("open", file))") }
-        close(descriptor)
+        try host.perform { _ = try DiskFile(opening: file, O_WRONLY | O_CREAT) }
         try host.chownToServer(file)
         return "\(received) of \(backup.bytes) bytes received"
     }
@@ -62,10 +56,7 @@ struct ReceiveBackupStep: JSONCommandStep, HostStep {
 
 extension HostState {
     fileprivate func size(of file: String) throws(GRPCStatus) -> UInt64? {
-        var status = stat()
-        if unsafe stat(file, &status) == 0 { return UInt64(status.st_size) }
-        guard errno == ENOENT else { throw GRPCStatus(.failedPrecondition, "\(host.name): \(SystemError("stat", file))") }
-        return nil
+        try perform { try FileSystem.statusIfExists(file).map { UInt64($0.size) } }
     }
 
     /// Takes a piece of a backup and returns how much is here; nil when no backup with this digest is expected.
@@ -75,11 +66,9 @@ extension HostState {
         guard let size = try size(of: file) else { return nil }
         // Lost pieces are sent again, starting at the present end.
         guard chunk.offset == size, !chunk.data.isEmpty else { return size }
-        let descriptor = unsafe covey_open(file, O_WRONLY | O_APPEND, 0)
-        guard descriptor >= 0 else { throw GRPCStatus(.failedPrecondition, "\(host.name): \(SystemError("open", file))") }
-        defer { close(descriptor) }
-        let written = unsafe chunk.data.withUnsafeBytes { unsafe write(descriptor, $0.baseAddress, $0.count) }
-        guard written >= 0 else { throw GRPCStatus(.resourceExhausted, "\(host.name): \(SystemError("write", file))") }
-        return size + UInt64(written)
+        do throws(SystemError) { try DiskFile(opening: file, O_WRONLY | O_APPEND).append(chunk.data) } catch {
+            throw GRPCStatus(error.call == "write" ? .resourceExhausted : .failedPrecondition, "\(host.name): \(error)")
+        }
+        return size + UInt64(chunk.data.count)
     }
 }

@@ -52,7 +52,7 @@ struct RenderFilesStep: HostStep {
         for file in [RenderedFile(path: host.directories.inventory(order.cluster), text: order.inventory)] + ofServer
         where try hosted.files.writeIfChanged(file) { changed.append(file.path) }
         if !ofServer.isEmpty { changed += try hosted.drift.moveOverridingUnitsAside() + hosted.permissions.repair(ofServer) }
-        if FileSystem.exists(host.directories.tls(order.cluster)) { try hosted.generations.linkClientFiles() }
+        if try host.exists(host.directories.tls(order.cluster)) { try hosted.generations.linkClientFiles() }
         host.crashPoint("render/written")
         try hosted.files.createDataDirectories(inventory)
         try reload(changed)
@@ -79,7 +79,7 @@ struct RenderFilesStep: HostStep {
         if !isForeign, hosted.memberRelease.activeRelease() == nil, let program = inventory.installedBinary {
             try host.checks.checkEngine(program)
         }
-        let made = DataDirectoryFormat.engine(host.directories.data(inventory.name, inventory))
+        let made = try host.perform { try DataDirectoryFormat.engine(host.directories.data(inventory.name, inventory)) }
         guard made.isEmpty || made == inventory.engine.name else {
             throw GRPCStatus(
                 .failedPrecondition,

@@ -20,7 +20,7 @@ struct RequestBackupStep: JSONCommandStep, HostStep {
         guard host.storedInventory(order.cluster)?.backup != nil else {
             throw GRPCStatus(.failedPrecondition, "the active inventory has no backup target (spec.backup.targets)")
         }
-        guard host.backupReport(order.cluster)?.isTaking == true else {
+        guard try host.perform({ try host.backupReport(order.cluster) })?.isTaking == true else {
             throw GRPCStatus(.failedPrecondition, "\(host.host.name) is not the current backup host of \(order.cluster)")
         }
         return nil

@@ -19,8 +19,8 @@ struct RevokeCertificatesStep: HostStep {
     init(_ order: AuthorizedRequest<AgentPB.RevokeRequest>, _ host: HostState) { (self.order, self.host) = (order, host) }
 
     /// The revocations that this host does not know yet.
-    private var new: [AgentPB.IssuedCertificate] {
-        let known = Set(host.cluster(order.cluster).revocations.all().map(\.serial))
+    private func newRevocations() throws(GRPCStatus) -> [AgentPB.IssuedCertificate] {
+        let known = Set(try host.perform { try host.cluster(order.cluster).revocations.all() }.map(\.serial))
         return order.certificates.filter { !known.contains($0.serial) && $0.notAfter > host.now }
     }
 
@@ -29,14 +29,14 @@ struct RevokeCertificatesStep: HostStep {
             throw GRPCStatus(
                 .invalidArgument, "\(host.host.name): each certificate to revoke needs a CA, a serial number and an owner")
         }
-        guard new.isEmpty else { return nil }
+        guard try newRevocations().isEmpty else { return nil }
         // The files may be missing, whatever the book contains.
         try host.cluster(order.cluster).revocations.write()
         return "already revoked"
     }
 
     func act() throws(GRPCStatus) -> String {
-        let new = new.map { $0.revoked > 0 ? $0 : $0.revoked(at: host.now) }
+        let new = try newRevocations().map { $0.revoked > 0 ? $0 : $0.revoked(at: host.now) }
         try host.perform { () throws(PKIError) in
             try IssuedCertificateIndex(host.directories.revoked(order.cluster)).add(new, now: host.now)
         }

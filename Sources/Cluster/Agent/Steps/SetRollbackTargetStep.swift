@@ -19,15 +19,16 @@ struct SetRollbackTargetStep: JSONCommandStep, HostStep {
     private var link: String { host.directories.previousBinaryLink(order.cluster) }
     private var former: String { host.cluster(order.cluster).memberRelease.previousRelease() ?? "" }
     /// If the slot has been deleted meanwhile, there is no way back either.
-    private var wanted: InstalledRelease? { host.releases.slot(order.wanted().slot) }
+    private func wanted() throws(GRPCStatus) -> InstalledRelease? { try host.perform { try host.releases.slot(order.wanted().slot) } }
 
-    func alreadyDone() -> String? {
-        guard former == wanted?.name ?? "" else { return nil }
+    func alreadyDone() throws(GRPCStatus) -> String? {
+        let name = try wanted()?.name ?? ""
+        guard former == name else { return nil }
         return former.isEmpty ? "no rollback target" : "rollback target is \(former)"
     }
 
     func act() throws(GRPCStatus) -> String {
-        if let wanted {
+        if let wanted = try wanted() {
             try host.pointLink(link, to: host.releases.path(wanted))
             return "rollback target is \(wanted.name)"
         }
@@ -37,7 +38,8 @@ struct SetRollbackTargetStep: JSONCommandStep, HostStep {
     }
 
     func verify() throws(GRPCStatus) {
-        guard former != wanted?.name ?? "" else { return }
+        let name = try wanted()?.name ?? ""
+        guard former != name else { return }
         throw GRPCStatus(.failedPrecondition, "the rollback target on \(host.host.name) is still \(former)")
     }
 }

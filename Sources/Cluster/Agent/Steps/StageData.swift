@@ -32,8 +32,9 @@ struct StageDataStep: JSONCommandStep, LongRunningStep {
 
     mutating func alreadyDone() throws(GRPCStatus) -> String? {
         let places = try MemberDataPaths(order.cluster, host)
-        isInPlace = places.isActivated(founding) || places.isPartlyActivated(founding)
-        return isInPlace || places.isStaged(founding) ? "\(founding.identity)" : nil
+        isInPlace = try host.perform { try places.isActivated(founding) || places.isPartlyActivated(founding) }
+        let isDone = try host.perform { try isInPlace || places.isStaged(founding) }
+        return isDone ? "\(founding.identity)" : nil
     }
 
     func begin() throws(GRPCStatus) -> Plan {
@@ -78,11 +79,11 @@ struct DiscardStagedDataStep: JSONCommandStep, HostStep {
     func act() throws(GRPCStatus) -> String {
         let founding = order.wanted().founding
         let places = try MemberDataPaths(order.cluster, host)
-        guard !places.isActivated(founding), !places.isPartlyActivated(founding) else {
+        guard try !host.perform({ try places.isActivated(founding) || places.isPartlyActivated(founding) }) else {
             throw GRPCStatus(
                 .failedPrecondition, "the new data is already active on \(host.host.name); this cannot be undone automatically")
         }
-        if let backup = founding.backup { unsafe unlink(places.received(backup.sha256)) }
+        if let backup = founding.backup { FileSystem.removeBestEffort(places.received(backup.sha256)) }
         return try host.discardStagedData(places) ? "the staged data was moved aside" : "no data was staged yet"
     }
 }
@@ -90,10 +91,10 @@ struct DiscardStagedDataStep: JSONCommandStep, HostStep {
 extension HostState {
     /// False: there was none.
     fileprivate func discardStagedData(_ places: MemberDataPaths) throws(GRPCStatus) -> Bool {
-        let there = ([places.staging, places.newLog, places.stagedLog].compactMap { $0 }).filter(FileSystem.exists)
+        let there = try perform { try [places.staging, places.newLog, places.stagedLog].compactMap { $0 }.filter(FileSystem.exists) }
         for old in there {
             var moment = now
-            while FileSystem.exists("\(old)-given-up-\(moment)") { moment += 1 }
+            while try exists("\(old)-given-up-\(moment)") { moment += 1 }
             try move(old, to: "\(old)-given-up-\(moment)")
         }
         return !there.isEmpty

@@ -36,7 +36,7 @@ struct UpdateTrustBundleStep: JSONCommandStep, HostStep {
             throw GRPCStatus(.invalidArgument, "the bundle contains a certificate that is not a CA certificate")
         }
         try checkOwnCertificatesStayValid()
-        guard host.trustFile(wanted.role, order.cluster).map({ (try? FileSystem.read($0)) == pem }) == true,
+        guard let file = host.trustFile(wanted.role, order.cluster), try host.perform({ try FileSystem.readIfExists(file) }) == pem,
             try verificationFailure() == nil
         else { return nil }
         return names
@@ -46,7 +46,7 @@ struct UpdateTrustBundleStep: JSONCommandStep, HostStep {
         let (pem, role, cluster, host) = (pem, wanted.role, order.cluster, host)
         // This bundle is passed on to the hosts for which this one issues certificates.
         let held = "\(host.directories.caSet(cluster))/\(role.rawValue).bundle"
-        if FileSystem.exists(held) { try host.perform { () throws(SystemError) in try FileSystem.write(pem, to: held, mode: 0o644) } }
+        if try host.exists(held) { try host.perform { () throws(SystemError) in try FileSystem.write(pem, to: held, mode: 0o644) } }
         if let member = CARole(rawValue: role.rawValue) {
             let link = host.directories.tls(cluster)
             let before = host.linkTarget(link)
@@ -113,7 +113,7 @@ extension HostState {
     fileprivate func trustFile(_ role: IntermediateCAKind, _ cluster: String) -> String? {
         guard let role = CARole(rawValue: role.rawValue) else { return directories.ca }
         let file = "\(directories.tls(cluster))/\(role.bundle)"
-        return FileSystem.exists(file) ? file : nil
+        return FileSystem.mayExist(file) ? file : nil
     }
 
     /// The common names of the authorities that a port of this host says it accepts. Nil when nothing listens there.
@@ -138,10 +138,10 @@ extension HostState {
     fileprivate func switchBundle(_ cluster: String, _ role: CARole, _ pem: [UInt8]) throws(GRPCStatus) {
         let (current, next) = (directories.tls(cluster), directories.configuration(cluster) + "/tls-trust")
         // For a side without TLS there is nothing.
-        let bundles = CARole.allCases.filter { FileSystem.exists("\(current)/\($0.bundle)") }
-        let leaves = CertificateKind.allCases.filter { FileSystem.exists("\(current)/\($0.rawValue).crt") }
+        let bundles = CARole.allCases.filter { FileSystem.mayExist("\(current)/\($0.bundle)") }
+        let leaves = CertificateKind.allCases.filter { FileSystem.mayExist("\(current)/\($0.rawValue).crt") }
         let generations = self.cluster(cluster).generations
-        generations.remove(next)
+        try generations.remove(next)
         let serial = try perform { () throws(PKIError) in
             try PKIFile.makeDirectories(next, mode: 0o750)
             for other in bundles {

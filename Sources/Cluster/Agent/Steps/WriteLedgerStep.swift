@@ -32,7 +32,7 @@ struct WriteLedgerStep: HostStep {
         guard let wanted = Ledger(text: request.ledger) else { throw host.denied("an agent may not discard a membership ledger") }
         let records = host.cluster(file.inventory.name).records
         let current = try records.ledger()
-        guard current != nil || !records.hadLedger() else {
+        if current == nil, try records.hadLedger() {
             throw host.denied("a cluster with this name existed here before; only an operator can create a new one")
         }
         let known = current?.members ?? []
@@ -50,7 +50,7 @@ struct WriteLedgerStep: HostStep {
     func alreadyDone() throws(GRPCStatus) -> String? {
         let current = try hosted.records.ledger()
         guard let wanted = try wanted() else {
-            return FileSystem.exists(host.directories.ledger(order.cluster)) ? nil : "no ledger to discard"
+            return try host.exists(host.directories.ledger(order.cluster)) ? nil : "no ledger to discard"
         }
         if let current, current != wanted { try check(wanted, after: current) }
         // An earlier attempt may have been interrupted between the ledger and its server.
@@ -94,9 +94,9 @@ struct WriteLedgerStep: HostStep {
     private func archiveLedger() throws(GRPCStatus) -> String {
         let path = host.directories.ledger(order.cluster)
         // The copy is deleted first, because otherwise it would be used to restore the ledger.
-        unsafe unlink(host.directories.ledgerCopy(order.cluster))
+        try host.perform { try FileSystem.remove(host.directories.ledgerCopy(order.cluster)) }
         let aside = HostState.unusedPath(host.now) { "\(path).void-\($0)" }
-        try host.check(unsafe rename(path, aside), "rename", path)
+        try host.perform { try FileSystem.rename(path, to: aside) }
         try host.perform { () throws(SystemError) in try FileSystem.syncParent(of: path) }
         return "archived as \(aside)"
     }

@@ -111,7 +111,7 @@ package final class BackupArchive {
             return Restored(path: path, revision: manifest.facts.revision, moment: manifest.name.taken, changes: 0, file: file)
         }
         let basePath = path + ".base"
-        defer { _ = unsafe unlink(basePath) }
+        defer { FileSystem.removeBestEffort(basePath) }
         _ = try fetch(manifest, with: identities, to: basePath, progress)
         let changes = try ReplayedChanges(after: manifest.facts.revision, chain.restorePoint, near: path)
         for segment in chain.segments where !changes.isComplete { try add(segment, with: identities, changes) }

@@ -15,7 +15,7 @@ final class BackupReportFile: Sendable {
         let now = Self.now
         // Keep `since` from the previous report, because backup health depends on when backups were first configured. An unreadable report
         // counts as missing.
-        let earlier = (try? FileSystem.read(path)).flatMap { BackupReport($0) }
+        let earlier = bestEffort { [path] in try FileSystem.read(path) }.flatMap { BackupReport($0) }
         var report = BackupReport(cluster: settings.cluster, since: earlier?.since ?? now, written: now)
         report.isEncrypted = !settings.backup.recipients.isEmpty
         report.targets = settings.backup.targets.map { BackupReport.Target(name: $0.name) }
@@ -45,6 +45,6 @@ final class BackupReportFile: Sendable {
         var current = report.withLock { $0 }
         current.written = Self.now
         // A sync every few seconds would slow the member down. Readers detect a failed write by the age of the report.
-        try? FileSystem.writeUnsynced(Array((current.json.text() + "\n").utf8), to: path, mode: 0o644)
+        bestEffort { try FileSystem.writeUnsynced(Array((current.json.text() + "\n").utf8), to: path, mode: 0o644) }
     }
 }

@@ -82,8 +82,8 @@ package final class BackupRunner: Sendable {
     /// Deletes the files that a killed process may have left.
     package static func cleanUp(_ directory: String) {
         // An unreadable directory is reported later, by the code that writes there.
-        for name in (try? FileSystem.names(in: directory)) ?? [] where name.hasPrefix(copies) {
-            try? FileSystem.remove(directory + "/" + name)
+        for name in bestEffort({ try FileSystem.names(in: directory) }) ?? [] where name.hasPrefix(copies) {
+            FileSystem.removeBestEffort(directory + "/" + name)
         }
         TestRestore(program: "", directory: directory + "/trial").removeDirectory()
     }
@@ -147,7 +147,7 @@ package final class BackupRunner: Sendable {
         while !Task.isCancelled && poller.isBackupHost {
             if tick % 60 == 0 { await pollAuthRevision() }
             let free = targets.filter(\.isFree)
-            if !free.isEmpty && !FileSystem.exists(settings.directory + "/" + Self.holdName) {
+            if !free.isEmpty && !FileSystem.mayExist(settings.directory + "/" + Self.holdName) {
                 let due = consumeRequest() ? free : free.filter(isDue)
                 if !due.isEmpty { await backUp(due, &group) }
             }
@@ -228,7 +228,12 @@ package final class BackupRunner: Sendable {
 
     private func consumeRequest() -> Bool {
         let path = settings.directory + "/" + Self.requestFileName
-        return FileSystem.entryExists(path) && (try? FileSystem.remove(path)) != nil
+        // A request that cannot be removed is not served, because it would cause a backup every second.
+        return bestEffort {
+            guard try FileSystem.entryExists(path) else { return false }
+            try FileSystem.remove(path)
+            return true
+        } ?? false
     }
 
     // MARK: A full backup
@@ -237,7 +242,7 @@ package final class BackupRunner: Sendable {
     private final class LocalCopy: Sendable {
         let path: String
         init(_ directory: String) { path = "\(directory)/\(BackupRunner.copies)\(Hexadecimal.encode(SecureRandom.bytes(4))).db" }
-        deinit { try? FileSystem.remove(path) }
+        deinit { FileSystem.removeBestEffort(path) }
     }
 
     /// Returns after the test restore of the copy. The uploads continue in the background, independently for each target.

@@ -1,7 +1,6 @@
 // Reads an etcd snapshot file in place on the local disk, whatever its size.
 
 import BackupModel
-import CLinux
 import Crypto
 import Digest
 import Formats
@@ -17,8 +16,7 @@ package final class DatabaseFile {
 
     package init(_ path: String) throws(ArchiveError) {
         self.path = path
-        descriptor = unsafe covey_open(path, O_RDONLY | O_CLOEXEC, 0)
-        guard descriptor >= 0 else { throw .disk(SystemError("open", path)) }
+        do throws(SystemError) { descriptor = try FileSystem.openDescriptor(path, O_RDONLY) } catch { throw .disk(error) }
         var status = stat()
         guard unsafe fstat(descriptor, &status) == 0 else {
             let error = SystemError("stat", path)

@@ -2,7 +2,6 @@
 //
 //     key length u32 | value length u32 | key | value
 
-import CLinux
 import Glibc
 import Linux
 import Primitives
@@ -17,9 +16,10 @@ final class SpooledPairs {
     /// `path`: where to create the temporary file, which is unlinked immediately.
     init(near path: String) throws(ArchiveError) {
         self.path = path + ".changes"
-        descriptor = unsafe covey_open(self.path, O_RDWR | O_CREAT | O_TRUNC | O_CLOEXEC, 0o600)
-        guard descriptor >= 0 else { throw .disk(SystemError("open", self.path)) }
-        unsafe unlink(self.path)
+        do throws(SystemError) { descriptor = try FileSystem.openDescriptor(self.path, O_RDWR | O_CREAT | O_TRUNC) } catch {
+            throw .disk(error)
+        }
+        FileSystem.removeBestEffort(self.path)
     }
 
     deinit { close(descriptor) }

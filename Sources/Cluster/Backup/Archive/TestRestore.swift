@@ -144,19 +144,13 @@ package struct TestRestore {
 
     private func makeDirectory() throws(Failure) {
         removeDirectory()
-        guard unsafe mkdir(directory, 0o700) == 0 else { throw Failure("\(SystemError("make", directory))") }
+        do throws(SystemError) {
+            guard try FileSystem.makeDirectory(directory) else { throw SystemError("mkdir", directory, code: EEXIST) }
+        } catch { throw Failure("\(error)") }
     }
 
     func removeDirectory() {
         // If something cannot be deleted, the next test restore fails and reports it.
-        try? Self.remove(directory)
-    }
-
-    private static func remove(_ path: String) throws(SystemError) {
-        var status = stat()
-        guard unsafe lstat(path, &status) == 0 else { return }
-        guard status.st_mode & S_IFMT == S_IFDIR else { return try FileSystem.remove(path) }
-        for name in try FileSystem.names(in: path) { try remove(path + "/" + name) }
-        _ = unsafe rmdir(path)
+        bestEffort { try FileSystem.removeTree(directory) }
     }
 }

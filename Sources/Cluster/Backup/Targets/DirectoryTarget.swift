@@ -2,7 +2,6 @@
 // the share is not mounted, and the files would fill the host's own disk.
 
 import BackupModel
-import CLinux
 import Glibc
 import Linux
 import Primitives
@@ -24,7 +23,7 @@ package final class DirectoryTarget: BackupTarget {
         try checkRoot()
         var found: [StoredObject] = []
         try visit("", prefix) { name, status in
-            if !name.hasSuffix(Self.unfinished) { found.append(StoredObject(name: name, bytes: Int64(status.st_size))) }
+            if !name.hasSuffix(Self.unfinished) { found.append(StoredObject(name: name, bytes: Int64(status.size))) }
         }
         return found.sorted { $0.name < $1.name }
     }
@@ -33,25 +32,19 @@ package final class DirectoryTarget: BackupTarget {
         try checkRoot()
         var old: [String] = []
         try visit("", prefix) { name, status in
-            if name.hasSuffix(Self.unfinished) && Int64(status.st_mtim.tv_sec) < now.seconds - 86_400 { old.append(name) }
+            if name.hasSuffix(Self.unfinished) && status.modified < now.seconds - 86_400 { old.append(name) }
         }
         for name in old { try remove(name) }
     }
 
-    private func visit(_ directoryPath: String, _ prefix: String, _ body: (String, stat) -> Void) throws(TargetError) {
+    private func visit(_ directoryPath: String, _ prefix: String, _ body: (String, FileStatus) -> Void) throws(TargetError) {
         let path = root + "/" + directoryPath
-        guard let directory = unsafe opendir(path) else { throw failure(SystemError("list", path)) }
-        defer { _ = unsafe closedir(directory) }
-        while let entry = unsafe readdir(directory) {
-            let name = unsafe withUnsafePointer(to: &entry.pointee.d_name) {
-                unsafe $0.withMemoryRebound(to: CChar.self, capacity: 256) { unsafe String(cString: $0) }
-            }
-            if name.hasPrefix(".") { continue }
+        let names = try onDisk { () throws(SystemError) in try FileSystem.names(in: path) }
+        for name in names where !name.hasPrefix(".") {
             let whole = directoryPath + name
-            var status = stat()
             // A pruning process may have deleted the file in between.
-            guard unsafe stat(root + "/" + whole, &status) == 0 else { continue }
-            if status.st_mode & S_IFMT == S_IFDIR {
+            guard let status = try onDisk({ () throws(SystemError) in try FileSystem.statusIfExists(root + "/" + whole) }) else { continue }
+            if status.isDirectory {
                 if whole.hasPrefix(prefix) || prefix.hasPrefix(whole + "/") { try visit(whole + "/", prefix, body) }
             } else if whole.hasPrefix(prefix) {
                 body(whole, status)
@@ -60,26 +53,9 @@ package final class DirectoryTarget: BackupTarget {
     }
 
     package func read(_ name: String, at offset: Int64, count: Int) throws(TargetError) -> [UInt8] {
-        let path = root + "/" + name
-        let descriptor = unsafe covey_open(path, O_RDONLY, 0)
-        guard descriptor >= 0 else { throw failure(SystemError("open", path)) }
-        defer { close(descriptor) }
-        var reason: SystemError?
-        let bytes = unsafe [UInt8](unsafeUninitializedCapacity: count) { buffer, filled in
-            while filled < count, let base = buffer.baseAddress {
-                let got = unsafe pread(descriptor, base + filled, count - filled, off_t(offset) + off_t(filled))
-                if got > 0 {
-                    filled += got
-                } else if got == 0 {
-                    break
-                } else if errno != EINTR {
-                    reason = SystemError("read", path)
-                    break
-                }
-            }
+        try onDisk { () throws(SystemError) in
+            try DiskFile(opening: root + "/" + name, O_RDONLY).readAvailable(Int(offset)..<Int(offset) + count)
         }
-        if let reason { throw failure(reason) }
-        return bytes
     }
 
     // MARK: Writing
@@ -94,11 +70,11 @@ package final class DirectoryTarget: BackupTarget {
     }
 
     package func remove(_ name: String) throws(TargetError) {
-        guard unsafe unlink(root + "/" + name) == 0 || errno == ENOENT else { throw failure(SystemError("remove", root + "/" + name)) }
+        try onDisk { () throws(SystemError) in try FileSystem.remove(root + "/" + name) }
     }
 
     private func checkRoot() throws(TargetError) {
-        guard unsafe access(root, F_OK) == 0 else {
+        guard try onDisk({ () throws(SystemError) in try FileSystem.exists(root) }) else {
             throw error(.setup, "the directory \(root) does not exist; mount the share, or create it: install -d -m 0700 \(root)")
         }
     }
@@ -107,8 +83,12 @@ package final class DirectoryTarget: BackupTarget {
         var path = root
         for part in name.split(separator: "/").dropLast() {
             path += "/" + part
-            guard unsafe mkdir(path, 0o700) == 0 || errno == EEXIST else { throw failure(SystemError("make", path)) }
+            try onDisk { () throws(SystemError) in _ = try FileSystem.makeDirectory(path) }
         }
+    }
+
+    private func onDisk<Value>(_ body: () throws(SystemError) -> Value) throws(TargetError) -> Value {
+        do throws(SystemError) { return try body() } catch { throw failure(error) }
     }
 
     func failure(_ error: SystemError) -> TargetError {

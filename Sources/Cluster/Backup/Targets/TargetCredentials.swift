@@ -21,7 +21,7 @@ package enum TargetCredentials {
     }
 
     /// Nil when there are none.
-    static func path(_ settings: TargetSettings) -> String? { candidates(settings).first { FileSystem.exists($0) } }
+    static func path(_ settings: TargetSettings) -> String? { candidates(settings).first { FileSystem.isAccessible($0) } }
 
     static func read(_ settings: TargetSettings, _ title: String) throws(TargetError) -> File {
         guard let path = path(settings) else {

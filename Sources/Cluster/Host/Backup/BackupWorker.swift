@@ -89,7 +89,7 @@ package struct BackupWorker: Sendable {
 
     private func text(_ path: String) -> [UInt8] {
         // The file may be missing for a moment while it is being replaced; then it has changed.
-        (try? FileSystem.read(path)) ?? []
+        bestEffort { try FileSystem.read(path) } ?? []
     }
 
     private struct ConfigurationError: Error, CustomStringConvertible { var description: String }
@@ -129,7 +129,8 @@ package struct BackupWorker: Sendable {
     /// Reads `USER:PASSWORD`, which is needed when the cluster has users.
     private func login() throws -> ClientConfiguration.Credentials? {
         let path = "\(directories.configurations)/backup/\(cluster).login"
-        guard FileSystem.exists(path) else { return nil }
+        // The directory may be closed to this user. If a login is needed after all, the member rejects the backup, which is reported.
+        guard FileSystem.isAccessible(path) else { return nil }
         let file = try FileSystem.readWithMode(path)
         guard file.mode & 0o077 == 0 else {
             throw ConfigurationError(description: "\(path) is readable by other users; run: chmod 600 \(path)")

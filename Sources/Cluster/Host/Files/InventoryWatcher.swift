@@ -41,7 +41,7 @@ package struct InventoryWatcher: Sendable {
 
     let path: String
     package private(set) var state = State.none
-    private var stamp: [Int] = []
+    private var stamp: [Int64] = []
 
     package init(path: String) { self.path = path }
 
@@ -49,22 +49,25 @@ package struct InventoryWatcher: Sendable {
 
     /// Returns true when the file has changed.
     package mutating func reloadIfChanged() -> Bool {
-        var status = stat()
-        guard unsafe stat(path, &status) == 0 else {
+        let found: FileStatus?
+        do throws(SystemError) { found = try FileSystem.statusIfExists(path) } catch {
+            let failure = [-Int64(error.code)]
+            defer { stamp = failure }
+            state = .broken(["\(path): error: \(error)"])
+            return stamp != failure
+        }
+        guard let status = found else {
             let wasThere = !stamp.isEmpty
             stamp = []
             state = .none
             return wasThere
         }
-        let seen = [
-            Int(status.st_dev), Int(status.st_ino), Int(status.st_size), Int(status.st_mode),
-            status.st_mtim.tv_sec, status.st_mtim.tv_nsec, status.st_ctim.tv_sec, status.st_ctim.tv_nsec,
-        ]
+        let seen = status.stamp
         guard seen != stamp else { return false }
         // Recorded before the file is read, so that a change in between is noticed next time.
         stamp = seen
         // Whoever can write this file decides what runs here.
-        if status.st_uid != 0 && status.st_uid != geteuid() {
+        if status.user != 0 && status.user != geteuid() {
             state = .broken(["\(path): error: the file is owned neither by root nor by the agent's user; run: chown root \(path)"])
         } else {
             state = Self.read(path)

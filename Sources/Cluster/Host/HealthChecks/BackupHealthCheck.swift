@@ -14,9 +14,9 @@ enum BackupHealthCheck: HostHealthCheck {
     /// When a report is this old, nobody writes it any more.
     private static let staleReportSeconds: Int64 = 180
 
-    static func evaluate(_ member: HealthCheckContext, _ host: HostState) -> HealthFinding? {
+    static func evaluate(_ member: HealthCheckContext, _ host: HostState) throws(SystemError) -> HealthFinding? {
         // Before the first report there is nothing to say.
-        guard let order = member.inventory?.backup, let report = host.backupReport(member.cluster) else { return nil }
+        guard let order = member.inventory?.backup, let report = try host.backupReport(member.cluster) else { return nil }
         let now = Moment(seconds: host.now)
         let journal = "journalctl -u covey-backup@\(member.cluster)"
         let reportAge = now.seconds - report.written.seconds
@@ -79,12 +79,12 @@ package struct BackupAge: Sendable, Equatable {
 extension HostState {
     /// Nil when no backups are configured.
     package func backupAge(_ cluster: String, _ inventory: Inventory) -> BackupAge? {
-        guard let order = inventory.backup, let report = backupReport(cluster) else { return nil }
+        guard let order = inventory.backup, let report = fileErrors.reporting(else: nil, { try backupReport(cluster) }) else { return nil }
         return BackupAge(report, order.schedule, now: now)
     }
 
-    package func backupReport(_ cluster: String) -> BackupReport? {
+    package func backupReport(_ cluster: String) throws(SystemError) -> BackupReport? {
         // Without backups there is no file.
-        (try? FileSystem.read(directories.backups(cluster) + "/" + BackupRunner.reportName)).flatMap { BackupReport($0) }
+        try FileSystem.readIfExists(directories.backups(cluster) + "/" + BackupRunner.reportName).flatMap { BackupReport($0) }
     }
 }

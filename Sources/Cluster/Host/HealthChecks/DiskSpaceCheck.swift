@@ -1,18 +1,19 @@
 // Notices a full disk. The member stops when its log cannot begin its next file.
 
 import Glibc
+import Linux
 
 enum DiskSpaceCheck: HostHealthCheck {
     /// A small disk has less to spare.
     private static let freeBytesMin: UInt64 = 64 << 20
     private static let smallDiskShare: UInt64 = 20
 
-    static func evaluate(_ member: HealthCheckContext, _ host: HostState) -> HealthFinding? {
+    static func evaluate(_ member: HealthCheckContext, _ host: HostState) throws(SystemError) -> HealthFinding? {
         // One finding is enough, because both folders are usually on the same disk.
         for directory in Set([member.data, member.log]).sorted() {
-            var status = statvfs()
-            guard unsafe statvfs(directory, &status) == 0 else { continue }
-            let (free, size) = (UInt64(status.f_bavail) * UInt64(status.f_frsize), UInt64(status.f_blocks) * UInt64(status.f_frsize))
+            // `MissingDataCheck` reports a missing directory.
+            guard let volume = try FileSystem.ifExists({ () throws(SystemError) in try FileSystem.volume(of: directory) }) else { continue }
+            let (free, size) = (volume.freeBytes, volume.sizeBytes)
             guard free < min(freeBytesMin, size / smallDiskShare) else { continue }
             return HealthFinding(
                 trouble: .disk,

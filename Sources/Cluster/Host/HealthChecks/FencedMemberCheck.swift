@@ -5,9 +5,9 @@ import Linux
 import Planner
 
 enum FencedMemberCheck: HostHealthCheck {
-    static func evaluate(_ member: HealthCheckContext, _ host: HostState) -> HealthFinding? {
+    static func evaluate(_ member: HealthCheckContext, _ host: HostState) throws(SystemError) -> HealthFinding? {
         // The server writes it before it falls silent, and removes it when it has everything again.
-        guard FileSystem.exists(member.data + "/member/fenced") else { return nil }
+        guard try FileSystem.exists(member.data + "/member/fenced") else { return nil }
         return HealthFinding(
             trouble: .oldData, evidence: "the member is fenced and does not vote: its data is older than writes it has acknowledged",
             remedy: "it catches up automatically while another member is leader; if there is no leader: covey recover plan")

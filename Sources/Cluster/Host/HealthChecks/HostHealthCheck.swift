@@ -3,12 +3,14 @@
 // end. `HealthProblem` decides how serious they are.
 
 import Inventory
+import Linux
 import Planner
 import Protobuf
 
 protocol HostHealthCheck: SendableMetatype {
-    /// Called on the host's thread every few seconds, so it must be fast. Returns nil when all is well.
-    static func evaluate(_ member: HealthCheckContext, _ host: HostState) -> HealthFinding?
+    /// Called on the host's thread every few seconds, so it must be fast. Returns nil when all is well. An error becomes the
+    /// finding `file.unreadable`.
+    static func evaluate(_ member: HealthCheckContext, _ host: HostState) throws(SystemError) -> HealthFinding?
 }
 
 enum HostHealthCheckRegistry {

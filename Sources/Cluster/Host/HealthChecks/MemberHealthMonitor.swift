@@ -18,7 +18,9 @@ package struct MemberHealthMonitor: ClusterComponent {
         let data = directories.data(cluster, inventory)
         let log = inventory?.walDirectory.map { directories.root + $0 } ?? data + "/member/wal"
         let member = HealthCheckContext(cluster: cluster, inventory: inventory, unit: unit, data: data, log: log)
-        return HostHealthCheckRegistry.all.compactMap { $0.evaluate(member, keeper)?.check }
+        return HostHealthCheckRegistry.all.compactMap { check in
+            keeper.fileErrors.reporting(else: nil) { try check.evaluate(member, keeper)?.check }
+        }
     }
 
     /// A server's last message is read only when it does not run as it should, because this means reading the journal.

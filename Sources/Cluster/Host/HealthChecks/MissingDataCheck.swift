@@ -5,10 +5,12 @@ import Linux
 import Planner
 
 enum MissingDataCheck: HostHealthCheck {
-    static func evaluate(_ member: HealthCheckContext, _ host: HostState) -> HealthFinding? {
+    static func evaluate(_ member: HealthCheckContext, _ host: HostState) throws(SystemError) -> HealthFinding? {
         if HealthProblem.isDataQuarantined(by: host.lastOperation(member.cluster), member.unit) { return nil }
         let data = member.data + "/member"
-        guard let gone = [data, member.log].first(where: { !FileSystem.exists($0) }) else { return nil }
+        var gone: String?
+        for path in [data, member.log] where try !FileSystem.exists(path) { gone = gone ?? path }
+        guard let gone else { return nil }
         let loss =
             member.unit.mainProcess > 0
             ? ", but the server is still running: data that only this server has will be lost when it exits" : ""

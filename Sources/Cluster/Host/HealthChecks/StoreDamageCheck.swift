@@ -5,12 +5,11 @@ import Linux
 import Planner
 
 enum StoreDamageCheck: HostHealthCheck {
-    static func evaluate(_ member: HealthCheckContext, _ host: HostState) -> HealthFinding? {
+    static func evaluate(_ member: HealthCheckContext, _ host: HostState) throws(SystemError) -> HealthFinding? {
         // The server writes the file when it finds damage, and removes it when the store is whole again.
         let file = member.data + "/member/damaged"
-        guard FileSystem.exists(file) else { return nil }
-        guard let note = try? FileSystem.readWithMode(file) else { return nil }
-        let what = String(decoding: note.bytes.prefix { $0 != 0x0a }, as: UTF8.self)
+        guard let note = try FileSystem.readIfExists(file) else { return nil }
+        let what = String(decoding: note.prefix { $0 != 0x0a }, as: UTF8.self)
         return HealthFinding(
             trouble: .damagedData, evidence: "on-disk corruption in \(what)", remedy: "covey member rebuild \(host.host.name)")
     }

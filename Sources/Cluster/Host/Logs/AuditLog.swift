@@ -7,7 +7,6 @@
 // A crash may leave part of a record on which nothing relied yet. That part is cut off, and a new record says so. A file that is
 // damaged in any other way is left as it is for investigation; a new file begins with a record that names it.
 
-import CLinux
 import Crypto
 import Digest
 import Glibc
@@ -46,7 +45,7 @@ struct AuditLog {
         self.bytesMax = bytesMax
         self.filesMax = filesMax
         try PKIFile.makeDirectories(directory)
-        let segments = AuditLogReader.segments(directory)
+        let segments = try PKIFile.perform { () throws(SystemError) in try AuditLogReader.segments(directory) }
         guard let last = segments.last else { return }
         segment = last
         let bytes = try AuditLogReader.read(directory, last)
@@ -83,10 +82,9 @@ struct AuditLog {
         }
         length = chain.intactBytes
         guard chain.tornBytes > 0 else { return }
-        let descriptor = unsafe covey_open(path, O_WRONLY, 0)
-        guard descriptor >= 0 else { throw SystemError("open", path) }
-        defer { close(descriptor) }
-        guard ftruncate(descriptor, length) == 0, fsync(descriptor) == 0 else { throw SystemError("truncate", path) }
+        let file = try DiskFile(opening: path, O_WRONLY)
+        try file.truncate(to: length)
+        try file.sync()
         try append(remark("truncated \(chain.tornBytes) bytes of a partial record left by an agent crash"), at: now)
     }
 
@@ -120,23 +118,14 @@ struct AuditLog {
 
     private mutating func write(_ line: [UInt8]) throws(SystemError) {
         let path = path(segment)
-        let descriptor = unsafe covey_open(path, O_WRONLY | O_CREAT | O_APPEND, 0o600)
-        guard descriptor >= 0 else { throw SystemError("open", path) }
-        defer { close(descriptor) }
+        let file = try DiskFile(opening: path, O_WRONLY | O_CREAT | O_APPEND)
         do throws(SystemError) {
-            var done = 0
-            while done < line.count {
-                let rest = line.count - done
-                let written = unsafe line.withUnsafeBytes { unsafe Glibc.write(descriptor, $0.baseAddress! + done, rest) }
-                if written < 0 && errno == EINTR { continue }
-                guard written > 0 else { throw SystemError("write", path) }
-                done += written
-            }
-            guard fdatasync(descriptor) == 0 else { throw SystemError("sync", path) }
+            try file.append(line)
+            try file.syncData()
             if length == 0 { try FileSystem.syncParent(of: path) }
         } catch {
             // The next record must not follow half of this one. If this fails, too, a restart finds the torn end.
-            ftruncate(descriptor, length)
+            bestEffort { try file.truncate(to: length) }
             throw error
         }
         length += line.count
@@ -145,14 +134,15 @@ struct AuditLog {
     private mutating func rotate(_ time: Int64) throws(SystemError) {
         segment = count
         length = 0
-        let all = AuditLogReader.segments(directory)
+        let all = try AuditLogReader.segments(directory)
         guard all.count >= filesMax, all.count > 1 else { return }
         // Recorded first and done afterwards. If the agent ends in between, it is recorded again.
         let keptFrom = all[1]
         var text = remark("records \(all[0]) to \(keptFrom - 1) are removed: there are \(filesMax) newer files")
         text.append(.init("until", .number(keptFrom)))
         try append(text, at: time)
-        unsafe unlink(path(all[0]))
+        // If the file stays, the next rotation removes it. That must not block the record that is being written.
+        FileSystem.removeBestEffort(path(all[0]))
         try FileSystem.syncParent(of: path(all[0]))
     }
 

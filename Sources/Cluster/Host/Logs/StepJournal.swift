@@ -4,7 +4,6 @@
 //
 //     8f1c02aa {"n":12,"time":...,"op":"...","epoch":3,"step":"render","phase":"intent","previous":"51bb90fe"}
 
-import CLinux
 import Crypto
 import Glibc
 import JSON
@@ -32,8 +31,7 @@ package struct StepJournal {
 
     init(_ path: String) throws(PKIError) {
         self.path = path
-        guard FileSystem.exists(path) else { return }
-        let bytes = try PKIFile.read(path)
+        guard let bytes = try PKIFile.readIfExists(path) else { return }
         var whole = 0
         for (number, line) in bytes.split(separator: 0x0a, omittingEmptySubsequences: false).enumerated() {
             let isTorn = whole + line.count >= bytes.count
@@ -50,7 +48,8 @@ package struct StepJournal {
             count += 1
             whole += line.count + 1
         }
-        if damage == nil && whole < bytes.count { unsafe truncate(path, whole) }
+        guard damage == nil && whole < bytes.count else { return }
+        try PKIFile.perform { () throws(SystemError) in try DiskFile(opening: path, O_WRONLY).truncate(to: whole) }
     }
 
     private mutating func note(_ step: String, _ phase: String) {
@@ -81,20 +80,18 @@ package struct StepJournal {
         let text = Array(json.text().utf8)
         let checksum = Self.hexadecimal(CRC32C.of(text))
         let line = Array("\(checksum) ".utf8) + text + [0x0a]
-        let descriptor = unsafe covey_open(path, O_WRONLY | O_CREAT | O_APPEND, 0o600)
-        guard descriptor >= 0 else { throw SystemError("open", path) }
-        defer { close(descriptor) }
+        let file = try DiskFile(opening: path, O_WRONLY | O_CREAT | O_APPEND)
         if count == 0 { try FileSystem.syncParent(of: path) }
-        let written = unsafe line.withUnsafeBytes { unsafe write(descriptor, $0.baseAddress, $0.count) }
-        guard written == line.count, fdatasync(descriptor) == 0 else { throw SystemError("write", path) }
+        try file.append(line)
+        try file.syncData()
         last = checksum
         count += 1
         note(record.step, record.phase.rawValue)
     }
 
     /// The complete records with numbers above `after`, for the audit log, up to the first damaged one.
-    static func records(_ path: String, after: Int64) -> [(number: Int64, json: JSONValue)] {
-        guard let bytes = try? FileSystem.read(path) else { return [] }  // as below
+    static func records(_ path: String, after: Int64) throws(SystemError) -> [(number: Int64, json: JSONValue)] {
+        guard let bytes = try FileSystem.readIfExists(path) else { return [] }  // as below
         var found: [(number: Int64, json: JSONValue)] = []
         for (number, line) in bytes.split(separator: 0x0a).enumerated() {
             guard let (_, json) = check(line) else { break }
@@ -104,8 +101,8 @@ package struct StepJournal {
     }
 
     /// The last lines, oldest first, without their checksums.
-    package static func tail(_ path: String, _ limit: Int) -> [String] {
-        guard let bytes = try? FileSystem.read(path) else { return [] }  // no journal: nothing was done
+    package static func tail(_ path: String, _ limit: Int) throws(SystemError) -> [String] {
+        guard let bytes = try FileSystem.readIfExists(path) else { return [] }  // no journal: nothing was done
         return bytes.split(separator: 0x0a).suffix(limit).map { String(decoding: $0.dropFirst(9), as: UTF8.self) }
     }
 }

@@ -7,7 +7,6 @@
 // slot is used.
 
 import CLI
-import CLinux
 import Crypto
 import Glibc
 import Inventory
@@ -52,32 +51,33 @@ package struct ReleaseStore: Sendable {
     // MARK: Looking
 
     /// The newest first.
-    package func all() -> [InstalledRelease] {
-        FileSystem.namesIfReadable(in: directory).filter { !$0.hasPrefix(".") }.compactMap { slot($0) }.sorted {
+    package func all() throws(ReleaseError) -> [InstalledRelease] {
+        try onDisk { try FileSystem.namesIfExists(in: directory).compactMap { try slot($0) } }.sorted {
             ($1.installed, $1.name) < ($0.installed, $0.name)
         }
     }
 
     /// Nil when there is no such slot. Only sizes are compared here; `check` compares the contents.
-    package func slot(_ name: String) -> InstalledRelease? {
+    package func slot(_ name: String) throws(ReleaseError) -> InstalledRelease? {
         guard !name.isEmpty, !name.hasPrefix("."), !name.contains("/"),
-            let bytes = try? FileSystem.read("\(directory)/\(name)/manifest"), let manifest = ArtifactManifest(bytes)
+            try onDisk({ try FileSystem.isDirectory("\(directory)/\(name)") }), let manifest = try manifest(in: "\(directory)/\(name)")
         else { return nil }
         // This file was written before the slot got its name.
-        let json = (try? FileSystem.read("\(directory)/\(name)/origin")).flatMap { try? JSONValue(parsing: $0) }
+        let json = try onDisk { try FileSystem.readIfExists("\(directory)/\(name)/origin") }.flatMap { try? JSONValue(parsing: $0) }
         var slot = InstalledRelease(
             name: name, manifest: manifest, signer: json?["signer"]?.string ?? "", origin: json?["origin"]?.string ?? "",
             installed: json?["installed"]?.int64 ?? 0)
-        var status = stat()
-        if unsafe stat(path(slot), &status) != 0 {
+        if let status = try onDisk({ try FileSystem.statusIfExists(path(slot)) }) {
+            if UInt64(status.size) != manifest.size {
+                slot.problem = "its binary has \(status.size) bytes instead of \(manifest.size)"
+            }
+        } else {
             slot.problem = "its binary is missing"
-        } else if UInt64(status.st_size) != manifest.size {
-            slot.problem = "its binary has \(status.st_size) bytes instead of \(manifest.size)"
         }
         return slot
     }
 
-    package func slot(sha256: String) -> InstalledRelease? { all().first { $0.manifest.sha256 == sha256 } }
+    package func slot(sha256: String) throws(ReleaseError) -> InstalledRelease? { try all().first { $0.manifest.sha256 == sha256 } }
 
     /// Reads the whole program, because before a start nothing is taken on trust.
     package func check(_ slot: InstalledRelease) throws(ReleaseError) {
@@ -96,24 +96,26 @@ package struct ReleaseStore: Sendable {
     /// How much of it is here.
     package func begin(_ manifest: ArtifactManifest, _ signature: [UInt8]) throws(ReleaseError) -> UInt64 {
         let place = incoming(manifest.sha256)
-        try write { () throws(SystemError) in
+        try onDisk { () throws(SystemError) in
             try FileSystem.makeDirectories(directory, mode: 0o755)
             try FileSystem.makeDirectories(place, mode: 0o755)
             try FileSystem.write(Array(manifest.text.utf8), to: place + "/manifest", mode: 0o444)
-            unsafe unlink(place + "/manifest.sig")
+            try FileSystem.remove(place + "/manifest.sig")
             if !signature.isEmpty {
                 try FileSystem.write(Array(SignatureFile.text(signature).utf8), to: place + "/manifest.sig", mode: 0o444)
             }
         }
         // An agent may have ended after the slot got its name.
-        if !FileSystem.exists(place + "/program") { unsafe rename("\(place)/\(manifest.engine)", place + "/program") }
-        var volume = statvfs()
-        let received = size(place + "/program")
-        if unsafe statvfs(place, &volume) == 0 {
-            let free = UInt64(volume.f_bavail) * UInt64(volume.f_frsize)
-            let needed = manifest.size - min(manifest.size, received) + Self.spareBytes
-            guard free >= needed else { throw ReleaseError("\(directory) has \(free >> 20) MiB free, \(needed >> 20) MiB are needed") }
+        try onDisk {
+            let renamed = "\(place)/\(manifest.engine)"
+            if try !FileSystem.exists(place + "/program"), try FileSystem.exists(renamed) {
+                try FileSystem.rename(renamed, to: place + "/program")
+            }
         }
+        let received = try size(place + "/program")
+        let free = try onDisk { try FileSystem.volume(of: place).freeBytes }
+        let needed = manifest.size - min(manifest.size, received) + Self.spareBytes
+        guard free >= needed else { throw ReleaseError("\(directory) has \(free >> 20) MiB free, \(needed >> 20) MiB are needed") }
         return received
     }
 
@@ -124,46 +126,36 @@ package struct ReleaseStore: Sendable {
     package func append(_ sha256: String, at offset: UInt64, _ bytes: [UInt8]) throws(ReleaseError) -> UInt64 {
         let place = incoming(sha256)
         guard sha256.utf8.count == 64, Hexadecimal.decode(sha256) != nil,
-            let manifest = (try? FileSystem.read(place + "/manifest")).flatMap({ ArtifactManifest($0) })
+            let manifest = try manifest(in: place)
         else { throw ReleaseError("no upload of a binary with SHA-256 \(sha256.prefix(12)) was started") }
         let path = place + "/program"
-        let there = size(path)
+        let there = try size(path)
         guard offset == there else { return there }
         guard there + UInt64(bytes.count) <= manifest.size else {
             throw ReleaseError("the upload exceeds the \(manifest.size) bytes specified in the manifest")
         }
-        let descriptor = unsafe covey_open(path, O_WRONLY | O_CREAT | O_APPEND, 0o600)
-        guard descriptor >= 0 else { throw ReleaseError("\(SystemError("open", path))") }
-        defer { close(descriptor) }
-        var done = 0
-        while done < bytes.count {
-            let written = unsafe bytes.withUnsafeBytes { unsafe Glibc.write(descriptor, $0.baseAddress! + done, $0.count - done) }
-            if written < 0 && errno == EINTR { continue }
-            guard written > 0 else { throw ReleaseError("\(SystemError("write", path))") }
-            done += written
-        }
+        try onDisk { try DiskFile(opening: path, O_WRONLY | O_CREAT | O_APPEND).append(bytes) }
         return there + UInt64(bytes.count)
     }
 
     /// Turns the received data into a slot if it matches its manifest. `reach`: the place where a drill may end the process.
     func install(_ sha256: String, signer: String, now: Int64, reach: (String) -> Void) throws(ReleaseError) -> InstalledRelease {
-        if let there = slot(sha256: sha256) { return there }
+        if let there = try slot(sha256: sha256) { return there }
         let directory = incoming(sha256)
-        guard let manifest = (try? FileSystem.read(directory + "/manifest")).flatMap({ ArtifactManifest($0) }),
-            manifest.sha256 == sha256
+        guard let manifest = try manifest(in: directory), manifest.sha256 == sha256
         else { throw ReleaseError("no binary with SHA-256 \(sha256.prefix(12)) was uploaded") }
         let path = directory + "/program"
         let facts: FileDigest.Summary
         do throws(PKIError) { facts = try FileDigest.of(path) } catch { throw ReleaseError("\(error)") }
         guard facts.size == manifest.size, facts.sha256 == sha256 else {
             // The upload starts again, because no byte of it can be trusted.
-            if facts.size >= manifest.size { unsafe unlink(path) }
+            if facts.size >= manifest.size { try onDisk { try FileSystem.remove(path) } }
             throw ReleaseError(
                 "the uploaded binary has \(facts.size) bytes and SHA-256 \(facts.sha256.prefix(12)); the manifest specifies "
                     + "\(manifest.size) bytes and \(sha256.prefix(12))")
         }
         reach("slot/checked")
-        guard unsafe chmod(path, 0o755) == 0 else { throw ReleaseError("\(SystemError("chmod", path))") }
+        try onDisk { try FileSystem.setMode(path, 0o755) }
         let info = BinaryInfo.of(path, sandbox)
         guard info?.version == manifest.version, info?.engine == manifest.engine else {
             throw ReleaseError(
@@ -171,9 +163,7 @@ package struct ReleaseStore: Sendable {
                     + "\(manifest.version)): it reports "
                     + (info.map { "\($0.engine) \($0.version)" } ?? "nothing"))
         }
-        guard unsafe rename(path, "\(directory)/\(manifest.engine)") == 0 else {
-            throw ReleaseError("\(SystemError("rename", path))")
-        }
+        try onDisk { try FileSystem.rename(path, to: "\(directory)/\(manifest.engine)") }
         return try place(directory, manifest, signer: signer, origin: "upload", now: now, reach: reach)
     }
 
@@ -182,40 +172,24 @@ package struct ReleaseStore: Sendable {
     func install(package path: String, now: Int64, reach: (String) -> Void) throws(ReleaseError) -> InstalledRelease {
         let facts: FileDigest.Summary
         do throws(PKIError) { facts = try FileDigest.of(path) } catch { throw ReleaseError("\(error)") }
-        if let there = slot(sha256: facts.sha256) { return there }
+        if let there = try slot(sha256: facts.sha256) { return there }
         guard let info = BinaryInfo.of(path, sandbox) else { throw ReleaseError("\(path) does not report its version (--version)") }
         let manifest = ArtifactManifest(
             engine: info.engine, version: info.version, platform: BinaryInfo.platform, size: facts.size, sha256: facts.sha256)
         let place = incoming(facts.sha256)
-        try write { () throws(SystemError) in
+        try onDisk { () throws(SystemError) in
             try FileSystem.makeDirectories(directory, mode: 0o755)
             try FileSystem.makeDirectories(place, mode: 0o755)
             try FileSystem.write(Array(manifest.text.utf8), to: place + "/manifest", mode: 0o444)
-            unsafe unlink(place + "/manifest.sig")
+            try FileSystem.remove(place + "/manifest.sig")
         }
         let target = "\(place)/\(manifest.engine)"
-        unsafe unlink(target)
-        if unsafe link(path, target) != 0 { try copy(path, target) }
+        try onDisk {
+            try FileSystem.remove(target)
+            do { try FileSystem.makeHardLink(target, to: path) } catch { try FileSystem.copy(path, to: target, mode: 0o755) }
+        }
         reach("slot/checked")
         return try self.place(place, manifest, signer: "package", origin: "package", now: now, reach: reach)
-    }
-
-    private func copy(_ from: String, _ to: String) throws(ReleaseError) {
-        let source = unsafe covey_open(from, O_RDONLY, 0)
-        guard source >= 0 else { throw ReleaseError("\(SystemError("open", from))") }
-        defer { close(source) }
-        do throws(SystemError) {
-            var file = try NewFile(to, temporaryPath: to + ".new", mode: 0o755)
-            var buffer = [UInt8](repeating: 0, count: 1 << 20)
-            while true {
-                let count = unsafe Glibc.read(source, &buffer, buffer.count)
-                if count < 0 && errno == EINTR { continue }
-                guard count >= 0 else { throw SystemError("read", from) }
-                if count == 0 { break }
-                try file.append(Array(buffer[..<count]))
-            }
-            try file.finish()
-        } catch { throw ReleaseError("\(error)") }
     }
 
     /// Everything in the folder must be on the disk before the folder gets its final name.
@@ -225,19 +199,16 @@ package struct ReleaseStore: Sendable {
         let json = JSONValue.object([
             .init("signer", .string(signer)), .init("origin", .string(origin)), .init("installed", .number(now)),
         ])
-        try write { () throws(SystemError) in try FileSystem.write(Array(json.text().utf8), to: place + "/origin", mode: 0o444) }
+        try onDisk { () throws(SystemError) in try FileSystem.write(Array(json.text().utf8), to: place + "/origin", mode: 0o444) }
         let program = "\(place)/\(manifest.engine)"
-        let descriptor = unsafe covey_open(program, O_RDONLY, 0)
-        guard descriptor >= 0 else { throw ReleaseError("\(SystemError("open", program))") }
-        defer { close(descriptor) }
-        guard fsync(descriptor) == 0 else { throw ReleaseError("\(SystemError("fsync", program))") }
-        try write { () throws(SystemError) in try FileSystem.syncParent(of: program) }
+        try onDisk { try FileSystem.syncFile(program) }
+        try onDisk { () throws(SystemError) in try FileSystem.syncParent(of: program) }
         reach("slot/written")
         let name = "\(directory)/\(manifest.slot)"
-        guard unsafe rename(place, name) == 0 else { throw ReleaseError("\(SystemError("rename", place))") }
-        try write { () throws(SystemError) in try FileSystem.syncParent(of: name) }
+        try onDisk { try FileSystem.rename(place, to: name) }
+        try onDisk { () throws(SystemError) in try FileSystem.syncParent(of: name) }
         reach("slot/placed")
-        guard let slot = slot(manifest.slot) else { throw ReleaseError("\(name) cannot be read") }
+        guard let slot = try slot(manifest.slot) else { throw ReleaseError("\(name) cannot be read") }
         return slot
     }
 
@@ -245,38 +216,41 @@ package struct ReleaseStore: Sendable {
 
     /// Removes unused slots beyond the newest few, and unfinished uploads.
     @discardableResult
-    package func clean(inUse: Set<String>, now: Int64) -> [String] {
-        let old = all().filter { !inUse.contains($0.name) }.dropFirst(Self.keptMax).map(\.name)
+    package func clean(inUse: Set<String>, now: Int64) throws(ReleaseError) -> [String] {
+        let old = try all().filter { !inUse.contains($0.name) }.dropFirst(Self.keptMax).map(\.name)
         var removed: [String] = []
         for name in old {
             // The folder is renamed first, so that it is no longer a slot, and then deleted.
             let aside = "\(directory)/.removed-\(name)"
-            guard unsafe rename("\(directory)/\(name)", aside) == 0 else { continue }
+            guard bestEffort({ try FileSystem.rename("\(directory)/\(name)", to: aside) }) != nil else { continue }
             removed.append(name)
         }
-        for name in FileSystem.namesIfReadable(in: directory) {
-            var status = stat()
+        // What cannot be removed now only costs space, and is tried again next time.
+        for name in try onDisk({ try FileSystem.namesIfExists(in: directory) }) {
             let path = "\(directory)/\(name)"
             var isLeft = false
-            if name.hasPrefix(".incoming-"), unsafe stat(path, &status) == 0 {
-                isLeft = now - Int64(status.st_mtim.tv_sec) > Self.incomingAgeMax
+            if name.hasPrefix(".incoming-"), let status = try onDisk({ try FileSystem.statusIfExists(path) }) {
+                isLeft = now - status.modified > Self.incomingAgeMax
             }
             guard name.hasPrefix(".removed-") || isLeft else { continue }
-            for file in FileSystem.namesIfReadable(in: path) { unsafe unlink("\(path)/\(file)") }
-            unsafe rmdir(path)
+            bestEffort { try FileSystem.removeFlatDirectory(path) }
         }
         return removed
     }
 
     // MARK: Helpers
 
-    private func size(_ path: String) -> UInt64 {
-        var status = stat()
-        return unsafe stat(path, &status) == 0 ? UInt64(status.st_size) : 0
+    /// Nil if the manifest is missing or invalid.
+    private func manifest(in directory: String) throws(ReleaseError) -> ArtifactManifest? {
+        try onDisk { try FileSystem.readIfExists(directory + "/manifest") }.flatMap { ArtifactManifest($0) }
     }
 
-    private func write<Failure: Error>(_ body: () throws(Failure) -> Void) throws(ReleaseError) {
-        do throws(Failure) { try body() } catch { throw ReleaseError("\(error)") }
+    private func size(_ path: String) throws(ReleaseError) -> UInt64 {
+        try onDisk { UInt64(try FileSystem.statusIfExists(path)?.size ?? 0) }
+    }
+
+    private func onDisk<Value, Failure: Error>(_ body: () throws(Failure) -> Value) throws(ReleaseError) -> Value {
+        do throws(Failure) { return try body() } catch { throw ReleaseError("\(error)") }
     }
 }
 
@@ -285,14 +259,10 @@ package struct CachedFileDigest {
     private var key: [Int64] = []
     private var sha256 = ""
 
-    /// Empty when there is no such file.
+    /// Empty when the digest is unknown, because the file is missing or unreadable.
     package mutating func of(_ path: String) -> String {
-        var status = stat()
-        guard unsafe stat(path, &status) == 0 else { return "" }
-        let now = [
-            Int64(status.st_dev), Int64(status.st_ino), Int64(status.st_size), Int64(status.st_mtim.tv_sec),
-            Int64(status.st_mtim.tv_nsec), Int64(status.st_ctim.tv_sec), Int64(status.st_ctim.tv_nsec),
-        ].map { Int64(truncatingIfNeeded: $0) }
+        guard let status = bestEffort({ try FileSystem.status(path) }) else { return "" }
+        let now = status.stamp
         if now != key || sha256.isEmpty {
             // An empty digest means that it is unknown.
             sha256 = (try? FileDigest.of(path).sha256) ?? ""

@@ -20,11 +20,11 @@ package struct AdoptedUnit: ClusterComponent {
     let hosted: HostedCluster
 
     private var units: AdoptedUnitRegistry { AdoptedUnitRegistry(directories: directories) }
-    var name: String? { units.name(cluster) }
+    var name: String? { get throws(GRPCStatus) { try perform { try units.name(cluster) } } }
 
     /// Before the files of an inventory are written, which has this unit for the member, or none.
     package func change(to wanted: String?) throws(GRPCStatus) {
-        let present = name
+        let present = try name
         // An attempt to change its data may have been given up before the unit was left.
         if wanted != nil { try restoreDataOwnership() }
         guard present != wanted else { return }
@@ -49,7 +49,7 @@ package struct AdoptedUnit: ClusterComponent {
         }
         guard let wanted else { return }
         // Made for our own unit, it would give the data to our user at the next boot.
-        unsafe unlink("\(directories.root)/etc/tmpfiles.d/covey-\(cluster).conf")
+        try perform { try FileSystem.remove("\(directories.root)/etc/tmpfiles.d/covey-\(cluster).conf") }
         try perform { () throws(SystemError) in
             try FileSystem.makeDirectories(directories.records(cluster))
             try FileSystem.write(Array(wanted.utf8), to: units.record(cluster), mode: 0o600)
@@ -69,12 +69,11 @@ package struct AdoptedUnit: ClusterComponent {
 
     /// The member is down, and its data is about to be changed by the server's user. Whose it was is written down first.
     package func takeDataOwnership() throws(GRPCStatus) {
-        guard name != nil, let owner = keeper.serverOwner else { return }
-        if !FileSystem.exists(ownerRecord) {
-            var status = stat()
-            try keeper.check(unsafe stat(dataDirectories[0], &status), "stat", dataDirectories[0])
+        guard try name != nil, let owner = keeper.serverOwner else { return }
+        if try !keeper.exists(ownerRecord) {
+            let status = try perform { try FileSystem.status(dataDirectories[0]) }
             try perform { () throws(SystemError) in
-                try FileSystem.write(Array("\(status.st_uid) \(status.st_gid)".utf8), to: ownerRecord, mode: 0o600)
+                try FileSystem.write(Array("\(status.user) \(status.group)".utf8), to: ownerRecord, mode: 0o600)
             }
             try perform { () throws(SystemError) in try FileSystem.syncParent(of: ownerRecord) }
         }
@@ -86,7 +85,7 @@ package struct AdoptedUnit: ClusterComponent {
 
     /// To the user the unit runs as.
     private func restoreDataOwnership() throws(GRPCStatus) {
-        guard let bytes = try? FileSystem.read(ownerRecord) else { return }
+        guard let bytes = try perform({ try FileSystem.readIfExists(ownerRecord) }) else { return }
         let ids = String(decoding: bytes, as: UTF8.self).split(separator: " ").compactMap { UInt32($0) }
         guard ids.count == 2 else {
             throw GRPCStatus(
@@ -94,13 +93,14 @@ package struct AdoptedUnit: ClusterComponent {
                 "\(ownerRecord) on \(host.name) does not record the data's original owner; write the numeric user and group IDs into it")
         }
         for place in dataDirectories { try chownRecursively(place, ids[0], ids[1]) }
-        unsafe unlink(ownerRecord)
+        try perform { try FileSystem.remove(ownerRecord) }
     }
 
     private func chownRecursively(_ path: String, _ user: UInt32, _ group: UInt32) throws(GRPCStatus) {
-        try keeper.check(unsafe lchown(path, user, group), "chown", path)
-        var status = stat()
-        guard unsafe lstat(path, &status) == 0, status.st_mode & S_IFMT == S_IFDIR else { return }
-        for name in FileSystem.namesIfReadable(in: path) { try chownRecursively("\(path)/\(name)", user, group) }
+        let names = try perform {
+            try FileSystem.setOwner(path, user: user, group: group)
+            return try FileSystem.status(path, followingLinks: false).isDirectory ? FileSystem.names(in: path) : []
+        }
+        for name in names { try chownRecursively("\(path)/\(name)", user, group) }
     }
 }

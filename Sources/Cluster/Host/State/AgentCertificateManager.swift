@@ -53,10 +53,16 @@ extension AgentPaths {
         else { return }
         // A renewal switches the key first, an enrolment the certificate.
         if let next = try? Certificate.load(nextCertificate).first, next.belongs(to: own) {
-            // A failed sync is harmless in both cases: if a crash undoes the rename, the next start repeats it.
-            if unsafe rename(nextCertificate, certificate) == 0 { try? FileSystem.syncParent(of: certificate) }
+            // If the rename fails, or a crash undoes it, the next start repeats it. Loading the pair reports the mismatch.
+            bestEffort {
+                try FileSystem.rename(nextCertificate, to: certificate)
+                try FileSystem.syncParent(of: certificate)
+            }
         } else if let pending = try? PrivateKey.load(pendingKey), leaf.belongs(to: pending) {
-            if unsafe rename(pendingKey, key) == 0 { try? FileSystem.syncParent(of: key) }
+            bestEffort {
+                try FileSystem.rename(pendingKey, to: key)
+                try FileSystem.syncParent(of: key)
+            }
         }
     }
 }
@@ -103,7 +109,7 @@ package struct AgentCertificateManager: HostComponent {
     /// For the status line. The journal is told when it gets better or worse.
     package func expiryStatus() -> CertificateExpiryWarning {
         let own = state()
-        removeOldIdentity()
+        keeper.fileErrors.reporting { try removeOldIdentity() }
         let warning = CertificateExpiryWarning(identity: own, failure: keeper.identityRenewal.failure, host.name)
         if warning.level != keeper.identityRenewal.loggedLevel {
             keeper.identityRenewal.loggedLevel = warning.level
@@ -117,8 +123,7 @@ package struct AgentCertificateManager: HostComponent {
         guard now >= keeper.identityRenewal.nextTry else { return nil }
         let own = state()
         guard !own.holders.isEmpty, own.problem == nil, now >= own.begins else { return nil }
-        let isBusy =
-            keeper.lastOperation(own.cluster)?.state == "open" || FileSystem.exists(directories.records(own.cluster) + "/paused")
+        let isBusy = keeper.cluster(own.cluster).records.isBusy
         guard AgentIdentity.rules(keeper.storedInventory(own.cluster), host.name).mayBegin(own.age, isBusy: isBusy),
             let leaf = own.certificate
         else { return nil }
@@ -149,9 +154,9 @@ package struct AgentCertificateManager: HostComponent {
             try PKIFile.write(try PKIFile.read(directories.certificate), to: directories.previousCertificate, mode: 0o644)
             return chain
         }
-        try keeper.check(unsafe rename(directories.nextKey, directories.key), "rename", directories.nextKey)
+        try perform { try FileSystem.rename(directories.nextKey, to: directories.key) }
         keeper.crashPoint("identity/switching")
-        try keeper.check(unsafe rename(directories.nextCertificate, directories.certificate), "rename", directories.nextCertificate)
+        try perform { try FileSystem.rename(directories.nextCertificate, to: directories.certificate) }
         try keeper.perform { () throws(SystemError) in try FileSystem.syncParent(of: directories.key) }
         let serial = Hexadecimal.encode(chain[0].serial)
         if let failure = keeper.verifyAgentCertificate(directories, host, serial) {
@@ -195,18 +200,19 @@ package struct AgentCertificateManager: HostComponent {
                 evidence: evidence))
     }
 
-    private func removeOldIdentity() {
-        var status = stat()
-        guard unsafe stat(directories.previousKey, &status) == 0,
-            now - Int64(status.st_mtim.tv_sec) > TLSGenerations.keptSeconds
+    private func removeOldIdentity() throws(SystemError) {
+        guard let status = try FileSystem.statusIfExists(directories.previousKey), now - status.modified > TLSGenerations.keptSeconds
         else { return }
-        unsafe unlink(directories.previousKey)
-        unsafe unlink(directories.previousCertificate)
+        try FileSystem.remove(directories.previousKey)
+        try FileSystem.remove(directories.previousCertificate)
     }
 
     /// The list for the agent's port, which all clusters of the host share.
     package func writeRevoked() throws(PKIError) {
-        let all = FileSystem.namesIfReadable(in: directories.state).filter(isPlainName).flatMap { keeper.cluster($0).revocations.all() }
+        var all: [AgentPB.IssuedCertificate] = []
+        for name in try PKIFile.perform({ () throws(SystemError) in try directories.subdirectories(of: directories.state) }) {
+            all += try keeper.cluster(name).revocations.all()
+        }
         try PKIFile.makeDirectories(directories.identity)
         try RevocationFile.write(
             all.filter { $0.authority == IntermediateCAKind.agent.rawValue }.map(\.serial), to: directories.revokedIdentities, now: now)

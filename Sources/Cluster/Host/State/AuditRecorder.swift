@@ -29,11 +29,12 @@ package struct AuditRecorder: ClusterComponent {
     /// Copies records that the journal has and the audit log lacks after a crash.
     func open() throws(GRPCStatus) {
         guard hosted.auditLog == nil else { return }
-        try perform { () throws(PKIError) in
-            hosted.auditLog = try AuditLog(directories.audit(cluster), of: .init(host: host.name, cluster: cluster), now: now)
+        let log = try perform { () throws(PKIError) in
+            try AuditLog(directories.audit(cluster), of: .init(host: host.name, cluster: cluster), now: now)
         }
-        let copied = hosted.auditLog?.journal ?? -1
-        for (number, json) in StepJournal.records(directories.journal(cluster), after: copied) {
+        let missing = try perform { try StepJournal.records(directories.journal(cluster), after: log.journal) }
+        hosted.auditLog = log
+        for (number, json) in missing {
             let record = StepJournal.Record(
                 operation: json["op"]?.string ?? "", epoch: json["epoch"]?.uint64 ?? 0, step: json["step"]?.string ?? "",
                 phase: json["phase"]?.string.flatMap { StepJournal.Record.Phase(rawValue: $0) } ?? .done,
@@ -59,7 +60,7 @@ package struct AuditRecorder: ClusterComponent {
         throws(GRPCStatus)
     {
         // Nothing is recorded for a cluster that was never claimed here.
-        guard FileSystem.exists(directories.records(cluster)) else { return }
+        guard try keeper.exists(directories.records(cluster)) else { return }
         try open()
         try append(
             header(operation, keeper.caller) + [
@@ -68,7 +69,7 @@ package struct AuditRecorder: ClusterComponent {
     }
 
     private func members(_ record: StepJournal.Record, caller: AuditCaller?) -> [JSONValue.Member] {
-        let last = hosted.records.lastOperation()
+        let last = keeper.lastOperation(cluster)
         let operation = last?.id == record.operation ? last : nil
         var members = header(operation, caller)
         if operation == nil { members.append(.init("op", .string(record.operation))) }
@@ -99,7 +100,7 @@ package struct AuditRecorder: ClusterComponent {
 
     package func read(_ request: AgentPB.ReadAuditRequest) throws(GRPCStatus) -> AgentPB.ReadAuditResponse {
         let directory = directories.audit(cluster)
-        let segments = AuditLogReader.segments(directory)
+        let segments = try perform { try AuditLogReader.segments(directory) }
         var response = AgentPB.ReadAuditResponse(isEnd: true)
         if request.last > 0 {
             response.data = try perform { () throws(PKIError) in try AuditLogReader.last(directory, Int(min(request.last, 1000))) }
@@ -121,7 +122,7 @@ package struct AuditRecorder: ClusterComponent {
     /// The last records, oldest first, for visitors of the host's status page. They are read again when there are new ones.
     package func recentRecords() -> [JSONValue] {
         // A log that was never written has no end. The next step reports one that cannot be opened.
-        guard FileSystem.exists(directories.audit(cluster)), (try? open()) != nil, let count = hosted.auditLog?.count else { return [] }
+        guard FileSystem.mayExist(directories.audit(cluster)), (try? open()) != nil, let count = hosted.auditLog?.count else { return [] }
         if hosted.auditTail?.count != count {
             let lines = try? AuditLogReader.last(directories.audit(cluster), StatusPageModel.auditMax)
             hosted.auditTail = (count, StatusPageModel.records(lines ?? []))
@@ -131,8 +132,10 @@ package struct AuditRecorder: ClusterComponent {
 
     /// For monitoring: the number of records, the hash of the last one, and any damage.
     func describe(_ seen: inout AgentPB.ObserveResponse) {
-        // A log that was never written says nothing. The next step reports one that cannot be opened.
-        guard FileSystem.exists(directories.audit(cluster)), (try? open()) != nil, let log = hosted.auditLog else { return }
+        // A log that was never written has nothing to report.
+        guard FileSystem.mayExist(directories.audit(cluster)) else { return }
+        keeper.fileErrors.reporting { try open() }
+        guard let log = hosted.auditLog else { return }
         seen.auditCount = log.count
         seen.auditHead = log.head
         seen.auditDamage = log.damage ?? ""

@@ -33,8 +33,8 @@ package struct BootstrapAdmission: ClusterComponent {
 
     /// Called when the ledger says that the cluster exists, and at each look, in case the agent was killed before it got here.
     package func open(_ ledger: Ledger?) {
-        guard ledger?.state == .active, ledger?.isClosed == false, FileSystem.exists(directories.admission(cluster)) else { return }
+        guard ledger?.state == .active, ledger?.isClosed == false, FileSystem.mayExist(directories.admission(cluster)) else { return }
         // If the file survives, the next call removes it.
-        try? FileSystem.removeDurably(directories.admission(cluster))
+        keeper.fileErrors.reporting { try FileSystem.removeDurably(directories.admission(cluster)) }
     }
 }

@@ -12,21 +12,22 @@ package struct CertificateGenerations: ClusterComponent {
 
     package func removeOld() {
         let directory = directories.configuration(cluster)
-        let current = keeper.linkTarget(directories.tls(cluster))
-        for name in TLSGenerations.old(FileSystem.namesIfReadable(in: directory), current: current, now: now) {
-            remove("\(directory)/\(name)")
+        keeper.fileErrors.reporting {
+            let current = try FileSystem.linkTarget(directories.tls(cluster))
+            for name in TLSGenerations.old(try FileSystem.namesIfExists(in: directory), current: current, now: now) {
+                keeper.fileErrors.reporting { try remove("\(directory)/\(name)") }
+            }
         }
     }
 
     /// Removes a member's keys and certificates that nothing uses any more.
-    package func remove(_ directory: String) {
-        for name in FileSystem.namesIfReadable(in: directory) { unsafe unlink("\(directory)/\(name)") }
-        unsafe rmdir(directory)
+    package func remove(_ directory: String) throws(GRPCStatus) {
+        try perform { try FileSystem.removeTree(directory) }
     }
 
     /// Readers see the old files or the new ones, never half of each.
     package func activate(_ name: String, from next: String) throws(GRPCStatus) {
-        try keeper.check(unsafe rename(next, "\(directories.configuration(cluster))/\(name)"), "rename", next)
+        try perform { try FileSystem.rename(next, to: "\(directories.configuration(cluster))/\(name)") }
         try keeper.pointLink(directories.tls(cluster), to: name)
     }
 
@@ -43,21 +44,23 @@ package struct CertificateGenerations: ClusterComponent {
     /// `covey status` takes the certificate that it shows to members from here.
     package func linkClientFiles() throws(GRPCStatus) {
         // Members that speak without TLS with clients are shown none.
-        guard FileSystem.exists(directories.tls(cluster) + "/client.crt") else { return }
+        guard try keeper.exists(directories.tls(cluster) + "/client.crt") else { return }
         let directory = directories.configuration(cluster) + "/client"
         try perform { () throws(SystemError) in try FileSystem.makeDirectories(directory, mode: 0o750) }
         try keeper.chownToServer(directory)
         for (name, target) in [("ca.crt", "client-ca.crt"), ("client.crt", "client.crt"), ("client.key", "client.key")]
-        where !FileSystem.exists("\(directory)/\(name)") {
-            unsafe unlink("\(directory)/\(name)")
-            try keeper.check(unsafe symlink("../tls/\(target)", "\(directory)/\(name)"), "link", directory)
+        where !FileSystem.isAccessible("\(directory)/\(name)") {
+            try perform {
+                try FileSystem.remove("\(directory)/\(name)")
+                try FileSystem.makeSymbolicLink("\(directory)/\(name)", to: "../tls/\(target)")
+            }
         }
     }
 
     package func chownAllToServer(_ directory: String) throws(GRPCStatus) {
         try keeper.chownToServer(directory)
         for name in ["server", "peer", "client"] {
-            for ending in ["crt", "key"] where FileSystem.exists("\(directory)/\(name).\(ending)") {
+            for ending in ["crt", "key"] where try keeper.exists("\(directory)/\(name).\(ending)") {
                 try keeper.chownToServer("\(directory)/\(name).\(ending)")
             }
         }

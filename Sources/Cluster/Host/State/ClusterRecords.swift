@@ -16,18 +16,18 @@ import Protobuf
 package struct ClusterRecords: ClusterComponent {
     let hosted: HostedCluster
 
-    /// The tokens of clusters that were given up or ended. A record that cannot be read gets a token that nobody has.
-    func discardedTokens() -> [String] {
+    /// The tokens of clusters that were given up or ended. A record that is damaged gets a token that nobody has.
+    func discardedTokens() throws(GRPCStatus) -> [String] {
         let directory = directories.records(cluster)
-        return FileSystem.namesIfReadable(in: directory).filter { $0.hasPrefix("ledger.json.void-") }.sorted().map { name in
-            guard let bytes = try? FileSystem.read("\(directory)/\(name)"), let json = try? JSONValue(parsing: bytes),
-                let ledger = Ledger(json)
-            else { return "" }
-            return ledger.token
+        return try perform {
+            try FileSystem.namesIfExists(in: directory).filter { $0.hasPrefix("ledger.json.void-") }.map { name in
+                let bytes = try FileSystem.read("\(directory)/\(name)")
+                return (try? JSONValue(parsing: bytes)).flatMap { Ledger($0) }?.token ?? ""
+            }
         }
     }
 
-    package func hadLedger() -> Bool { !discardedTokens().isEmpty }
+    package func hadLedger() throws(GRPCStatus) -> Bool { try !discardedTokens().isEmpty }
 
     package func saveLedger(_ ledger: Ledger) throws(GRPCStatus) {
         try perform { () throws(PKIError) in
@@ -40,11 +40,12 @@ package struct ClusterRecords: ClusterComponent {
     }
 
     /// Nil when nothing here knows of an existing cluster, or when the cluster was given up.
-    func recoveredLedger() -> Ledger? {
+    func recoveredLedger() throws(GRPCStatus) -> Ledger? {
         // A missing or invalid copy says nothing.
-        let copy = (try? FileSystem.read(directories.ledgerCopy(cluster))).flatMap { Ledger(text: String(decoding: $0, as: UTF8.self)) }
-        guard let found = copy ?? configuredLedger(), found.cluster == cluster, !discardedTokens().contains(found.token)
-        else { return nil }
+        let copy = try perform { try FileSystem.readIfExists(directories.ledgerCopy(cluster)) }
+        var found = copy.flatMap { Ledger(text: String(decoding: $0, as: UTF8.self)) }
+        if found == nil { found = try configuredLedger() }
+        guard let found, found.cluster == cluster, try !discardedTokens().contains(found.token) else { return nil }
         // If it cannot be written, it will be restored again next time.
         guard (try? saveLedger(found)) != nil else { return found }
         emit(.recordsRecovered(in: directories.records(cluster)))
@@ -53,9 +54,10 @@ package struct ClusterRecords: ClusterComponent {
 
     /// Rebuilds the ledger from the settings with which this host's server was started, and from the data it runs on. The ids of
     /// other members are not known.
-    private func configuredLedger() -> Ledger? {
-        guard let inventory = hosted.inventory, let owner = hosted.data.storedOwner(),
-            let bytes = try? FileSystem.read(directories.configuration(cluster) + "/server.yaml")
+    private func configuredLedger() throws(GRPCStatus) -> Ledger? {
+        guard let inventory = hosted.inventory,
+            let bytes = try perform({ try FileSystem.readIfExists(directories.configuration(cluster) + "/server.yaml") }),
+            let owner = try perform({ try hosted.data.storedOwner() })
         else { return nil }
         var settings: [Substring: String] = [:]
         for line in String(decoding: bytes, as: UTF8.self).split(separator: "\n") {
@@ -76,20 +78,25 @@ package struct ClusterRecords: ClusterComponent {
     }
 
     package func ledger() throws(GRPCStatus) -> Ledger? {
-        guard FileSystem.exists(directories.ledger(cluster)) else { return recoveredLedger() }
-        guard let bytes = try? FileSystem.read(directories.ledger(cluster)), let json = try? JSONValue(parsing: bytes),
-            let ledger = Ledger(json)
-        else {
+        guard let bytes = try perform({ try FileSystem.readIfExists(directories.ledger(cluster)) }) else { return try recoveredLedger() }
+        guard let json = try? JSONValue(parsing: bytes), let ledger = Ledger(json) else {
             throw GRPCStatus(
                 .failedPrecondition, "\(directories.ledger(cluster)) on \(host.name) is not a valid membership ledger")
         }
         return ledger
     }
 
-    package func lastOperation() -> AgentPB.Operation? {
+    package func lastOperation() throws(GRPCStatus) -> AgentPB.Operation? {
         // A cluster without this file was never claimed.
-        guard let bytes = try? FileSystem.read(directories.operation(cluster)) else { return nil }
+        guard let bytes = try perform({ try FileSystem.readIfExists(directories.operation(cluster)) }) else { return nil }
         return try? AgentPB.Operation(decoding: bytes.dropFirst(0).map { $0 })
+    }
+
+    /// Whether an operation is open or the cluster is paused. True if that cannot be determined.
+    var isBusy: Bool {
+        keeper.fileErrors.reporting(else: true) {
+            try lastOperation()?.state == "open" || FileSystem.exists(directories.records(cluster) + "/paused")
+        }
     }
 
     func save(_ operation: AgentPB.Operation) throws(GRPCStatus) {
@@ -121,12 +128,11 @@ package struct ClusterRecords: ClusterComponent {
     }
 
     /// Seconds since 1970; 0 without any.
-    func lastStep() -> Int64 {
-        var status = stat()
-        return unsafe stat(directories.journal(cluster), &status) == 0 ? Int64(status.st_mtim.tv_sec) : 0
+    func lastStep() throws(GRPCStatus) -> Int64 {
+        try perform { try FileSystem.statusIfExists(directories.journal(cluster))?.modified ?? 0 }
     }
 
     package func journalDamage() -> String {
-        (try? StepJournal(directories.journal(cluster)))?.damage ?? ""
+        do throws(PKIError) { return try StepJournal(directories.journal(cluster)).damage ?? "" } catch { return "\(error)" }
     }
 }

@@ -23,7 +23,10 @@ package struct Drift: ClusterComponent {
         }
         guard backend.name == "systemd" else { return }
         for directory in ["covey-server@\(cluster).service.d", "covey-server@.service.d"] {
-            for name in FileSystem.namesIfReadable(in: "\(directories.root)\(Self.units)/\(directory)") where name.hasSuffix(".conf") {
+            let names = keeper.fileErrors.reporting(else: []) {
+                try FileSystem.namesIfExists(in: "\(directories.root)\(Self.units)/\(directory)")
+            }
+            for name in names where name.hasSuffix(".conf") {
                 if name != "50-inventory.conf" { seen.ownSettings.append("\(Self.units)/\(directory)/\(name)") }
             }
         }
@@ -47,15 +50,14 @@ package struct Drift: ClusterComponent {
         }
         seen.needsRestart = hosted.server.needsRestart(unit, wanted)
         guard ledger.state == .active, ledger.members.contains(where: { $0.name == host.name && $0.wasStarted }) else { return }
-        seen.differences +=
-            wanted.compactMap(difference)
-            + overridingUnits().map { path in
-                .init(kind: .file, what: "\(path) overrides the packaged unit")
-            }
-            + hosted.permissions.problems(wanted).map { .init(kind: .file, what: $0) }
+        seen.differences += wanted.compactMap(difference)
+        let overriding = keeper.fileErrors.reporting(else: []) { try overridingUnits() }
+        seen.differences += overriding.map { .init(kind: .file, what: "\($0) overrides the packaged unit") }
+        let problems = keeper.fileErrors.reporting(else: []) { try hosted.permissions.problems(wanted) }
+        seen.differences += problems.map { .init(kind: .file, what: $0) }
         let client = directories.configuration(cluster) + "/client"
-        let isWhole = ["ca.crt", "client.crt", "client.key"].allSatisfy { FileSystem.exists("\(client)/\($0)") }
-        if FileSystem.exists(directories.tls(cluster)), !isWhole, !inventory.clientCA.isNone {
+        let isWhole = ["ca.crt", "client.crt", "client.key"].allSatisfy { FileSystem.isAccessible("\(client)/\($0)") }
+        if FileSystem.mayExist(directories.tls(cluster)), !isWhole, !inventory.clientCA.isNone {
             seen.differences.append(.init(kind: .file, what: "\(client.dropFirst(directories.root.utf8.count)) is incomplete"))
         }
         seen.differences += certificateDifferences(inventory)
@@ -64,25 +66,28 @@ package struct Drift: ClusterComponent {
 
     private func difference(_ file: RenderedFile) -> AgentPB.HostDifference? {
         let path = String(file.path.dropFirst(directories.root.utf8.count))
-        guard let bytes = try? FileSystem.read(file.path) else { return .init(kind: .file, what: "\(path) is missing") }
+        let bytes: [UInt8]?
+        do throws(SystemError) { bytes = try FileSystem.readIfExists(file.path) } catch {
+            return .init(kind: .file, what: "\(path) cannot be read: \(error.reason)")
+        }
+        guard let bytes else { return .init(kind: .file, what: "\(path) is missing") }
         let lines = SettingsDifference.lines(there: String(decoding: bytes, as: UTF8.self), wanted: file.text)
         return lines.isEmpty ? nil : .init(kind: .file, what: path, lines: lines)
     }
 
     /// `systemctl edit --full` creates such files. The package's unit, with its protection of the host, is then ignored.
-    private func overridingUnits() -> [String] {
+    private func overridingUnits() throws -> [String] {
         guard backend.name == "systemd" else { return [] }
-        return ["covey-server@\(cluster).service", "covey-server@.service"].map { "\(Self.units)/\($0)" }.filter { path in
-            var status = stat()
-            return unsafe lstat(directories.root + path, &status) == 0 && status.st_mode & S_IFMT == S_IFREG
+        return try ["covey-server@\(cluster).service", "covey-server@.service"].map { "\(Self.units)/\($0)" }.filter { path in
+            try FileSystem.statusIfExists(directories.root + path, followingLinks: false)?.isRegularFile == true
         }
     }
 
     /// The units are renamed and not deleted, because somebody may need them. Returns the paths.
     package func moveOverridingUnitsAside() throws(GRPCStatus) -> [String] {
-        try overridingUnits().map { path throws(GRPCStatus) in
+        try perform { try overridingUnits() }.map { path throws(GRPCStatus) in
             let aside = HostState.unusedPath(now) { "\(directories.root)\(path).set-aside-\($0)" }
-            try keeper.check(unsafe rename(directories.root + path, aside), "rename", path)
+            try perform { try FileSystem.rename(directories.root + path, to: aside) }
             return directories.root + path
         }
     }
@@ -99,7 +104,8 @@ package struct Drift: ClusterComponent {
 
     /// Keys that root copied back belong to root, and the server fails at its next start.
     private func unreadable(_ path: String) -> String? {
-        guard let owner = keeper.serverOwner, !FilePermissionCheck.hasAccess(owner, read: path) else { return nil }
+        guard let owner = keeper.serverOwner else { return nil }
+        do throws(SystemError) { if try FilePermissionCheck.hasAccess(owner, read: path) { return nil } } catch { return "\(error)" }
         return "the server cannot read the private key"
     }
 
@@ -113,7 +119,7 @@ package struct Drift: ClusterComponent {
         }
         if unit.active == "inactive" || unit.active == "failed" { found.append("the server is stopped") }
         let timer = "\(directories.root)\(Self.units)/timers.target.wants/covey-health@\(cluster).timer"
-        if backend.name == "systemd", found.isEmpty, !FileSystem.exists(timer) {
+        if backend.name == "systemd", found.isEmpty, !FileSystem.isAccessible(timer) {
             found.append("the health check timer is disabled")
         }
         return found

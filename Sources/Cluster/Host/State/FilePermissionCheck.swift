@@ -14,11 +14,11 @@ package struct FilePermissionCheck: ClusterComponent {
     private static let entriesMax = 4096
 
     /// What is wrong, a line each; nothing where everything belongs to one user.
-    func problems(_ files: [RenderedFile]) -> [String] {
+    func problems(_ files: [RenderedFile]) throws -> [String] {
         // What runs under somebody else's unit has another user.
-        guard let owner = keeper.serverOwner, hosted.adoptedUnit.name == nil else { return [] }
-        let closed = readable(files).first { !Self.hasAccess(owner, read: $0.path, isDirectory: $0.isDirectory) }
-        let foreign = dataDirectories().lazy.compactMap { firstForeignOwnedPath(owner, $0) }.first
+        guard let owner = keeper.serverOwner, try hosted.adoptedUnit.name == nil else { return [] }
+        let closed = try readable(files).first { try !Self.hasAccess(owner, read: $0.path, isDirectory: $0.isDirectory) }
+        let foreign = try dataDirectories().compactMap { try firstForeignOwnedPath(owner, $0) }.first
         return [
             closed.map { "the server cannot read \(keeper.displayPath($0.path))" },
             foreign.map { "\(keeper.displayPath($0)) is not owned by the server's user" },
@@ -29,27 +29,31 @@ package struct FilePermissionCheck: ClusterComponent {
     package func repair(_ files: [RenderedFile]) throws(GRPCStatus) -> [String] {
         guard let owner = keeper.serverOwner else { return [] }
         var repaired: [String] = []
-        for place in readable(files) where !Self.hasAccess(owner, read: place.path, isDirectory: place.isDirectory) {
-            try keeper.check(unsafe chmod(place.path, place.isDirectory ? 0o755 : 0o644), "chmod", place.path)
+        let closed = try perform { try readable(files).filter { try !Self.hasAccess(owner, read: $0.path, isDirectory: $0.isDirectory) } }
+        for place in closed {
+            try perform { try FileSystem.setMode(place.path, place.isDirectory ? 0o755 : 0o644) }
             repaired.append(place.path)
         }
-        for directory in dataDirectories() where firstForeignOwnedPath(owner, directory) != nil {
-            for path in Self.pathsUnder(directory) where Self.owner(path) != owner.user { try keeper.chownToServer(path) }
+        for directory in dataDirectories() {
+            let foreign = try perform { try Self.pathsUnder(directory).filter { try Self.isForeign($0, owner.user) } }
+            if foreign.isEmpty { continue }
+            for path in foreign { try keeper.chownToServer(path) }
             repaired.append(directory)
         }
         return repaired
     }
 
     /// From the top down: below a folder that is closed nothing can be read.
-    private func readable(_ files: [RenderedFile]) -> [(path: String, isDirectory: Bool)] {
+    private func readable(_ files: [RenderedFile]) throws -> [(path: String, isDirectory: Bool)] {
         let (own, tls) = (directories.configuration(cluster), directories.tls(cluster))
         let rendered = files.map(\.path).filter { $0.hasPrefix(own + "/") }
         // Keys are looked after with their certificates.
-        let open = [(own, ".crl"), (tls, ".crt")].flatMap { directory, ending in
-            FileSystem.namesIfReadable(in: directory).filter { $0.hasSuffix(ending) }.sorted().map { "\(directory)/\($0)" }
+        let open = try [(own, ".crl"), (tls, ".crt")].flatMap { directory, ending in
+            try FileSystem.namesIfExists(in: directory).filter { $0.hasSuffix(ending) }.sorted().map { "\(directory)/\($0)" }
         }
         let closable = [directories.configurations, own, tls].map { ($0, true) }
-        return (closable + (rendered + open + [directories.admission(cluster)]).map { ($0, false) }).filter { FileSystem.exists($0.0) }
+        let all = closable + (rendered + open + [directories.admission(cluster)]).map { ($0, false) }
+        return try all.filter { try FileSystem.exists($0.0) }
     }
 
     private func dataDirectories() -> [String] {
@@ -57,39 +61,34 @@ package struct FilePermissionCheck: ClusterComponent {
         return [directories.data(cluster, inventory) + "/member", inventory?.walDirectory.map { directories.root + $0 }].compactMap { $0 }
     }
 
-    private func firstForeignOwnedPath(_ owner: (user: UInt32, group: UInt32), _ directory: String) -> String? {
-        Self.pathsUnder(directory).first { Self.owner($0) != owner.user }
+    private func firstForeignOwnedPath(_ owner: (user: UInt32, group: UInt32), _ directory: String) throws -> String? {
+        try Self.pathsUnder(directory).first { try Self.isForeign($0, owner.user) }
     }
 
     /// The folder itself, and what is in it. Links are not followed.
-    private static func pathsUnder(_ directory: String) -> [String] {
+    private static func pathsUnder(_ directory: String) throws -> [String] {
         var (all, next) = ([directory], 0)
         while next < all.count, all.count < entriesMax {
             // A disk of its own has a folder that is the file system's.
-            if isDirectory(all[next]) {
-                all += FileSystem.namesIfReadable(in: all[next]).filter { $0 != "lost+found" }.map { "\(all[next])/\($0)" }
+            if try FileSystem.statusIfExists(all[next], followingLinks: false)?.isDirectory == true {
+                all += try FileSystem.namesIfExists(in: all[next]).filter { $0 != "lost+found" }.map { "\(all[next])/\($0)" }
             }
             next += 1
         }
-        return all.filter(FileSystem.exists)
+        return try all.filter(FileSystem.exists)
     }
 
-    private static func isDirectory(_ path: String) -> Bool {
-        var status = stat()
-        return unsafe lstat(path, &status) == 0 && status.st_mode & S_IFMT == S_IFDIR
-    }
-
-    private static func owner(_ path: String) -> UInt32? {
-        var status = stat()
-        return unsafe lstat(path, &status) == 0 ? status.st_uid : nil
+    /// False for a file that the server has just deleted.
+    private static func isForeign(_ path: String, _ user: UInt32) throws(SystemError) -> Bool {
+        try FileSystem.statusIfExists(path, followingLinks: false).map { $0.user != user } ?? false
     }
 
     /// As the system decides it: by the first of owner, group and others that fits.
-    static func hasAccess(_ owner: (user: UInt32, group: UInt32), read path: String, isDirectory: Bool = false) -> Bool {
-        var status = stat()
-        guard unsafe stat(path, &status) == 0 else { return true }
+    static func hasAccess(_ owner: (user: UInt32, group: UInt32), read path: String, isDirectory: Bool = false) throws(SystemError) -> Bool
+    {
+        guard let status = try FileSystem.statusIfExists(path) else { return true }
         let wanted: UInt32 = isDirectory ? 0o1 : 0o4
-        let shift: UInt32 = status.st_uid == owner.user ? 6 : status.st_gid == owner.group ? 3 : 0
-        return status.st_mode >> shift & wanted != 0
+        let shift: UInt32 = status.user == owner.user ? 6 : status.group == owner.group ? 3 : 0
+        return status.mode >> shift & wanted != 0
     }
 }

@@ -30,6 +30,7 @@ package final class HostState {
     /// The inventory file on this host, and what the agent does about it; nil when it follows none.
     package var hostInventory: InventoryWatcher?
     package var reconcileStatus = ReconcileStatus()
+    package let fileErrors = FileErrorLog()
 
     /// Seconds since 1970.
     private let time: () -> Int64
@@ -65,11 +66,11 @@ package final class HostState {
 
     /// The clusters of which this host has records.
     package var clusters: [String] {
-        let known = FileSystem.namesIfReadable(in: directories.state).filter {
-            isPlainName($0) && FileSystem.exists(directories.ledger($0))
+        let known = fileErrors.reporting(else: []) { try directories.subdirectories(of: directories.state) }.filter {
+            FileSystem.mayExist(directories.ledger($0))
         }
-        let configured = FileSystem.namesIfReadable(in: directories.configurations).filter { name in
-            isPlainName(name) && !known.contains(name) && cluster(name).records.recoveredLedger() != nil
+        let configured = fileErrors.reporting(else: []) { try directories.subdirectories(of: directories.configurations) }.filter { name in
+            !known.contains(name) && fileErrors.reporting(else: false) { try cluster(name).records.recoveredLedger() != nil }
         }
         return (known + configured).sorted()
     }
@@ -82,7 +83,10 @@ package final class HostState {
 
     package func storedInventory(_ cluster: String) -> Inventory? { self.cluster(cluster).inventory }
     package func ledger(_ cluster: String) throws(GRPCStatus) -> Ledger? { try self.cluster(cluster).records.ledger() }
-    package func lastOperation(_ cluster: String) -> AgentPB.Operation? { self.cluster(cluster).records.lastOperation() }
+    /// For display and monitoring: an unreadable record is reported and gives nil. Decisions use `ClusterRecords.lastOperation`.
+    package func lastOperation(_ cluster: String) -> AgentPB.Operation? {
+        fileErrors.reporting(else: nil) { try self.cluster(cluster).records.lastOperation() }
+    }
     /// Beside the data, but for a member that somebody else has set up: what is around its data is not Covey's.
     package func identityFile(_ cluster: String, _ inventory: Inventory?) -> String {
         let isOwn = inventory?.hosts.first { $0.name == host.name }?.unit == nil
@@ -131,32 +135,42 @@ package final class HostState {
     /// Lets the server's user, and nobody else, read a file.
     package func chownToServer(_ path: String) throws(GRPCStatus) {
         guard let owner = serverOwner else { return }
-        try check(unsafe lchown(path, owner.user, owner.group), "chown", path)
+        try perform { try FileSystem.setOwner(path, user: owner.user, group: owner.group) }
     }
 
-    package func linkTarget(_ link: String) -> String { SymbolicLink.target(of: link) }
+    /// Empty if the path is not a link. An error is reported, and also gives an empty result.
+    package func linkTarget(_ link: String) -> String { fileErrors.reporting(else: "") { try FileSystem.linkTarget(link) } }
 
     package func pointLink(_ link: String, to target: String) throws(GRPCStatus) {
         let temporary = link + ".new"
-        unsafe unlink(temporary)
-        try check(unsafe symlink(target, temporary), "link", temporary)
-        try check(unsafe rename(temporary, link), "rename", temporary)
-        try perform { () throws(SystemError) in try FileSystem.syncParent(of: link) }
+        try perform {
+            try FileSystem.remove(temporary)
+            try FileSystem.makeSymbolicLink(temporary, to: target)
+            try FileSystem.rename(temporary, to: link)
+            try FileSystem.syncParent(of: link)
+        }
     }
 
-    /// Checks the result of a system call.
-    package func check(_ result: Int32, _ what: String, _ path: String) throws(GRPCStatus) {
-        if result != 0 { throw GRPCStatus(.failedPrecondition, "\(host.name): \(SystemError(what, path))") }
-    }
+    package func exists(_ path: String) throws(GRPCStatus) -> Bool { try perform { try FileSystem.exists(path) } }
 
     /// Finds an unused name that contains the time, so that a file never replaces an earlier one from the same second.
     package static func unusedTimestamp(_ now: Int64, _ paths: (Int64) -> [String]) -> Int64 {
         var moment = now
-        while paths(moment).contains(where: FileSystem.exists) { moment += 1 }
+        // If a path cannot be checked, creating it fails too and reports why.
+        while paths(moment).contains(where: FileSystem.isAccessible) { moment += 1 }
         return moment
     }
 
     package static func unusedPath(_ now: Int64, _ path: (Int64) -> String) -> String { path(unusedTimestamp(now) { [path($0)] }) }
+}
+
+extension AgentPaths {
+    /// The subdirectories whose names could be those of clusters. One that cannot be examined is included.
+    func subdirectories(of directory: String) throws(SystemError) -> [String] {
+        try FileSystem.namesIfExists(in: directory).filter { name in
+            isPlainName(name) && bestEffort { try FileSystem.isDirectory("\(directory)/\(name)") } != false
+        }
+    }
 }
 
 /// Looks after something that concerns the whole host.

@@ -63,17 +63,25 @@ package final class HostedCluster {
     // MARK: Looking
 
     /// The inventory in effect here; nil before the first rendering.
-    package var inventory: Inventory? { (try? InventoryFile.read(keeper.directories.inventory(name)))?.inventory }
+    package var inventory: Inventory? {
+        let path = keeper.directories.inventory(name)
+        if let file = try? InventoryFile.read(path) { return file.inventory }
+        // Report a file that exists but cannot be read.
+        keeper.fileErrors.reporting { _ = try FileSystem.readIfExists(path) }
+        return nil
+    }
 
     /// `wanted`: the inventory with which its files are compared; empty: the one in effect here.
     func observe(against wanted: String) throws(GRPCStatus) -> AgentPB.ObserveResponse {
         let (paths, inventory) = (keeper.directories, inventory)
         var seen = AgentPB.ObserveResponse()
         seen.host = keeper.host.name
-        // The ledger may have to be restored first. If it cannot be read, the steps report that.
-        _ = try? records.ledger()
-        seen.ledger = OptionalFile.text(paths.ledger(name))
-        seen.identity = OptionalFile.text(keeper.identityFile(name, inventory))
+        keeper.fileErrors.beginObservation()
+        // Plans treat an empty ledger or identity as proof that there is none, so errors in reading them fail the observation. Other
+        // errors become a finding. A missing ledger may have to be restored first; the steps report an invalid one.
+        if try !keeper.exists(paths.ledger(name)) { _ = try records.recoveredLedger() }
+        seen.ledger = try keeper.perform { try OptionalFile.text(paths.ledger(name)) }
+        seen.identity = try keeper.perform { try OptionalFile.text(keeper.identityFile(name, inventory)) }
         var directories = [paths.data(name, inventory)]
         // A bootstrap would use the directory in the operator's inventory, which is not in effect here yet. An invalid inventory is
         // refused by the steps.
@@ -82,25 +90,29 @@ package final class HostedCluster {
         }
         seen.hasData = directories.contains(where: MemberDataGuard.mayExist)
         if let usage = DiskSpace.usage(paths.data(name, inventory)) { (seen.diskFree, seen.diskSize) = (usage.free, usage.size) }
-        seen.engine = DataDirectoryFormat.engine(paths.data(name, inventory))
+        seen.engine = keeper.fileErrors.reporting(else: "") { try DataDirectoryFormat.engine(paths.data(name, inventory)) }
         let unit = health.withLastError(try keeper.perform { () throws(SupervisorError) in try keeper.backend.state(name) })
         seen.unit = unit
         seen.troubles = health.findings(inventory, unit)
         seen.certificates = certificates.states(inventory)
-        var operation = records.lastOperation()
+        var operation = keeper.lastOperation(name)
         if let operationProgress, let open = operation, open.state == "open", open.id == operationProgress.operation {
             operation?.news = operationProgress.json.text()
         }
         seen.epoch = operation?.epoch ?? 0
         seen.operation = operation
-        seen.pausedReason = OptionalFile.text(paths.records(name) + "/paused")
+        seen.pausedReason = keeper.fileErrors.reporting(else: "the pause file cannot be read") {
+            try OptionalFile.text(paths.records(name) + "/paused")
+        }
         seen.isPaused = !seen.pausedReason.isEmpty
         seen.inventoryDigest = inventory?.digest.hex ?? ""
-        seen.configurationDigest = OptionalFile.digest(paths.configuration(name) + "/server.yaml")
+        seen.configurationDigest = keeper.fileErrors.reporting(else: "") {
+            try OptionalFile.digest(paths.configuration(name) + "/server.yaml")
+        }
         seen.wallClock = Int64(Clock.wall())
         seen.file = operationLock.fileState()
         seen.inventoryGeneration = inventory?.generation ?? 0
-        seen.voided = records.discardedTokens()
+        seen.voided = try records.discardedTokens()
         seen.hadLedger = !seen.voided.isEmpty
         seen.authorities = intermediateIssuer.caSet()
         certificates.describe(&seen)
@@ -109,6 +121,7 @@ package final class HostedCluster {
         keeper.identity.describe(&seen)
         revocations.describe(&seen)
         drift.compare(wanted, &seen)
+        if let finding = keeper.fileErrors.finding(on: keeper.host.name) { seen.troubles.append(finding.check) }
         return seen
     }
 
@@ -143,11 +156,11 @@ extension ClusterComponent {
 
 /// Reads a file that may be missing; it then counts as empty.
 enum OptionalFile {
-    static func text(_ path: String) -> String {
-        (try? FileSystem.read(path)).map { String(decoding: $0, as: UTF8.self) } ?? ""
+    static func text(_ path: String) throws(SystemError) -> String {
+        try FileSystem.readIfExists(path).map { String(decoding: $0, as: UTF8.self) } ?? ""
     }
 
-    static func digest(_ path: String) -> String {
-        (try? FileSystem.read(path)).map { Hexadecimal.encode(SHA256Digest.hash($0)) } ?? ""
+    static func digest(_ path: String) throws(SystemError) -> String {
+        try FileSystem.readIfExists(path).map { Hexadecimal.encode(SHA256Digest.hash($0)) } ?? ""
     }
 }

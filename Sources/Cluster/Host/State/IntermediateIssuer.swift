@@ -74,7 +74,7 @@ package struct IntermediateIssuer: ClusterComponent {
                 AgentPB.CertificateFile(name: file.name, pem: try issue(kind, file.pem, asking, inventory)))
         }
         for role in Set(kinds.map(\.ca)).sorted(by: { $0.rawValue < $1.rawValue }) {
-            response.authorities.append(AgentPB.CertificateFile(name: "\(role.rawValue)-ca", pem: trustBundle(role)))
+            response.authorities.append(AgentPB.CertificateFile(name: "\(role.rawValue)-ca", pem: try trustBundle(role)))
         }
         try recordIssued(kinds.map(\.rawValue).joined(separator: ", "), to: request)
         return response
@@ -84,15 +84,15 @@ package struct IntermediateIssuer: ClusterComponent {
     func recordIssued(_ what: String, to request: AgentPB.IssueCertificatesRequest) throws(GRPCStatus) {
         try hosted.records.appendToJournal(
             .init(
-                operation: "issue", epoch: hosted.records.lastOperation()?.epoch ?? 0, step: "issue", phase: .done,
+                operation: "issue", epoch: keeper.lastOperation(cluster)?.epoch ?? 0, step: "issue", phase: .done,
                 evidence: "\(what) of \(request.host)"))
         HostEvent.certificatesIssued(what).emit(on: request.host, of: cluster)
     }
 
     /// The bundle that came with the authority, or the one that this host's member trusts; empty when there is neither.
-    private func trustBundle(_ role: CARole) -> [UInt8] {
+    private func trustBundle(_ role: CARole) throws(GRPCStatus) -> [UInt8] {
         for path in ["\(directories.caSet(cluster))/\(role.rawValue).bundle", "\(directories.tls(cluster))/\(role.bundle)"] {
-            if let bytes = try? FileSystem.read(path) { return bytes }
+            if let bytes = try perform({ try FileSystem.readIfExists(path) }) { return bytes }
         }
         return []
     }
@@ -161,7 +161,7 @@ package struct IntermediateIssuer: ClusterComponent {
 
     /// The inventory file by which a host is about to become a member, for the holder.
     func inventoryOfJoiningHost(_ name: String) throws(GRPCStatus) -> Inventory? {
-        guard let operation = hosted.records.lastOperation(), operation.state == "open" else { return nil }
+        guard let operation = try hosted.records.lastOperation(), operation.state == "open" else { return nil }
         if !operation.isOwnedByAgent {
             // When the operator has no authorities: the hosts in the operation's inventory may ask, each for itself.
             let inventory = (try? InventoryFile.parse(Array(operation.inventory.utf8), "inventory"))?.inventory

@@ -90,7 +90,7 @@ package struct MemberCertificates: ClusterComponent {
         guard let me = inventory.hosts.first(where: { $0.name == host.name }) else { return [] }
         let rules = RenewalRules(inventory, host.name)
         let directory = directories.tls(cluster)
-        let revoked = Set(hosted.revocations.all().map(\.serial))
+        let revoked = Set(keeper.fileErrors.reporting(else: []) { try hosted.revocations.all() }.map(\.serial))
         var all = CertificateKind.inUse(inventory).map { kind in
             // A certificate that cannot be read counts as missing; `problem` says so.
             let chain = (try? Certificate.load("\(directory)/\(kind.rawValue).crt")) ?? []
@@ -188,8 +188,7 @@ package struct MemberCertificates: ClusterComponent {
         guard let inventory = memberInventory(), now >= hosted.renewal.nextTry else { return nil }
         let leaves = leaves(inventory)
         let all = leaves.filter { !$0.holders.isEmpty }
-        let isBusy =
-            hosted.records.lastOperation()?.state == "open" || FileSystem.exists(directories.records(cluster) + "/paused")
+        let isBusy = hosted.records.isBusy
         let rules = RenewalRules(inventory, host.name)
         let due = all.filter { leaf in
             (leaf.problem != nil || now >= leaf.begins) && rules.mayBegin(leaf.age, isBusy: isBusy)
@@ -209,7 +208,7 @@ package struct MemberCertificates: ClusterComponent {
     package func beginRenewal(_ order: RenewalRequest) throws(GRPCStatus) -> [AgentPB.SigningRequestFile] {
         let directory = directories.renewedTLS(order.cluster)
         try recordRenewal(.intent, order.kinds.map(\.rawValue).joined(separator: ", "))
-        hosted.generations.remove(directory)
+        try hosted.generations.remove(directory)
         try perform { () throws(SystemError) in try FileSystem.makeDirectories(directory, mode: 0o750) }
         try importExternal(order.kinds, order.inventory, into: directory)
         return try perform { () throws(PKIError) in
@@ -266,7 +265,7 @@ package struct MemberCertificates: ClusterComponent {
             }
         }
         try hosted.generations.chownAllToServer(next)
-        let old = keeper.linkTarget(current)
+        let old = try perform { try FileSystem.linkTarget(current) }
         let new = hosted.generations.newGenerationName(serials.values.sorted().first ?? "")
         let proof = PendingRenewal(cluster: order.cluster, old: old, new: new, serials: serials)
         try perform { () throws(SystemError) in
@@ -282,15 +281,17 @@ package struct MemberCertificates: ClusterComponent {
     /// A switch that has not been proven yet.
     package func pendingRenewal() -> PendingRenewal? {
         let path = directories.pendingRenewalFile(cluster)
-        guard FileSystem.exists(path) else { return nil }
-        guard let bytes = try? FileSystem.read(path), let json = try? JSONValue(parsing: bytes),
-            let proof = PendingRenewal(json), keeper.linkTarget(directories.tls(cluster)) == proof.new
-        else {
-            // The switch did not happen, or somebody has switched again, so there is nothing to prove.
-            unsafe unlink(path)
-            return nil
+        return keeper.fileErrors.reporting(else: nil) {
+            guard let bytes = try FileSystem.readIfExists(path) else { return nil }
+            guard let json = try? JSONValue(parsing: bytes), let proof = PendingRenewal(json),
+                try FileSystem.linkTarget(directories.tls(cluster)) == proof.new
+            else {
+                // The switch did not happen, or somebody has switched again, so there is nothing to prove.
+                try FileSystem.remove(path)
+                return nil
+            }
+            return proof
         }
-        return proof
     }
 
     /// `failure` is nil when the ports show the new certificates.
@@ -299,11 +300,11 @@ package struct MemberCertificates: ClusterComponent {
         if let failure {
             let isBack = !proof.old.isEmpty && keeper.linkTarget(link) == proof.new
             if isBack { try keeper.pointLink(link, to: proof.old) }
-            unsafe unlink(directories.pendingRenewalFile(proof.cluster))
+            keeper.fileErrors.reporting { try FileSystem.remove(directories.pendingRenewalFile(proof.cluster)) }
             throw GRPCStatus(
                 .failedPrecondition, failure + (isBack ? "; the previous certificates were restored" : ""))
         }
-        unsafe unlink(directories.pendingRenewalFile(proof.cluster))
+        keeper.fileErrors.reporting { try FileSystem.remove(directories.pendingRenewalFile(proof.cluster)) }
         hosted.renewal.failure = nil
         try recordRenewal(.done, evidence)
         emit(.certificatesRenewed(evidence))
@@ -327,12 +328,12 @@ package struct MemberCertificates: ClusterComponent {
     ) throws(GRPCStatus) {
         try hosted.records.appendToJournal(
             .init(
-                operation: "renewal", epoch: hosted.records.lastOperation()?.epoch ?? 0, step: "renewal", phase: phase,
+                operation: "renewal", epoch: keeper.lastOperation(cluster)?.epoch ?? 0, step: "renewal", phase: phase,
                 evidence: evidence))
     }
 
     func states(_ inventory: Inventory?) -> [AgentPB.CertificateState] {
-        guard let inventory, FileSystem.exists(directories.tls(cluster)) else { return [] }
+        guard let inventory, FileSystem.mayExist(directories.tls(cluster)) else { return [] }
         return leaves(inventory).map { leaf in
             var state = AgentPB.CertificateState(
                 name: leaf.kind.rawValue, problem: leaf.problem ?? "", due: leaf.due, isExternal: leaf.directory != nil)

@@ -1,7 +1,6 @@
 // Finds out whose data is on this host from the data's own log, the record beside it, and the ledger. A server is started only when
 // all three agree.
 
-import CLinux
 import Crypto
 import Formats
 import GRPC
@@ -16,32 +15,18 @@ package struct MemberDataGuard: ClusterComponent {
     let hosted: HostedCluster
 
     /// False only when the directory is known to hold no member data. A directory that cannot be read may hold some.
-    static func mayExist(in dataDirectory: String) -> Bool {
-        unsafe access(dataDirectory + "/member", F_OK) == 0 || errno != ENOENT && errno != ENOTDIR
-    }
+    static func mayExist(in dataDirectory: String) -> Bool { FileSystem.mayExist(dataDirectory + "/member") }
 
-    /// The member that wrote the data, according to its log. Nil when there is no readable log.
-    func storedOwner() -> LogIdentity? {
+    /// The member that wrote the data, according to its log. Nil when there is no valid log.
+    func storedOwner() throws(SystemError) -> LogIdentity? {
         let inventory = hosted.inventory
         let directory = inventory?.walDirectory.map { directories.root + $0 } ?? directories.data(cluster, inventory) + "/member/wal"
-        for name in FileSystem.namesIfReadable(in: directory).sorted(by: >) where SegmentName(name) != nil {
-            if let owner = LogIdentity(segment: head(directory + "/" + name)) { return owner }
-        }
-        return nil
-    }
-
-    private func head(_ path: String) -> [UInt8] {
-        let descriptor = unsafe covey_open(path, O_RDONLY, 0)
-        guard descriptor >= 0 else { return [] }
-        defer { close(descriptor) }
-        var bytes = [UInt8](repeating: 0, count: 4096)
-        let count = unsafe read(descriptor, &bytes, bytes.count)
-        return Array(bytes.prefix(max(0, count)))
+        return try LogIdentity(log: directory)
     }
 
     /// Why the data is not that of the member in the ledger; nil when it is, or when either of them does not say.
-    func ownershipMismatch(_ ledger: Ledger) -> String? {
-        guard let me = ledger.members.first(where: { $0.name == host.name }), let owner = storedOwner(),
+    func ownershipMismatch(_ ledger: Ledger) throws(SystemError) -> String? {
+        guard let me = ledger.members.first(where: { $0.name == host.name }), let owner = try storedOwner(),
             let cluster = UInt64(ledger.clusterID, radix: 16), let member = UInt64(me.id, radix: 16),
             owner != LogIdentity(member: MemberID(member), cluster: ClusterID(cluster))
         else { return nil }
@@ -59,12 +44,12 @@ package struct MemberDataGuard: ClusterComponent {
         guard let me = ledger.members.first(where: { $0.name == host.name }) else {
             throw refused("\(host.name) is not a member of \(cluster)")
         }
-        if let foreign = ownershipMismatch(ledger) { throw refused(foreign) }
+        if let foreign = try perform({ try ownershipMismatch(ledger) }) { throw refused(foreign) }
         let inventory = hosted.inventory
         let path = keeper.identityFile(cluster, inventory)
-        let hasData = FileSystem.exists(directories.data(cluster, inventory) + "/member")
-        let token = MemberIdentityFile.token(path)
-        if hasData && token != ledger.token && !isOwn(ledger, me) {
+        let hasData = try keeper.exists(directories.data(cluster, inventory) + "/member")
+        let token = try perform { try MemberIdentityFile.token(path) }
+        if hasData, token != ledger.token, try !isOwn(ledger, me) {
             throw refused(
                 "the data on \(host.name) belongs to another cluster or incarnation, or its owner is unknown; to quarantine "
                     + "it and resync from the other members: covey member rebuild \(host.name)")
@@ -84,8 +69,8 @@ package struct MemberDataGuard: ClusterComponent {
     }
 
     /// The data says this itself; the record beside it can be restored.
-    private func isOwn(_ ledger: Ledger, _ me: Ledger.Member) -> Bool {
-        guard let owner = storedOwner() else { return false }
+    private func isOwn(_ ledger: Ledger, _ me: Ledger.Member) throws(GRPCStatus) -> Bool {
+        guard let owner = try perform({ try storedOwner() }) else { return false }
         return UInt64(ledger.clusterID, radix: 16) == owner.cluster.rawValue && UInt64(me.id, radix: 16) == owner.member.rawValue
     }
 

@@ -58,7 +58,9 @@ package struct MemberDataPaths: Sendable {
     // MARK: Work on it, which blocks
 
     package func inspect() -> Result<OfflineMemberState, GRPCStatus> {
-        guard FileSystem.exists(member), FileSystem.exists(log) else { return .failure(GRPCStatus(.notFound, "data directory is missing")) }
+        guard FileSystem.mayExist(member), FileSystem.mayExist(log) else {
+            return .failure(GRPCStatus(.notFound, "data directory is missing"))
+        }
         let words = ["inspect", data, "-w", "json", "--ack-watermark-file", ackWatermarkFile] + (wal.map { ["--wal-dir", $0] } ?? [])
         let response = tool.run(words, writing: directories)
         guard response.succeeded else { return .failure(GRPCStatus(.dataLoss, response.errorMessage)) }
@@ -100,10 +102,9 @@ extension MemberDataPaths {
     static func makeParentTraversable(to place: String, _ host: HostState) throws(GRPCStatus) {
         guard host.serverOwner != nil, let slash = place.lastIndex(of: "/"), slash > place.startIndex else { return }
         let parent = String(place[..<slash])
-        var status = stat()
-        try host.check(unsafe stat(parent, &status), "stat", parent)
-        guard status.st_mode & 0o001 == 0 else { return }
-        try host.check(unsafe chmod(parent, status.st_mode & 0o7777 | 0o011), "chmod", parent)
+        let status = try host.perform { try FileSystem.status(parent) }
+        guard status.mode & 0o001 == 0 else { return }
+        try host.perform { try FileSystem.setMode(parent, status.mode & 0o7777 | 0o011) }
     }
 }
 
@@ -111,10 +112,10 @@ extension MemberDataPaths {
 
 extension MemberDataPaths {
     /// The engine whose data this is, judged by its files; empty when there is none.
-    package var engine: String { DataDirectoryFormat.engine(data) }
+    package var engine: String { get throws(SystemError) { try DataDirectoryFormat.engine(data) } }
 
     /// An interrupted conversion, which `covey util` completes or reverts when it is called again.
-    package var isPartlyConverted: Bool { ["etcd", "covey"].contains { FileSystem.exists("\(data)/member.\($0).part") } }
+    package var isPartlyConverted: Bool { ["etcd", "covey"].contains { FileSystem.mayExist("\(data)/member.\($0).part") } }
 
     /// Returns nil when the data has that engine's format now.
     package func convert(to engine: String) -> String? {
@@ -130,17 +131,21 @@ extension RebuildSpec {
 
 extension MemberDataPaths {
     /// The new data is the member's.
-    package func isActivated(_ order: RebuildSpec) -> Bool { FileSystem.exists(member) && LogIdentity(log: log) == order.identity }
+    package func isActivated(_ order: RebuildSpec) throws(SystemError) -> Bool {
+        guard try FileSystem.exists(member) else { return false }
+        return try LogIdentity(log: log) == order.identity
+    }
 
     /// The new data has been made, and waits.
-    package func isStaged(_ order: RebuildSpec) -> Bool {
-        FileSystem.exists(stagedMember) && LogIdentity(log: stagedLog ?? stagedMember + "/wal") == order.identity
+    package func isStaged(_ order: RebuildSpec) throws(SystemError) -> Bool {
+        guard try FileSystem.exists(stagedMember) else { return false }
+        return try LogIdentity(log: stagedLog ?? stagedMember + "/wal") == order.identity
     }
 
     /// The new data is in place, but its log, which is elsewhere, still waits: a crash came between the two.
-    package func isPartlyActivated(_ order: RebuildSpec) -> Bool {
-        guard let stagedLog, !FileSystem.exists(stagedMember), FileSystem.exists(member) else { return false }
-        return LogIdentity(log: stagedLog) == order.identity
+    package func isPartlyActivated(_ order: RebuildSpec) throws(SystemError) -> Bool {
+        guard let stagedLog, try !FileSystem.exists(stagedMember), try FileSystem.exists(member) else { return false }
+        return try LogIdentity(log: stagedLog) == order.identity
     }
 }
 
@@ -154,7 +159,7 @@ extension HostState {
 
     /// Creates a missing folder that the server may write to.
     package func makeDataDirectory(_ path: String) throws(GRPCStatus) {
-        guard !FileSystem.exists(path) else { return }
+        guard try !exists(path) else { return }
         try perform { () throws(SystemError) in
             try FileSystem.makeDirectories(String(path[..<(path.lastIndex(of: "/") ?? path.startIndex)]), mode: 0o755)
             try FileSystem.makeDirectories(path)
@@ -163,7 +168,7 @@ extension HostState {
     }
 
     package func move(_ from: String, to: String) throws(GRPCStatus) {
-        guard unsafe rename(from, to) == 0 else { throw GRPCStatus(.failedPrecondition, "\(host.name): \(SystemError("rename", from))") }
+        try perform { try FileSystem.rename(from, to: to) }
         try perform { () throws(SystemError) in try FileSystem.syncParent(of: to) }
     }
 }

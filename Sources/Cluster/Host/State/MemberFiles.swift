@@ -32,7 +32,7 @@ package struct MemberFiles: ClusterComponent {
     ) throws(GRPCStatus) -> [RenderedFile] {
         guard ledger.members.contains(where: { $0.name == host.name }), inventory.adoptedUnit(of: host.name) == nil else { return [] }
         let own = try perform { () throws(LocalOverride.Refusal) in try localSettings() }
-        let names = upstreamNames(inventory, forNextStart: forNextStart)
+        let names = try upstreamNames(inventory, forNextStart: forNextStart)
         if backend.name == "systemd" {
             return HostFiles.all(
                 inventory, me, identity(ledger), program: unitBinaryPath(),
@@ -55,23 +55,24 @@ package struct MemberFiles: ClusterComponent {
 
     /// They depend on the release that is started next, and an installed program has to be asked for it. Who only compares goes by the
     /// file that is there: only later releases are given this setting.
-    private func upstreamNames(_ inventory: Inventory, forNextStart: Bool) -> EtcdFlagNaming {
+    private func upstreamNames(_ inventory: Inventory, forNextStart: Bool) throws(GRPCStatus) -> EtcdFlagNaming {
         guard inventory.engine.binary != nil else { return .experimental }
-        let version = forNextStart ? nextVersion(inventory) : ""
+        let version = forNextStart ? try nextVersion(inventory) : ""
         guard version.isEmpty else { return EtcdUpgradeCheck.hasStableFlagNames(version) ? .stable : .experimental }
-        return OptionalFile.text(directories.configuration(cluster) + "/server.yaml").contains("\ntls-min-version:")
-            ? .stable : .experimental
+        let settings = try perform { try OptionalFile.text(directories.configuration(cluster) + "/server.yaml") }
+        return settings.contains("\ntls-min-version:") ? .stable : .experimental
     }
 
     /// Empty when the program does not say it.
-    private func nextVersion(_ inventory: Inventory) -> String {
-        let slot = hosted.memberRelease.activeRelease().flatMap { keeper.releases.slot($0)?.manifest }
+    private func nextVersion(_ inventory: Inventory) throws(GRPCStatus) -> String {
+        let slot = try perform { try hosted.memberRelease.activeRelease().flatMap { try keeper.releases.slot($0)?.manifest } }
         if let slot, slot.engine == "etcd" { return slot.version }
         return inventory.installedBinary.map(keeper.checks.engineVersion) ?? ""
     }
 
     package func writeIfChanged(_ file: RenderedFile) throws(GRPCStatus) -> Bool {
-        if let there = try? FileSystem.read(file.path), there == Array(file.text.utf8) { return false }
+        // A file that cannot be read is replaced, which repairs it or reports the error.
+        if bestEffort({ try FileSystem.read(file.path) }) == Array(file.text.utf8) { return false }
         try perform { () throws(SystemError) in
             if let slash = file.path.lastIndex(of: "/") {
                 try FileSystem.makeDirectories(String(file.path[..<slash]), mode: 0o755)
@@ -87,9 +88,9 @@ package struct MemberFiles: ClusterComponent {
         let isOwn = inventory.dataDirectory != "/var/lib/covey/\(inventory.name)" || backend.name == "processes"
         let watermarkDirectories = backend.name == "processes" ? [directories.ackWatermarkDirectory(inventory.name)] : []
         let all = (isOwn ? [data] : []) + watermarkDirectories + (inventory.walDirectory.map { [directories.root + $0] } ?? [])
-        for directory in all where !FileSystem.exists(directory) {
+        for directory in all where try !keeper.exists(directory) {
             try perform { () throws(SystemError) in try FileSystem.makeDirectories(directory, mode: 0o755) }
-            try keeper.check(unsafe chmod(directory, 0o700), "chmod", directory)
+            try perform { try FileSystem.setMode(directory, 0o700) }
             try keeper.chownToServer(directory)
             try MemberDataPaths.makeParentTraversable(to: directory, keeper)
         }
@@ -104,16 +105,21 @@ package struct MemberFiles: ClusterComponent {
             .init("isSettled", .bool(status.isSettled)),
         ])
         // Nothing depends on this file: the journal and STATUS= say the same.
-        try? makeDirectory()
-        try? FileSystem.write(
-            Array(PrettyJSON.text(json).utf8), to: directories.reconcileStatusFile(inventory.name), mode: 0o644)
+        bestEffort {
+            try makeDirectory()
+            try FileSystem.write(Array(PrettyJSON.text(json).utf8), to: directories.reconcileStatusFile(inventory.name), mode: 0o644)
+        }
     }
 
     /// In the order of the files' names; the last value counts.
     func localSettings() throws(LocalOverride.Refusal) -> [LocalOverride] {
         let directory = directories.localSettingsDirectory(cluster)
         var all: [LocalOverride] = []
-        for name in FileSystem.namesIfReadable(in: directory) where name.hasSuffix(".yaml") && !name.hasPrefix(".") {
+        let names: [String]
+        do throws(SystemError) { names = try FileSystem.namesIfExists(in: directory) } catch {
+            throw LocalOverride.Refusal(description: "\(error)")
+        }
+        for name in names where name.hasSuffix(".yaml") && !name.hasPrefix(".") {
             let path = "\(directory)/\(name)"
             let bytes: [UInt8]
             do throws(SystemError) { bytes = try FileSystem.read(path) } catch { throw LocalOverride.Refusal(description: "\(error)") }
@@ -151,11 +157,11 @@ package struct MemberFiles: ClusterComponent {
         if hosted.inventory?.engine.binary != nil {
             let files = try wantedFiles(forNextStart: true)
             hosted.server.recordRunningSettings(try perform { () throws(SupervisorError) in try backend.state(cluster) }, files)
-            for file in files where file.path.hasSuffix("/server.yaml") && FileSystem.exists(file.path) { _ = try writeIfChanged(file) }
+            for file in files where file.path.hasSuffix("/server.yaml") && FileSystem.mayExist(file.path) { _ = try writeIfChanged(file) }
         }
         guard backend.name == "systemd", let inventory = hosted.inventory else { return }
         let file = HostFiles.dropIn(inventory, program: unitBinaryPath())
-        guard FileSystem.exists(directories.root + file.path) else { return }
+        guard try keeper.exists(directories.root + file.path) else { return }
         if try writeIfChanged(RenderedFile(path: directories.root + file.path, text: file.text)) {
             try perform { () throws(SupervisorError) in try backend.reload() }
         }

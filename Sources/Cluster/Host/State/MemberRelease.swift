@@ -22,11 +22,11 @@ package struct MemberRelease: ClusterComponent {
     /// The running program, according to the kernel where it tells, and otherwise according to the last start.
     func runningRelease(_ unit: AgentPB.UnitState) -> String? {
         guard unit.mainProcess > 0 else { return nil }
-        let program = keeper.linkTarget("/proc/\(unit.mainProcess)/exe")
+        let program = bestEffort { try FileSystem.linkTarget("/proc/\(unit.mainProcess)/exe") } ?? ""
         if !program.isEmpty { return releaseName(program.hasSuffix(" (deleted)") ? String(program.dropLast(10)) : program) }
         // For hosts that hide the processes of other users from the agent.
-        guard let bytes = try? FileSystem.read(directories.startedReleaseFile(cluster)), !bytes.isEmpty else { return nil }
-        return String(decoding: bytes, as: UTF8.self)
+        let name = keeper.fileErrors.reporting(else: "") { try OptionalFile.text(directories.startedReleaseFile(cluster)) }
+        return name.isEmpty ? nil : name
     }
 
     /// The member was switched to another program than the one that runs.
@@ -37,7 +37,7 @@ package struct MemberRelease: ClusterComponent {
     /// Called after an order to start: records the program that will run.
     package func recordStartedRelease() throws(GRPCStatus) {
         let slot = activeRelease() ?? ""
-        guard slot != "" || FileSystem.exists(directories.startedReleaseFile(cluster)) else { return }
+        guard slot != "" || FileSystem.mayExist(directories.startedReleaseFile(cluster)) else { return }
         try perform { () throws(SystemError) in
             try FileSystem.write(Array(slot.utf8), to: directories.startedReleaseFile(cluster), mode: 0o600)
         }
@@ -54,8 +54,8 @@ package struct MemberRelease: ClusterComponent {
     func describe(_ seen: inout AgentPB.ObserveResponse) {
         seen.slot = activeRelease() ?? ""
         seen.runningSlot = runningRelease(seen.unit ?? AgentPB.UnitState()) ?? ""
-        let used = releasesInUse()
-        seen.slots = keeper.releases.all().map { slot in
+        let used = keeper.fileErrors.reporting(else: []) { try releasesInUse() }
+        seen.slots = keeper.fileErrors.reporting(else: []) { try keeper.releases.all() }.map { slot in
             AgentPB.SlotState(
                 name: slot.name, version: slot.manifest.version, sha256: slot.manifest.sha256, signer: slot.signer,
                 size: slot.manifest.size, problem: slot.problem, isUsed: used.contains(slot.name))
@@ -63,13 +63,13 @@ package struct MemberRelease: ClusterComponent {
     }
 
     /// The slots in use by any cluster of this host: those that run, those that start next, and those that ran before.
-    package func releasesInUse() -> Set<String> {
+    package func releasesInUse() throws(SystemError) -> Set<String> {
         var used: Set<String> = []
         // A cluster that is about to be made here has no ledger yet.
         for name in Set(keeper.clusters + [cluster]) {
             let other = keeper.cluster(name).memberRelease
             for link in [directories.binaryLink(name), directories.previousBinaryLink(name)] {
-                if let slot = releaseName(keeper.linkTarget(link)) { used.insert(slot) }
+                if let slot = releaseName(try FileSystem.linkTarget(link)) { used.insert(slot) }
             }
             // If the supervisor cannot be asked, the links say what could be running.
             if let unit = try? backend.state(name), let slot = other.runningRelease(unit) { used.insert(slot) }
@@ -109,12 +109,13 @@ package struct MemberRelease: ClusterComponent {
     }
 
     package func installUpload(_ sha256: String, _ header: AgentPB.StepHeader) throws(GRPCStatus) -> InstalledRelease {
-        if let there = keeper.releases.slot(sha256: sha256) { return there }
+        if let there = try perform({ try keeper.releases.slot(sha256: sha256) }) { return there }
         let place = "\(directories.versions)/.incoming-\(sha256)"
-        guard sha256.utf8.count == 64, Hexadecimal.decode(sha256) != nil, let manifest = try? FileSystem.read(place + "/manifest")
+        guard sha256.utf8.count == 64, Hexadecimal.decode(sha256) != nil,
+            let manifest = try perform({ try FileSystem.readIfExists(place + "/manifest") })
         else { throw GRPCStatus(.failedPrecondition, "no binary with SHA-256 \(sha256.prefix(12)) was uploaded to \(host.name)") }
         // Without the file the program is unsigned; a damaged file counts as a wrong signature.
-        let signature = (try? FileSystem.read(place + "/manifest.sig")).map { SignatureFile.parse($0) ?? [0] } ?? []
+        let signature = try perform { try FileSystem.readIfExists(place + "/manifest.sig") }.map { SignatureFile.parse($0) ?? [0] } ?? []
         let (_, signer) = try verifyManifest(manifest, signature, header)
         return try perform { () throws(ReleaseError) in
             try keeper.releases.install(sha256, signer: signer, now: now) { keeper.crashPoint($0) }
@@ -126,8 +127,7 @@ package struct MemberRelease: ClusterComponent {
         let path = keeper.packagedBinary
         let inventory = try hosted.operationLock.operationInventory(header)
         if backend.name == "systemd" {
-            var status = stat()
-            guard unsafe stat(path, &status) == 0, status.st_uid == 0, status.st_mode & 0o022 == 0 else {
+            guard let status = try perform({ try FileSystem.statusIfExists(path) }), status.user == 0, status.mode & 0o022 == 0 else {
                 throw refused(path, "the binary is not owned by root, or is writable by other users; install the package")
             }
         }
@@ -145,7 +145,8 @@ package struct MemberRelease: ClusterComponent {
 
     /// Lets the program check the existing configuration, so that settings it no longer has are found before anything is restarted.
     package func checkConfiguration(_ slot: InstalledRelease) throws(GRPCStatus) {
-        guard slot.manifest.engine == "covey", let bytes = try? FileSystem.read(directories.configuration(cluster) + "/server.yaml")
+        guard slot.manifest.engine == "covey",
+            let bytes = try perform({ try FileSystem.readIfExists(directories.configuration(cluster) + "/server.yaml") })
         else { return }
         let reason = try perform { () throws(PKIError) in
             try BinarySandbox(backend).configurationError(keeper.releases.path(slot), configuration: bytes, copiedTo: directories.versions)
@@ -155,9 +156,11 @@ package struct MemberRelease: ClusterComponent {
 
     /// Called before a start: refuses a program that was changed or was not installed here.
     package func verifyActiveBinary() throws(GRPCStatus) {
-        let target = keeper.linkTarget(directories.binaryLink(cluster))
+        let target = try perform { try FileSystem.linkTarget(directories.binaryLink(cluster)) }
         guard !target.isEmpty else { return }
-        guard let name = releaseName(target), let slot = keeper.releases.slot(name), keeper.releases.path(slot) == target else {
+        guard let name = releaseName(target), let slot = try perform({ try keeper.releases.slot(name) }),
+            keeper.releases.path(slot) == target
+        else {
             throw GRPCStatus(
                 .failedPrecondition,
                 "\(directories.binaryLink(cluster)) on \(host.name) points to \(target), which is not an installed release")

@@ -56,7 +56,7 @@ package struct OperationLock: ClusterComponent {
     /// For steps: checks that the operation is the caller's own, and still matches the file on this host.
     package func authorizeCoordinator(_ caller: String, _ header: AgentPB.StepHeader) throws(GRPCStatus) -> InventoryWatcher.Content {
         try checkFencingToken(header)
-        let operation = hosted.records.lastOperation()
+        let operation = try hosted.records.lastOperation()
         do throws(GRPCStatus) {
             guard let operation, operation.isOwnedByAgent, operation.owner == caller else {
                 throw keeper.denied("\(caller) may not run steps of an operation that it does not own")
@@ -73,7 +73,7 @@ package struct OperationLock: ClusterComponent {
         guard let wanted = request.operation, wanted.kind == ReconcileOperation.kind, wanted.owner == caller, wanted.arguments.isEmpty
         else { throw keeper.denied("\(caller) may lock a cluster only to reconcile it, and may not override safety checks") }
         _ = try requireMatchingInventory(caller, wanted.inventory)
-        if let held = hosted.records.lastOperation(), held.state == "open" {
+        if let held = try hosted.records.lastOperation(), held.state == "open" {
             guard held.isOwnedByAgent else {
                 return AgentPB.ClaimResponse(
                     epoch: held.epoch, heldBy: held,
@@ -103,9 +103,9 @@ package struct OperationLock: ClusterComponent {
         guard var wanted = request.operation, !wanted.id.isEmpty, wanted.epoch > 0 else {
             throw GRPCStatus(.invalidArgument, "a lock request needs an operation ID and an epoch")
         }
-        var held = hosted.records.lastOperation()
+        var held = try hosted.records.lastOperation()
         // The time of the last step here tells a caller who is refused whether somebody is at work.
-        if let open = held, open.state == "open" { held?.changed = max(open.changed, hosted.records.lastStep()) }
+        if let open = held, open.state == "open" { held?.changed = max(open.changed, try hosted.records.lastStep()) }
         var response = AgentPB.ClaimResponse(epoch: held?.epoch ?? 0)
         if let held, held.epoch >= wanted.epoch {
             response.refusal = "another operation has locked the cluster first (\(host.name) is at epoch \(held.epoch))"
@@ -117,8 +117,9 @@ package struct OperationLock: ClusterComponent {
             response.heldBy = held
             return response
         }
-        if FileSystem.exists(directories.records(cluster) + "/paused") && !["pause", "resume"].contains(wanted.kind) {
-            response.refusal = "\(cluster) is paused: \(OptionalFile.text(directories.records(cluster) + "/paused"))"
+        let pauseFile = directories.records(cluster) + "/paused"
+        if !["pause", "resume"].contains(wanted.kind), let reason = try perform({ try FileSystem.readIfExists(pauseFile) }) {
+            response.refusal = "\(cluster) is paused: \(String(decoding: reason, as: UTF8.self))"
             return response
         }
         wanted.state = "open"
@@ -140,7 +141,7 @@ package struct OperationLock: ClusterComponent {
         _ request: AgentPB.ReleaseRequest, _ header: AgentPB.StepHeader, by caller: String
     ) throws(GRPCStatus) -> AgentPB.StepResponse {
         try checkFencingToken(header)
-        guard var operation = hosted.records.lastOperation() else { return AgentPB.StepResponse() }
+        guard var operation = try hosted.records.lastOperation() else { return AgentPB.StepResponse() }
         guard HostState.isOperator(caller) || operation.isOwnedByAgent && operation.owner == caller else {
             throw keeper.denied("\(caller) may only end its own operations")
         }
@@ -162,7 +163,7 @@ package struct OperationLock: ClusterComponent {
 
     /// Refuses a step whose operation does not hold the cluster.
     package func checkFencingToken(_ header: AgentPB.StepHeader) throws(GRPCStatus) {
-        guard let operation = hosted.records.lastOperation() else {
+        guard let operation = try hosted.records.lastOperation() else {
             throw GRPCStatus(.failedPrecondition, "no operation has locked cluster \(cluster) on \(host.name)")
         }
         guard header.epoch == operation.epoch, header.operation == operation.id else {
@@ -187,7 +188,7 @@ package struct OperationLock: ClusterComponent {
 
     /// The inventory with which the operation began.
     package func operationInventory(_ header: AgentPB.StepHeader) throws(GRPCStatus) -> Inventory {
-        let text = hosted.records.lastOperation()?.inventory ?? ""
+        let text = try hosted.records.lastOperation()?.inventory ?? ""
         do throws(InventoryFile.Failure) { return try InventoryFile.parse(Array(text.utf8), "inventory").inventory } catch {
             throw GRPCStatus(.failedPrecondition, "operation \(header.operation) has no inventory: \(error)")
         }

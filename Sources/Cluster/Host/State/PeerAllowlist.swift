@@ -20,7 +20,7 @@ package struct PeerAllowlist: HostComponent {
     private var knownInventories: [Inventory] {
         _ = keeper.hostInventory?.reloadIfChanged()
         var all: [Inventory] = keeper.hostInventory?.content.map { [$0.inventory] } ?? []
-        for cluster in FileSystem.namesIfReadable(in: directories.state) where isPlainName(cluster) {
+        for cluster in keeper.fileErrors.reporting(else: [], { try directories.subdirectories(of: directories.state) }) {
             if let inventory = keeper.storedInventory(cluster) { all.append(inventory) }
             guard let operation = keeper.lastOperation(cluster), operation.state == "open" else { continue }
             // An operation without an inventory (a pause) names nobody.

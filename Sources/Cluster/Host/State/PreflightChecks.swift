@@ -27,11 +27,13 @@ package struct PreflightChecks: HostComponent {
         let parent = parentOfData(request)
         var checks = [clock, swap, diskSpace(parent), fileSystem(parent)]
         if let ledger = try keeper.cluster(request.cluster).records.ledger() {
-            let foreign = keeper.cluster(request.cluster).data.ownershipMismatch(ledger)
-            checks.append(
-                check(
-                    "data.owner", foreign == nil ? .pass : .fail, foreign ?? "the data belongs to this member",
-                    "follow the instructions in the finding"))
+            do throws(SystemError) {
+                let foreign = try keeper.cluster(request.cluster).data.ownershipMismatch(ledger)
+                checks.append(
+                    check(
+                        "data.owner", foreign == nil ? .pass : .fail, foreign ?? "the data belongs to this member",
+                        "follow the instructions in the finding"))
+            } catch { checks.append(check("data.owner", .fail, "\(error)")) }
         } else {
             let path = directories.root + (request.dataDirectory.isEmpty ? "/var/lib/covey/\(request.cluster)" : request.dataDirectory)
             let isInUse = isInUse(path, request.cluster)
@@ -44,11 +46,8 @@ package struct PreflightChecks: HostComponent {
             response.syncTime = time
             checks.append(check)
         }
-        var volume = statvfs()
-        if unsafe statvfs(parent, &volume) == 0 {
-            response.diskFree = UInt64(volume.f_bavail) * UInt64(volume.f_frsize)
-            response.diskSize = UInt64(volume.f_blocks) * UInt64(volume.f_frsize)
-        }
+        // The check `disk.space` reports an error.
+        if let usage = DiskSpace.usage(parent) { (response.diskFree, response.diskSize) = (usage.free, usage.size) }
         if backend.name == "systemd" { checks.append(units) }
         checks.append(executableMountCheck(parent))
         if !request.program.isEmpty {
@@ -80,7 +79,7 @@ package struct PreflightChecks: HostComponent {
     private func parentOfData(_ request: AgentPB.DescribeRequest) -> String {
         var path =
             directories.root + (request.dataDirectory.isEmpty ? "/var/lib/covey/\(request.cluster)" : request.dataDirectory)
-        while !FileSystem.exists(path), let slash = path.lastIndex(of: "/"), slash > path.startIndex {
+        while !FileSystem.mayExist(path), let slash = path.lastIndex(of: "/"), slash > path.startIndex {
             path = String(path[..<slash])
         }
         return path
@@ -103,11 +102,8 @@ package struct PreflightChecks: HostComponent {
     }
 
     private func diskSpace(_ path: String) -> AgentPB.Check {
-        var status = statvfs()
-        guard unsafe statvfs(path, &status) == 0 else {
-            return check("disk.space", .fail, "\(SystemError("statvfs", path))")
-        }
-        let free = UInt64(status.f_bavail) * UInt64(status.f_frsize)
+        let free: UInt64
+        do throws(SystemError) { free = try FileSystem.volume(of: path).freeBytes } catch { return check("disk.space", .fail, "\(error)") }
         let text = "\(ByteSize.format(free)) free in \(path)"
         return check(
             "disk.space", free < 256 << 20 ? .fail : free < 4 << 30 ? .warn : .pass, text,
@@ -115,8 +111,8 @@ package struct PreflightChecks: HostComponent {
     }
 
     private func fileSystem(_ path: String) -> AgentPB.Check {
-        let kind = unsafe covey_file_system(path)
-        guard kind != 0 else { return check("disk.filesystem", .fail, "\(SystemError("statfs", path))") }
+        let kind: UInt32
+        do throws(SystemError) { kind = try FileSystem.volumeType(of: path) } catch { return check("disk.filesystem", .fail, "\(error)") }
         let names: [UInt32: String] = [
             0x6969: "nfs", 0x0102_1994: "tmpfs", 0x794c_7630: "overlay", 0x5346_544e: "ntfs",
         ]
@@ -130,8 +126,11 @@ package struct PreflightChecks: HostComponent {
 
     /// Whatever the records lack, nobody is told to touch data that a server is using.
     private func emptyDataCheck(_ path: String, _ cluster: String, isInUse: Bool) -> AgentPB.Check {
-        guard FileSystem.exists(path + "/member") else { return check("data.empty", .pass, path) }
-        let owner = keeper.cluster(cluster).data.storedOwner().map { "the data of \($0)" } ?? "data"
+        guard FileSystem.mayExist(path + "/member") else { return check("data.empty", .pass, path) }
+        let owner: String
+        do throws(SystemError) { owner = try keeper.cluster(cluster).data.storedOwner().map { "the data of \($0)" } ?? "data" } catch {
+            return check("data.empty", .fail, "\(error)")
+        }
         if isInUse {
             return check(
                 "data.empty", .fail, "a running member uses \(owner) in \(path), but the agent has no record of it",
@@ -146,10 +145,10 @@ package struct PreflightChecks: HostComponent {
     /// lock.
     private func isInUse(_ path: String, _ cluster: String) -> Bool {
         if let unit = try? backend.state(cluster), unit.mainProcess > 0 { return true }
-        let descriptor = unsafe covey_open(path + "/member/lock", O_RDONLY, 0)
-        guard descriptor >= 0 else { return false }
-        defer { close(descriptor) }
-        return flock(descriptor, LOCK_SH | LOCK_NB) != 0 && errno == EWOULDBLOCK
+        // A lock that cannot be tested may be held.
+        do throws(SystemError) { return try !DiskFile(opening: path + "/member/lock", O_RDONLY).tryLockShared() } catch {
+            return error.code != ENOENT && error.code != ENOTDIR
+        }
     }
 
     private func port(_ port: Int, _ address: String) -> AgentPB.Check {
@@ -168,23 +167,19 @@ package struct PreflightChecks: HostComponent {
     private func diskSpeed(_ directory: String) -> (time: UInt64, AgentPB.Check) {
         let path = "\(directory)/.covey-disk-check"
         // The folder's owner might want root to write to another file, so an existing link is removed and never followed.
-        unsafe unlink(path)
-        let descriptor = unsafe covey_open(path, O_WRONLY | O_CREAT | O_EXCL | O_NOFOLLOW, 0o600)
-        guard descriptor >= 0 else { return (0, check("disk.fdatasync", .fail, "\(SystemError("open", path))")) }
-        defer {
-            close(descriptor)
-            unsafe unlink(path)
-        }
-        let record = [UInt8](repeating: 0x5a, count: 2300)
         var times: [UInt64] = []
-        for _ in 0..<100 {
-            let start = Clock.monotonic()
-            let written = unsafe record.withUnsafeBytes { unsafe write(descriptor, $0.baseAddress, $0.count) }
-            guard written == record.count, fdatasync(descriptor) == 0 else {
-                return (0, check("disk.fdatasync", .fail, "\(SystemError("write", path))"))
+        do throws(SystemError) {
+            try FileSystem.remove(path)
+            let file = try DiskFile(opening: path, O_WRONLY | O_CREAT | O_EXCL | O_NOFOLLOW)
+            defer { FileSystem.removeBestEffort(path) }
+            let record = [UInt8](repeating: 0x5a, count: 2300)
+            for _ in 0..<100 {
+                let start = Clock.monotonic()
+                try file.append(record)
+                try file.syncData()
+                times.append(Clock.monotonic() - start)
             }
-            times.append(Clock.monotonic() - start)
-        }
+        } catch { return (0, check("disk.fdatasync", .fail, "\(error)")) }
         times.sort()
         let p99 = times[98]
         let text = "p99 \(p99 / 1_000_000).\(p99 / 100_000 % 10) ms, worst \(times[99] / 1_000_000) ms in \(directory)"
@@ -196,15 +191,14 @@ package struct PreflightChecks: HostComponent {
         )
     }
 
-    /// ST_NOEXEC of statvfs.
-    private static let noExecution: UInt = 8
-
     /// Programs are started from /var/lib/covey/versions.
     private func executableMountCheck(_ parent: String) -> AgentPB.Check {
         var path = directories.versions
-        while !FileSystem.exists(path), let slash = path.lastIndex(of: "/"), slash > path.startIndex { path = String(path[..<slash]) }
-        var status = statvfs()
-        let isRefused = unsafe statvfs(path, &status) == 0 && status.f_flag & Self.noExecution != 0
+        while !FileSystem.mayExist(path), let slash = path.lastIndex(of: "/"), slash > path.startIndex { path = String(path[..<slash]) }
+        let isRefused: Bool
+        do throws(SystemError) { isRefused = try FileSystem.volume(of: path).isMountedNoexec } catch {
+            return check("slots.exec", .fail, "\(error)")
+        }
         return check(
             "slots.exec", isRefused ? .fail : .pass, isRefused ? "\(path) is on a file system mounted noexec" : path,
             "mount \(directories.versions) without noexec: server binaries are run from there")
@@ -223,7 +217,7 @@ package struct PreflightChecks: HostComponent {
 
     private func lines(_ path: String) -> [Substring] {
         // Missing files in /proc say nothing.
-        guard let bytes = try? FileSystem.read(path) else { return [] }
+        guard let bytes = bestEffort({ try FileSystem.read(path) }) else { return [] }
         return String(decoding: bytes, as: UTF8.self).split(separator: "\n").map { $0 }
     }
 

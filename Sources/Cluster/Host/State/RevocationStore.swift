@@ -40,11 +40,13 @@ enum RevocationFile {
 package struct RevocationStore: ClusterComponent {
     let hosted: HostedCluster
 
-    package func all() -> [AgentPB.IssuedCertificate] { IssuedCertificateIndex(directories.revoked(cluster)).all(now: now) }
+    package func all() throws(PKIError) -> [AgentPB.IssuedCertificate] {
+        try IssuedCertificateIndex(directories.revoked(cluster)).all(now: now)
+    }
 
     /// Empty lists are written, too, because a member that should read a file does not start without it.
     package func write() throws(GRPCStatus) {
-        let (own, now) = (all(), now)
+        let (own, now) = (try perform { try all() }, now)
         try hosted.files.makeDirectory()
         try perform { () throws(PKIError) in
             for role in CARole.allCases {
@@ -56,8 +58,8 @@ package struct RevocationStore: ClusterComponent {
     }
 
     func describe(_ seen: inout AgentPB.ObserveResponse) {
-        seen.revoked = all()
-        seen.issued = IssuedCertificateIndex(directories.issued(cluster)).all(now: now)
+        seen.revoked = keeper.fileErrors.reporting(else: []) { try all() }
+        seen.issued = keeper.fileErrors.reporting(else: []) { try IssuedCertificateIndex(directories.issued(cluster)).all(now: now) }
         func trusted(_ role: CARole) -> [String] {
             // A host without a member has no authorities for members.
             ((try? Certificate.load("\(directories.tls(cluster))/\(role.bundle)")) ?? []).map { Hexadecimal.encode($0.fingerprint) }

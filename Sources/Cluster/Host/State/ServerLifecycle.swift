@@ -35,15 +35,15 @@ package struct ServerLifecycle: ClusterComponent {
     private var boot: String {
         let path = "/proc/sys/kernel/random/boot_id"
         // Without this, a process id that is reused after a reboot could cause an unnecessary restart.
-        return (try? FileSystem.read(path)).map { String(decoding: $0, as: UTF8.self).filter { !$0.isWhitespace } } ?? "-"
+        return bestEffort { try FileSystem.read(path) }.map { String(decoding: $0, as: UTF8.self).filter { !$0.isWhitespace } } ?? "-"
     }
 
     /// The settings in a member's files on disk that a running server would need to know. Nil when there are no files.
-    private func settings(_ files: [RenderedFile]) -> [String]? {
+    private func settings(_ files: [RenderedFile]) throws(SystemError) -> [String]? {
         var lines: [String] = []
         var isThere = false
         for file in files {
-            guard let bytes = try? FileSystem.read(file.path) else { continue }
+            guard let bytes = try FileSystem.readIfExists(file.path) else { continue }
             isThere = true
             lines += Self.settings(String(decoding: bytes, as: UTF8.self))
         }
@@ -62,17 +62,17 @@ package struct ServerLifecycle: ClusterComponent {
         guard unit.mainProcess > 0 else { return nil }
         let process = "\(boot) \(unit.mainProcess)"
         if let known = hosted.running, known.process == process { return known }
-        // A record that cannot be read was not written by an agent that knew this process.
-        let bytes = try? FileSystem.read(record())
+        // A record that cannot be read is reported, and then replaced.
+        let bytes = keeper.fileErrors.reporting(else: nil) { try FileSystem.readIfExists(record()) }
         if let known = bytes.flatMap({ RunningSettings(String(decoding: $0, as: UTF8.self)) }), known.process == process {
             hosted.running = known
             return known
         }
-        guard let there = settings(files) else { return nil }
+        guard let there = keeper.fileErrors.reporting(else: nil, { try settings(files) }) else { return nil }
         let found = RunningSettings(process: process, settings: there)
         hosted.running = found
         // On a full disk it is at least remembered while this agent runs.
-        try? FileSystem.write(Array(found.text.utf8), to: record(), mode: 0o600)
+        bestEffort { try FileSystem.write(Array(found.text.utf8), to: record(), mode: 0o600) }
         return found
     }
 

@@ -15,22 +15,22 @@ package struct AdoptedUnitRegistry: Sendable {
     func record(_ cluster: String) -> String { directories.records(cluster) + "/unit" }
 
     /// Nil for a member that runs as ours.
-    func name(_ cluster: String) -> String? {
-        guard let bytes = try? FileSystem.read(record(cluster)), !bytes.isEmpty else { return nil }
+    func name(_ cluster: String) throws(SystemError) -> String? {
+        guard let bytes = try FileSystem.readIfExists(record(cluster)), !bytes.isEmpty else { return nil }
         return String(decoding: bytes, as: UTF8.self)
     }
 
     /// A unit in /etc/systemd/system cannot be masked, so one that must not start has a condition that never holds.
     private func fence(_ unit: String) -> String { "\(directories.root)/etc/systemd/system/\(unit).d/50-covey.conf" }
 
-    func isFenced(_ unit: String) -> Bool { FileSystem.exists(fence(unit)) }
+    func isFenced(_ unit: String) throws(SystemError) -> Bool { try FileSystem.exists(fence(unit)) }
 
     func setFenced(_ unit: String, _ cluster: String, _ on: Bool) throws(PKIError) {
         let path = fence(unit)
         guard on else {
-            unsafe unlink(path)
+            try PKIFile.remove(path)
             // Only when it is empty: others may have drop-ins of their own.
-            unsafe rmdir(String(path[..<(path.lastIndex(of: "/") ?? path.endIndex)]))
+            bestEffort { try FileSystem.removeEmptyDirectory(FileSystem.parent(of: path)) }
             return
         }
         let text = """

@@ -35,11 +35,11 @@ package final class ProcessBackend: ServiceBackend {
     private var backups: [String: SupervisedProcess] = [:]
     private static let stopLimit: UInt64 = 90_000_000_000
 
-    package init(_ directories: AgentPaths, program: String) {
+    package init(_ directories: AgentPaths, program: String) throws(SystemError) {
         self.directories = directories
         self.program = program
-        // Without a readable file, no server was ever enabled here.
-        guard let bytes = try? FileSystem.read(file), let json = try? JSONValue(parsing: bytes) else { return }
+        // Without the file, no server was ever enabled here. An unreadable one is an error, because it may record a masked server.
+        guard let bytes = try FileSystem.readIfExists(file), let json = try? JSONValue(parsing: bytes) else { return }
         for member in json.members ?? [] {
             var service = Service()
             service.isEnabled = member.value["enabled"]?.bool ?? false
@@ -185,7 +185,12 @@ package final class ProcessBackend: ServiceBackend {
         let inventory = (try? InventoryFile.read(directories.inventory(cluster)))?.inventory
         let flags = ["--config-file=\(configuration)"]
         // The program of a version slot, upstream's as installed, or our own.
-        let slot = SymbolicLink.target(of: directories.binaryLink(cluster))
+        let slot: String
+        do throws(SystemError) { slot = try FileSystem.linkTarget(directories.binaryLink(cluster)) } catch {
+            // Starting the packaged binary instead could be a downgrade.
+            services[cluster]?.startAt = Clock.monotonic() + 10_000_000_000
+            return Output.error("covey agent: cannot start the server of \(cluster): \(error)\n")
+        }
         let isOurs = inventory?.engine.binary == nil
         let words = MemberProcess.commandLine(
             (slot.isEmpty || !isOurs ? [] : ["server"]) + flags, program: slot.isEmpty ? inventory?.engine.binary : slot)

@@ -54,7 +54,11 @@ package final class SystemdBackend: ServiceBackend {
 
     package init(_ foreign: AdoptedUnitRegistry) { self.foreign = foreign }
 
-    private func unit(_ cluster: String) -> String { foreign.name(cluster) ?? "covey-server@\(cluster).service" }
+    private func adoptedUnit(_ cluster: String) throws(SupervisorError) -> String? {
+        do throws(SystemError) { return try foreign.name(cluster) } catch { throw SupervisorError(description: "\(error)") }
+    }
+
+    private func unit(_ cluster: String) throws(SupervisorError) -> String { try adoptedUnit(cluster) ?? "covey-server@\(cluster).service" }
 
     /// A broken connection (the bus was restarted) is opened again once.
     private func withBus<Value>(_ body: (SystemBus) throws(BusError) -> Value) throws(SupervisorError) -> Value {
@@ -73,46 +77,52 @@ package final class SystemdBackend: ServiceBackend {
     }
 
     package func state(_ cluster: String) throws(SupervisorError) -> AgentPB.UnitState {
-        let unit = unit(cluster)
+        let unit = try unit(cluster)
+        let isFenced: Bool
+        do throws(SystemError) { isFenced = try foreign.isFenced(unit) } catch { throw SupervisorError(description: "\(error)") }
         let status = try withBus { bus throws(BusError) in try bus.status(unit) }
         return AgentPB.UnitState(
             active: status.activeState, sub: status.subState, status: status.statusText,
             mainProcess: status.mainProcess,
             restarts: status.restarts, exitStatus: status.exitStatus, isEnabled: status.isEnabled,
-            isMasked: status.isMasked || foreign.isFenced(unit))
+            isMasked: status.isMasked || isFenced)
     }
 
     package func needsReload(_ cluster: String) throws(SupervisorError) -> Bool {
         // When the unit of somebody else is read again is for that somebody to say.
-        if foreign.name(cluster) != nil { return false }
-        return try withBus { bus throws(BusError) in try bus.needsReload(unit(cluster)) }
+        if try adoptedUnit(cluster) != nil { return false }
+        let unit = try unit(cluster)
+        return try withBus { bus throws(BusError) in try bus.needsReload(unit) }
     }
 
     package func reload() throws(SupervisorError) { try withBus { bus throws(BusError) in try bus.reload() } }
 
     /// To stop the kubelet would stop more than a member.
     private func requireDedicatedUnit(_ cluster: String) throws(SupervisorError) {
-        guard let unit = foreign.name(cluster), Inventory.Host.sharedUnits.contains(unit) else { return }
+        guard let unit = try adoptedUnit(cluster), Inventory.Host.sharedUnits.contains(unit) else { return }
         throw SupervisorError(
             description: "the member runs under \(unit), which also runs other workloads: Covey monitors it but never starts or stops it")
     }
 
     package func start(_ cluster: String) throws(SupervisorError) {
         try requireDedicatedUnit(cluster)
+        let unit = try unit(cluster)
         try withBus { bus throws(BusError) in
-            try bus.resetFailed(unit(cluster))
-            try bus.start(unit(cluster))
+            try bus.resetFailed(unit)
+            try bus.start(unit)
         }
     }
 
     package func stop(_ cluster: String) throws(SupervisorError) {
         try requireDedicatedUnit(cluster)
-        try withBus { bus throws(BusError) in try bus.stop(unit(cluster)) }
+        let unit = try unit(cluster)
+        try withBus { bus throws(BusError) in try bus.stop(unit) }
     }
 
     package func restart(_ cluster: String) throws(SupervisorError) {
         try requireDedicatedUnit(cluster)
-        try withBus { bus throws(BusError) in try bus.restart(unit(cluster)) }
+        let unit = try unit(cluster)
+        try withBus { bus throws(BusError) in try bus.restart(unit) }
     }
 
     package func setEnabled(_ cluster: String, _ on: Bool) throws(SupervisorError) {
@@ -122,7 +132,8 @@ package final class SystemdBackend: ServiceBackend {
 
     package func setStartsAtBoot(_ cluster: String, _ on: Bool) throws(SupervisorError) {
         try requireDedicatedUnit(cluster)
-        try withBus { bus throws(BusError) in if on { try bus.enable(unit(cluster)) } else { try bus.disable(unit(cluster)) } }
+        let unit = try unit(cluster)
+        try withBus { bus throws(BusError) in if on { try bus.enable(unit) } else { try bus.disable(unit) } }
     }
 
     package func setHealthTimerEnabled(_ cluster: String, _ on: Bool) throws(SupervisorError) {
@@ -153,18 +164,21 @@ package final class SystemdBackend: ServiceBackend {
 
     package func setMasked(_ cluster: String, _ on: Bool) throws(SupervisorError) {
         try requireDedicatedUnit(cluster)
-        if let unit = foreign.name(cluster) {
+        if let unit = try adoptedUnit(cluster) {
             do throws(PKIError) { try foreign.setFenced(unit, cluster, on) } catch { throw SupervisorError(description: "\(error)") }
             return try reload()
         }
+        let unit = try unit(cluster)
         try withBus { bus throws(BusError) in
-            if on { try bus.mask(unit(cluster)) } else { try bus.unmask(unit(cluster)) }
+            if on { try bus.mask(unit) } else { try bus.unmask(unit) }
             try bus.reload()
-            if on { try bus.resetFailed(unit(cluster)) }
+            if on { try bus.resetFailed(unit) }
         }
     }
 
-    package func lastErrorMessage(_ cluster: String) -> String { JournalReader.lastMessage(of: unit(cluster)) }
+    package func lastErrorMessage(_ cluster: String) -> String {
+        do throws(SupervisorError) { return JournalReader.lastMessage(of: try unit(cluster)) } catch { return error.description }
+    }
 
     package func isBackupWorkerRunning(_ cluster: String) throws(SupervisorError) -> Bool {
         let status = try withBus { bus throws(BusError) in try bus.status("covey-backup@\(cluster).service") }

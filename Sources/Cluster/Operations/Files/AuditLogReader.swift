@@ -2,23 +2,15 @@
 
 import Crypto
 import Glibc
+import Linux
 import Planner
 
 package enum AuditLogReader {
     /// The most bytes in one answer.
     package static let bytesMax = 1 << 20
 
-    package static func segments(_ directory: String) -> [UInt64] {
-        guard let handle = unsafe opendir(directory) else { return [] }
-        defer { unsafe closedir(handle) }
-        var found: [UInt64] = []
-        while let entry = unsafe readdir(handle) {
-            let name = unsafe withUnsafeBytes(of: &entry.pointee.d_name) {
-                unsafe String(decoding: $0.prefix { $0 != 0 }, as: UTF8.self)
-            }
-            if let segment = AuditChain.segment(name) { found.append(segment) }
-        }
-        return found.sorted()
+    package static func segments(_ directory: String) throws(SystemError) -> [UInt64] {
+        try FileSystem.namesIfExists(in: directory).compactMap { AuditChain.segment($0) }.sorted()
     }
 
     package static func read(_ directory: String, _ segment: UInt64) throws(PKIError) -> [UInt8] {
@@ -28,7 +20,8 @@ package enum AuditLogReader {
     /// The last records as they are on the disk, oldest first.
     package static func last(_ directory: String, _ count: Int) throws(PKIError) -> [UInt8] {
         var lines: [ArraySlice<UInt8>] = []
-        for segment in AuditLogReader.segments(directory).reversed() where lines.count < count {
+        let segments = try PKIFile.perform { () throws(SystemError) in try AuditLogReader.segments(directory) }
+        for segment in segments.reversed() where lines.count < count {
             lines = try AuditLogReader.read(directory, segment).split(separator: 0x0a) + lines
         }
         var bytes: [UInt8] = []
@@ -44,7 +37,7 @@ package enum AuditLogReader {
         _ directory: String, of owner: AuditChain.Owner? = nil, _ anchor: AuditChain.Anchor?
     ) throws(PKIError) -> AuditChain {
         var chain = AuditChain(of: owner, anchor: anchor)
-        let segments = AuditLogReader.segments(directory)
+        let segments = try PKIFile.perform { () throws(SystemError) in try AuditLogReader.segments(directory) }
         for segment in segments {
             chain.append(segment: segment, try AuditLogReader.read(directory, segment), isLast: segment == segments.last)
         }

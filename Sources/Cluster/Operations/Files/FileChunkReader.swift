@@ -1,7 +1,6 @@
 // Reads a file of any size in pieces, from any position.
 
 import AgentAPI
-import CLinux
 import Glibc
 import Linux
 
@@ -12,8 +11,9 @@ package final class FileChunkReader: Sendable {
 
     package init(_ path: String) throws(OperationError) {
         self.path = path
-        descriptor = unsafe covey_open(path, O_RDONLY | O_CLOEXEC, 0)
-        guard descriptor >= 0 else { throw OperationError(code: 2, text: "\(SystemError("open", path))") }
+        do throws(SystemError) { descriptor = try FileSystem.openDescriptor(path, O_RDONLY) } catch {
+            throw OperationError(code: 2, text: "\(error)")
+        }
     }
 
     deinit { close(descriptor) }

@@ -27,9 +27,9 @@ extension Ledger {
 
 /// Tells which engine wrote the data in a folder, because the other engine must not be started on it.
 package enum DataDirectoryFormat {
-    package static func engine(_ data: String) -> String {
-        if FileSystem.exists(data + "/member/covey.json") { return "covey" }
-        return FileSystem.exists(data + "/member/snap/db") ? "etcd" : ""
+    package static func engine(_ data: String) throws(SystemError) -> String {
+        if try FileSystem.exists(data + "/member/covey.json") { return "covey" }
+        return try FileSystem.exists(data + "/member/snap/db") ? "etcd" : ""
     }
 }
 
@@ -43,9 +43,9 @@ package enum MemberIdentityFile {
         try PKIFile.syncParent(of: path)
     }
 
-    package static func token(_ path: String) -> String? {
-        // Without a readable file, nobody knows whose data it is.
-        guard let bytes = try? FileSystem.read(path), let json = try? JSONValue(parsing: bytes) else { return nil }
+    package static func token(_ path: String) throws(SystemError) -> String? {
+        // Without a valid file, nobody knows whose data it is.
+        guard let bytes = try FileSystem.readIfExists(path), let json = try? JSONValue(parsing: bytes) else { return nil }
         return json["token"]?.string
     }
 }

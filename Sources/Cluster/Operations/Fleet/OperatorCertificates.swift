@@ -9,7 +9,7 @@ import Linux
 extension ClusterCAs {
     /// For commands that only look. An operator who has only looked for a month must still be able to see the cluster.
     package static func renewOperator(_ directory: StateDirectory, _ inventory: Inventory) {
-        guard FileSystem.exists(operatorDirectory(directory) + "/agent.crt"), areOnThisMachine(directory) else { return }
+        guard FileSystem.isAccessible(operatorDirectory(directory) + "/agent.crt"), areOnThisMachine(directory) else { return }
         do throws(PKIError) {
             for event in try ClusterCAs(directory, inventory).events { ProgressLog(inventory).log(event) }
         } catch {

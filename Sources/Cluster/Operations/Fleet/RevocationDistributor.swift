@@ -15,16 +15,24 @@ package struct RevocationDistributor: FleetComponent {
 
     private static var now: Int64 { Int64(Clock.wall() / 1_000_000_000) }
 
+    /// The records of an index on this machine. An error is logged, so that what the hosts know is still used.
+    private func records(_ index: IssuedCertificateIndex?) -> [AgentPB.IssuedCertificate] {
+        do throws(PKIError) { return try index?.all(now: Self.now) ?? [] } catch {
+            events.log("the list of certificates is incomplete: \(error)")
+            return []
+        }
+    }
+
     /// All revocations that any host or this machine knows.
     package func known(_ seen: [String: AgentPB.ObserveResponse]) -> [AgentPB.IssuedCertificate] {
-        let all = seen.sorted { $0.key < $1.key }.flatMap(\.value.revoked) + (identity.caSet?.revoked.all(now: Self.now) ?? [])
+        let all = seen.sorted { $0.key < $1.key }.flatMap(\.value.revoked) + records(identity.caSet?.revoked)
         var known: Set<String> = []
         return all.filter { known.insert($0.serial).inserted }
     }
 
     /// All certificates issued by this machine and by holders.
     private func issued(_ seen: [String: AgentPB.ObserveResponse]) -> [AgentPB.IssuedCertificate] {
-        seen.values.flatMap(\.issued) + (identity.caSet?.issuedIndex.all(now: Self.now) ?? [])
+        seen.values.flatMap(\.issued) + records(identity.caSet?.issuedIndex)
     }
 
     /// Revokes the certificates that identified a host's member. `returns`: a new member is about to be made on the same host, with
@@ -56,9 +64,15 @@ package struct RevocationDistributor: FleetComponent {
         }
         var known: Set<String> = []
         let all = (self.known(seen) + more + outsiders.map { $0.revoked(at: Self.now) }).filter { known.insert($0.serial).inserted }
-        guard !all.isEmpty else { return [:] }
-        saveLocally(all)
         var failed: [String: String] = [:]
+        // Without this machine's indexes, no host is known to have every revocation.
+        do throws(PKIError) {
+            for index in [identity.caSet?.revoked, identity.caSet?.issuedIndex] { _ = try index?.all(now: Self.now) }
+        } catch {
+            for name in names { failed[name] = "\(error)" }
+        }
+        guard !all.isEmpty else { return failed }
+        saveLocally(all)
         for name in names {
             guard let agent = seen[name], held.hosts.contains(name) else {
                 failed[name] = "agent unreachable"
@@ -78,8 +92,10 @@ package struct RevocationDistributor: FleetComponent {
     /// Keeps the list on this machine too, for hosts that are away and in case no remaining host knows it.
     private func saveLocally(_ all: [AgentPB.IssuedCertificate]) {
         guard let book = identity.caSet?.revoked else { return }
-        let has = Set(book.all(now: Self.now).map(\.serial))
-        do throws(PKIError) { try book.add(all.filter { !has.contains($0.serial) }, now: Self.now) } catch {
+        do throws(PKIError) {
+            let has = Set(try book.all(now: Self.now).map(\.serial))
+            try book.add(all.filter { !has.contains($0.serial) }, now: Self.now)
+        } catch {
             events.log("cannot record the revocations in \(book.path): \(error)")
         }
     }

@@ -192,18 +192,22 @@ extension Fleet {
     }
 
     /// The serial numbers of valid certificates that people have.
-    fileprivate func operatorSerials(_ role: IntermediateCAKind) -> [String] { operatorRecords(role).map(\.serial) }
+    fileprivate func operatorSerials(_ role: IntermediateCAKind) throws(PKIError) -> [String] { try operatorRecords(role).map(\.serial) }
 
-    private func operatorRecords(_ role: IntermediateCAKind) -> [AgentPB.IssuedCertificate] {
-        let revoked = Set(caSet.revoked.all(now: caSet.now).map(\.serial))
-        return caSet.issuedIndex.all(now: caSet.now).filter {
+    private func operatorRecords(_ role: IntermediateCAKind) throws(PKIError) -> [AgentPB.IssuedCertificate] {
+        let revoked = Set(try caSet.revoked.all(now: caSet.now).map(\.serial))
+        return try caSet.issuedIndex.all(now: caSet.now).filter {
             $0.authority == role.rawValue && $0.owner.hasPrefix(OperatorGrant.ownerPrefix) && !revoked.contains($0.serial)
         }
     }
 
     /// Operators whose certificate for agents still comes from the old authority, according to the book of issued ones.
     private func operatorsOnOldCA() throws(OperationError) -> [String] {
-        let (theirs, before) = (operatorRecords(.agent), try caStore(.agent).formerOperatorSerials)
+        let store = try caStore(.agent)
+        let theirs: [AgentPB.IssuedCertificate], before: Set<String>
+        do throws(PKIError) { (theirs, before) = (try operatorRecords(.agent), try store.formerOperatorSerials()) } catch {
+            throw OperationError(text: "\(error)")
+        }
         // A client with a certificate of the new authority no longer needs the old one.
         let late = Set(theirs.filter { before.contains($0.serial) }.map(\.owner))
             .subtracting(theirs.filter { !before.contains($0.serial) }.map(\.owner))

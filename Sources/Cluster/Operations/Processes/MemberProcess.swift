@@ -36,10 +36,7 @@ package enum MemberProcess {
     }
 
     package static func ownBinary() -> String? {
-        var buffer = [CChar](repeating: 0, count: 4096)
-        let count = unsafe readlink("/proc/self/exe", &buffer, buffer.count)
-        guard count > 0, count < buffer.count else { return nil }
-        return String(decoding: buffer[..<count].map { UInt8(bitPattern: $0) }, as: UTF8.self)
+        bestEffort { try FileSystem.linkTarget("/proc/self/exe") }.flatMap { $0.isEmpty ? nil : $0 }
     }
 
     /// Like `ownBinary`, but still the original path after a package has replaced the file.

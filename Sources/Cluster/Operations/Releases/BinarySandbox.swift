@@ -34,7 +34,7 @@ package enum BinarySandbox: Sendable {
         let place = if case .child = self { "/tmp" } else { directory }
         let configuration = "\(place)/.covey-configuration-\(Hexadecimal.encode(SecureRandom.bytes(8)))"
         try PKIFile.write(bytes, to: configuration, mode: 0o644)
-        defer { unsafe unlink(configuration) }
+        defer { FileSystem.removeBestEffort(configuration) }
         guard let response = execute(path, ["server", "--config-file", configuration, "--check-config"]) else {
             return "the binary cannot be executed"
         }

@@ -5,7 +5,6 @@
 //     covey-0.5.0.manifest.sig who says so
 
 import AgentAPI
-import CLinux
 import Crypto
 import Glibc
 import Inventory
@@ -40,8 +39,8 @@ package struct ReleaseArtifact: Sendable {
         self.path = path
         let manifestPath = Self.manifestPath(path)
         let signaturePath = Self.signaturePath(path)
-        guard FileSystem.exists(manifestPath) else {
-            guard !FileSystem.exists(signaturePath) else { throw ReleaseError("\(signaturePath) exists, but \(manifestPath) is missing") }
+        guard FileSystem.mayExist(manifestPath) else {
+            guard !FileSystem.mayExist(signaturePath) else { throw ReleaseError("\(signaturePath) exists, but \(manifestPath) is missing") }
             manifest = try Self.describe(path, facts)
             text = Array(manifest.text.utf8)
             signature = []
@@ -51,7 +50,7 @@ package struct ReleaseArtifact: Sendable {
             text = try PKIFile.read(manifestPath)
             guard let read = ArtifactManifest(text) else { throw PKIError.library(what: manifestPath, reason: "is not a manifest") }
             manifest = read
-            if FileSystem.exists(signaturePath) {
+            if try PKIFile.exists(signaturePath) {
                 guard let parsed = SignatureFile.parse(try PKIFile.read(signaturePath)) else {
                     throw PKIError.library(what: signaturePath, reason: "is not a signature: 64 bytes in base64 are expected")
                 }
@@ -110,15 +109,8 @@ package struct ReleaseArtifact: Sendable {
 
     /// Reads a piece of the program; empty at the end of the file.
     package func read(at offset: UInt64, _ count: Int) throws(OperationError) -> [UInt8] {
-        let descriptor = unsafe covey_open(path, O_RDONLY, 0)
-        guard descriptor >= 0 else { throw OperationError(text: "\(SystemError("open", path))") }
-        defer { close(descriptor) }
-        var buffer = [UInt8](repeating: 0, count: count)
-        while true {
-            let got = unsafe pread(descriptor, &buffer, count, off_t(offset))
-            if got < 0 && errno == EINTR { continue }
-            guard got >= 0 else { throw OperationError(text: "\(SystemError("read", path))") }
-            return Array(buffer[..<got])
+        do throws(SystemError) { return try DiskFile(opening: path, O_RDONLY).readAvailable(Int(offset)..<Int(offset) + count) } catch {
+            throw OperationError(text: "\(error)")
         }
     }
 }

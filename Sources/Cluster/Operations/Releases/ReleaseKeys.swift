@@ -19,7 +19,9 @@ package struct ReleaseKeys: Sendable {
             if let key = PublicKeyText.key(text) { keys.append((name, key)) }
         }
         guard !directory.isEmpty else { return }
-        for file in FileSystem.namesIfReadable(in: directory) where file.hasSuffix(".pub") || file.hasSuffix(".pem") {
+        var files: [String] = []
+        do throws(SystemError) { files = try FileSystem.namesIfExists(in: directory) } catch { problems.append("\(error)") }
+        for file in files where file.hasSuffix(".pub") || file.hasSuffix(".pem") {
             do throws(PKIError) {
                 let key = try Self.load("\(directory)/\(file)")
                 keys.append((String(file.dropLast(4)), key))

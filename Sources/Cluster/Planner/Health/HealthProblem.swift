@@ -9,6 +9,7 @@ package enum HealthProblem: String, Sendable, CaseIterable {
     case damagedData = "data.damaged"
     case foreignData = "data.owner"
     case oldData = "data.old"
+    case unreadableFile = "file.unreadable"
     case restarts = "unit.restarts"
     case backups = "backup.none"
     case backup = "backup.missed"
@@ -19,7 +20,7 @@ package enum HealthProblem: String, Sendable, CaseIterable {
     /// `fail`: the cluster is at risk; `warn`: it is degraded.
     package var verdict: AgentPB.Check.Verdict {
         switch self {
-        case .disk, .data, .damagedData, .foreignData, .oldData, .restarts, .backups: .fail
+        case .disk, .data, .damagedData, .foreignData, .oldData, .unreadableFile, .restarts, .backups: .fail
         case .backup, .backupTarget: .warn
         case .backupsAreGood: .pass
         }
@@ -28,7 +29,7 @@ package enum HealthProblem: String, Sendable, CaseIterable {
     /// Whether the finding prevents `covey apply` from reporting "Nothing to do". Restarts count only while the member is unhealthy.
     package func blocksNothingToDo(isHealthy: Bool) -> Bool {
         switch self {
-        case .disk, .data, .damagedData, .foreignData, .oldData: true
+        case .disk, .data, .damagedData, .foreignData, .oldData, .unreadableFile: true
         case .restarts: !isHealthy
         case .backups, .backup, .backupTarget, .backupsAreGood: false
         }
@@ -47,6 +48,7 @@ package enum HealthProblem: String, Sendable, CaseIterable {
         case .damagedData: "parts of its data are damaged"
         case .foreignData: "its data belongs to another member"
         case .oldData: "its data is older than what it has acknowledged"
+        case .unreadableFile: "the agent cannot access a file"
         case .restarts: "its server keeps crashing"
         case .backups: "there is no verified backup"
         case .backup: "a backup was missed"

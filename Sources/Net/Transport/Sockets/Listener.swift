@@ -51,7 +51,7 @@ package final class Listener: EventHandler {
         loop.deregister(registration)
         self.registration = nil
         close(descriptor)
-        if address.isUnix { unsafe unlink(address.description) }
+        if address.isUnix { FileSystem.removeBestEffort(address.description) }
     }
 
     package func ready(readable: Bool, writable: Bool) {

@@ -84,7 +84,7 @@ final class StoreIntegrity {
         case .store, .restore: break
         default: return
         }
-        guard !neededExamination, let directory, LMDBStore.exists(directory.storePath) else { return }
+        guard !neededExamination, let directory, FileSystem.mayExist(directory.storePath) else { return }
         log(.warn, "the store cannot be loaded; restarting to examine it", [("error", "\(error)")])
         logger.finish()
         StoreDamageHandler.reexecute()

@@ -80,7 +80,7 @@ private struct AdoptCommand {
     }
 
     func run() throws -> Int32 {
-        let there = FileSystem.exists(path) ? try InventoryFile.read(path).inventory : nil
+        let there = try FileSystem.exists(path) ? InventoryFile.read(path).inventory : nil
         let name = there?.name ?? values.text("name")
         guard isPlainName(name) else { throw OperationError(code: 2, text: "\"\(name)\" is not a valid name for a cluster") }
         let draft = AdoptionDraft(name, try members())

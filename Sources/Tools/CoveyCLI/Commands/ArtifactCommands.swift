@@ -60,7 +60,9 @@ private enum ArtifactCommands {
         let name = try singleArgument(words, "name, for example release-2026")
         guard isPlainName(name) else { throw ReleaseError("\"\(name)\" is not a valid name for a key: use letters, digits and dashes") }
         let path = "\(directory)/\(name)"
-        guard !FileSystem.exists(path + ".key") else { throw ReleaseError("\(path).key already exists; keys are never overwritten") }
+        let exists: Bool
+        do throws(SystemError) { exists = try FileSystem.exists(path + ".key") } catch { throw ReleaseError("\(error)") }
+        guard !exists else { throw ReleaseError("\(path).key already exists; keys are never overwritten") }
         do throws(PKIError) {
             let key = try PrivateKey.generate(.ed25519)
             let line = try PublicKeyText.text(key)
@@ -87,7 +89,7 @@ private enum ArtifactCommands {
             let text = Array(manifest.text.utf8)
             let signature = try DetachedSignature.make(key, text)
             // The signature is written last, so that a program with a signature is complete.
-            unsafe unlink(ReleaseArtifact.signaturePath(path))
+            try PKIFile.remove(ReleaseArtifact.signaturePath(path))
             try PKIFile.write(text, to: ReleaseArtifact.manifestPath(path), mode: 0o644)
             try PKIFile.write(
                 Array(SignatureFile.text(signature).utf8), to: ReleaseArtifact.signaturePath(path), mode: 0o644)

@@ -8,6 +8,7 @@ import CLI
 import Crypto
 import Inventory
 import JSON
+import Linux
 import Operations
 import Planner
 import Primitives
@@ -58,11 +59,11 @@ private struct AuditCommand {
     // MARK: Files
 
     func run(directory: String) -> Int32 {
-        guard !AuditLogReader.segments(directory).isEmpty else {
-            Output.problem("\(directory) contains no audit log (audit-*.log)", of: "audit")
-            return 1
-        }
         do throws(PKIError) {
+            guard try !PKIFile.perform({ () throws(SystemError) in try AuditLogReader.segments(directory) }).isEmpty else {
+                Output.problem("\(directory) contains no audit log (audit-*.log)", of: "audit")
+                return 1
+            }
             if !verifies {
                 show([(directory, try AuditLogReader.last(directory, last))])
                 return 0
@@ -152,7 +153,11 @@ private struct AuditCommand {
 
     private func verify(_ fleet: Fleet, _ names: [String]) async -> Int32 {
         guard let directory = fleet.identity.directory else { unreachable("only operators verify audit logs") }
-        let memory = AuditCheckpoints(directory)
+        let memory: AuditCheckpoints
+        do throws(SystemError) { memory = try AuditCheckpoints(directory) } catch {
+            Output.problem("cannot read the last verified audit records: \(error)", of: "audit")
+            return 1
+        }
         var found: [HostResult] = []
         for name in names {
             do throws(OperationError) {

@@ -148,7 +148,9 @@ private struct BackupCommand {
             return 0
         }
         if let path = given("to") {
-            guard !FileSystem.exists(path) else { throw BackupUsageError(description: "\(path) exists; choose another name, or remove it") }
+            guard try !FileSystem.exists(path) else {
+                throw BackupUsageError(description: "\(path) exists; choose another name, or remove it")
+            }
             let restored = try archive.restore(chain, with: identities, to: path)
             if command.values.asJSON {
                 Output.json([
@@ -280,7 +282,7 @@ private struct BackupCommand {
 
     private func withScratchFile<Result>(_ body: (String) throws -> Result) throws -> Result {
         let path = command.values.text("scratch") + "/covey-backup-\(Hexadecimal.encode(SecureRandom.bytes(4))).db"
-        defer { _ = unsafe unlink(path) }
+        defer { FileSystem.removeBestEffort(path) }
         return try body(path)
     }
 }

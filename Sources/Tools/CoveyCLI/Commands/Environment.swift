@@ -12,7 +12,7 @@ extension Subcommand {
         Command("env", CommonOptions.inventory, "print environment variables for etcdctl", options: CommonOptions.standard)
     ) { command in
         ClusterCAs.renewOperator(command.directory, command.inventory)
-        guard command.inventory.clientCA.isNone || FileSystem.exists(command.directory.client + "/client.crt") else {
+        guard command.inventory.clientCA.isNone || FileSystem.isAccessible(command.directory.client + "/client.crt") else {
             return command.reportingFailureSync { () throws(OperationError) in
                 throw OperationError(
                     code: 3,

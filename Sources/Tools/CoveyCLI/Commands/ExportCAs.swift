@@ -75,7 +75,9 @@ extension FleetCommand {
                 code: 2, text: "specify a recipient with --to; `age-keygen -o key.txt` generates a key and prints its public key")
         }
         let path = values.text("output-file").isEmpty ? "\(inventory.name)-authorities.tar.age" : values.text("output-file")
-        guard !FileSystem.exists(path) else { throw OperationError(code: 3, text: "\(path) already exists and will not be overwritten") }
+        let exists: Bool
+        do throws(SystemError) { exists = try FileSystem.exists(path) } catch { throw OperationError(text: "\(error)") }
+        guard !exists else { throw OperationError(code: 3, text: "\(path) already exists and will not be overwritten") }
         do throws(PKIError) {
             let files = try CAArchive.files(of: directory)
             try PKIFile.write(CAArchive.encrypted(files, to: recipients), to: path, mode: 0o600)

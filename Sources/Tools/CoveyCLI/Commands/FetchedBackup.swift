@@ -25,7 +25,7 @@ struct FetchedBackup: Sendable {
     /// The token of the incarnation from which the backup comes; empty when unknown.
     var token: String
 
-    func remove() { unsafe unlink(path) }
+    func remove() { FileSystem.removeBestEffort(path) }
 }
 
 struct BackupDownloader {
@@ -41,7 +41,7 @@ struct BackupDownloader {
     /// Whether the arguments ask for a backup in a target instead of a snapshot file.
     static func isRequested(_ command: FleetCommand) -> Bool {
         // An argument that names an existing file means that file.
-        if let word = command.words.first, word != "latest", FileSystem.exists(word) { return false }
+        if let word = command.words.first, word != "latest", FileSystem.isAccessible(word) { return false }
         return command.words.first == "latest" || ["target", "identity", "at", "revision"].contains(where: command.values.isSet)
     }
 
@@ -91,7 +91,7 @@ struct BackupDownloader {
 
     /// An operator who was admitted by another one has no authorities and needs none.
     var hasOperatorIdentity: Bool {
-        ClusterCAs.areOnThisMachine(directory) || FileSystem.exists(ClusterCAs.operatorDirectory(directory) + "/agent.crt")
+        ClusterCAs.areOnThisMachine(directory) || FileSystem.mayExist(ClusterCAs.operatorDirectory(directory) + "/agent.crt")
     }
 
     private func restoreCAs(_ files: [BundledFile]) throws {

@@ -116,7 +116,7 @@ extension Subcommand {
 
     /// Whether the cluster was made by `covey up`.
     private static func isLocal(_ inventory: Inventory, _ directory: StateDirectory) -> Bool {
-        inventory.supervisor == .processes && FileSystem.exists(directory.ledger)
+        inventory.supervisor == .processes && FileSystem.mayExist(directory.ledger)
     }
 
     /// A local cluster has no agents, so nobody could revoke what is issued.

@@ -31,8 +31,8 @@ extension Subcommand {
         ],
         alone: { typed in
             let directory = typed.values.text("manifests")
-            let hasInventory = typed.values.isSet("file") || typed.values.isSet("to") || FileSystem.exists(typed.values.text("file"))
-            guard typed.values.isSet("manifests") || !hasInventory && FileSystem.exists(directory + "/kube-apiserver.yaml") else {
+            let hasInventory = typed.values.isSet("file") || typed.values.isSet("to") || FileSystem.mayExist(typed.values.text("file"))
+            guard typed.values.isSet("manifests") || !hasInventory && FileSystem.mayExist(directory + "/kube-apiserver.yaml") else {
                 return nil
             }
             return StackedControlPlane(directory: directory).printSteps(for: typed.arguments.first)
@@ -49,8 +49,12 @@ private struct StackedControlPlane: Sendable {
 
     func printSteps(for backup: String?) -> Int32 {
         guard let backup else { return refuse("specify a backup: a snapshot file written by etcdctl snapshot save") }
-        guard let apiServer = pod("kube-apiserver") else { return refuse("there is no \(directory)/kube-apiserver.yaml") }
-        guard let etcd = pod("etcd") else {
+        let (apiServer, etcd): (StaticPod?, StaticPod?)
+        do throws(SystemError) { (apiServer, etcd) = (try pod("kube-apiserver"), try pod("etcd")) } catch {
+            return refuse("\(error); run this command as root")
+        }
+        guard let apiServer else { return refuse("there is no \(directory)/kube-apiserver.yaml") }
+        guard let etcd else {
             let servers = apiServer.flags["etcd-servers"] ?? "etcd servers that its manifest does not list"
             return refuse(
                 "this node's API server stores its data in \(servers). Run this command with that cluster's inventory: -f cluster.yaml")
@@ -93,10 +97,8 @@ private struct StackedControlPlane: Sendable {
         return 2
     }
 
-    private func pod(_ name: String) -> StaticPod? {
-        // A user who cannot read the manifest is told that it does not exist: only root can read it, and only root can follow the
-        // steps.
-        (try? FileSystem.readWithMode("\(directory)/\(name).yaml")).map { StaticPod(String(decoding: $0.bytes, as: UTF8.self)) }
+    private func pod(_ name: String) throws(SystemError) -> StaticPod? {
+        try FileSystem.readIfExists("\(directory)/\(name).yaml").map { StaticPod(String(decoding: $0, as: UTF8.self)) }
     }
 
     /// Asks the members for their list; nil when none answers. kubeadm's server certificates also work for clients.

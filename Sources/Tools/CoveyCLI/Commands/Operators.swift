@@ -22,11 +22,14 @@ extension Subcommand {
 }
 
 extension FleetCommand {
+    private func issued(by caSet: ClusterCAs) throws(OperationError) -> [AgentPB.IssuedCertificate] {
+        do throws(PKIError) { return try caSet.issuedIndex.all(now: caSet.now) } catch { throw OperationError(text: "\(error)") }
+    }
     fileprivate func listOperators(_ fleet: Fleet) async throws(OperationError) -> Int32 {
         guard let caSet = fleet.identity.caSet else { throw OperatorGrant.missingCAKeysFailure }
         let seen = await fleet.agents.observe(inventory.hosts.map(\.name), inventory.name)
         let revoked = Dictionary(fleet.revocations.known(seen).map { ($0.serial, $0.revoked) }, uniquingKeysWith: { first, _ in first })
-        let all = caSet.issuedIndex.all(now: caSet.now).filter {
+        let all = try issued(by: caSet).filter {
             $0.owner.hasPrefix(OperatorGrant.ownerPrefix) && $0.authority == IntermediateCAKind.agent.rawValue
         }
         var list = TableOutput(["OPERATOR", "UNTIL", "SERIAL", "STATE"])
@@ -55,7 +58,7 @@ extension FleetCommand {
         guard name != OperatorGrant.root else {
             throw OperationError(code: 2, text: "root is the operator that has the CAs on this machine, and cannot be revoked")
         }
-        let theirs = caSet.issuedIndex.all(now: caSet.now).filter { $0.owner == OperatorGrant.owner(name) }
+        let theirs = try issued(by: caSet).filter { $0.owner == OperatorGrant.owner(name) }
         guard !theirs.isEmpty else { throw OperationError(code: 2, text: "there is no operator called \(name): covey operator ls") }
         // Recorded before any host is asked, because the book also reaches hosts that are away now.
         do throws(PKIError) { try caSet.revoked.add(theirs.map { $0.revoked(at: caSet.now) }, now: caSet.now) } catch {

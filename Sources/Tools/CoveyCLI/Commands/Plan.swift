@@ -52,13 +52,14 @@ private struct PlanCommand {
             return 3
         }
         do throws(CommandFailure) {
-            let ledger = FileSystem.exists(directory.ledger) ? try Ledger.load(directory.ledger) : nil
-            if FileSystem.exists(directory.ledger) && ledger == nil {
+            let ledger = FileSystem.mayExist(directory.ledger) ? try Ledger.load(directory.ledger) : nil
+            if FileSystem.mayExist(directory.ledger) && ledger == nil {
                 throw CommandFailure(
                     code: 3, text: "\(directory.ledger) is not a valid membership ledger; restore it from a copy")
             }
+            let members = try UpCommand.localState(file.inventory, directory)
             do throws(LocalPlan.Refusal) {
-                let plan = try LocalPlan.decide(file.inventory, ledger, UpCommand.localState(file.inventory, directory))
+                let plan = try LocalPlan.decide(file.inventory, ledger, members)
                 if asJSON {
                     Output.document(plan.json(file.inventory))
                 } else {

@@ -81,9 +81,10 @@ struct UpCommand {
         try system { () throws(PKIError) in try directory.create() }
         let lock = try lock()
         var ledger = try readLedger()
+        let members = try Self.localState(inventory, directory)
         let plan: LocalPlan
         do throws(LocalPlan.Refusal) {
-            plan = try LocalPlan.decide(inventory, ledger, Self.localState(inventory, directory))
+            plan = try LocalPlan.decide(inventory, ledger, members)
         } catch {
             throw CommandFailure(code: 3, text: "\(error.what).\nnothing was changed; \(error.next)")
         }
@@ -116,18 +117,20 @@ struct UpCommand {
     }
 
     private func readLedger() throws(CommandFailure) -> Ledger? {
-        guard FileSystem.exists(directory.ledger) else { return nil }
+        guard FileSystem.mayExist(directory.ledger) else { return nil }
         guard let ledger = try Ledger.load(directory.ledger) else {
             throw CommandFailure(code: 3, text: "\(directory.ledger) is not a valid membership ledger; restore it from a copy")
         }
         return ledger
     }
 
-    static func localState(_ inventory: Inventory, _ directory: StateDirectory) -> [String: LocalPlan.MemberData] {
+    static func localState(_ inventory: Inventory, _ directory: StateDirectory) throws(CommandFailure) -> [String: LocalPlan.MemberData] {
         var found: [String: LocalPlan.MemberData] = [:]
         for host in inventory.hosts {
-            found[host.name] = LocalPlan.MemberData(
-                hasData: directory.hasData(host.name), token: MemberIdentityFile.token(directory.identity(host.name)))
+            do throws(SystemError) {
+                found[host.name] = LocalPlan.MemberData(
+                    hasData: directory.hasData(host.name), token: try MemberIdentityFile.token(directory.identity(host.name)))
+            } catch { throw CommandFailure(code: 1, text: "\(error)") }
         }
         return found
     }
@@ -169,7 +172,10 @@ struct UpCommand {
 
     private func checkEngine(_ plan: LocalPlan) throws(CommandFailure) {
         for name in plan.members {
-            let made = DataDirectoryFormat.engine(directory.data(name))
+            let made: String
+            do throws(SystemError) { made = try DataDirectoryFormat.engine(directory.data(name)) } catch {
+                throw CommandFailure(code: 1, text: "\(error)")
+            }
             guard !made.isEmpty, made != inventory.engine.name else { continue }
             throw CommandFailure(
                 code: 3,

@@ -116,7 +116,8 @@ private struct WhoCommand: Sendable {
     /// By the name its member has, which is in the settings the agent has written.
     private func isThisHost(_ host: String) -> Bool {
         let path = HostFiles.configurationDirectory(observer.file.inventory.name) + "/server.yaml"
-        guard let settings = try? FileSystem.read(path) else { return false }
+        // Without access to the settings, the host is treated as remote.
+        guard let settings = bestEffort({ try FileSystem.read(path) }) else { return false }
         return SettingsDifference.settings(String(decoding: settings, as: UTF8.self)).contains("name: \"\(host)\"")
     }
 

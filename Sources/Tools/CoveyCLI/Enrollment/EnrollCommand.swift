@@ -94,7 +94,7 @@ struct EnrollCommand {
             }
             for (host, pem) in zip(wanted, requests) {
                 try install(host, pem, caSet)
-                AuditCheckpoints(directory).markReenrolled(host.name)
+                AuditCheckpoints.markReenrolled(host.name, in: directory)
                 events.log(host.name, "enrolled: agent on \(host.address) port \(HostRecord.defaultPort)")
             }
             return 0

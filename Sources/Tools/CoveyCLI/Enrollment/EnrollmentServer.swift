@@ -161,7 +161,7 @@ final class EnrollmentServer {
         }
         let record = HostRecord(name: host.name, address: host.address, port: HostRecord.defaultPort)
         events.log(host.name, "joined: agent on \(host.address) port \(record.port)")
-        AuditCheckpoints(caSet.directory).markReenrolled(host.name)
+        AuditCheckpoints.markReenrolled(host.name, in: caSet.directory)
         waiting.remove(host.name)
         // The pause lets the answer be sent first.
         if waiting.isEmpty { loop.schedule(after: 500_000_000) { [loop] in loop.stop() } }

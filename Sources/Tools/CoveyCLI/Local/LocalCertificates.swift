@@ -81,8 +81,8 @@ struct LocalCertificates {
         let (certificate, key) = files(role)
         // The key is written first, so an interrupted bootstrap can leave it alone. Once members have run they trust the CA, and a
         // missing certificate is an error.
-        let isInUse = FileSystem.exists(key) && inventory.hosts.contains { directory.hasData($0.name) }
-        guard FileSystem.exists(certificate) || isInUse else { return nil }
+        let isInUse = try PKIFile.exists(key) && inventory.hosts.contains { directory.hasData($0.name) }
+        guard try PKIFile.exists(certificate) || isInUse else { return nil }
         guard let first = try Certificate.load(certificate).first else { throw .noCertificate(source: certificate) }
         let ca = try CertificateAuthority(certificate: first, key: PrivateKey.load(key, mustBePrivate: true))
         guard first.secondsLeft(now: now) > 0 else {
@@ -139,7 +139,7 @@ struct LocalCertificates {
 
     /// Why the pair must be made; nil when the one on disk is good, empty when there is none.
     private func reissueReason(_ path: String, _ keyPath: String, _ profile: CertificateProfile, _ newCA: Bool) -> String? {
-        guard FileSystem.exists(path), FileSystem.exists(keyPath) else { return "" }
+        guard FileSystem.mayExist(path), FileSystem.mayExist(keyPath) else { return "" }
         // A new pair solves any problem with the files.
         guard let certificate = try? Certificate.load(path).first, let key = try? PrivateKey.load(keyPath),
             certificate.belongs(to: key)

@@ -1,4 +1,3 @@
-import CLinux
 import Glibc
 import Linux
 
@@ -9,8 +8,8 @@ struct StateDirectoryLock: ~Copyable {
     enum Failure: Error { case held(by: String), system(SystemError) }
 
     init(_ path: String) throws(Failure) {
-        descriptor = unsafe covey_open(path, O_RDWR | O_CREAT, 0o600)
-        guard descriptor >= 0 else { throw .system(SystemError("open", path)) }
+        let descriptor: Int32
+        do throws(SystemError) { descriptor = try FileSystem.openDescriptor(path, O_RDWR | O_CREAT) } catch { throw .system(error) }
         guard flock(descriptor, LOCK_EX | LOCK_NB) == 0 else {
             let holder = Self.holder(descriptor)
             let code = errno
@@ -19,16 +18,19 @@ struct StateDirectoryLock: ~Copyable {
             throw .system(SystemError("lock", path, code: code))
         }
         let text = "\(getpid())\n"
-        ftruncate(descriptor, 0)
-        _ = unsafe text.utf8.withContiguousStorageIfAvailable { unsafe pwrite(descriptor, $0.baseAddress, $0.count, 0) }
+        // The process ID only improves another command's error message. The lock is the flock.
+        if ftruncate(descriptor, 0) == 0 {
+            _ = unsafe text.utf8.withContiguousStorageIfAvailable { unsafe pwrite(descriptor, $0.baseAddress, $0.count, 0) }
+        }
+        self.descriptor = descriptor
     }
 
     deinit { close(descriptor) }
 
     /// The id of the process that holds the lock, as text; empty when there is none.
-    static func holder(of path: String) -> String {
-        let descriptor = unsafe covey_open(path, O_RDWR, 0)
-        guard descriptor >= 0 else { return "" }
+    static func holder(of path: String) throws(SystemError) -> String {
+        let opened = try FileSystem.ifExists { () throws(SystemError) in try FileSystem.openDescriptor(path, O_RDWR) }
+        guard let descriptor = opened else { return "" }
         defer { close(descriptor) }
         if flock(descriptor, LOCK_SH | LOCK_NB) == 0 { return "" }
         return holder(descriptor)

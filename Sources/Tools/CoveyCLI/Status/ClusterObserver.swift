@@ -41,10 +41,10 @@ struct ClusterObserver: Sendable {
         let beside = file.path.lastIndex(of: "/").map { String(file.path[..<$0]) } ?? "."
         let isProcesses = file.inventory.supervisor == .processes
         var usual = directory.client
-        if FileSystem.exists(ClusterCAs.operatorDirectory(directory) + "/agent.crt") {
+        if FileSystem.isAccessible(ClusterCAs.operatorDirectory(directory) + "/agent.crt") {
             vantagePoint = .fleet
         } else if let own = ["", "/" + file.inventory.name].map({ beside + $0 }).first(where: {
-            FileSystem.exists($0 + "/ledger.json") && (file.inventory.clientCA.isNone || FileSystem.exists($0 + "/client"))
+            FileSystem.isAccessible($0 + "/ledger.json") && (file.inventory.clientCA.isNone || FileSystem.isAccessible($0 + "/client"))
         }) {
             vantagePoint = .host(directory: own)
             usual = own + "/client"
@@ -54,7 +54,7 @@ struct ClusterObserver: Sendable {
             vantagePoint = .local
         } else {
             vantagePoint = .outside
-            if !FileSystem.exists(directory.client + "/client.crt") {
+            if !FileSystem.isAccessible(directory.client + "/client.crt") {
                 usual = HostFiles.configurationDirectory(file.inventory.name) + "/client"
             }
         }
@@ -74,7 +74,7 @@ struct ClusterObserver: Sendable {
         case .local: _ = try localLedger()
         case .fleet: ClusterCAs.renewOperator(directory, inventory)
         case .waiting(let note): throw CommandFailure(code: 3, text: "there is no cluster \(inventory.name) yet. \(note)")
-        case .outside where !credentials.isPlaintext && !FileSystem.exists(credentials.certificate):
+        case .outside where !credentials.isPlaintext && !FileSystem.isAccessible(credentials.certificate):
             throw CommandFailure(
                 code: ClusterReport.Level.unknown.exitCode,
                 text: "cannot query cluster \(inventory.name): this machine has no certificate for it "
@@ -103,9 +103,11 @@ struct ClusterObserver: Sendable {
             evidence.ledger = try localLedger()
             evidence.certificates = localCertificates()
             evidence.disks = localDisks()
-            if StateDirectoryLock.holder(of: directory.lock).isEmpty {
-                notes.append("`covey up` is not running; start it: covey up \(file.path)")
-            }
+            do throws(SystemError) {
+                if try StateDirectoryLock.holder(of: directory.lock).isEmpty {
+                    notes.append("`covey up` is not running; start it: covey up \(file.path)")
+                }
+            } catch { notes.append("cannot determine whether `covey up` is running: \(error)") }
         case .fleet:
             guard let agents else { unreachable("an operator's machine has an agent client") }
             // Asked at the same time, because the members are known only after the agents have answered.
@@ -172,7 +174,7 @@ struct ClusterObserver: Sendable {
     }
 
     private func localLedger() throws(CommandFailure) -> Ledger {
-        guard FileSystem.exists(directory.ledger) else {
+        guard FileSystem.mayExist(directory.ledger) else {
             throw CommandFailure(
                 code: 3, text: "there is no cluster \(inventory.name) in \(directory.root); create it: covey up \(file.path)"
             )

@@ -16,10 +16,10 @@ struct AuditCheckpoints {
     private var seen: [String: AuditChain.Anchor] = [:]
     private var enrolledAgain: Set<String> = []
 
-    init(_ directory: StateDirectory) {
+    init(_ directory: StateDirectory) throws(SystemError) {
         path = directory.root + "/audit-seen.json"
-        // The first time there is no file. A file that cannot be read remembers nothing.
-        guard let bytes = try? FileSystem.read(path), let json = try? JSONValue(parsing: bytes) else { return }
+        // The first time there is no file. A damaged file remembers nothing.
+        guard let bytes = try FileSystem.readIfExists(path), let json = try? JSONValue(parsing: bytes) else { return }
         for member in json.members ?? [] {
             guard let record = member.value["record"]?.uint64, let hash = member.value["hash"]?.string else { continue }
             seen[member.name] = AuditChain.Anchor(record: record, hash: hash)
@@ -45,6 +45,13 @@ struct AuditCheckpoints {
         var new = self
         new.enrolledAgain.insert(host)
         new.save()
+    }
+
+    /// For enrollment, which has already succeeded and must not fail because of this file.
+    static func markReenrolled(_ host: String, in directory: StateDirectory) {
+        do throws(SystemError) { try AuditCheckpoints(directory).markReenrolled(host) } catch {
+            Output.problem("cannot read the last verified audit records: \(error)", of: "audit")
+        }
     }
 
     private func save() {

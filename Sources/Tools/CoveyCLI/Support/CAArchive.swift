@@ -21,7 +21,7 @@ struct CAArchive {
 
     static func files(of directory: StateDirectory) throws(PKIError) -> [BundledFile] {
         var files: [BundledFile] = []
-        for name in FileSystem.namesIfReadable(in: directory.pki)
+        for name in try PKIFile.perform({ () throws(SystemError) in try FileSystem.namesIfExists(in: directory.pki) })
         where name.hasSuffix(".crt") || name.hasSuffix(".key") || isIndexFile(name) {
             files.append(BundledFile(BundledFile.caSet + name, try PKIFile.read("\(directory.pki)/\(name)")))
         }
@@ -64,14 +64,11 @@ struct CAArchive {
 
     /// Places either everything or nothing, because the folder gets its final name last.
     func install(in directory: StateDirectory, of cluster: String) throws(PKIError) {
-        guard !FileSystem.exists(directory.pki) else {
+        guard try !PKIFile.exists(directory.pki) else {
             throw .library(what: directory.pki, reason: "already exists, and CAs are never overwritten; move it aside if it is not needed")
         }
         let place = "\(directory.pki).\(Hexadecimal.encode(SecureRandom.bytes(4)))"
-        defer {
-            for name in FileSystem.namesIfReadable(in: place) { unsafe unlink("\(place)/\(name)") }
-            unsafe rmdir(place)
-        }
+        defer { bestEffort { try FileSystem.removeFlatDirectory(place) } }
         try directory.create()
         try PKIFile.makeDirectories(place)
         for file in files {
@@ -84,7 +81,7 @@ struct CAArchive {
         guard ca.certificate.organizations == [cluster] else {
             throw .library(what: ca.certificate.subject, reason: "does not belong to cluster \(cluster)")
         }
-        guard unsafe rename(place, directory.pki) == 0 else { throw .file(SystemError("rename", place)) }
+        try PKIFile.rename(place, to: directory.pki)
         try PKIFile.syncParent(of: directory.pki)
     }
 }

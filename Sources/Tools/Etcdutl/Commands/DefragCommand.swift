@@ -14,13 +14,13 @@ import WAL
 enum DefragCommand {
     static func run(_ invocation: UtilInvocation) throws(ToolError) {
         let directory = invocation.values.text("data-dir")
-        if CoveyDirectory.exists(directory) {
+        if try CoveyDirectory.exists(directory) {
             let source = try CoveyDirectory(directory)
             let file = source.data.store + "/data.mdb"
             try report(file, invocation.console) { () throws(ToolError) in try rewriteStore(source) }
         } else {
             let file = EtcdDirectory.databasePath(directory)
-            guard FileSystem.exists(file) else {
+            guard try GoFileErrors.exists(file) else {
                 throw ToolError(
                     .error, "\(directory) is not a data directory: there is no \(file)",
                     advice: "Specify the directory that the server uses as --data-dir.")

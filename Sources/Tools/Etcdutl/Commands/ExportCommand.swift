@@ -35,7 +35,7 @@ enum ExportCommand {
     private static func exportSnapshot(
         _ source: CoveyDirectory, to file: String, _ console: UtilConsole
     ) throws(ToolError) {
-        guard !FileSystem.entryExists(file) else { throw ToolError(.error, "\(file) exists; choose another name, or remove it") }
+        guard try !GoFileErrors.entryExists(file) else { throw ToolError(.error, "\(file) exists; choose another name, or remove it") }
         let log = try source.log()
         let store = try source.store()
         let applied = StateMachine.appliedIndex(in: store.view())
@@ -54,7 +54,7 @@ enum ExportCommand {
                 try FileSystem.removeTree(copy)
                 try FileSystem.makeDirectory(copy)
             }
-            defer { try? FileSystem.removeTree(copy) }  // best effort: the copy is only a temporary file
+            defer { bestEffort { try FileSystem.removeTree(copy) } }  // the copy is only a temporary file
             try GoFileErrors.copy(source.data.store + "/data.mdb", to: copy + "/data.mdb")
             let entries = try LogReplay.apply(log, upTo: limit, to: copy)
             console.info("applied the WAL entries that were not in the store yet", json: [("entries", "\(entries)")])
@@ -105,7 +105,7 @@ enum ExportCommand {
             throw .arguments("--wal-dir applies only to a new directory; with --in-place, use --source-wal-dir")
         }
         let wal = invocation.path("source-wal-dir")
-        guard CoveyDirectory.exists(path) || !FileSystem.entryExists(EtcdDirectory.databasePath(path)) else {
+        if try !CoveyDirectory.exists(path), try GoFileErrors.entryExists(EtcdDirectory.databasePath(path)) {
             try InPlaceImport.recover(DataDirectory(path, wal: wal))
             return invocation.console.info("the data directory is already in etcd's format", [("data-dir", path)])
         }
@@ -129,7 +129,7 @@ private struct ExportableMember {
     private let version: ClusterVersion
 
     init(_ source: CoveyDirectory) throws(ToolError) {
-        guard !FileSystem.entryExists(source.data.fencingFile) else {
+        guard try !GoFileErrors.entryExists(source.data.fencingFile) else {
             throw ToolError(
                 .error,
                 "the member in \(source.data.root) is fenced: it has lost acknowledged entries, and must not vote until it has caught up",

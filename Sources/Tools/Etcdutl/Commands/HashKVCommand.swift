@@ -20,12 +20,12 @@ enum HashKVCommand {
     }
 
     static func hash(_ path: String, _ revision: Int64) throws(ToolError) -> StoreHash {
-        if CoveyDirectory.exists(path) {
+        if try CoveyDirectory.exists(path) {
             let directory = try CoveyDirectory(path)
             return try hash(try directory.store(), revision, path)
         }
         let database = EtcdDirectory.databasePath(path)
-        let file = try BoltFile(FileSystem.exists(database) ? database : path, call: "stat")
+        let file = try BoltFile(GoFileErrors.exists(database) ? database : path, call: "stat")
         let store: BoltImageStore
         do throws(BoltDamage) { store = try BoltImageStore(try file.image()) } catch {
             throw ToolError(.error, "\(file.path): \(error)")

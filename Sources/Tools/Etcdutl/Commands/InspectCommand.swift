@@ -20,8 +20,8 @@ enum InspectCommand {
         guard style.format == .simple || style.format == .json else { throw CommandOutput.unsupported(style.format) }
         let wal = invocation.path("wal-dir")
         var remains =
-            CoveyDirectory.exists(path) ? try inspectCovey(DataDirectory(path, wal: wal)) : try inspectEtcd(DataDirectory(path, wal: wal))
-        if let file = invocation.path("ack-watermark-file") { remains.remember(file) }
+            try CoveyDirectory.exists(path) ? inspectCovey(DataDirectory(path, wal: wal)) : inspectEtcd(DataDirectory(path, wal: wal))
+        if let file = invocation.path("ack-watermark-file") { try remains.remember(file) }
         if style.format == .json { return invocation.console.line(remains.json.text()) }
         for line in remains.lines { invocation.console.line(line) }
     }
@@ -36,22 +36,23 @@ enum InspectCommand {
         do { try membership.restore(view) } catch { throw ToolError(.error, "\(data.store): \(error)") }
         var remains = OfflineMemberState(
             log, engine: "covey", applied: StateMachine.appliedIndex(in: view), revision: StoredRevision.newest(in: view), membership)
-        for line in UnsyncedRecordFile(data.peerWatermarksFile).read() where line.count == 5 {
+        let peers = try watermarkLines(data.peerWatermarksFile)
+        for line in peers where line.count == 5 {
             if line[0] == remains.member.rawValue {
                 remains.lastLeaderTerm = line[1]
             } else {
                 remains.acknowledged.append(OfflineMemberState.Acknowledged(MemberID(line[0]), line[1...]))
             }
         }
-        remains.isDamaged = FileSystem.entryExists(data.damageFile) || !store.damage.isEmpty
-        remains.isFenced = FileSystem.entryExists(data.fencingFile)
-        remains.measure(data.store + "/data.mdb", data)
+        remains.isDamaged = try GoFileErrors.entryExists(data.damageFile) || !store.damage.isEmpty
+        remains.isFenced = try GoFileErrors.entryExists(data.fencingFile)
+        try remains.measure(data.store + "/data.mdb", data)
         return remains
     }
 
     private static func inspectEtcd(_ data: DataDirectory) throws(ToolError) -> OfflineMemberState {
         let path = EtcdDirectory.databasePath(data.root)
-        guard FileSystem.entryExists(path) else {
+        guard try GoFileErrors.entryExists(path) else {
             throw ToolError(.error, "\(data.root) is not a data directory of Covey or etcd", advice: "Specify the server's --data-dir.")
         }
         let log = try log(data)
@@ -62,7 +63,7 @@ enum InspectCommand {
         var remains = OfflineMemberState(
             log, engine: "etcd", applied: applied, revision: facts?.revision,
             try LogReplay.membership(log, at: max(applied, log.snapshotIndex)))
-        remains.measure(path, data)
+        try remains.measure(path, data)
         return remains
     }
 
@@ -90,6 +91,10 @@ enum InspectCommand {
     }
 }
 
+private func watermarkLines(_ path: String) throws(ToolError) -> [[UInt64]] {
+    do throws(SystemError) { return try UnsyncedRecordFile(path).read() } catch { throw ToolError(.error, GoFileErrors.describe(error)) }
+}
+
 extension OfflineMemberState {
     fileprivate init(_ log: StoredLog, engine: String, applied: LogIndex, revision: Int64?, _ membership: Membership) {
         let last = log.recovered.entries.last
@@ -102,10 +107,10 @@ extension OfflineMemberState {
             })
     }
 
-    /// Reads the member's ack watermark file, and marks the member as fenced if its data is older than the watermark. The file lies outside
-    /// the data directory, so that restoring an old copy of the data does not roll it back.
-    fileprivate mutating func remember(_ file: String) {
-        guard let line = UnsyncedRecordFile(file).read().first, line.count == 6, line[0] == cluster.rawValue, line[1] == member.rawValue
+    /// Reads the member's ack watermark. It is stored outside the data directory, so that restoring an older copy of the data does not roll
+    /// it back.
+    fileprivate mutating func remember(_ file: String) throws(ToolError) {
+        guard let line = try watermarkLines(file).first, line.count == 6, line[0] == cluster.rawValue, line[1] == member.rawValue
         else {
             return
         }
@@ -115,16 +120,15 @@ extension OfflineMemberState {
         isFenced = true
     }
 
-    fileprivate mutating func measure(_ database: String, _ data: DataDirectory) {
-        func status(_ path: String) -> stat {
-            var status = stat()
-            // If `stat` fails, for example because a running server just deleted the file, count it as empty.
-            return unsafe stat(path, &status) == 0 ? status : stat()
-        }
-        changed = Int64(status(database).st_mtim.tv_sec)
-        // A directory that cannot be read counts as empty.
-        let logs = ((try? FileSystem.names(in: data.wal)) ?? []).map { data.wal + "/" + $0 }
-        bytes = ([database] + logs).reduce(0) { $0 + UInt64(status($1).st_blocks) * 512 }
+    fileprivate mutating func measure(_ database: String, _ data: DataDirectory) throws(ToolError) {
+        do throws(SystemError) {
+            changed = try FileSystem.statusIfExists(database)?.modified ?? 0
+            bytes = 0
+            for path in [database] + (try FileSystem.namesIfExists(in: data.wal)).map({ data.wal + "/" + $0 }) {
+                // A file that has just been deleted takes up no space.
+                bytes += UInt64(try FileSystem.statusIfExists(path)?.allocatedBytes ?? 0)
+            }
+        } catch { throw ToolError(.error, GoFileErrors.describe(error)) }
     }
 
     fileprivate var lines: [String] {

@@ -16,7 +16,7 @@ enum MigrateCommand {
     static func run(_ invocation: UtilInvocation) throws(ToolError) {
         let directory = invocation.values.text("data-dir")
         let target = try target(invocation.values.text("target-version"))
-        if CoveyDirectory.exists(directory) { return try compare(directory, target, invocation.console) }
+        if try CoveyDirectory.exists(directory) { return try compare(directory, target, invocation.console) }
         let database = try BoltFile(EtcdDirectory.databasePath(directory), call: "stat")
         guard invocation.lock(database) else {
             throw ToolError(.error, "a running etcd is using \(database.path)", advice: "Stop that member first.")

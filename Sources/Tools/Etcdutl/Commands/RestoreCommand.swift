@@ -25,7 +25,7 @@ enum RestoreCommand {
         // With --for-etcd, restore to a temporary Covey data directory, and then export that in etcd's format.
         let ours = target + ".ours"
         // Remove the temporary directory of an interrupted attempt. This fails if another process holds its lock.
-        if CoveyDirectory.exists(ours) { try remove(ours) }
+        if try CoveyDirectory.exists(ours) { try remove(ours) }
         try restore(invocation, to: ours, wal: nil)
         try ExportCommand.exportDirectory(try CoveyDirectory(ours), to: target, wal: invocation.path("wal-dir"), invocation.console)
         try remove(ours)
@@ -61,7 +61,7 @@ enum RestoreCommand {
         invocation.console.info("restoring snapshot", fields)
         let founding = NewClusterRecords(founders: founders, bump: bump)
         // Restoring from a data directory is Covey's extension. Under the name etcdutl, only files are accepted.
-        if FileSystem.isDirectory(path) && !invocation.console.isEtcdutl {
+        if !invocation.console.isEtcdutl, try GoFileErrors.isDirectory(path) {
             try SurvivorRestore.fill(site, path, wal: invocation.path("source-wal-dir"), founding, invocation.console)
         } else {
             let file = try BoltFile(path)

@@ -17,7 +17,7 @@ enum SurvivorRestore {
         _ site: DataDirectoryBuilder, _ path: String, wal: String?, _ founding: NewClusterRecords, _ console: UtilConsole
     ) throws(ToolError) {
         let log: StoredLog
-        if CoveyDirectory.exists(path) {
+        if try CoveyDirectory.exists(path) {
             let directory = try CoveyDirectory(path, wal: wal)
             log = try directory.log()
             try copy(directory.data.store, to: site.data.store)
@@ -36,7 +36,7 @@ enum SurvivorRestore {
 
     private static func copy(_ store: String, to copy: String) throws(ToolError) {
         let file = "/data.mdb"
-        guard FileSystem.entryExists(store + file) else {
+        guard try GoFileErrors.entryExists(store + file) else {
             throw ToolError(.error, "\(store)\(file) does not exist", advice: "Use another member's data, or a backup.")
         }
         try DataDirectoryBuilder.onDisk { () throws(SystemError) in _ = try FileSystem.makeDirectory(copy) }

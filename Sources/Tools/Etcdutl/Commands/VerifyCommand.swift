@@ -14,11 +14,11 @@ enum VerifyCommand {
     static func run(_ invocation: UtilInvocation) throws(ToolError) {
         let path = try invocation.singleArgument("verify requires exactly one argument: a snapshot file or a data directory")
         let console = invocation.console
-        if CoveyDirectory.exists(path) {
+        if try CoveyDirectory.exists(path) {
             try verifyCoveyDirectory(path, wal: invocation.path("wal-dir"), console)
-        } else if FileSystem.exists(EtcdDirectory.databasePath(path)) {
+        } else if try GoFileErrors.exists(EtcdDirectory.databasePath(path)) {
             try verifyEtcdDirectory(path, wal: invocation.path("wal-dir"), console)
-        } else if FileSystem.isDirectory(path) {
+        } else if try GoFileErrors.isDirectory(path) {
             throw ToolError(
                 .error, "\(path) is not a data directory of Covey or etcd",
                 advice: "Specify the directory that the server uses as --data-dir.")
@@ -130,7 +130,9 @@ enum VerifyCommand {
                 .error, "\(store) has applied entry \(applied), but the log ends at \(log.lastIndex): part of the log is lost",
                 advice: "Replace the member from a healthy one, or restore a backup.")
         }
-        guard applied >= log.snapshotIndex || received.contains(where: { FileSystem.entryExists($0) }) else {
+        var isCovered = applied >= log.snapshotIndex
+        for path in received where !isCovered { isCovered = try GoFileErrors.entryExists(path) }
+        guard isCovered else {
             throw ToolError(
                 .error,
                 "\(store) is at entry \(applied), before the snapshot at \(log.snapshotIndex): "

@@ -1,7 +1,6 @@
 // Reads a snapshot file, or the database file of an etcd member, in place. Pages are read on demand, so the file's size does not
 // matter.
 
-import CLinux
 import Digest
 import EtcdToolSupport
 import Formats
@@ -24,8 +23,9 @@ final class BoltFile {
     /// Opens the file. `call` is the operation named in the error for a missing file ("open" or "stat"), to match each etcd tool's output.
     init(_ path: String, call: String = "open") throws(ToolError) {
         self.path = path
-        descriptor = unsafe covey_open(path, O_RDONLY | O_CLOEXEC, 0)
-        guard descriptor >= 0 else { throw ToolError(.error, GoFileErrors.describe(SystemError(call, path))) }
+        do throws(SystemError) { descriptor = try FileSystem.openDescriptor(path, O_RDONLY) } catch {
+            throw ToolError(.error, GoFileErrors.describe(SystemError(call, path, code: error.code)))
+        }
         var status = stat()
         guard unsafe fstat(descriptor, &status) == 0 else {
             let error = SystemError("stat", path)

@@ -14,21 +14,21 @@ struct CoveyDirectory {
     let data: DataDirectory
     let lock: DirectoryLock
 
-    static func exists(_ path: String) -> Bool { FileSystem.entryExists(DataDirectory(path).formatFile) }
+    static func exists(_ path: String) throws(ToolError) -> Bool { try GoFileErrors.entryExists(DataDirectory(path).formatFile) }
 
     static let restoreAdvice = "rebuild the member from the others (covey member rebuild), or restore a backup (covey restore)"
 
     init(_ path: String, wal: String? = nil) throws(ToolError) {
         try self.init(unexamined: path, wal: wal)
         // A missing store is not an error here. The caller reports it when it opens the store.
-        if FileSystem.entryExists(data.store + "/data.mdb") { try requireIntactStore() }
+        if try GoFileErrors.entryExists(data.store + "/data.mdb") { try requireIntactStore() }
     }
 
     /// Skips the integrity check. Only for commands that handle damage themselves, or do not read the store.
     init(unexamined path: String, wal: String? = nil) throws(ToolError) {
         data = DataDirectory(path, wal: wal)
-        guard FileSystem.entryExists(data.formatFile) else {
-            let isEtcds = FileSystem.entryExists(EtcdDirectory.databasePath(path))
+        guard try GoFileErrors.entryExists(data.formatFile) else {
+            let isEtcds = try GoFileErrors.entryExists(EtcdDirectory.databasePath(path))
             throw ToolError(
                 .error, "\(path) is not a data directory of Covey" + (isEtcds ? "; it was written by etcd" : ""),
                 advice: isEtcds ? "See `covey util import --help`." : "Specify the directory that the server uses as --data-dir.")

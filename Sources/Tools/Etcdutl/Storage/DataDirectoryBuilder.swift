@@ -39,12 +39,12 @@ final class DataDirectoryBuilder {
         let directory = DataDirectoryBuilder.trimmed(directory)
         self.directory = directory
         walDirectory = wal.map(DataDirectoryBuilder.trimmed) ?? directory + "/member/wal"
-        isInside = FileSystem.entryExists(directory)
+        isInside = try GoFileErrors.entryExists(directory)
         guard !isInside || DataDirectoryBuilder.isEmpty(directory) else {
             throw ToolError(.error, "data-dir \(quoted(directory)) not empty or could not be read")
         }
         let isWalInside = walDirectory.hasPrefix(directory + "/")
-        guard isWalInside || !FileSystem.entryExists(walDirectory) else {
+        if !isWalInside, try GoFileErrors.entryExists(walDirectory) {
             throw ToolError(.error, "wal-dir \(quoted(walDirectory)) exists")
         }
         part = isInside ? directory + "/" + DataDirectoryBuilder.partName : directory + ".part"
@@ -77,8 +77,8 @@ final class DataDirectoryBuilder {
     deinit {
         guard removesPart else { return }
         // The original error was already reported. Anything that cannot be deleted now is deleted by the next attempt.
-        try? FileSystem.removeTree(part)
-        if let walPart { try? FileSystem.removeTree(walPart) }
+        bestEffort { try FileSystem.removeTree(part) }
+        if let walPart { bestEffort { try FileSystem.removeTree(walPart) } }
     }
 
     /// Renames the finished directory into place. The files in it must already be synced.
@@ -107,7 +107,7 @@ final class DataDirectoryBuilder {
 
     /// Removes the files of an interrupted attempt, but only if all their names are expected and the directory is not locked.
     private func removeLeftovers() throws(ToolError) {
-        guard FileSystem.entryExists(part) else { return }
+        guard try GoFileErrors.entryExists(part) else { return }
         let names = DataDirectoryBuilder.names(part) ?? ["?"]
         let memberNames = names.contains("member") ? DataDirectoryBuilder.names(part + "/member") ?? ["?"] : []
         guard DataDirectoryBuilder.ownNames.isSuperset(of: names), DataDirectoryBuilder.ownMemberNames.isSuperset(of: memberNames) else {
@@ -133,12 +133,12 @@ final class DataDirectoryBuilder {
     /// The names of a directory's entries; nil if it cannot be read.
     private static func names(_ directory: String) -> [String]? {
         // The error is dropped, because callers refuse an unreadable directory whatever the reason.
-        try? FileSystem.names(in: directory)
+        bestEffort { try FileSystem.names(in: directory) }
     }
 
     private static func makeParents(of path: String) throws(SystemError) {
         let parent = FileSystem.parent(of: path)
-        guard parent != path, parent != ".", !FileSystem.entryExists(parent) else { return }
+        guard parent != path, parent != ".", try !FileSystem.entryExists(parent) else { return }
         try makeParents(of: parent)
         try FileSystem.makeDirectory(parent)
     }

@@ -26,7 +26,7 @@ struct EtcdDirectory {
     init(_ path: String, wal: String?) throws(ToolError) {
         self.path = path
         let data = DataDirectory(path, wal: wal)
-        if FileSystem.entryExists(data.formatFile) {
+        if try GoFileErrors.entryExists(data.formatFile) {
             throw ToolError(.error, "\(path) is already a data directory of Covey")
         }
         let current = try EtcdDirectory.locked(EtcdDirectory.databasePath(path), in: path)
@@ -38,7 +38,7 @@ struct EtcdDirectory {
     }
 
     private static func locked(_ path: String, in directory: String) throws(ToolError) -> BoltFile {
-        guard FileSystem.entryExists(path) else {
+        guard try GoFileErrors.entryExists(path) else {
             throw ToolError(
                 .error, "\(directory) is not a data directory of etcd: there is no \(path)",
                 advice: "Specify the directory that etcd uses as --data-dir.")
@@ -56,7 +56,7 @@ struct EtcdDirectory {
         let facts = try checked(current)
         guard log.snapshotIndex > facts.consistentIndex ?? 0 else { return (current, facts) }
         let path = log.snap.imagePath(log.snapshotIndex)
-        guard FileSystem.entryExists(path) else {
+        guard try GoFileErrors.entryExists(path) else {
             throw ToolError(
                 .error,
                 "\(current.path) is at entry \(facts.consistentIndex ?? 0), before the snapshot at "

@@ -45,7 +45,7 @@ final class InPlaceConversion {
         guard canRollBack else { return }
         // The original error was already reported. Anything that cannot be deleted now is deleted by the next attempt.
         try? InPlaceConversion.rollBack(data, way)
-        if way == .fromEtcd { try? FileSystem.remove(data.lockFile) }
+        if way == .fromEtcd { FileSystem.removeBestEffort(data.lockFile) }
     }
 
     /// Saves a copy of the old directory. Immutable files are hard-linked, which takes no time and no space.
@@ -61,7 +61,7 @@ final class InPlaceConversion {
         }
         if way == .toEtcd {
             try InPlaceConversion.hardLinkFiles(data.store, kept + "/store") { $0 == "data.mdb" }
-            for file in [data.formatFile, data.peerWatermarksFile] where FileSystem.entryExists(file) {
+            for file in [data.formatFile, data.peerWatermarksFile] where try GoFileErrors.entryExists(file) {
                 try GoFileErrors.copy(file, to: kept + file.dropFirst(data.member.count))
             }
         }
@@ -92,15 +92,22 @@ final class InPlaceConversion {
 
     // MARK: Crash recovery
 
-    static func hasLeftovers(_ data: DataDirectory) -> Bool { Direction.allCases.contains { FileSystem.entryExists(part(data, $0)) } }
+    static func hasLeftovers(_ data: DataDirectory) throws(ToolError) -> Bool {
+        for way in Direction.allCases where try GoFileErrors.entryExists(part(data, way)) { return true }
+        return false
+    }
 
     /// Completes an interrupted conversion if the marker file was already switched, and rolls it back otherwise. The directory must be
     /// locked.
     static func recover(_ data: DataDirectory) throws(ToolError) {
-        for way in Direction.allCases where FileSystem.entryExists(part(data, way)) {
+        for way in Direction.allCases where try GoFileErrors.entryExists(part(data, way)) {
             // Sync first, because a killed process may have created or removed the marker file covey.json without syncing the directory.
             try DataDirectoryBuilder.onDisk { () throws(SystemError) in try FileSystem.syncDirectory(data.member) }
-            if FileSystem.entryExists(data.formatFile) == (way == .fromEtcd) { _ = try cleanUp(data, way) } else { try rollBack(data, way) }
+            if try GoFileErrors.entryExists(data.formatFile) == (way == .fromEtcd) {
+                _ = try cleanUp(data, way)
+            } else {
+                try rollBack(data, way)
+            }
         }
     }
 
@@ -108,7 +115,7 @@ final class InPlaceConversion {
     private static func cleanUp(_ data: DataDirectory, _ way: Direction) throws(ToolError) -> String {
         var kept = data.root + "/" + way.keptName
         var number = 1
-        while FileSystem.entryExists(kept) {
+        while try GoFileErrors.entryExists(kept) {
             number += 1
             kept = data.root + "/\(way.keptName)-\(number)"
         }
@@ -161,7 +168,7 @@ final class InPlaceConversion {
         for name in try names(directory) where isWanted(name) {
             let (from, to) = (directory + "/" + name, other + "/" + name)
             // Some file systems do not support hard links.
-            if unsafe link(from, to) != 0 { try GoFileErrors.copy(from, to: to) }
+            do throws(SystemError) { try FileSystem.makeHardLink(to, to: from) } catch { try GoFileErrors.copy(from, to: to) }
         }
         try DataDirectoryBuilder.onDisk { () throws(SystemError) in try FileSystem.syncDirectory(other) }
     }

@@ -15,14 +15,16 @@ enum InPlaceImport {
     static func run(
         _ data: DataDirectory, objection: (LogIdentity, Membership) -> String?, report: (String, [(String, String)]) -> Void
     ) throws(ToolError) -> Outcome {
-        if FileSystem.entryExists(data.formatFile) || !FileSystem.entryExists(EtcdDirectory.databasePath(data.root)) {
+        let isOurs = try GoFileErrors.entryExists(data.formatFile)
+        let hasDatabase = try GoFileErrors.entryExists(EtcdDirectory.databasePath(data.root))
+        if isOurs || !hasDatabase {
             try recover(data)
-            return FileSystem.entryExists(data.formatFile) ? .wasOurs : .isEmpty
+            return try GoFileErrors.entryExists(data.formatFile) ? .wasOurs : .isEmpty
         }
         let began = Clock.monotonic()
         let lock = try DataDirectoryBuilder.onDirectory { () throws(DataDirectoryError) in try DirectoryLock(data.lockFile) }
         // Check again under the lock, because its previous holder may have completed the import.
-        guard !FileSystem.entryExists(data.formatFile) else { return .wasOurs }
+        guard try !GoFileErrors.entryExists(data.formatFile) else { return .wasOurs }
         let site = try InPlaceConversion(data, .fromEtcd, lock: lock)
         let old = try EtcdImport(data.root, wal: data.wal)
         let log = old.source.log
@@ -45,11 +47,11 @@ enum InPlaceImport {
 
     /// Completes or undoes a conversion that was interrupted.
     static func recover(_ data: DataDirectory) throws(ToolError) {
-        guard InPlaceConversion.hasLeftovers(data) else { return }
+        guard try InPlaceConversion.hasLeftovers(data) else { return }
         let lock = try DataDirectoryBuilder.onDirectory { () throws(DataDirectoryError) in try DirectoryLock(data.lockFile) }
         try withExtendedLifetime(lock) { () throws(ToolError) in
             try InPlaceConversion.recover(data)
-            if !FileSystem.entryExists(data.formatFile) {
+            if try !GoFileErrors.entryExists(data.formatFile) {
                 try DataDirectoryBuilder.onDisk { () throws(SystemError) in try FileSystem.remove(data.lockFile) }
             }
         }
