@@ -151,6 +151,30 @@ private func imports(_ line: Substring) -> String? {
         #expect(offenders("Sources") { $0.contains("Mutex<(") && $0.contains("->") || $0.contains("Mutex<@") } == [])
     }
 
+    /// Passing a path to C needs `unsafe`, which distinguishes these calls from methods of the same name. Calls on descriptors are allowed.
+    @Test func `only the file layer makes system calls on paths`() throws {
+        let calls = """
+            covey_open covey_file_system open openat creat fopen opendir scandir glob rename renameat renameat2 unlink unlinkat rmdir \
+            mkdir mkdirat mkdtemp mkstemp mkfifo stat lstat fstatat statfs statvfs access faccessat chmod fchmodat chown lchown fchownat \
+            symlink symlinkat link linkat readlink readlinkat realpath truncate utimes utimensat
+            """
+        let call = try Regex(#"[^\w.](Glibc\.)?("# + calls.replacing(" ", with: "|") + #")\([^)]"#)
+        #expect(offenders(outsideFileLayer.filter { $0.text.contains("unsafe ") }) { $0.contains("unsafe ") && $0.contains(call) } == [])
+    }
+
+    /// `try?` makes an unreadable file look like a missing one. Use `readIfExists` and its relatives, or `bestEffort`.
+    @Test func `file errors are not discarded with an optional try`() {
+        let discarded = #/try[?!] (\w+\((\w+: )?)?(FileSystem\.|PKIFile\.|DiskFile\(|NewFile\()/#
+        let found = offenders(outsideFileLayer) { line in
+            line.utf8.contains { $0 == UInt8(ascii: "?") || $0 == UInt8(ascii: "!") } && line.contains("File") && line.contains(discarded)
+        }
+        #expect(found == [])
+    }
+
+    private var outsideFileLayer: [SourceFile] {
+        files("Sources").filter { $0.path.hasPrefix("Sources/") && !$0.path.hasPrefix("Sources/Base/Linux/") }
+    }
+
     @Test func `no leftover markers`() {
         let markers = ["TO" + "DO", "FIX" + "ME", "XX" + "X:", "HA" + "CK:"]
         let found = ["Sources", "Tests"].flatMap { offenders($0, having: markers) }
