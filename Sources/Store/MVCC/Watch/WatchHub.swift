@@ -318,7 +318,6 @@ package final class WatchHub {
 
     @inline(__always)
     private func deliver(_ content: WatchDelivery.Content, count: Int, to number: Number, revision: Int64, _ sink: some WatchSink) -> Bool {
-        eventsDelivered += UInt64(count)
         let stream = Int(watchers[Int(number)].stream)
         if streams[stream].isBlocked { return false }
         let delivery = WatchDelivery(stream: streams[stream].tag, watchID: watchers[Int(number)].id, revision: revision, content: content)
@@ -326,6 +325,7 @@ package final class WatchHub {
             streams[stream].isBlocked = true
             return false
         }
+        eventsDelivered += UInt64(count)
         watchers[Int(number)].options.insert(.hadEvents)
         return true
     }
