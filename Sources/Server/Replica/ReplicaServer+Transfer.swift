@@ -80,7 +80,7 @@ extension ReplicaServer {
         guard !isStopped, let transport else { return }
         let needed = message.snapshot?.metadata.index ?? 0
         guard case .success(let image) = result, image.index >= needed, raft.term == message.term else {
-            if case .failure(let error) = result { report("cannot read the store for a snapshot", [("error", "\(error)")]) }
+            if case .failure(let error) = result { warn("cannot read the store for a snapshot", [("error", "\(error)")]) }
             return snapshotSent(to: message.to, ok: false)
         }
         var message = message
@@ -198,7 +198,7 @@ extension ReplicaServer {
         for waiter in compactionWaiters { respond(waiter.reply, .failure(EtcdError.timeout)) }
         compactionWaiters = []
         do throws(SystemError) { try StoreSwap.removeOld(directory.store) } catch {
-            report("cannot remove the replaced store", [("error", "\(error)")])
+            warn("cannot remove the replaced store", [("error", "\(error)")])
         }
         isInstalling = false
         submitBatch(force: true)

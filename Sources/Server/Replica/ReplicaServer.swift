@@ -608,7 +608,7 @@ package final class ReplicaServer {
         guard !isStopped else { return }
         driveToTheEnd()
         transport?.flush()
-        do throws(LogError) { try log.sync() } catch { report("cannot write the log while stopping", [("error", "\(error)")]) }
+        do throws(LogError) { try log.sync() } catch { warn("cannot write the log while stopping", [("error", "\(error)")]) }
         submitBatch(force: true)
         isStopped = true
         transport?.stop()
