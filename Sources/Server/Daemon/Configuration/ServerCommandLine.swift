@@ -45,7 +45,8 @@ package enum ServerCommandLine {
         }
         let level = CompatibilityVersion(
             named: values.isSet("compatibility-version")
-                ? values.text("compatibility-version") : environment.value("ETCD_COMPATIBILITY_VERSION") ?? "")
+                ? values.text("compatibility-version")
+                : prefixes.compactMap { environment.value($0 + "_COMPATIBILITY_VERSION") }.first ?? "")
         if let level, level != .v3_5, values.isSet("v2-deprecation"), values.text("v2-deprecation") == "not-yet" {
             // An explicit version also applies that release's validation: "not-yet" would mean that the v2 API is still served.
             return .usageError(
