@@ -342,24 +342,12 @@ class Flood:
 
 
 @pytest.mark.serial
-def test_covey_leader_removed_by_an_etcd_member(scenario):
+@pytest.mark.parametrize("others", [1, 2])
+def test_covey_leader_removed_by_an_etcd_member(scenario, others):
     """An etcd member proposes the removal of a Covey leader without transferring leadership first. No put may time out because of that,
     on the leader or on a follower. With two members, the proposer must become the next leader."""
-    clusters = [scenario.cluster(kind=["covey"] + ["etcd35"] * others) for others in (1, 2)]
-    lines = []
-    for c in clusters:
-        problem, line = removal_under_flood(c)
-        if problem:
-            # On an overloaded machine the leadership transfer can be too late. The result is then the same as in an etcd cluster.
-            lines.append("first " + problem)
-            problem, line = removal_under_flood(scenario.cluster(kind=[n.kind for n in c]))
-        expect(not problem, "%s (%s)" % (problem, "; ".join(lines)))
-        lines.append(line)
-    print("; ".join(lines))
-
-
-def removal_under_flood(c):
-    """Returns a description of the problem or None, and a summary."""
+    # The time allowed for the leadership transfer grows with the election timeout. The default is too short on a busy machine.
+    c = scenario.cluster(kind=["covey"] + ["etcd35"] * others, flags=["--election-timeout=3000"])
     leader, via, member = c[1], c[2], c[1].id
     c.lead(leader)
     floods = [Flood(node) for node in c]
@@ -375,15 +363,10 @@ def removal_under_flood(c):
     until("puts continue", lambda: all(flood.done > count + 100 for flood, count in zip(floods[1:], counts)))
     for flood in floods:
         flood.stop()
-    problem = None
     for flood in floods[1:]:
-        if flood.errors:
-            problem = "puts through %s: %s" % (flood.node.name, dict(flood.errors))
+        expect(not flood.errors, "puts through %s: %s" % (flood.node.name, dict(flood.errors)))
     waited = [text for text in floods[0].errors if "timed out" in text or "DEADLINE" in text]
-    if waited:
-        problem = "puts through the leader waited: %s" % waited
-    return problem, "%d members: %d puts, at the leader %s" % (
-        len(floods), sum(f.done for f in floods), dict(floods[0].errors))
+    expect(not waited, "puts through the leader waited: %s" % waited)
 
 
 def tool(argv, environment=None, **more):
