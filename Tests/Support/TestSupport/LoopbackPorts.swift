@@ -5,6 +5,11 @@ import Glibc
 import Linux
 
 private let handedOut = Mutex<Set<Int>>([])
+/// The sockets that hold this process's most recent port reservations. Older ones are released to bound the number of descriptors.
+private let reservations = Mutex<[Int32]>([])
+private let reservationsMax = 128
+/// Replays of the etcdctl recordings listen on these ports.
+private let recordedPorts = 27_700..<27_900
 
 /// Returns unused loopback ports. No port is returned twice by this process.
 package func freePorts(_ count: Int) -> [Int] { (0..<count).map { _ in freePort() } }
@@ -12,8 +17,30 @@ package func freePorts(_ count: Int) -> [Int] { (0..<count).map { _ in freePort(
 package func freePort() -> Int {
     while true {
         let port = Int.random(in: 10_240..<firstEphemeralPort)
-        if succeeds(port, { bind($0, $1, $2) }), handedOut.withLock({ $0.insert(port).inserted }) { return port }
+        guard !recordedPorts.contains(port), handedOut.withLock({ $0.insert(port).inserted }) else { continue }
+        if succeeds(port, { bind($0, $1, $2) }), reserve(port) { return port }
     }
+}
+
+/// Reserves the port among all test processes on the machine by binding an abstract Unix socket, as harness/addresses.py does.
+private func reserve(_ port: Int) -> Bool {
+    let name = Array("\0covey-tests/port/\(port)".utf8)
+    var address = sockaddr_un()
+    address.sun_family = sa_family_t(AF_UNIX)
+    withUnsafeMutableBytes(of: &address.sun_path) { $0.copyBytes(from: name) }
+    let descriptor = socket(AF_UNIX, Int32(SOCK_STREAM.rawValue | SOCK_CLOEXEC.rawValue), 0)
+    precondition(descriptor >= 0, "cannot create a socket to reserve a port: errno \(errno)")
+    let length = socklen_t(MemoryLayout<sa_family_t>.size + name.count)
+    let result = withUnsafePointer(to: &address) { $0.withMemoryRebound(to: sockaddr.self, capacity: 1) { bind(descriptor, $0, length) } }
+    guard result == 0 else {
+        close(descriptor)
+        return false
+    }
+    reservations.withLock {
+        $0.append(descriptor)
+        if $0.count > reservationsMax { close($0.removeFirst()) }
+    }
+    return true
 }
 
 private let firstEphemeralPort: Int = {
