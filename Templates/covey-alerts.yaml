@@ -5,14 +5,14 @@ groups:
   - name: covey
     rules:
       - alert: CoveyClusterUnknown
-        expr: min by (cluster) (covey_cluster_health_status) == 4
+        expr: min by (cluster) (covey_cluster_health) == 4
         for: 2m
         labels: {severity: critical}
         annotations:
           summary: "No agent knows the state of cluster {{ $labels.cluster }}."
           remedy: "covey status; covey doctor"
       - alert: CoveyNoQuorum
-        expr: max by (cluster) (covey_cluster_health_status) == 3
+        expr: max by (cluster) (covey_cluster_health) == 3
         for: 30s
         labels: {severity: critical}
         annotations:
@@ -48,7 +48,7 @@ groups:
           remedy: "Check its disk: covey preflight"
       - alert: CoveyMemberDiskSlow
         # Two and a half times the usual storage.maxFsyncP99: above this, covey status reports AT-RISK and a leader steps down.
-        expr: covey_member_sync_seconds > 0.025
+        expr: covey_member_fsync_seconds > 0.025
         for: 5m
         labels: {severity: warning}
         annotations:

@@ -21,27 +21,27 @@ def member(name, role="voter", **other):
 def state(level, summary, members, reasons=(), operation=None):
     steps = [{"time": now - 60 + 6 * number, "host": host, "who": "ann@desk", "step": step, "phase": phase, "result": result}
              for number, (host, step, phase, result) in enumerate([
-                 ("kv1", "claim", "done", "member replace kv2 kv4"), ("kv4", "ledger", "done", "active, generation 5"),
+                 ("kv1", "lock", "done", "member replace kv2 kv4"), ("kv4", "ledger", "done", "active, generation 5"),
                  ("kv4", "certificates", "done", "made on the host"), ("kv4", "render", "done", "existing, 2 files"),
                  ("kv4", "start", "intent" if operation else "done", "" if operation else "active (running)")])]
     status = {"cluster": "main", "level": level, "summary": summary, "reasons": list(reasons), "drift": [], "notes": [], "observed": now,
               "members": members}
     rates = {one["name"]: {"writes": 120, "reads": 300 + random.random() * 99, "writeTime": .004, "syncTime": .002} for one in members}
-    cluster = {"source": "the agent of kv1", "status": status, "paces": rates, "backupAge": 2400,
+    cluster = {"source": "the agent of kv1", "status": status, "rates": rates, "backupAge": 2400,
                "prefixes": [{"prefix": prefix, "writtenBytes": written * 1e6, "growthBytes": grown * 1e6} for prefix, written, grown in [
                  ("/registry/events/", 41, 38), ("/registry/pods/", 22, 1.4), ("/registry/leases/", 160, 0), ("/registry/configmaps/", 1.1, -2.6)]],
              "audit": [step for step in steps if step["phase"] != "intent"]}
     if operation:
-        cluster["operation"] = {"kind": operation, "state": "open", "owner": "ann@desk", "began": now - 63, "overrides": [], "steps": steps, "news": progress}
+        cluster["operation"] = {"kind": operation, "state": "open", "owner": "ann@desk", "began": now - 63, "overrides": [], "steps": steps, "progress": progress}
     return {"clusters": [cluster]}
 
 
-progress = {"step": "5 of 8: start kv4 as a learner", "waiting": "kv4 has not caught up yet: 5,200 changes are left", "gates": [
-    {"name": name, "state": state, "seen": seen} for name, state, seen in [
+progress = {"step": "5 of 8: start kv4 as a learner", "waiting": "kv4 has not caught up yet: 5,200 changes are left", "checks": [
+    {"name": name, "state": state, "details": seen} for name, state, seen in [
         ("QUORUM", "passed", "3 of 3 healthy, one leader, term 2"), ("MEMBERS", "passed", "3 members, all as recorded"),
         ("HASH", "passed", "equal at revision 81204"), ("CAUGHTUP", "passed", "all within 12 entries"), ("ALARM", "passed", "none"),
         ("DISK", "overridden", "kv2: p99 fsync latency is 130 ms"), ("CERT", "passed", "27 days left"), ("CLOCK", "passed", "within 3 ms"),
-        ("BACKUP", "told", "the inventory configures no backups (spec.backup)")]]}
+        ("BACKUP", "informational", "the inventory configures no backups (spec.backup)")]]}
 count = 360
 hours = {"cluster": "main", "time": [now - 60 * (count - number) for number in range(count)],
          "writes": [100 + 60 * math.sin(number / 30) + random.random() * 20 for number in range(count)],

@@ -130,7 +130,7 @@ with Browser() as browser:
     space = os.statvfs(small)
     with open(small / "filler", "wb") as file:
         os.posix_fallocate(file.fileno(), 0, space.f_bavail * space.f_frsize - (8 << 20))
-    browser.wait("document.querySelector('.troubles') && document.querySelector('.troubles').innerText.includes('MiB free in')")
+    browser.wait("document.querySelector('.problems') && document.querySelector('.problems').innerText.includes('MiB free in')")
     agree(browser, "AT-RISK")
     browser.screenshot(pictures / "disk.png")
 

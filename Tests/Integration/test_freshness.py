@@ -14,7 +14,7 @@ from harness.cluster import error_text, until
 SLOW_DISK = "log.sync=delay:150@1+"
 QUOTAS, LIST_QUOTAS = b"covey.io/quotas/", "/coveypb.Quotas/List"
 # Served by the agent, not by a member.
-OTHER_SERVICES = ("Agent.", "Enrolment.")
+OTHER_SERVICES = ("Agent.", "Enrollment.")
 PORTS = itertools.count(2)
 
 

@@ -73,7 +73,7 @@ extension JournalMessage {
                 false
                 """),
         JournalMessage(
-            id: "7d3c0b5a2f8e4c0f9a5d1e6b4c2f7a17", text: "agent: member at risk",
+            id: "7d3c0b5a2f8e4c0f9a5d1e6b4c2f7a17", text: "agent: problem on a host",
             subject: "The member of cluster @COVEY_CLUSTER@ on @COVEY_MEMBER@ is at risk, or has recovered",
             explanation: """
                 The member's disk is full, its data directory is missing, or its server keeps crashing. The message gives the problem

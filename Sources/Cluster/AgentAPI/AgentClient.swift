@@ -124,7 +124,7 @@ package struct AgentClient: Sendable {
     /// The steps that change a host. Unused keys and programs do not count as changes.
     private static let mutatingMethods: Set<String> = [
         RPC.Agent.writeLedger.path, RPC.Agent.installCertificates.path, RPC.Agent.obtainCertificates.path, RPC.Agent.render.path,
-        RPC.Agent.control.path, RPC.Agent.quarantine.path, RPC.Agent.installAuthority.path, RPC.Agent.activateSlot.path,
+        RPC.Agent.control.path, RPC.Agent.quarantine.path, RPC.Agent.installCA.path, RPC.Agent.activateRelease.path,
     ]
 
     package enum Reachability {

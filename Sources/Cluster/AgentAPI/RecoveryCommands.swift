@@ -28,27 +28,27 @@ package struct ReceiveBackupCommand: RecoveryCommand {
 
 /// Make the data of the new incarnation, beside the old data.
 package struct StageDataCommand: RecoveryCommand {
-    package static let name = "make-data"
+    package static let name = "stage-data"
     package let founding: RebuildSpec
     package init(_ founding: RebuildSpec) { self.founding = founding }
 }
 
 /// Set the old data aside, and put the new data in its place.
 package struct ActivateStagedDataCommand: RecoveryCommand {
-    package static let name = "put-data-in-place"
+    package static let name = "activate-staged-data"
     package let founding: RebuildSpec
     package init(_ founding: RebuildSpec) { self.founding = founding }
 }
 
 /// Give up the new data before it is in place.
 package struct DiscardStagedDataCommand: RecoveryCommand {
-    package static let name = "leave-data"
+    package static let name = "discard-staged-data"
     package let founding: RebuildSpec
     package init(_ founding: RebuildSpec) { self.founding = founding }
 }
 
 /// A question: what is left of a host's member?
 package struct OfflineStateRequest: ParameterlessCommand {
-    package static let name = "remains"
+    package static let name = "offline-state"
     package init() {}
 }

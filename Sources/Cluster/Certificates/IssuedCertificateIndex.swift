@@ -3,7 +3,7 @@
 //
 //     .covey/main/pki/issued                        by the operator's authorities
 //     .covey/main/pki/revoked                       what every host is to know
-//     /etc/covey/agent/authorities/main/issued      by a host that holds an authority
+//     /etc/covey/agent/intermediates/main/issued      by a host that holds an authority
 //     /var/lib/covey-agent/main/revoked             what this host takes from nobody any more
 
 import Crypto
@@ -61,20 +61,20 @@ package struct IssuedCertificateIndex: Sendable {
 extension AgentPB.IssuedCertificate {
     package init(_ certificate: Certificate, by ca: IntermediateCAKind, owner: String) {
         self.init(
-            authority: ca.rawValue, serial: Hexadecimal.encode(certificate.serial), owner: owner,
+            ca: ca.rawValue, serial: Hexadecimal.encode(certificate.serial), owner: owner,
             notAfter: certificate.notAfter)
     }
 
     package init?(_ json: JSONValue) {
-        guard let ca = json["authority"]?.string, let serial = json["serial"]?.string, let owner = json["owner"]?.string,
+        guard let ca = json["ca"]?.string, let serial = json["serial"]?.string, let owner = json["owner"]?.string,
             let notAfter = json["notAfter"]?.int64
         else { return nil }
-        self.init(authority: ca, serial: serial, owner: owner, notAfter: notAfter, revoked: json["revoked"]?.int64 ?? 0)
+        self.init(ca: ca, serial: serial, owner: owner, notAfter: notAfter, revoked: json["revoked"]?.int64 ?? 0)
     }
 
     package var json: JSONValue {
         .object([
-            .init("authority", .string(authority)), .init("serial", .string(serial)), .init("owner", .string(owner)),
+            .init("ca", .string(ca)), .init("serial", .string(serial)), .init("owner", .string(owner)),
             .init("notAfter", .number(notAfter)), .init("revoked", .number(revoked)),
         ])
     }
@@ -87,7 +87,7 @@ extension AgentPB.IssuedCertificate {
 
     /// Checks a record that another host sent, since it may contain anything.
     package var isSound: Bool {
-        IntermediateCAKind(rawValue: authority) != nil && serial.utf8.count <= 64 && Hexadecimal.decode(serial)?.isEmpty == false
+        IntermediateCAKind(rawValue: ca) != nil && serial.utf8.count <= 64 && Hexadecimal.decode(serial)?.isEmpty == false
             && owner.utf8.count <= 100
     }
 }

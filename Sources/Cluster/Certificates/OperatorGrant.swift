@@ -52,8 +52,8 @@ package struct OperatorGrant: Equatable {
 
     package init?(_ json: JSONValue) {
         guard let name = json["operator"]?.string, let cluster = json["cluster"]?.string, let agent = json["agent"]?.string,
-            let agentCA = json["agentAuthority"]?.string, let client = json["client"]?.string,
-            let clientCA = json["clientAuthority"]?.string
+            let agentCA = json["agentCA"]?.string, let client = json["client"]?.string,
+            let clientCA = json["clientCA"]?.string
         else { return nil }
         (self.name, self.cluster, self.agent, self.agentCA) = (name, cluster, agent, agentCA)
         (self.client, self.clientCA) = (client, clientCA)
@@ -62,8 +62,8 @@ package struct OperatorGrant: Equatable {
     package var json: JSONValue {
         .object([
             .init("operator", .string(name)), .init("cluster", .string(cluster)), .init("agent", .string(agent)),
-            .init("agentAuthority", .string(agentCA)), .init("client", .string(client)),
-            .init("clientAuthority", .string(clientCA)),
+            .init("agentCA", .string(agentCA)), .init("client", .string(client)),
+            .init("clientCA", .string(clientCA)),
         ])
     }
 

@@ -56,7 +56,7 @@ package struct StatusPageModel: Sendable, Equatable {
     var json: JSONValue {
         var members: [JSONValue.Member] = [
             .init("source", .string(source)), .init("status", report.json),
-            .init("paces", .object(rates.sorted { $0.key < $1.key }.map { .init($0.key, Self.json($0.value)) })),
+            .init("rates", .object(rates.sorted { $0.key < $1.key }.map { .init($0.key, Self.json($0.value)) })),
             .init("prefixes", .array(prefixes.prefix(Self.prefixesShown).map(\.json))),
             .init("audit", .array(audit.filter { $0["phase"]?.string != "intent" }.suffix(Self.auditShown).map(Self.record))),
         ]
@@ -88,7 +88,7 @@ package struct StatusPageModel: Sendable, Equatable {
             .init("owner", .string(operation.owner)), .init("began", .number(operation.began)),
             .init("changed", .number(operation.changed)), .init("outcome", .string(operation.outcome)),
             .init("overrides", claim?["overrides"] ?? .array([])),
-            .init("news", operation.parsedStatus?.json ?? .null),
+            .init("progress", operation.parsedStatus?.json ?? .null),
             .init("steps", .array(steps.suffix(Self.stepsShown).map(Self.record))),
         ])
     }

@@ -44,16 +44,16 @@ package struct AccessLogResult: Sendable, Equatable {
     }
 
     package init(_ json: JSONValue) {
-        location = json["place"]?.string ?? ""
+        location = json["location"]?.string ?? ""
         line = json["line"].flatMap { $0 == .null ? nil : $0 }
         since = json["since"]?.string
-        failure = json["trouble"]?.string
+        failure = json["failure"]?.string
     }
 
     package var json: JSONValue {
         .object([
-            .init("place", .string(location)), .init("line", line ?? .null), .init("since", since.map { .string($0) } ?? .null),
-            .init("trouble", failure.map { .string($0) } ?? .null),
+            .init("location", .string(location)), .init("line", line ?? .null), .init("since", since.map { .string($0) } ?? .null),
+            .init("failure", failure.map { .string($0) } ?? .null),
         ])
     }
 
@@ -139,7 +139,8 @@ package struct LastChangeReport: Sendable {
     package var json: JSONValue {
         .object([
             .init("schemaVersion", .number(1)), .init("key", .string(name)),
-            .init("revision", current.map { .number($0.revision) } ?? .null), .init("silence", readFailure.map { .string($0) } ?? .null),
+            .init("revision", current.map { .number($0.revision) } ?? .null),
+            .init("readFailure", readFailure.map { .string($0) } ?? .null),
             .init("change", change.map { .object([.init("through", .string($0.host))] + ($0.line.members ?? [])) } ?? .null),
             .init("members", .array(findings.map { .object([.init("host", .string($0.host))] + ($0.finding.json.members ?? [])) })),
         ])

@@ -44,7 +44,7 @@ package struct CommandRequest<Order: AgentCommand>: WireMessage {
 
     /// An agent that does not know the command responds that the method does not exist.
     package static var method: MethodDescriptor {
-        MethodDescriptor("/coveyagentpb.Orders/\(Order.name)", descriptor, CommandResponse.descriptor)
+        MethodDescriptor("/coveyagentpb.Commands/\(Order.name)", descriptor, CommandResponse.descriptor)
     }
 
     package mutating func merge(from reader: inout WireReader) throws(WireError) {
@@ -67,8 +67,8 @@ package struct CommandRequest<Order: AgentCommand>: WireMessage {
 
     package static var descriptor: MessageDescriptor {
         MessageDescriptor(
-            "coveyagentpb.Ordered",
-            [FieldDescriptor(1, "header", .message({ AgentPB.StepHeader.descriptor }), .explicit), FieldDescriptor(2, "order", .string)])
+            "coveyagentpb.CommandRequest",
+            [FieldDescriptor(1, "header", .message({ AgentPB.StepHeader.descriptor }), .explicit), FieldDescriptor(2, "command", .string)])
     }
 }
 
@@ -110,6 +110,6 @@ package struct CommandResponse: WireMessage {
     }
 
     package static let descriptor = MessageDescriptor(
-        "coveyagentpb.OrderAnswer",
+        "coveyagentpb.CommandResponse",
         [FieldDescriptor(1, "is_changed", .bool), FieldDescriptor(2, "evidence", .string), FieldDescriptor(3, "facts", .string)])
 }

@@ -18,7 +18,7 @@ package struct BackupStatusQuery: ParameterlessCommand {
 /// Stores the cluster's CAs on a host for inclusion in backups. The operator's machine encrypts them to the backup recipients, so the host
 /// cannot read them.
 package struct StoreCAArchiveCommand: AgentCommand {
-    package static let name = "keep-authorities"
+    package static let name = "store-ca-archive"
     /// An age-encrypted tar archive.
     package var encrypted: [UInt8]
     /// The archive holds a few small files and two indexes of issued certificates, which are compacted at 256 KiB.
@@ -27,11 +27,11 @@ package struct StoreCAArchiveCommand: AgentCommand {
     package init(encrypted: [UInt8]) { self.encrypted = encrypted }
 
     package init?(_ json: JSONValue) {
-        guard let text = json["sealed"]?.string, let bytes = Base64.decode(text.utf8), !bytes.isEmpty, bytes.count <= Self.bytesMax else {
+        guard let text = json["archive"]?.string, let bytes = Base64.decode(text.utf8), !bytes.isEmpty, bytes.count <= Self.bytesMax else {
             return nil
         }
         encrypted = bytes
     }
 
-    package var json: JSONValue { .object([.init("sealed", .string(Base64.encode(encrypted)))]) }
+    package var json: JSONValue { .object([.init("archive", .string(Base64.encode(encrypted)))]) }
 }

@@ -140,7 +140,7 @@ extension OfflineMemberState {
                                 .init("vote", id(one.vote.rawValue)),
                             ] + one.end.members)
                     })),
-            .init("led", .number(lastLeaderTerm)), .init("isSilent", .bool(isFenced)), .init("changed", .number(changed)),
+            .init("lastLeaderTerm", .number(lastLeaderTerm)), .init("isFenced", .bool(isFenced)), .init("changed", .number(changed)),
             .init("bytes", .number(bytes)),
         ]
         if isDamaged { all.append(.init("isDamaged", .bool(true))) }
@@ -153,7 +153,7 @@ extension OfflineMemberState {
         guard let engine = json["engine"]?.string, let member = id(json, "member"), let cluster = id(json, "cluster"),
             let term = json["term"]?.uint64, let vote = id(json, "vote"), let commit = json["commit"]?.uint64, let end = LogPosition(json),
             let applied = json["applied"]?.uint64, let list = json["members"]?.array, let watermarks = json["acknowledged"]?.array,
-            let isSilent = json["isSilent"]?.bool, let changed = json["changed"]?.int64, let bytes = json["bytes"]?.uint64
+            let isSilent = json["isFenced"]?.bool, let changed = json["changed"]?.int64, let bytes = json["bytes"]?.uint64
         else { return nil }
         var members: [Member] = []
         for one in list {
@@ -173,7 +173,7 @@ extension OfflineMemberState {
         self.init(
             engine: engine, member: MemberID(member), cluster: ClusterID(cluster), term: term, vote: MemberID(vote), commit: commit,
             end: end, applied: applied, revision: json["revision"]?.int64, members: members, acknowledged: acknowledged,
-            led: json["led"]?.uint64 ?? 0, isSilent: isSilent, changed: changed, bytes: bytes)
+            led: json["lastLeaderTerm"]?.uint64 ?? 0, isSilent: isSilent, changed: changed, bytes: bytes)
         isDamaged = json["isDamaged"]?.bool ?? false
     }
 }

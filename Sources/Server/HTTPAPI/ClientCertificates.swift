@@ -97,13 +97,13 @@ package struct ClientCertificates: Sendable {
     /// The list for operators. `asker` is the requesting operator's address, so that they can recognize their own connection.
     package func json(at now: Int64, for asker: String) -> JSONValue {
         .object([
-            .init("now", .number(now)), .init("completeSince", .number(completeSince)), .init("asker", .string(asker)),
+            .init("now", .number(now)), .init("completeSince", .number(completeSince)), .init("requester", .string(asker)),
             .init(
                 "clients",
                 .array(
                     all.map { entry in
                         .object([
-                            .init("authority", .string(entry.certificate.ca)), .init("subject", .string(entry.certificate.subject)),
+                            .init("ca", .string(entry.certificate.ca)), .init("subject", .string(entry.certificate.subject)),
                             .init("issuer", .string(entry.certificate.issuer)), .init("notAfter", .number(entry.certificate.notAfter)),
                             .init("address", .string(entry.host)), .init("open", .number(entry.open)), .init("last", .number(entry.last)),
                         ])

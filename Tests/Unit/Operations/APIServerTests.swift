@@ -25,7 +25,7 @@ import Testing
             RecordingBackend())
         places = APIServerPaths(keeper.directories)
         let operation = AgentPB.Operation(id: "a", kind: "restore", epoch: 1)
-        #expect(try keeper.acquireLock(AgentPB.ClaimRequest(cluster: "main", operation: operation)).isGranted)
+        #expect(try keeper.acquireLock(AgentPB.AcquireLockRequest(cluster: "main", operation: operation)).isGranted)
     }
 
     private func place(_ path: String) throws {

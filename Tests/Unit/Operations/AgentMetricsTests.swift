@@ -57,7 +57,7 @@ import Testing
         metrics.recordAgentCertificate(secondsLeft: 77)
         let lines = lines(metrics)
         for line in [
-            "covey_cluster_health_status{cluster=\"main\"} 2", "covey_cluster_voters{cluster=\"main\"} 3",
+            "covey_cluster_health{cluster=\"main\"} 2", "covey_cluster_voters{cluster=\"main\"} 3",
             "covey_cluster_voters_healthy{cluster=\"main\"} 2", "covey_cluster_quorum{cluster=\"main\"} 2",
             "covey_cluster_tolerance{cluster=\"main\"} 0", "covey_cluster_has_leader{cluster=\"main\"} 1",
             "covey_cluster_generation{cluster=\"main\"} 4", "covey_cluster_observed_age_seconds{cluster=\"main\"} 5",
@@ -67,7 +67,7 @@ import Testing
             "covey_operation_open_seconds{cluster=\"main\"} 60", "covey_operation_epoch{cluster=\"main\"} 7",
             "covey_cluster_paused{cluster=\"main\"} 1",
             "covey_backup_age_seconds{cluster=\"main\"} 30", "covey_backup_interval_seconds{cluster=\"main\"} 3600",
-            "covey_member_sync_seconds{cluster=\"main\"} 0.0125", "covey_agent_certificate_seconds_left 77",
+            "covey_member_fsync_seconds{cluster=\"main\"} 0.0125", "covey_agent_certificate_seconds_left 77",
         ] { #expect(lines.contains { $0 == line }, "\(line)\nin\n\(lines.joined(separator: "\n"))") }
         #expect(try observation().text == "cluster AT-RISK 2/3 can lose 0")
     }
@@ -89,7 +89,7 @@ import Testing
         var blind = try observation()
         blind.report = nil
         metrics.record(blind)
-        #expect(lines(metrics).contains("covey_cluster_health_status{cluster=\"main\"} 4"))
+        #expect(lines(metrics).contains("covey_cluster_health{cluster=\"main\"} 4"))
         #expect(!metrics.text.contains("covey_cluster_voters{"))
         metrics.retainClusters([])
         #expect(!metrics.text.contains("\"main\""))

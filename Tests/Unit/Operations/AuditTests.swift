@@ -188,12 +188,12 @@ import Testing
         let operation = AgentPB.Operation(
             id: "op-\(epoch)", kind: "restart", arguments: ["--override=DISK", "--reason=a new disk is ordered"], owner: "ann@bastion",
             epoch: epoch, plan: "7d2e")
-        return try keeper.acquireLock(AgentPB.ClaimRequest(cluster: "main", operation: operation)).isGranted
+        return try keeper.acquireLock(AgentPB.AcquireLockRequest(cluster: "main", operation: operation)).isGranted
     }
 
     private func pause(_ keeper: HostState, _ epoch: UInt64) throws {
         let header = AgentPB.StepHeader(cluster: "main", operation: "op-1", epoch: epoch)
-        _ = try keeper.control(AgentPB.ControlRequest(header: header, verbs: [.pause], reason: "maintenance"))
+        _ = try keeper.control(AgentPB.ControlRequest(header: header, actions: [.pause], reason: "maintenance"))
     }
 
     @Test func `caller, address, action, overrides, refusals and results are recorded`() throws {
@@ -202,7 +202,7 @@ import Testing
         try pause(keeper, 1)
         #expect(try !claim(keeper, 2))
         #expect(throws: GRPCStatus.self) { try pause(keeper, 9) }
-        #expect(try column("step") == ["claim", "claim", "pause", "pause", "claim", "pause"])
+        #expect(try column("step") == ["lock", "lock", "pause", "pause", "lock", "pause"])
         #expect(try column("phase") == ["intent", "done", "intent", "done", "refused", "refused"])
         let claimed = try records()[1]
         #expect(claimed["who"]?.string == "ann@bastion" && claimed["identity"]?.string == "operator")
@@ -223,7 +223,7 @@ import Testing
         try journal.append(.init(operation: "op-1", epoch: 1, step: "render", phase: .intent), at: 5)
         let second = keeper()
         try pause(second, 1)
-        #expect(try column("step") == ["claim", "claim", "render", "pause", "pause"])
+        #expect(try column("step") == ["lock", "lock", "render", "pause", "pause"])
         #expect(try records()[2]["late"]?.int64 == 5)
         try pause(keeper(), 1)
         #expect(try column("step").count == 7)

@@ -13,7 +13,7 @@ import Testing
 
 /// The CAs of one machine are exported in an encrypted archive, and imported on another one.
 @Suite struct CAArchiveTests {
-    private let base = temporaryDirectory("authorities")
+    private let base = temporaryDirectory("ca-archive")
     private let key = AgeIdentity.generate()
 
     private func directory(_ machine: String, _ cluster: String = "main") -> StateDirectory {

@@ -76,7 +76,7 @@ import Testing
     @Test func `members report which clients still need the old CA`() throws {
         func client(_ subject: String, _ ca: String, open: Int, last: Int64, _ address: String = "10.0.0.9") -> JSONValue {
             .object([
-                .init("authority", .string("CN=\(ca),O=main")), .init("subject", .string(subject)),
+                .init("ca", .string("CN=\(ca),O=main")), .init("subject", .string(subject)),
                 .init("address", .string(address)),
                 .init("open", .number(open)), .init("last", .number(last)),
             ])
@@ -84,7 +84,7 @@ import Testing
         let usage = try #require(
             ClientCertificateUsage(
                 .object([
-                    .init("now", .number(5_000)), .init("completeSince", .number(1_000)), .init("asker", .string("10.0.0.5")),
+                    .init("now", .number(5_000)), .init("completeSince", .number(1_000)), .init("requester", .string("10.0.0.5")),
                     .init(
                         "clients",
                         .array([

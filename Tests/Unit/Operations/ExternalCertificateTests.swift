@@ -87,7 +87,7 @@ private struct CorporateCA {
     /// Installs certificates as `apply` does. The cluster's own CA issues the peer certificates.
     private func certify(_ epoch: UInt64 = 1) throws {
         let operation = AgentPB.Operation(id: "a", kind: "apply", epoch: epoch, inventory: Self.text)
-        _ = try keeper.acquireLock(AgentPB.ClaimRequest(cluster: "main", operation: operation))
+        _ = try keeper.acquireLock(AgentPB.AcquireLockRequest(cluster: "main", operation: operation))
         let header = AgentPB.StepHeader(cluster: "main", operation: "a", epoch: epoch)
         var ledger = Ledger.pending(inventory, token: "main-1")
         ledger.state = .active
@@ -101,11 +101,11 @@ private struct CorporateCA {
         _ = try keeper.installCertificates(
             AgentPB.InstallCertificatesRequest(
                 header: header, certificates: [.init(name: "peer", pem: leaf.pem)],
-                authorities: [
+                caBundles: [
                     .init(name: "client-ca", pem: peers.certificate.pem), .init(name: "peer-ca", pem: peers.certificate.pem),
                 ]))
         _ = try keeper.render(AgentPB.RenderRequest(header: header, inventory: Self.text, host: "kv2"))
-        _ = try keeper.releaseLock(AgentPB.ReleaseRequest(header: header, state: "done"))
+        _ = try keeper.releaseLock(AgentPB.ReleaseLockRequest(header: header, state: "done"))
     }
 
     private func same(_ name: String) throws -> Bool {
@@ -132,13 +132,14 @@ private struct CorporateCA {
 
         let header = AgentPB.StepHeader(cluster: "main", operation: "a", epoch: 2)
         _ = try keeper.acquireLock(
-            AgentPB.ClaimRequest(cluster: "main", operation: AgentPB.Operation(id: "a", kind: "apply", epoch: 2, inventory: Self.text)))
+            AgentPB.AcquireLockRequest(
+                cluster: "main", operation: AgentPB.Operation(id: "a", kind: "apply", epoch: 2, inventory: Self.text)))
         for token in ["main-2", "main-3"] {
             _ = try keeper.writeLedger(AgentPB.WriteLedgerRequest(header: header))
             _ = try keeper.writeLedger(
                 AgentPB.WriteLedgerRequest(header: header, ledger: Ledger.pending(inventory, token: token).json.text()))
         }
-        #expect(try keeper.observe("main").voided.sorted() == ["main-1", "main-2"], "none was written over")
+        #expect(try keeper.observe("main").discardedTokens.sorted() == ["main-1", "main-2"], "none was written over")
     }
 
     @Test func `external certificates are installed with their bundle, and so are later replacements`() throws {
@@ -216,7 +217,7 @@ private struct CorporateCA {
             #expect(try keeper.observe("main").renewal.hasPrefix("failed: "), "\(name)")
             #expect(refusal { try certify(9) }.contains(expected), "\(name): nor by an operator")
             _ = try? keeper.releaseLock(
-                AgentPB.ReleaseRequest(header: AgentPB.StepHeader(cluster: "main", operation: "a", epoch: 9), state: "failed"))
+                AgentPB.ReleaseLockRequest(header: AgentPB.StepHeader(cluster: "main", operation: "a", epoch: 9), state: "failed"))
             try? FileSystem.write([], to: keeper.directories.operation("main"), mode: 0o600)
             #expect(try FileSystem.read(keeper.directories.tls("main") + "/server.crt") == used, "\(name)")
         }

@@ -70,11 +70,11 @@ import Testing
         #expect(verified.status == 0 && verified.output.contains("21 of 21 handshakes succeed"), "\(verified.output)")
 
         // Without intermediate issuers, nothing is renewed automatically, and their keys are removed.
-        #expect(try FileSystem.exists("\(fleet.directory)/n2/etc/covey/agent/authorities/main/client.key"))
+        #expect(try FileSystem.exists("\(fleet.directory)/n2/etc/covey/agent/intermediates/main/client.key"))
         try FileSystem.write(Array(fleet.inventory("").utf8), to: fleet.directory + "/cluster.yaml", mode: 0o600)
         let taken = fleet.covey("apply")
         #expect(taken.status == 0 && taken.output.contains("n2  removed the intermediate client CA"), "\(taken.output)")
-        #expect(try !FileSystem.exists("\(fleet.directory)/n2/etc/covey/agent/authorities/main/client.key"))
+        #expect(try !FileSystem.exists("\(fleet.directory)/n2/etc/covey/agent/intermediates/main/client.key"))
         #expect(fleet.covey("certs", "repair").output.contains("Nothing to repair"))
         try ageIdentity(fleet, "n2", days: 300)
         #expect(eventually { fleet.log("n2").contains("run: covey certs renew n2") }, "\(fleet.log("n2"))")
@@ -156,9 +156,9 @@ import Testing
         let edges = [
             (host.address, 2378, ConnectivityCheck.agent), (host.address, host.peerPort, ConnectivityCheck.port),
             ("255.255.255.255", 9, ConnectivityCheck.port), (host.address, host.peerPort, ConnectivityCheck.agent),
-        ].map { AgentPB.Edge(host: "n1", address: $0.0, port: UInt64($0.1), role: $0.2) }
-        let tried: AgentPB.ShakeHandsResponse = try await mine.call(
-            "n1", RPC.Agent.shakeHands, AgentPB.ShakeHandsRequest(cluster: "main", edges: edges))
+        ].map { AgentPB.ProbeTarget(host: "n1", address: $0.0, port: UInt64($0.1), role: $0.2) }
+        let tried: AgentPB.ProbeTLSResponse = try await mine.call(
+            "n1", RPC.Agent.probeTLS, AgentPB.ProbeTLSRequest(cluster: "main", targets: edges))
         mine.client.close()
         #expect(tried.handshakes.map(\.failure.isEmpty) == [true, true, false, false], "a closed port can be reached")
         #expect(

@@ -293,7 +293,7 @@ import Testing
         #expect(
             eventually {
                 let metrics = Subprocess.run("/usr/bin/curl", ["-s", page]).output
-                return metrics.contains("covey_cluster_health_status{cluster=\"main\"} 0")
+                return metrics.contains("covey_cluster_health{cluster=\"main\"} 0")
                     && metrics.contains("covey_cluster_tolerance{cluster=\"main\"} 1")
             }, "\(Subprocess.run("/usr/bin/curl", ["-s", page]).output)")
         let living = fleet.covey("member", "replace", "n2", "n4")

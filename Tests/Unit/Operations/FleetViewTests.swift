@@ -28,7 +28,7 @@ import Testing
     @Test func `a healthy cluster is not discarded on one agent's claim`() {
         func agent(_ token: String?, voided: [String] = []) -> AgentPB.ObserveResponse {
             AgentPB.ObserveResponse(
-                ledger: token.map { PrettyJSON.text(ledger(["kv1", "kv2"], token: $0).json) } ?? "", voided: voided)
+                ledger: token.map { PrettyJSON.text(ledger(["kv1", "kv2"], token: $0).json) } ?? "", discardedTokens: voided)
         }
         let down = MemberView(health: .unreachable("refused"), facts: nil)
         var view = Fleet.Observation(

@@ -41,7 +41,7 @@ import Testing
         backend.name = "systemd"
         keeper = HostState(AgentPaths(root: directory), HostRecord(name: "kv1", address: "10.0.0.1", port: 2378), backend)
         _ = try keeper.acquireLock(
-            AgentPB.ClaimRequest(cluster: "main", operation: AgentPB.Operation(id: "a", kind: "adopt", epoch: 1)))
+            AgentPB.AcquireLockRequest(cluster: "main", operation: AgentPB.Operation(id: "a", kind: "adopt", epoch: 1)))
         var ledger = Ledger.pending(try inventory(Self.text), token: "main-1")
         ledger.state = .active
         for index in ledger.members.indices { ledger.members[index].wasStarted = true }

@@ -42,11 +42,11 @@ import Testing
     private func claim(
         _ text: String, _ id: String = "a", epoch: UInt64 = 1, by caller: String = "agent:kv2", owner: String? = nil,
         kind: String = ReconcileOperation.kind, arguments: [String] = [], takeOver: Bool = false
-    ) throws -> AgentPB.ClaimResponse {
+    ) throws -> AgentPB.AcquireLockResponse {
         let operation = AgentPB.Operation(
             id: id, kind: kind, arguments: arguments, owner: owner ?? caller, epoch: epoch, inventory: text)
         return try keeper.acquireLock(
-            AgentPB.ClaimRequest(cluster: "main", operation: operation, takeOver: takeOver), by: caller)
+            AgentPB.AcquireLockRequest(cluster: "main", operation: operation, takeOver: takeOver), by: caller)
     }
 
     private func header(_ id: String = "a", _ epoch: UInt64 = 1) -> AgentPB.StepHeader {
@@ -62,8 +62,8 @@ import Testing
         try keeper.render(AgentPB.RenderRequest(header: header(), inventory: text, host: "kv1"), by: caller)
     }
 
-    private func control(_ verbs: [AgentPB.ControlRequest.Verb], by caller: String = "agent:kv2") throws -> AgentPB.StepResponse {
-        try keeper.control(AgentPB.ControlRequest(header: header(), verbs: verbs), by: caller)
+    private func control(_ verbs: [AgentPB.ControlRequest.Action], by caller: String = "agent:kv2") throws -> AgentPB.StepResponse {
+        try keeper.control(AgentPB.ControlRequest(header: header(), actions: verbs), by: caller)
     }
 
     /// Returns nil if the step was allowed.
@@ -124,7 +124,7 @@ import Testing
         #expect(refusal { try write(ledger) } == .permissionDenied)
         ledger.members += [third, Ledger.Member(name: "kv7", peerURL: "https://10.0.0.7:2380")]
         #expect(refusal { try write(ledger) } == .permissionDenied, "kv7 is not in the file")
-        for verb in [AgentPB.ControlRequest.Verb.stop, .disable, .mask, .pause, .resume] {
+        for verb in [AgentPB.ControlRequest.Action.stop, .disable, .mask, .pause, .resume] {
             #expect(refusal { try control([verb]) } == .permissionDenied)
         }
         #expect(backend.calls.isEmpty)
@@ -139,14 +139,14 @@ import Testing
         let text = Self.text(1)
         try place(text)
         let operation = AgentPB.Operation(id: "a", kind: "apply", owner: "root@x", epoch: 1, inventory: text)
-        #expect(try keeper.acquireLock(AgentPB.ClaimRequest(cluster: "main", operation: operation), by: "operator").isGranted)
+        #expect(try keeper.acquireLock(AgentPB.AcquireLockRequest(cluster: "main", operation: operation), by: "operator").isGranted)
         let ledger = Ledger.pending(try inventory(text), token: "main-1")
         #expect(refusal { try write(ledger) } == .permissionDenied, "it is the operator's operation")
         #expect(try write(ledger, by: "operator").isChanged)
         #expect(try write(nil, by: "operator").isChanged)
         #expect(try claim(text, "b", epoch: 2).heldBy?.id == "a")
         #expect(try claim(text, "a", epoch: 2, takeOver: true).heldBy?.id == "a", "nor does an agent take it over")
-        _ = try keeper.releaseLock(AgentPB.ReleaseRequest(header: header(), state: "done"), by: "operator")
+        _ = try keeper.releaseLock(AgentPB.ReleaseLockRequest(header: header(), state: "done"), by: "operator")
         #expect(try claim(text, "a", epoch: 2).isGranted)
         let request = AgentPB.WriteLedgerRequest(header: header("a", 2), ledger: ledger.json.text())
         #expect(refusal { try keeper.writeLedger(request, by: "agent:kv2") } == .permissionDenied)
@@ -160,8 +160,9 @@ import Testing
         #expect(try !claim(text, "b", epoch: 1, by: "agent:kv3", takeOver: true).isGranted, "not with the same epoch")
         #expect(try claim(text, "b", epoch: 2, by: "agent:kv3", takeOver: true).isGranted)
         #expect(refusal { try control([.start]) } == .aborted)
-        #expect(refusal { try keeper.releaseLock(AgentPB.ReleaseRequest(header: header(), state: "done"), by: "agent:kv2") } == .aborted)
-        let end = AgentPB.ReleaseRequest(header: header("b", 2), state: "done")
+        #expect(
+            refusal { try keeper.releaseLock(AgentPB.ReleaseLockRequest(header: header(), state: "done"), by: "agent:kv2") } == .aborted)
+        let end = AgentPB.ReleaseLockRequest(header: header("b", 2), state: "done")
         #expect(refusal { try keeper.releaseLock(end, by: "agent:kv2") } == .permissionDenied)
         #expect(try keeper.releaseLock(end, by: "agent:kv3").isChanged)
     }
@@ -176,7 +177,7 @@ import Testing
         func needs() throws -> Bool { try keeper.observe("main").needsRestart }
         #expect(try !needs(), "it was rendered before it was started")
         #expect(try control([.restart]).isChanged == false && backend.calls.isEmpty, "there is nothing to restart it for")
-        _ = try keeper.releaseLock(AgentPB.ReleaseRequest(header: header(), state: "done"), by: "agent:kv2")
+        _ = try keeper.releaseLock(AgentPB.ReleaseLockRequest(header: header(), state: "done"), by: "agent:kv2")
 
         func apply(_ text: String, _ epoch: UInt64, _ ledger: Ledger) throws {
             try place(text)
@@ -186,7 +187,7 @@ import Testing
                 AgentPB.WriteLedgerRequest(header: header, ledger: ledger.json.text()), by: "agent:kv2")
             let request = AgentPB.RenderRequest(header: header, inventory: text, host: "kv1")
             #expect(try keeper.render(request, by: "agent:kv2").isChanged)
-            _ = try keeper.releaseLock(AgentPB.ReleaseRequest(header: header, state: "done"), by: "agent:kv2")
+            _ = try keeper.releaseLock(AgentPB.ReleaseLockRequest(header: header, state: "done"), by: "agent:kv2")
         }
         var ledger = try active(more)
         ledger.generation = 2
@@ -215,7 +216,7 @@ import Testing
         try place(Self.text(2))
         #expect(refusal { try keeper.mayStep(header(), by: "agent:kv2") } == .permissionDenied)
         try place(text)
-        _ = try keeper.releaseLock(AgentPB.ReleaseRequest(header: header(), state: "done"), by: "agent:kv2")
+        _ = try keeper.releaseLock(AgentPB.ReleaseLockRequest(header: header(), state: "done"), by: "agent:kv2")
         #expect(refusal { try keeper.mayStep(header(), by: "agent:kv2") } == .aborted)
         #expect(try FileSystem.exists(keeper.directories.audit("main")), "refusals are in the audit log")
     }
@@ -223,7 +224,7 @@ import Testing
     @Test func `an agent cannot install an uploaded binary`() throws {
         try place(Self.text(1))
         #expect(try claim(Self.text(1)).isGranted)
-        let request = AgentPB.InstallSlotRequest(header: header(), sha256: String(repeating: "a", count: 64))
+        let request = AgentPB.InstallReleaseRequest(header: header(), sha256: String(repeating: "a", count: 64))
         #expect(refusal { try keeper.installSlot(request, by: "agent:kv2") } == .permissionDenied)
         #expect(refusal { try keeper.installSlot(request) } == .failedPrecondition, "an operator may, once it was sent")
     }
@@ -242,7 +243,7 @@ import Testing
         let (old, new) = (try package("1.2.3"), try package("1.2.4"))
         keeper.packagedBinary = "\(directory)/package-1.2.4"
         func activate(_ slot: String, by caller: String = "agent:kv2") throws -> AgentPB.StepResponse {
-            try keeper.activateSlot(AgentPB.ActivateSlotRequest(header: header(), slot: slot), by: caller)
+            try keeper.activateSlot(AgentPB.ActivateReleaseRequest(header: header(), release: slot), by: caller)
         }
         var unit = AgentPB.UnitState(active: "active", mainProcess: getpid())
         #expect(!keeper.cluster("main").memberRelease.needsRestartForRelease(unit), "neither is in a slot")
@@ -266,11 +267,11 @@ import Testing
         #expect(try claim(installed).isGranted)
         let slot = try package("1.2.3")
         func activate(_ slot: String, _ epoch: UInt64 = 1) throws -> AgentPB.StepResponse {
-            try keeper.activateSlot(AgentPB.ActivateSlotRequest(header: header("a", epoch), slot: slot), by: "agent:kv2")
+            try keeper.activateSlot(AgentPB.ActivateReleaseRequest(header: header("a", epoch), release: slot), by: "agent:kv2")
         }
         #expect(refusal { try activate(slot.name) } == .permissionDenied)
         #expect(try !activate("").isChanged)
-        _ = try keeper.releaseLock(AgentPB.ReleaseRequest(header: header(), state: "done"), by: "agent:kv2")
+        _ = try keeper.releaseLock(AgentPB.ReleaseLockRequest(header: header(), state: "done"), by: "agent:kv2")
         let named = Self.text(2) + "  server: {artifact: {file: /srv/covey, allowUnsigned: true}}\n"
         try place(named)
         #expect(try claim(named, epoch: 2).isGranted)

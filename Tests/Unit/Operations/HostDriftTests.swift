@@ -30,7 +30,7 @@ import Testing
         backend.name = "systemd"
         keeper = HostState(AgentPaths(root: directory), HostRecord(name: "kv1", address: "10.0.0.1", port: 2378), backend)
         _ = try keeper.acquireLock(
-            AgentPB.ClaimRequest(cluster: "main", operation: AgentPB.Operation(id: "a", kind: "apply", epoch: 1)))
+            AgentPB.AcquireLockRequest(cluster: "main", operation: AgentPB.Operation(id: "a", kind: "apply", epoch: 1)))
         let inventory = try inventory(Self.text)
         var ledger = Ledger.pending(inventory, token: "main-1")
         ledger.state = .active
@@ -112,7 +112,7 @@ import Testing
             written.contains("log-level: debug\n") && !written.contains("log-level: \"info\"")
                 && written.contains("  allowed-cn: \"a b\"\n"))
         #expect(try files() == [])
-        let own = try keeper.observe("main").ownSettings
+        let own = try keeper.observe("main").localSettings
         #expect(own == ["/etc/covey/main/server.d/10-site.yaml (log-level, peer-transport-security.allowed-cn)"])
 
         for (wrong, expected) in [
@@ -176,9 +176,9 @@ import Testing
 
     @Test func `data that is older than the acknowledged writes is reported`() throws {
         let hosted = keeper.cluster("main")
-        #expect(try keeper.observe("main").troubles == [])
+        #expect(try keeper.observe("main").problems == [])
         try write("7\n", to: directory + "/var/lib/covey/main/member/fenced")
-        let seen = try keeper.observe("main").troubles
+        let seen = try keeper.observe("main").problems
         #expect(seen.map(\.name) == ["data.old"] && seen[0].remedy.contains("covey recover plan"), "\(seen)")
         hosted.health.logChanges(try keeper.observe("main"))
         #expect(hosted.loggedFindings.contains("data.old"))
@@ -202,10 +202,10 @@ import Testing
 
     @Test func `missing data under a running server is logged once, and again when resolved`() throws {
         let data = directory + "/var/lib/covey/main/member"
-        #expect(try keeper.observe("main").troubles == [])
+        #expect(try keeper.observe("main").problems == [])
         rename(data, data + ".away")
         let seen = try keeper.observe("main")
-        #expect(seen.troubles.map(\.name) == ["data.gone"] && seen.troubles[0].evidence.contains("the server is still running"))
+        #expect(seen.problems.map(\.name) == ["data.gone"] && seen.problems[0].evidence.contains("the server is still running"))
         keeper.cluster("main").health.logChanges(seen)
         #expect(keeper.cluster("main").loggedFindings.contains("data.gone") == true)
         rename(data + ".away", data)
@@ -217,9 +217,9 @@ import Testing
         let data = directory + "/var/lib/covey/main/member"
         backend.process = 0
         rename(data, data + ".removed")
-        #expect(try keeper.observe("main").troubles == [])
-        _ = try keeper.releaseLock(AgentPB.ReleaseRequest(header: header, state: "done"))
-        #expect(try keeper.observe("main").troubles.map(\.name) == ["data.gone"])
+        #expect(try keeper.observe("main").problems == [])
+        _ = try keeper.releaseLock(AgentPB.ReleaseLockRequest(header: header, state: "done"))
+        #expect(try keeper.observe("main").problems.map(\.name) == ["data.gone"])
     }
 
     // MARK: Plans

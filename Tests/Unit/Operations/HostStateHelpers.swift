@@ -8,11 +8,11 @@ import Protobuf
 @testable import Host
 
 extension HostState {
-    @discardableResult func acquireLock(_ request: AgentPB.ClaimRequest) throws(GRPCStatus) -> AgentPB.ClaimResponse {
+    @discardableResult func acquireLock(_ request: AgentPB.AcquireLockRequest) throws(GRPCStatus) -> AgentPB.AcquireLockResponse {
         try acquireLock(request, by: "operator")
     }
 
-    @discardableResult func releaseLock(_ request: AgentPB.ReleaseRequest) throws(GRPCStatus) -> AgentPB.StepResponse {
+    @discardableResult func releaseLock(_ request: AgentPB.ReleaseLockRequest) throws(GRPCStatus) -> AgentPB.StepResponse {
         try releaseLock(request, by: "operator")
     }
 
@@ -36,29 +36,30 @@ extension HostState {
         try runStep(ControlServerStep.self, request, by: caller)
     }
 
-    func offerArtifact(_ request: AgentPB.OfferArtifactRequest) throws(GRPCStatus) -> AgentPB.OfferArtifactResponse {
+    func offerArtifact(_ request: AgentPB.PrepareUploadRequest) throws(GRPCStatus) -> AgentPB.PrepareUploadResponse {
         try runStep(OfferReleaseStep.self, request, by: "operator")
     }
 
-    func uploadArtifact(_ request: AgentPB.UploadArtifactRequest) throws(GRPCStatus) -> AgentPB.UploadArtifactResponse {
+    func uploadArtifact(_ request: AgentPB.UploadReleaseRequest) throws(GRPCStatus) -> AgentPB.UploadReleaseResponse {
         try runStep(UploadChunkStep.self, request, by: "operator")
     }
 
-    func installSlot(_ request: AgentPB.InstallSlotRequest, by caller: String = "operator") throws(GRPCStatus)
-        -> AgentPB.InstallSlotResponse
+    func installSlot(_ request: AgentPB.InstallReleaseRequest, by caller: String = "operator") throws(GRPCStatus)
+        -> AgentPB.InstallReleaseResponse
     {
         try runStep(InstallReleaseStep.self, request, by: caller)
     }
 
-    func activateSlot(_ request: AgentPB.ActivateSlotRequest, by caller: String = "operator") throws(GRPCStatus) -> AgentPB.StepResponse {
+    func activateSlot(_ request: AgentPB.ActivateReleaseRequest, by caller: String = "operator") throws(GRPCStatus) -> AgentPB.StepResponse
+    {
         try runStep(ActivateReleaseStep.self, request, by: caller)
     }
 
-    func requestAuthority(_ request: AgentPB.AuthorityRequest) throws(GRPCStatus) -> AgentPB.SigningRequestFile {
+    func requestAuthority(_ request: AgentPB.GenerateCAKeyRequest) throws(GRPCStatus) -> AgentPB.SigningRequestFile {
         try runStep(GenerateCAKeyStep.self, request, by: "operator")
     }
 
-    func installAuthority(_ request: AgentPB.InstallAuthorityRequest) throws(GRPCStatus) -> AgentPB.StepResponse {
+    func installAuthority(_ request: AgentPB.InstallCARequest) throws(GRPCStatus) -> AgentPB.StepResponse {
         try runStep(InstallIntermediateCAStep.self, request, by: "operator")
     }
 

@@ -60,9 +60,9 @@ final class RecordingBackend: ServiceBackend {
         inventory = try InventoryFile.parse(Array(Self.text.utf8), "test").inventory
     }
 
-    private func claim(_ id: String, _ epoch: UInt64, takeOver: Bool = false) throws -> AgentPB.ClaimResponse {
+    private func claim(_ id: String, _ epoch: UInt64, takeOver: Bool = false) throws -> AgentPB.AcquireLockResponse {
         try keeper.acquireLock(
-            AgentPB.ClaimRequest(
+            AgentPB.AcquireLockRequest(
                 cluster: "main", operation: AgentPB.Operation(id: id, kind: "apply", epoch: epoch), takeOver: takeOver))
     }
 
@@ -74,8 +74,8 @@ final class RecordingBackend: ServiceBackend {
         try keeper.writeLedger(AgentPB.WriteLedgerRequest(header: header(id, epoch), ledger: ledger.json.text()))
     }
 
-    private func control(_ verbs: [AgentPB.ControlRequest.Verb]) throws -> AgentPB.StepResponse {
-        try keeper.control(AgentPB.ControlRequest(header: header("a", 1), verbs: verbs))
+    private func control(_ verbs: [AgentPB.ControlRequest.Action]) throws -> AgentPB.StepResponse {
+        try keeper.control(AgentPB.ControlRequest(header: header("a", 1), actions: verbs))
     }
 
     private func code(_ body: () throws -> some Any) -> GRPCCode? {
@@ -96,7 +96,7 @@ final class RecordingBackend: ServiceBackend {
         let ledger = Ledger.pending(inventory, token: "main-1")
         #expect(code { try write(ledger, "a", 1) } == .aborted)
         #expect(try write(ledger, "a", 2).isChanged)
-        _ = try keeper.releaseLock(AgentPB.ReleaseRequest(header: header("a", 2), state: "done"))
+        _ = try keeper.releaseLock(AgentPB.ReleaseLockRequest(header: header("a", 2), state: "done"))
         #expect(code { try write(ledger, "a", 2) } == .aborted)
         #expect(try claim("b", 3).isGranted)
     }
@@ -105,7 +105,7 @@ final class RecordingBackend: ServiceBackend {
         #expect(try claim("a", 7).isGranted)
         let again = HostState(keeper.directories, keeper.host, backend)
         let response = try again.acquireLock(
-            AgentPB.ClaimRequest(
+            AgentPB.AcquireLockRequest(
                 cluster: "main", operation: AgentPB.Operation(id: "b", kind: "x", epoch: 7), takeOver: true))
         #expect(!response.isGranted && response.epoch == 7)
     }
@@ -207,7 +207,8 @@ final class RecordingBackend: ServiceBackend {
         let found = try keeper.ledger("main")
         #expect(found?.token == "main-1" && found?.state == .active && found?.members.map(\.id) == ["00000000000000a1", "", ""])
         let again = HostState(keeper.directories, keeper.host, backend)
-        _ = try again.acquireLock(AgentPB.ClaimRequest(cluster: "main", operation: AgentPB.Operation(id: "a", kind: "apply", epoch: 1)))
+        _ = try again.acquireLock(
+            AgentPB.AcquireLockRequest(cluster: "main", operation: AgentPB.Operation(id: "a", kind: "apply", epoch: 1)))
         _ = try again.writeLedger(AgentPB.WriteLedgerRequest(header: header("a", 1)))
         #expect(try again.ledger("main") == nil, "it was given up")
     }

@@ -95,7 +95,7 @@ private enum RememberRequest: JSONCommandQuery {
 
     private func claim(epoch: UInt64 = 1, takeOver: Bool = false) throws {
         let operation = AgentPB.Operation(id: "a", kind: "apply", epoch: epoch)
-        #expect(try keeper.acquireLock(AgentPB.ClaimRequest(cluster: "main", operation: operation, takeOver: takeOver)).isGranted)
+        #expect(try keeper.acquireLock(AgentPB.AcquireLockRequest(cluster: "main", operation: operation, takeOver: takeOver)).isGranted)
     }
 
     private func remember(_ word: String, by caller: String = "operator") throws(GRPCStatus) -> CommandResponse {
@@ -135,7 +135,7 @@ private enum RememberRequest: JSONCommandQuery {
     @Test func `a JSON command round-trips, and an invalid one is rejected`() throws {
         let sent = CommandRequest(Remember("salt"), header: header)
         #expect(try CommandRequest<Remember>(decoding: sent.encoded()) == sent)
-        #expect(CommandRequest<Remember>.method.path == "/coveyagentpb.Orders/remember")
+        #expect(CommandRequest<Remember>.method.path == "/coveyagentpb.Commands/remember")
         let response = CommandResponse(isChanged: true, evidence: "x", facts: .object([.init("a", .number(1))]))
         #expect(try CommandResponse(decoding: response.encoded()) == response)
         try claim()
@@ -186,7 +186,7 @@ private enum RememberRequest: JSONCommandQuery {
         #expect(try known()?.checks.map(\.state) == [.passed] && known()?.checks.first?.details.count == 500)
         #expect(throws: GRPCStatus.self) { try hosted.updateProgress(try progress(3, "", of: "b"), from: "operator") }
         #expect(throws: GRPCStatus.self) { try hosted.updateProgress(try progress(3, "false"), from: "agent:kv2") }
-        _ = try keeper.releaseLock(AgentPB.ReleaseRequest(header: header, state: "done"), by: "operator")
+        _ = try keeper.releaseLock(AgentPB.ReleaseLockRequest(header: header, state: "done"), by: "operator")
         #expect(try known() == nil)
     }
 }

@@ -92,7 +92,7 @@ import Testing
             Array("metadata: {name: main}\nspec:\n\(storage)  hosts: {kv1: 10.0.0.1}\n".utf8), to: keeper.directories.inventory("main"),
             mode: 0o644)
         let operation = AgentPB.Operation(id: "r", kind: "recover", epoch: 1)
-        #expect(try keeper.acquireLock(AgentPB.ClaimRequest(cluster: "main", operation: operation)).isGranted)
+        #expect(try keeper.acquireLock(AgentPB.AcquireLockRequest(cluster: "main", operation: operation)).isGranted)
         let places = try MemberDataPaths("main", keeper)
         #expect((places.wal != nil) == isLogElsewhere)
         return (keeper, places)

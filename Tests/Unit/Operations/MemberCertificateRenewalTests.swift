@@ -83,10 +83,10 @@ import Testing
 
     private func operation(_ keeper: HostState, _ epoch: UInt64, _ body: (AgentPB.StepHeader) throws -> Void) throws {
         let operation = AgentPB.Operation(id: "a", kind: "apply", epoch: epoch)
-        _ = try keeper.acquireLock(AgentPB.ClaimRequest(cluster: "main", operation: operation))
+        _ = try keeper.acquireLock(AgentPB.AcquireLockRequest(cluster: "main", operation: operation))
         let header = AgentPB.StepHeader(cluster: "main", operation: "a", epoch: epoch)
         try body(header)
-        _ = try keeper.releaseLock(AgentPB.ReleaseRequest(header: header, state: "done"))
+        _ = try keeper.releaseLock(AgentPB.ReleaseLockRequest(header: header, state: "done"))
     }
 
     private func certify(_ keeper: HostState, _ header: AgentPB.StepHeader) throws {
@@ -99,16 +99,16 @@ import Testing
         _ = try keeper.installCertificates(
             AgentPB.InstallCertificatesRequest(
                 header: header, certificates: files,
-                authorities: CARole.allCases.map {
+                caBundles: CARole.allCases.map {
                     AgentPB.CertificateFile(name: "\($0.rawValue)-ca", pem: caSet.root($0).certificate.pem)
                 }))
     }
 
     private func hand(_ role: IntermediateCAKind, _ header: AgentPB.StepHeader) throws {
-        let request = try kv1.requestAuthority(AgentPB.AuthorityRequest(header: header, role: role.rawValue))
+        let request = try kv1.requestAuthority(AgentPB.GenerateCAKeyRequest(header: header, role: role.rawValue))
         let issuing = try caSet.issueIntermediateCA(role, caSet.inventory.hosts[0], request.pem)
         _ = try kv1.installAuthority(
-            AgentPB.InstallAuthorityRequest(header: header, role: role.rawValue, pem: issuing.pem))
+            AgentPB.InstallCARequest(header: header, role: role.rawValue, pem: issuing.pem))
     }
 
     private func issue(
@@ -202,7 +202,7 @@ import Testing
     @Test func `an open operation or a pause postpones renewal until the last tenth of the lifetime`() throws {
         time.now = start + 22 * Self.day
         _ = try kv2.acquireLock(
-            AgentPB.ClaimRequest(cluster: "main", operation: AgentPB.Operation(id: "b", kind: "apply", epoch: 9)))
+            AgentPB.AcquireLockRequest(cluster: "main", operation: AgentPB.Operation(id: "b", kind: "apply", epoch: 9)))
         #expect(kv2.cluster("main").certificates.dueRenewal() == nil)
         time.now = start + 28 * Self.day
         #expect(kv2.cluster("main").certificates.dueRenewal() != nil)
@@ -238,9 +238,9 @@ import Testing
         let key = kv1.directories.caSet("main") + "/client.key"
         #expect(try FileSystem.readWithMode(key).mode & 0o777 == 0o600)
         #expect(try !PrivateKey.load(key).matches(caSet.clients.key), "the operator's key stays with the operator")
-        #expect(try kv1.observe("main").authorities.map(\.name) == ["client", "peer", "agent"])
+        #expect(try kv1.observe("main").intermediates.map(\.name) == ["client", "peer", "agent"])
         try operation(kv1, 5) { header in
-            _ = try kv1.installAuthority(AgentPB.InstallAuthorityRequest(header: header, role: "client"))
+            _ = try kv1.installAuthority(AgentPB.InstallCARequest(header: header, role: "client"))
         }
         #expect(try !FileSystem.exists(key))
         let good = try request("server", commonName: "kv2")

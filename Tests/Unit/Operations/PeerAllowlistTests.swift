@@ -48,7 +48,7 @@ import Testing
     }
 
     private func describe(_ program: String, by caller: String, data: String = "") throws -> AgentPB.DescribeResponse {
-        try keeper.peerAllowlist.describe(AgentPB.DescribeRequest(dataDirectory: data, program: program), by: caller)
+        try keeper.peerAllowlist.describe(AgentPB.DescribeRequest(dataDirectory: data, binary: program), by: caller)
     }
 
     @Test func `an agent may only probe binaries that an inventory on this host names`() throws {
@@ -76,7 +76,7 @@ import Testing
         #expect(
             refusal { try keeper.peerAllowlist.authorize("agent:kv4") } == nil
                 && refusal { try keeper.peerAllowlist.authorize("operator") } == nil)
-        let (near, far) = (AgentPB.Edge(address: "10.0.0.2", port: 2380), AgentPB.Edge(address: "192.0.2.1", port: 22))
+        let (near, far) = (AgentPB.ProbeTarget(address: "10.0.0.2", port: 2380), AgentPB.ProbeTarget(address: "192.0.2.1", port: 22))
         #expect(refusal { try keeper.peerAllowlist.authorize([near], by: "agent:kv2") } == nil)
         #expect(refusal { try keeper.peerAllowlist.authorize([near, far], by: "agent:kv2") } == .permissionDenied)
     }

@@ -78,7 +78,7 @@ import Testing
     ) -> AgentPB.Operation {
         AgentPB.Operation(
             id: "op-1", kind: kind, owner: owner, epoch: epoch, state: state, inventory: inventory, outcome: outcome,
-            isGivenUp: isGivenUp)
+            isAborted: isGivenUp)
     }
 
     @Test func `exactly one of several new hosts with the same inventory coordinates the bootstrap`() throws {

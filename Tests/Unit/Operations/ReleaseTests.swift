@@ -146,10 +146,10 @@ private func program(_ directory: String, _ version: String = "1.2.3", padding: 
             return try store.install(sha256, signer: "", now: 5, reach: reach)
         }
         _ = try install(first, keep)
-        #expect(states.map(\.0) == ["slot/checked", "slot/written", "slot/placed"])
+        #expect(states.map(\.0) == ["release/checked", "release/written", "release/placed"])
         for (point, copy) in states {
             let again = ReleaseStore(copy)
-            #expect(try again.all().count == (point == "slot/placed" ? 1 : 0), "\(point)")
+            #expect(try again.all().count == (point == "release/placed" ? 1 : 0), "\(point)")
             let slot = try install(again) { _ in }
             try again.check(slot)
             #expect(try again.all() == [slot], "\(point)")
@@ -204,16 +204,16 @@ private func program(_ directory: String, _ version: String = "1.2.3", padding: 
         let text = "metadata: {name: main}\nspec:\n\(server)  hosts: {kv1: 10.0.0.1, kv2: 10.0.0.2, kv3: 10.0.0.3}\n"
         _ = try InventoryFile.parse(Array(text.utf8), "test")
         let operation = AgentPB.Operation(id: "op-\(epoch)", kind: "apply", epoch: epoch, inventory: text)
-        #expect(try keeper.acquireLock(AgentPB.ClaimRequest(cluster: "main", operation: operation)).isGranted)
+        #expect(try keeper.acquireLock(AgentPB.AcquireLockRequest(cluster: "main", operation: operation)).isGranted)
     }
 
     private func end(_ epoch: UInt64) throws {
-        _ = try keeper.releaseLock(AgentPB.ReleaseRequest(header: header(epoch), state: "done"))
+        _ = try keeper.releaseLock(AgentPB.ReleaseLockRequest(header: header(epoch), state: "done"))
     }
 
-    private func offer(_ epoch: UInt64, _ manifest: ArtifactManifest, _ signature: [UInt8]) throws -> AgentPB.OfferArtifactResponse {
+    private func offer(_ epoch: UInt64, _ manifest: ArtifactManifest, _ signature: [UInt8]) throws -> AgentPB.PrepareUploadResponse {
         try keeper.offerArtifact(
-            AgentPB.OfferArtifactRequest(header: header(epoch), manifest: Array(manifest.text.utf8), signature: signature))
+            AgentPB.PrepareUploadRequest(header: header(epoch), manifest: Array(manifest.text.utf8), signature: signature))
     }
 
     private func refusal(_ body: () throws -> some Any) -> String {
@@ -264,22 +264,22 @@ private func program(_ directory: String, _ version: String = "1.2.3", padding: 
         try claim(1, "signer: release")
         #expect(refusal { try offer(1, manifest, try sign(manifest)) }.contains("b.pub"))
         try FileSystem.write(key.publicPEM, to: keeper.directories.releaseKeys + "/release.pem", mode: 0o644)
-        #expect(try offer(1, manifest, try sign(manifest)).slot.isEmpty)
+        #expect(try offer(1, manifest, try sign(manifest)).release.isEmpty)
     }
 
     private func install(_ epoch: UInt64, _ path: String) throws -> String {
         let manifest = try ReleaseArtifact.describe(path)
         let offered = try offer(epoch, manifest, try sign(manifest))
-        if offered.slot.isEmpty {
+        if offered.release.isEmpty {
             _ = try keeper.uploadArtifact(
-                AgentPB.UploadArtifactRequest(
+                AgentPB.UploadReleaseRequest(
                     header: header(epoch), sha256: manifest.sha256, offset: offered.received, data: try FileSystem.read(path)))
         }
-        return try keeper.installSlot(AgentPB.InstallSlotRequest(header: header(epoch), sha256: manifest.sha256)).slot
+        return try keeper.installSlot(AgentPB.InstallReleaseRequest(header: header(epoch), sha256: manifest.sha256)).release
     }
 
     private func activate(_ epoch: UInt64, _ slot: String) throws -> AgentPB.StepResponse {
-        try keeper.activateSlot(AgentPB.ActivateSlotRequest(header: header(epoch), slot: slot))
+        try keeper.activateSlot(AgentPB.ActivateReleaseRequest(header: header(epoch), release: slot))
     }
 
     @Test func `activation switches one link, keeps the rollback target, and rejects a modified release`() throws {
@@ -333,7 +333,7 @@ private func program(_ directory: String, _ version: String = "1.2.3", padding: 
         #expect(refusal { try keeper.cluster("main").memberRelease.verifyActiveBinary() }.contains("was modified"))
         try keeper.pointLink(keeper.directories.binaryLink("main"), to: "/bin/true")
         #expect(refusal { try keeper.cluster("main").memberRelease.verifyActiveBinary() }.contains("not an installed release"))
-        let start = AgentPB.ControlRequest(header: header(1), verbs: [.start])
+        let start = AgentPB.ControlRequest(header: header(1), actions: [.start])
         #expect(throws: GRPCStatus.self) { try keeper.control(start) }
         #expect(backend.calls.isEmpty)
     }
@@ -341,17 +341,17 @@ private func program(_ directory: String, _ version: String = "1.2.3", padding: 
     @Test func `the packaged binary needs no signature but must match the inventory`() throws {
         keeper.packagedBinary = try program(directory + "/usr", "2.0.0")
         try claim(1, "")
-        let slot = try keeper.installSlot(AgentPB.InstallSlotRequest(header: header(1))).slot
+        let slot = try keeper.installSlot(AgentPB.InstallReleaseRequest(header: header(1))).release
         #expect(try slot.hasPrefix("2.0.0-") && keeper.releases.slot(slot)?.signer == "package")
-        #expect(try !keeper.installSlot(AgentPB.InstallSlotRequest(header: header(1))).isChanged)
+        #expect(try !keeper.installSlot(AgentPB.InstallReleaseRequest(header: header(1))).isChanged)
         // Packages replace files; what is in the slot stays as it was.
         let path = keeper.packagedBinary
         try FileSystem.write(Array("#!/bin/sh\necho 'covey 2.1.0 (x)'\n".utf8), to: path, mode: 0o755)
         try keeper.releases.check(try #require(try keeper.releases.slot(slot)))
-        #expect(try keeper.installSlot(AgentPB.InstallSlotRequest(header: header(1))).slot.hasPrefix("2.1.0-"))
+        #expect(try keeper.installSlot(AgentPB.InstallReleaseRequest(header: header(1))).release.hasPrefix("2.1.0-"))
         var seen = AgentPB.ObserveResponse()
         keeper.cluster("main").memberRelease.describe(&seen)
-        #expect(seen.slots.map(\.version).sorted() == ["2.0.0", "2.1.0"] && seen.slot.isEmpty && seen.runningSlot.isEmpty)
+        #expect(seen.releases.map(\.version).sorted() == ["2.0.0", "2.1.0"] && seen.activeRelease.isEmpty && seen.runningRelease.isEmpty)
     }
 
     @Test func `uploads require the operation lock`() throws {
@@ -359,7 +359,7 @@ private func program(_ directory: String, _ version: String = "1.2.3", padding: 
         let manifest = try ReleaseArtifact.describe(path)
         #expect(throws: GRPCStatus.self) { try offer(1, manifest, []) }
         #expect(throws: GRPCStatus.self) {
-            try keeper.uploadArtifact(AgentPB.UploadArtifactRequest(header: header(1), sha256: manifest.sha256, data: [1]))
+            try keeper.uploadArtifact(AgentPB.UploadReleaseRequest(header: header(1), sha256: manifest.sha256, data: [1]))
         }
         try claim(5, "allowUnsigned: true")
         #expect(throws: GRPCStatus.self) { try offer(4, manifest, []) }

@@ -95,9 +95,10 @@ import Testing
         var now: Int64 = 1_700_000_000
         let keeper = HostState(
             directories, HostRecord(name: "kv1", address: "10.0.0.1", port: 2378), RecordingBackend(), time: { now })
-        _ = try keeper.acquireLock(AgentPB.ClaimRequest(cluster: "main", operation: AgentPB.Operation(id: "a", kind: "members", epoch: 1)))
+        _ = try keeper.acquireLock(
+            AgentPB.AcquireLockRequest(cluster: "main", operation: AgentPB.Operation(id: "a", kind: "members", epoch: 1)))
         func revoke(_ ca: String, _ serial: String, ends: Int64) throws -> AgentPB.StepResponse {
-            let record = AgentPB.IssuedCertificate(authority: ca, serial: serial, owner: "kv3", notAfter: ends)
+            let record = AgentPB.IssuedCertificate(ca: ca, serial: serial, owner: "kv3", notAfter: ends)
             let header = AgentPB.StepHeader(cluster: "main", operation: "a", epoch: 1)
             return try keeper.runStep(RevokeCertificatesStep.self, .init(header: header, certificates: [record]), by: "operator")
         }
@@ -113,7 +114,7 @@ import Testing
         #expect(try keeper.observe("main").revoked.map(\.serial) == ["41aa", "42bb"])
         // A line that a crash has truncated does not affect the others.
         let book = IssuedCertificateIndex(keeper.directories.revoked("main"))
-        try FileSystem.write(try FileSystem.read(book.path) + Array("{\"authority\":\"pe".utf8), to: book.path, mode: 0o600)
+        try FileSystem.write(try FileSystem.read(book.path) + Array("{\"ca\":\"pe".utf8), to: book.path, mode: 0o600)
         #expect(try revoke("client", "43cc", ends: now + 1000).isChanged)
         #expect(try keeper.cluster("main").revocations.all().map(\.serial) == ["41aa", "42bb", "43cc"])
         now += 500

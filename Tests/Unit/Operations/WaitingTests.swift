@@ -24,7 +24,7 @@ import Testing
     @Test func `waiting ends when the server is crash-looping`() {
         var starting = StartupMonitor()
         func unit(_ restarts: UInt32, _ active: String = "activating") -> AgentPB.UnitState {
-            AgentPB.UnitState(active: active, restarts: restarts, lastWords: "no space left")
+            AgentPB.UnitState(active: active, restarts: restarts, lastError: "no space left")
         }
         #expect(starting.failureReason(unit(7)) == nil, "that was before")
         #expect(starting.failureReason(unit(0)) == nil, "it was started by hand")

@@ -10,7 +10,7 @@ import Testing
     private static let second: UInt64 = 1_000_000_000
 
     /// Polls every 15 seconds with the given terms and operations, and returns the report ten seconds after the last poll.
-    private func report(_ polls: [(term: UInt64, operation: AgentPB.Operation?)]) -> AgentPB.Elections? {
+    private func report(_ polls: [(term: UInt64, operation: AgentPB.Operation?)]) -> AgentPB.ElectionHistory? {
         var watch = ElectionMonitor()
         for (number, poll) in polls.enumerated() {
             watch.record(
@@ -21,13 +21,17 @@ import Testing
 
     @Test func `a higher term is an election, except at the first poll`() throws {
         #expect(report([(0, nil)]) == nil, "no member responded")
-        #expect(report([(7, nil), (7, nil)]) == AgentPB.Elections(term: 7, looked: 10, hasElected: false))
-        #expect(report([(7, nil), (8, nil), (8, nil)]) == AgentPB.Elections(term: 8, looked: 10, hasElected: true, elected: 25))
+        #expect(report([(7, nil), (7, nil)]) == AgentPB.ElectionHistory(term: 7, secondsSinceProbe: 10, hadElection: false))
+        #expect(
+            report([(7, nil), (8, nil), (8, nil)])
+                == AgentPB.ElectionHistory(term: 8, secondsSinceProbe: 10, hadElection: true, secondsSinceElection: 25))
     }
 
     @Test func `an election during an outage is detected afterwards`() throws {
-        #expect(report([(7, nil), (0, nil), (9, nil)]) == AgentPB.Elections(term: 9, looked: 10, hasElected: true, elected: 10))
-        #expect(report([(7, nil), (0, nil)]) == AgentPB.Elections(term: 7, looked: 25, hasElected: false))
+        #expect(
+            report([(7, nil), (0, nil), (9, nil)])
+                == AgentPB.ElectionHistory(term: 9, secondsSinceProbe: 10, hadElection: true, secondsSinceElection: 10))
+        #expect(report([(7, nil), (0, nil)]) == AgentPB.ElectionHistory(term: 7, secondsSinceProbe: 25, hadElection: false))
     }
 
     @Test func `elections during an operation do not count`() throws {
@@ -35,16 +39,17 @@ import Testing
         // It ended between the polls at 1000 and 1015.
         let ended = AgentPB.Operation(id: "a", state: "done", changed: 1_004)
         let longAgo = AgentPB.Operation(id: "a", state: "done", changed: 999)
-        #expect(report([(7, nil), (8, open)])?.hasElected == false)
-        #expect(report([(7, open), (8, ended)])?.hasElected == false)
-        #expect(report([(7, longAgo), (8, longAgo)])?.hasElected == true)
+        #expect(report([(7, nil), (8, open)])?.hadElection == false)
+        #expect(report([(7, open), (8, ended)])?.hadElection == false)
+        #expect(report([(7, longAgo), (8, longAgo)])?.hadElection == true)
     }
 
     private func agent(
         _ term: UInt64, looked: Int64, elected: Int64? = nil, ended: Int64 = 0, state: String = "done"
     ) -> AgentPB.ObserveResponse {
         var seen = AgentPB.ObserveResponse()
-        seen.elections = AgentPB.Elections(term: term, looked: looked, hasElected: elected != nil, elected: elected ?? 0)
+        seen.elections = AgentPB.ElectionHistory(
+            term: term, secondsSinceProbe: looked, hadElection: elected != nil, secondsSinceElection: elected ?? 0)
         seen.operation = AgentPB.Operation(id: "a", state: state, changed: ended)
         return seen
     }

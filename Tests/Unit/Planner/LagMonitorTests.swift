@@ -17,7 +17,7 @@ import Testing
         watch.record(["kv1": 400, "kv2": 0], at: 113 * Self.second)
         #expect(
             watch.report(at: 117 * Self.second) == [
-                AgentPB.Straggler(name: "kv1", lag: 400, seconds: 4), AgentPB.Straggler(name: "kv2", lag: 5_000, seconds: 7),
+                AgentPB.LaggingVoter(name: "kv1", lag: 400, seconds: 4), AgentPB.LaggingVoter(name: "kv2", lag: 5_000, seconds: 7),
             ], "catching up does not erase earlier lag")
         #expect(watch.report(at: 120 * Self.second).map(\.name) == ["kv1"], "ten seconds are enough")
         watch.record([:], at: 130 * Self.second)
@@ -27,7 +27,7 @@ import Testing
     @Test func `relevant lagging members are merged across agents, the most recent first`() {
         func agent(_ name: String, _ seconds: Int64) -> AgentPB.ObserveResponse {
             var seen = AgentPB.ObserveResponse()
-            seen.stragglers = [AgentPB.Straggler(name: name, lag: 300, seconds: seconds)]
+            seen.laggingVoters = [AgentPB.LaggingVoter(name: name, lag: 300, seconds: seconds)]
             return seen
         }
         let agents = [agent("kv1", 8), agent("kv2", 3), agent("kv4", 1), AgentPB.ObserveResponse()]

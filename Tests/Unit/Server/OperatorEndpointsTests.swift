@@ -59,9 +59,9 @@ import Transport
         }
         let document = try JSONValue(parsing: ask(pages, "root", "/covey/clients").body)
         #expect(document["completeSince"]?.int64 == 500 && document["clients"]?.array?.count == 1)
-        #expect(document["asker"]?.string == "10.0.0.1")
+        #expect(document["requester"]?.string == "10.0.0.1")
         let client = document["clients"]?.array?.first
-        #expect(client?["address"]?.string == "fd00::9" && client?["authority"]?.string == "CN=old" && client?["open"]?.int64 == 1)
+        #expect(client?["address"]?.string == "fd00::9" && client?["ca"]?.string == "CN=old" && client?["open"]?.int64 == 1)
         #expect(ask(pages, "root", "/covey/else").status == 404 && ask(pages, "root", method: "POST", "/covey/clients").status == 405)
     }
 

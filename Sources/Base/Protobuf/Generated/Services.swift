@@ -9,12 +9,12 @@ package enum RPC {
         package static let observe = MethodDescriptor(
             "/coveyagentpb.Agent/Observe",
             AgentPB.ObserveRequest.descriptor, AgentPB.ObserveResponse.descriptor)
-        package static let claim = MethodDescriptor(
-            "/coveyagentpb.Agent/Claim",
-            AgentPB.ClaimRequest.descriptor, AgentPB.ClaimResponse.descriptor)
-        package static let release = MethodDescriptor(
-            "/coveyagentpb.Agent/Release",
-            AgentPB.ReleaseRequest.descriptor, AgentPB.StepResponse.descriptor)
+        package static let acquireLock = MethodDescriptor(
+            "/coveyagentpb.Agent/AcquireLock",
+            AgentPB.AcquireLockRequest.descriptor, AgentPB.AcquireLockResponse.descriptor)
+        package static let releaseLock = MethodDescriptor(
+            "/coveyagentpb.Agent/ReleaseLock",
+            AgentPB.ReleaseLockRequest.descriptor, AgentPB.StepResponse.descriptor)
         package static let writeLedger = MethodDescriptor(
             "/coveyagentpb.Agent/WriteLedger",
             AgentPB.WriteLedgerRequest.descriptor, AgentPB.StepResponse.descriptor)
@@ -42,41 +42,41 @@ package enum RPC {
         package static let issueCertificates = MethodDescriptor(
             "/coveyagentpb.Agent/IssueCertificates",
             AgentPB.IssueCertificatesRequest.descriptor, AgentPB.IssueCertificatesResponse.descriptor)
-        package static let requestAuthority = MethodDescriptor(
-            "/coveyagentpb.Agent/RequestAuthority",
-            AgentPB.AuthorityRequest.descriptor, AgentPB.SigningRequestFile.descriptor)
-        package static let installAuthority = MethodDescriptor(
-            "/coveyagentpb.Agent/InstallAuthority",
-            AgentPB.InstallAuthorityRequest.descriptor, AgentPB.StepResponse.descriptor)
+        package static let generateCAKey = MethodDescriptor(
+            "/coveyagentpb.Agent/GenerateCAKey",
+            AgentPB.GenerateCAKeyRequest.descriptor, AgentPB.SigningRequestFile.descriptor)
+        package static let installCA = MethodDescriptor(
+            "/coveyagentpb.Agent/InstallCA",
+            AgentPB.InstallCARequest.descriptor, AgentPB.StepResponse.descriptor)
         package static let revoke = MethodDescriptor(
             "/coveyagentpb.Agent/Revoke",
             AgentPB.RevokeRequest.descriptor, AgentPB.StepResponse.descriptor)
-        package static let shakeHands = MethodDescriptor(
-            "/coveyagentpb.Agent/ShakeHands",
-            AgentPB.ShakeHandsRequest.descriptor, AgentPB.ShakeHandsResponse.descriptor)
+        package static let probeTLS = MethodDescriptor(
+            "/coveyagentpb.Agent/ProbeTLS",
+            AgentPB.ProbeTLSRequest.descriptor, AgentPB.ProbeTLSResponse.descriptor)
         package static let readAudit = MethodDescriptor(
             "/coveyagentpb.Agent/ReadAudit",
             AgentPB.ReadAuditRequest.descriptor, AgentPB.ReadAuditResponse.descriptor)
-        package static let offerArtifact = MethodDescriptor(
-            "/coveyagentpb.Agent/OfferArtifact",
-            AgentPB.OfferArtifactRequest.descriptor, AgentPB.OfferArtifactResponse.descriptor)
-        package static let uploadArtifact = MethodDescriptor(
-            "/coveyagentpb.Agent/UploadArtifact",
-            AgentPB.UploadArtifactRequest.descriptor, AgentPB.UploadArtifactResponse.descriptor)
-        package static let installSlot = MethodDescriptor(
-            "/coveyagentpb.Agent/InstallSlot",
-            AgentPB.InstallSlotRequest.descriptor, AgentPB.InstallSlotResponse.descriptor)
-        package static let activateSlot = MethodDescriptor(
-            "/coveyagentpb.Agent/ActivateSlot",
-            AgentPB.ActivateSlotRequest.descriptor, AgentPB.StepResponse.descriptor)
+        package static let prepareUpload = MethodDescriptor(
+            "/coveyagentpb.Agent/PrepareUpload",
+            AgentPB.PrepareUploadRequest.descriptor, AgentPB.PrepareUploadResponse.descriptor)
+        package static let uploadRelease = MethodDescriptor(
+            "/coveyagentpb.Agent/UploadRelease",
+            AgentPB.UploadReleaseRequest.descriptor, AgentPB.UploadReleaseResponse.descriptor)
+        package static let installRelease = MethodDescriptor(
+            "/coveyagentpb.Agent/InstallRelease",
+            AgentPB.InstallReleaseRequest.descriptor, AgentPB.InstallReleaseResponse.descriptor)
+        package static let activateRelease = MethodDescriptor(
+            "/coveyagentpb.Agent/ActivateRelease",
+            AgentPB.ActivateReleaseRequest.descriptor, AgentPB.StepResponse.descriptor)
     }
 
-    package enum Enrolment {
-        package static let authority = MethodDescriptor(
-            "/coveyagentpb.Enrolment/Authority",
-            AgentPB.EnrolmentAuthorityRequest.descriptor, AgentPB.EnrolmentAuthorityResponse.descriptor)
+    package enum Enrollment {
+        package static let getCA = MethodDescriptor(
+            "/coveyagentpb.Enrollment/GetCA",
+            AgentPB.GetCARequest.descriptor, AgentPB.GetCAResponse.descriptor)
         package static let join = MethodDescriptor(
-            "/coveyagentpb.Enrolment/Join",
+            "/coveyagentpb.Enrollment/Join",
             AgentPB.JoinRequest.descriptor, AgentPB.JoinResponse.descriptor)
     }
 
@@ -275,8 +275,8 @@ package enum RPC {
     package static let all: [MethodDescriptor] = [
         Agent.describe,
         Agent.observe,
-        Agent.claim,
-        Agent.release,
+        Agent.acquireLock,
+        Agent.releaseLock,
         Agent.writeLedger,
         Agent.requestCertificates,
         Agent.installCertificates,
@@ -286,17 +286,17 @@ package enum RPC {
         Agent.quarantine,
         Agent.readJournal,
         Agent.issueCertificates,
-        Agent.requestAuthority,
-        Agent.installAuthority,
+        Agent.generateCAKey,
+        Agent.installCA,
         Agent.revoke,
-        Agent.shakeHands,
+        Agent.probeTLS,
         Agent.readAudit,
-        Agent.offerArtifact,
-        Agent.uploadArtifact,
-        Agent.installSlot,
-        Agent.activateSlot,
-        Enrolment.authority,
-        Enrolment.join,
+        Agent.prepareUpload,
+        Agent.uploadRelease,
+        Agent.installRelease,
+        Agent.activateRelease,
+        Enrollment.getCA,
+        Enrollment.join,
         Changes.read,
         Quotas.list,
         Auth.authEnable,

@@ -55,19 +55,19 @@ package enum AgentPB {
         package var address: String = ""
         package var dataDirectory: String = ""
         package var measureDisk: Bool = false
-        package var program: String = ""
+        package var binary: String = ""
 
         package init() {}
         package init(
             cluster: String = "", ports: [UInt64] = [], address: String = "", dataDirectory: String = "", measureDisk: Bool = false,
-            program: String = ""
+            binary: String = ""
         ) {
             self.cluster = cluster
             self.ports = ports
             self.address = address
             self.dataDirectory = dataDirectory
             self.measureDisk = measureDisk
-            self.program = program
+            self.binary = binary
         }
 
         package mutating func merge(from reader: inout WireReader) throws(WireError) {
@@ -78,14 +78,14 @@ package enum AgentPB {
                 case 3: try reader.read(&address)
                 case 4: try reader.read(&dataDirectory)
                 case 5: try reader.read(&measureDisk)
-                case 6: try reader.read(&program)
+                case 6: try reader.read(&binary)
                 default: try reader.skip()
                 }
             }
         }
 
         package func encode(into writer: inout WireWriter) {
-            writer.field(6, program)
+            writer.field(6, binary)
             writer.field(5, measureDisk)
             writer.field(4, dataDirectory)
             writer.field(3, address)
@@ -101,7 +101,7 @@ package enum AgentPB {
                 FieldDescriptor(3, "address", .string),
                 FieldDescriptor(4, "data_directory", .string),
                 FieldDescriptor(5, "measure_disk", .bool),
-                FieldDescriptor(6, "program", .string),
+                FieldDescriptor(6, "binary", .string),
             ])
     }
 
@@ -174,18 +174,18 @@ package enum AgentPB {
         package var supervisor: String = ""
         package var wallClock: Int64 = 0
         package var checks: [AgentPB.Check] = []
-        package var programDigest: String = ""
+        package var binaryDigest: String = ""
         package var diskFree: UInt64 = 0
         package var diskSize: UInt64 = 0
         package var syncTime: UInt64 = 0
         package var engineVersion: String = ""
-        package var isClockKept: Bool = false
+        package var isClockSynchronized: Bool = false
 
         package init() {}
         package init(
             host: String = "", version: String = "", machineId: String = "", kernel: String = "", supervisor: String = "",
-            wallClock: Int64 = 0, checks: [AgentPB.Check] = [], programDigest: String = "", diskFree: UInt64 = 0, diskSize: UInt64 = 0,
-            syncTime: UInt64 = 0, engineVersion: String = "", isClockKept: Bool = false
+            wallClock: Int64 = 0, checks: [AgentPB.Check] = [], binaryDigest: String = "", diskFree: UInt64 = 0, diskSize: UInt64 = 0,
+            syncTime: UInt64 = 0, engineVersion: String = "", isClockSynchronized: Bool = false
         ) {
             self.host = host
             self.version = version
@@ -194,12 +194,12 @@ package enum AgentPB {
             self.supervisor = supervisor
             self.wallClock = wallClock
             self.checks = checks
-            self.programDigest = programDigest
+            self.binaryDigest = binaryDigest
             self.diskFree = diskFree
             self.diskSize = diskSize
             self.syncTime = syncTime
             self.engineVersion = engineVersion
-            self.isClockKept = isClockKept
+            self.isClockSynchronized = isClockSynchronized
         }
 
         package mutating func merge(from reader: inout WireReader) throws(WireError) {
@@ -212,24 +212,24 @@ package enum AgentPB {
                 case 5: try reader.read(&supervisor)
                 case 6: try reader.read(&wallClock)
                 case 7: try reader.read(&checks)
-                case 8: try reader.read(&programDigest)
+                case 8: try reader.read(&binaryDigest)
                 case 9: try reader.read(&diskFree)
                 case 10: try reader.read(&diskSize)
                 case 11: try reader.read(&syncTime)
                 case 12: try reader.read(&engineVersion)
-                case 13: try reader.read(&isClockKept)
+                case 13: try reader.read(&isClockSynchronized)
                 default: try reader.skip()
                 }
             }
         }
 
         package func encode(into writer: inout WireWriter) {
-            writer.field(13, isClockKept)
+            writer.field(13, isClockSynchronized)
             writer.field(12, engineVersion)
             writer.field(11, syncTime)
             writer.field(10, diskSize)
             writer.field(9, diskFree)
-            writer.field(8, programDigest)
+            writer.field(8, binaryDigest)
             writer.field(7, checks)
             writer.field(6, wallClock)
             writer.field(5, supervisor)
@@ -249,12 +249,12 @@ package enum AgentPB {
                 FieldDescriptor(5, "supervisor", .string),
                 FieldDescriptor(6, "wall_clock", .int64),
                 FieldDescriptor(7, "checks", .message({ AgentPB.Check.descriptor }), .repeated),
-                FieldDescriptor(8, "program_digest", .string),
+                FieldDescriptor(8, "binary_digest", .string),
                 FieldDescriptor(9, "disk_free", .uint64),
                 FieldDescriptor(10, "disk_size", .uint64),
                 FieldDescriptor(11, "sync_time", .uint64),
                 FieldDescriptor(12, "engine_version", .string),
-                FieldDescriptor(13, "is_clock_kept", .bool),
+                FieldDescriptor(13, "is_clock_synchronized", .bool),
             ])
     }
 
@@ -305,14 +305,14 @@ package enum AgentPB {
         package var inventory: String = ""
         package var outcome: String = ""
         package var plan: String = ""
-        package var isGivenUp: Bool = false
-        package var news: String = ""
+        package var isAborted: Bool = false
+        package var progress: String = ""
 
         package init() {}
         package init(
             id: String = "", kind: String = "", arguments: [String] = [], owner: String = "", epoch: UInt64 = 0, state: String = "",
-            began: Int64 = 0, changed: Int64 = 0, inventory: String = "", outcome: String = "", plan: String = "", isGivenUp: Bool = false,
-            news: String = ""
+            began: Int64 = 0, changed: Int64 = 0, inventory: String = "", outcome: String = "", plan: String = "", isAborted: Bool = false,
+            progress: String = ""
         ) {
             self.id = id
             self.kind = kind
@@ -325,8 +325,8 @@ package enum AgentPB {
             self.inventory = inventory
             self.outcome = outcome
             self.plan = plan
-            self.isGivenUp = isGivenUp
-            self.news = news
+            self.isAborted = isAborted
+            self.progress = progress
         }
 
         package mutating func merge(from reader: inout WireReader) throws(WireError) {
@@ -343,16 +343,16 @@ package enum AgentPB {
                 case 9: try reader.read(&inventory)
                 case 10: try reader.read(&outcome)
                 case 11: try reader.read(&plan)
-                case 12: try reader.read(&isGivenUp)
-                case 13: try reader.read(&news)
+                case 12: try reader.read(&isAborted)
+                case 13: try reader.read(&progress)
                 default: try reader.skip()
                 }
             }
         }
 
         package func encode(into writer: inout WireWriter) {
-            writer.field(13, news)
-            writer.field(12, isGivenUp)
+            writer.field(13, progress)
+            writer.field(12, isAborted)
             writer.field(11, plan)
             writer.field(10, outcome)
             writer.field(9, inventory)
@@ -380,8 +380,8 @@ package enum AgentPB {
                 FieldDescriptor(9, "inventory", .string),
                 FieldDescriptor(10, "outcome", .string),
                 FieldDescriptor(11, "plan", .string),
-                FieldDescriptor(12, "is_given_up", .bool),
-                FieldDescriptor(13, "news", .string),
+                FieldDescriptor(12, "is_aborted", .bool),
+                FieldDescriptor(13, "progress", .string),
             ])
     }
 
@@ -394,12 +394,12 @@ package enum AgentPB {
         package var exitStatus: Int32 = 0
         package var isEnabled: Bool = false
         package var isMasked: Bool = false
-        package var lastWords: String = ""
+        package var lastError: String = ""
 
         package init() {}
         package init(
             active: String = "", sub: String = "", status: String = "", mainProcess: Int32 = 0, restarts: UInt32 = 0, exitStatus: Int32 = 0,
-            isEnabled: Bool = false, isMasked: Bool = false, lastWords: String = ""
+            isEnabled: Bool = false, isMasked: Bool = false, lastError: String = ""
         ) {
             self.active = active
             self.sub = sub
@@ -409,7 +409,7 @@ package enum AgentPB {
             self.exitStatus = exitStatus
             self.isEnabled = isEnabled
             self.isMasked = isMasked
-            self.lastWords = lastWords
+            self.lastError = lastError
         }
 
         package mutating func merge(from reader: inout WireReader) throws(WireError) {
@@ -423,14 +423,14 @@ package enum AgentPB {
                 case 6: try reader.read(&exitStatus)
                 case 7: try reader.read(&isEnabled)
                 case 8: try reader.read(&isMasked)
-                case 9: try reader.read(&lastWords)
+                case 9: try reader.read(&lastError)
                 default: try reader.skip()
                 }
             }
         }
 
         package func encode(into writer: inout WireWriter) {
-            writer.field(9, lastWords)
+            writer.field(9, lastError)
             writer.field(8, isMasked)
             writer.field(7, isEnabled)
             writer.field(6, exitStatus)
@@ -452,7 +452,7 @@ package enum AgentPB {
                 FieldDescriptor(6, "exit_status", .int32),
                 FieldDescriptor(7, "is_enabled", .bool),
                 FieldDescriptor(8, "is_masked", .bool),
-                FieldDescriptor(9, "last_words", .string),
+                FieldDescriptor(9, "last_error", .string),
             ])
     }
 
@@ -590,28 +590,28 @@ package enum AgentPB {
     }
 
     /// The state of the inventory file that was put on a host.
-    package struct FileState: WireMessage {
+    package struct InventoryFileState: WireMessage {
         package var path: String = ""
         package var digest: String = ""
         package var generation: Int64 = 0
         package var problem: String = ""
-        package var news: String = ""
+        package var message: String = ""
         package var needsOperator: Bool = false
-        package var isConducting: Bool = false
+        package var isCoordinating: Bool = false
         package var isSettled: Bool = false
 
         package init() {}
         package init(
-            path: String = "", digest: String = "", generation: Int64 = 0, problem: String = "", news: String = "",
-            needsOperator: Bool = false, isConducting: Bool = false, isSettled: Bool = false
+            path: String = "", digest: String = "", generation: Int64 = 0, problem: String = "", message: String = "",
+            needsOperator: Bool = false, isCoordinating: Bool = false, isSettled: Bool = false
         ) {
             self.path = path
             self.digest = digest
             self.generation = generation
             self.problem = problem
-            self.news = news
+            self.message = message
             self.needsOperator = needsOperator
-            self.isConducting = isConducting
+            self.isCoordinating = isCoordinating
             self.isSettled = isSettled
         }
 
@@ -622,9 +622,9 @@ package enum AgentPB {
                 case 2: try reader.read(&digest)
                 case 3: try reader.read(&generation)
                 case 4: try reader.read(&problem)
-                case 5: try reader.read(&news)
+                case 5: try reader.read(&message)
                 case 6: try reader.read(&needsOperator)
-                case 7: try reader.read(&isConducting)
+                case 7: try reader.read(&isCoordinating)
                 case 8: try reader.read(&isSettled)
                 default: try reader.skip()
                 }
@@ -633,9 +633,9 @@ package enum AgentPB {
 
         package func encode(into writer: inout WireWriter) {
             writer.field(8, isSettled)
-            writer.field(7, isConducting)
+            writer.field(7, isCoordinating)
             writer.field(6, needsOperator)
-            writer.field(5, news)
+            writer.field(5, message)
             writer.field(4, problem)
             writer.field(3, generation)
             writer.field(2, digest)
@@ -643,15 +643,15 @@ package enum AgentPB {
         }
 
         package static let descriptor: MessageDescriptor = MessageDescriptor(
-            "coveyagentpb.FileState",
+            "coveyagentpb.InventoryFileState",
             [
                 FieldDescriptor(1, "path", .string),
                 FieldDescriptor(2, "digest", .string),
                 FieldDescriptor(3, "generation", .int64),
                 FieldDescriptor(4, "problem", .string),
-                FieldDescriptor(5, "news", .string),
+                FieldDescriptor(5, "message", .string),
                 FieldDescriptor(6, "needs_operator", .bool),
-                FieldDescriptor(7, "is_conducting", .bool),
+                FieldDescriptor(7, "is_coordinating", .bool),
                 FieldDescriptor(8, "is_settled", .bool),
             ])
     }
@@ -674,32 +674,32 @@ package enum AgentPB {
         package var agentCertificateNotAfter: Int64 = 0
         package var agentCertificate: AgentPB.CertificateState? = nil
         package var agentRenewal: String = ""
-        package var authorities: [AgentPB.CertificateState] = []
+        package var intermediates: [AgentPB.CertificateState] = []
         package var renewal: String = ""
         package var engine: String = ""
-        package var slots: [AgentPB.SlotState] = []
-        package var slot: String = ""
-        package var runningSlot: String = ""
+        package var releases: [AgentPB.ReleaseState] = []
+        package var activeRelease: String = ""
+        package var runningRelease: String = ""
         package var auditCount: UInt64 = 0
         package var auditHead: String = ""
         package var auditDamage: String = ""
-        package var file: AgentPB.FileState? = nil
+        package var file: AgentPB.InventoryFileState? = nil
         package var inventoryGeneration: Int64 = 0
         package var needsRestart: Bool = false
         package var hadLedger: Bool = false
-        package var voided: [String] = []
+        package var discardedTokens: [String] = []
         package var syncTime: UInt64 = 0
-        package var elections: AgentPB.Elections? = nil
-        package var stragglers: [AgentPB.Straggler] = []
+        package var elections: AgentPB.ElectionHistory? = nil
+        package var laggingVoters: [AgentPB.LaggingVoter] = []
         package var diskFree: UInt64 = 0
         package var diskSize: UInt64 = 0
         package var differences: [AgentPB.HostDifference] = []
-        package var ownSettings: [String] = []
-        package var troubles: [AgentPB.Check] = []
+        package var localSettings: [String] = []
+        package var problems: [AgentPB.Check] = []
         package var revoked: [AgentPB.IssuedCertificate] = []
         package var issued: [AgentPB.IssuedCertificate] = []
-        package var clientAuthorities: [String] = []
-        package var peerAuthorities: [String] = []
+        package var clientTrustDigests: [String] = []
+        package var peerTrustDigests: [String] = []
         package var isRenewalFailing: Bool = false
         package var isAgentRenewalFailing: Bool = false
 
@@ -709,14 +709,14 @@ package enum AgentPB {
             certificates: [AgentPB.CertificateState] = [], epoch: UInt64 = 0, operation: AgentPB.Operation? = nil, isPaused: Bool = false,
             pausedReason: String = "", health: String = "", configurationDigest: String = "", inventoryDigest: String = "",
             wallClock: Int64 = 0, agentCertificateNotAfter: Int64 = 0, agentCertificate: AgentPB.CertificateState? = nil,
-            agentRenewal: String = "", authorities: [AgentPB.CertificateState] = [], renewal: String = "", engine: String = "",
-            slots: [AgentPB.SlotState] = [], slot: String = "", runningSlot: String = "", auditCount: UInt64 = 0, auditHead: String = "",
-            auditDamage: String = "", file: AgentPB.FileState? = nil, inventoryGeneration: Int64 = 0, needsRestart: Bool = false,
-            hadLedger: Bool = false, voided: [String] = [], syncTime: UInt64 = 0, elections: AgentPB.Elections? = nil,
-            stragglers: [AgentPB.Straggler] = [], diskFree: UInt64 = 0, diskSize: UInt64 = 0, differences: [AgentPB.HostDifference] = [],
-            ownSettings: [String] = [], troubles: [AgentPB.Check] = [], revoked: [AgentPB.IssuedCertificate] = [],
-            issued: [AgentPB.IssuedCertificate] = [], clientAuthorities: [String] = [], peerAuthorities: [String] = [],
-            isRenewalFailing: Bool = false, isAgentRenewalFailing: Bool = false
+            agentRenewal: String = "", intermediates: [AgentPB.CertificateState] = [], renewal: String = "", engine: String = "",
+            releases: [AgentPB.ReleaseState] = [], activeRelease: String = "", runningRelease: String = "", auditCount: UInt64 = 0,
+            auditHead: String = "", auditDamage: String = "", file: AgentPB.InventoryFileState? = nil, inventoryGeneration: Int64 = 0,
+            needsRestart: Bool = false, hadLedger: Bool = false, discardedTokens: [String] = [], syncTime: UInt64 = 0,
+            elections: AgentPB.ElectionHistory? = nil, laggingVoters: [AgentPB.LaggingVoter] = [], diskFree: UInt64 = 0,
+            diskSize: UInt64 = 0, differences: [AgentPB.HostDifference] = [], localSettings: [String] = [], problems: [AgentPB.Check] = [],
+            revoked: [AgentPB.IssuedCertificate] = [], issued: [AgentPB.IssuedCertificate] = [], clientTrustDigests: [String] = [],
+            peerTrustDigests: [String] = [], isRenewalFailing: Bool = false, isAgentRenewalFailing: Bool = false
         ) {
             self.host = host
             self.ledger = ledger
@@ -735,12 +735,12 @@ package enum AgentPB {
             self.agentCertificateNotAfter = agentCertificateNotAfter
             self.agentCertificate = agentCertificate
             self.agentRenewal = agentRenewal
-            self.authorities = authorities
+            self.intermediates = intermediates
             self.renewal = renewal
             self.engine = engine
-            self.slots = slots
-            self.slot = slot
-            self.runningSlot = runningSlot
+            self.releases = releases
+            self.activeRelease = activeRelease
+            self.runningRelease = runningRelease
             self.auditCount = auditCount
             self.auditHead = auditHead
             self.auditDamage = auditDamage
@@ -748,19 +748,19 @@ package enum AgentPB {
             self.inventoryGeneration = inventoryGeneration
             self.needsRestart = needsRestart
             self.hadLedger = hadLedger
-            self.voided = voided
+            self.discardedTokens = discardedTokens
             self.syncTime = syncTime
             self.elections = elections
-            self.stragglers = stragglers
+            self.laggingVoters = laggingVoters
             self.diskFree = diskFree
             self.diskSize = diskSize
             self.differences = differences
-            self.ownSettings = ownSettings
-            self.troubles = troubles
+            self.localSettings = localSettings
+            self.problems = problems
             self.revoked = revoked
             self.issued = issued
-            self.clientAuthorities = clientAuthorities
-            self.peerAuthorities = peerAuthorities
+            self.clientTrustDigests = clientTrustDigests
+            self.peerTrustDigests = peerTrustDigests
             self.isRenewalFailing = isRenewalFailing
             self.isAgentRenewalFailing = isAgentRenewalFailing
         }
@@ -785,12 +785,12 @@ package enum AgentPB {
                 case 15: try reader.read(&agentCertificateNotAfter)
                 case 16: try reader.read(&agentCertificate)
                 case 17: try reader.read(&agentRenewal)
-                case 30: try reader.read(&authorities)
+                case 30: try reader.read(&intermediates)
                 case 31: try reader.read(&renewal)
                 case 40: try reader.read(&engine)
-                case 50: try reader.read(&slots)
-                case 51: try reader.read(&slot)
-                case 52: try reader.read(&runningSlot)
+                case 50: try reader.read(&releases)
+                case 51: try reader.read(&activeRelease)
+                case 52: try reader.read(&runningRelease)
                 case 53: try reader.read(&auditCount)
                 case 54: try reader.read(&auditHead)
                 case 55: try reader.read(&auditDamage)
@@ -798,19 +798,19 @@ package enum AgentPB {
                 case 61: try reader.read(&inventoryGeneration)
                 case 62: try reader.read(&needsRestart)
                 case 63: try reader.read(&hadLedger)
-                case 64: try reader.read(&voided)
+                case 64: try reader.read(&discardedTokens)
                 case 70: try reader.read(&syncTime)
                 case 71: try reader.read(&elections)
-                case 72: try reader.read(&stragglers)
+                case 72: try reader.read(&laggingVoters)
                 case 73: try reader.read(&diskFree)
                 case 74: try reader.read(&diskSize)
                 case 80: try reader.read(&differences)
-                case 81: try reader.read(&ownSettings)
-                case 82: try reader.read(&troubles)
+                case 81: try reader.read(&localSettings)
+                case 82: try reader.read(&problems)
                 case 110: try reader.read(&revoked)
                 case 111: try reader.read(&issued)
-                case 112: try reader.read(&clientAuthorities)
-                case 113: try reader.read(&peerAuthorities)
+                case 112: try reader.read(&clientTrustDigests)
+                case 113: try reader.read(&peerTrustDigests)
                 case 120: try reader.read(&isRenewalFailing)
                 case 121: try reader.read(&isAgentRenewalFailing)
                 default: try reader.skip()
@@ -821,19 +821,19 @@ package enum AgentPB {
         package func encode(into writer: inout WireWriter) {
             writer.field(121, isAgentRenewalFailing)
             writer.field(120, isRenewalFailing)
-            writer.field(113, peerAuthorities)
-            writer.field(112, clientAuthorities)
+            writer.field(113, peerTrustDigests)
+            writer.field(112, clientTrustDigests)
             writer.field(111, issued)
             writer.field(110, revoked)
-            writer.field(82, troubles)
-            writer.field(81, ownSettings)
+            writer.field(82, problems)
+            writer.field(81, localSettings)
             writer.field(80, differences)
             writer.field(74, diskSize)
             writer.field(73, diskFree)
-            writer.field(72, stragglers)
+            writer.field(72, laggingVoters)
             writer.field(71, elections)
             writer.field(70, syncTime)
-            writer.field(64, voided)
+            writer.field(64, discardedTokens)
             writer.field(63, hadLedger)
             writer.field(62, needsRestart)
             writer.field(61, inventoryGeneration)
@@ -841,12 +841,12 @@ package enum AgentPB {
             writer.field(55, auditDamage)
             writer.field(54, auditHead)
             writer.field(53, auditCount)
-            writer.field(52, runningSlot)
-            writer.field(51, slot)
-            writer.field(50, slots)
+            writer.field(52, runningRelease)
+            writer.field(51, activeRelease)
+            writer.field(50, releases)
             writer.field(40, engine)
             writer.field(31, renewal)
-            writer.field(30, authorities)
+            writer.field(30, intermediates)
             writer.field(17, agentRenewal)
             writer.field(16, agentCertificate)
             writer.field(15, agentCertificateNotAfter)
@@ -886,32 +886,32 @@ package enum AgentPB {
                 FieldDescriptor(15, "agent_certificate_not_after", .int64),
                 FieldDescriptor(16, "agent_certificate", .message({ AgentPB.CertificateState.descriptor }), .explicit),
                 FieldDescriptor(17, "agent_renewal", .string),
-                FieldDescriptor(30, "authorities", .message({ AgentPB.CertificateState.descriptor }), .repeated),
+                FieldDescriptor(30, "intermediates", .message({ AgentPB.CertificateState.descriptor }), .repeated),
                 FieldDescriptor(31, "renewal", .string),
                 FieldDescriptor(40, "engine", .string),
-                FieldDescriptor(50, "slots", .message({ AgentPB.SlotState.descriptor }), .repeated),
-                FieldDescriptor(51, "slot", .string),
-                FieldDescriptor(52, "running_slot", .string),
+                FieldDescriptor(50, "releases", .message({ AgentPB.ReleaseState.descriptor }), .repeated),
+                FieldDescriptor(51, "active_release", .string),
+                FieldDescriptor(52, "running_release", .string),
                 FieldDescriptor(53, "audit_count", .uint64),
                 FieldDescriptor(54, "audit_head", .string),
                 FieldDescriptor(55, "audit_damage", .string),
-                FieldDescriptor(60, "file", .message({ AgentPB.FileState.descriptor }), .explicit),
+                FieldDescriptor(60, "file", .message({ AgentPB.InventoryFileState.descriptor }), .explicit),
                 FieldDescriptor(61, "inventory_generation", .int64),
                 FieldDescriptor(62, "needs_restart", .bool),
                 FieldDescriptor(63, "had_ledger", .bool),
-                FieldDescriptor(64, "voided", .string, .repeated),
+                FieldDescriptor(64, "discarded_tokens", .string, .repeated),
                 FieldDescriptor(70, "sync_time", .uint64),
-                FieldDescriptor(71, "elections", .message({ AgentPB.Elections.descriptor }), .explicit),
-                FieldDescriptor(72, "stragglers", .message({ AgentPB.Straggler.descriptor }), .repeated),
+                FieldDescriptor(71, "elections", .message({ AgentPB.ElectionHistory.descriptor }), .explicit),
+                FieldDescriptor(72, "lagging_voters", .message({ AgentPB.LaggingVoter.descriptor }), .repeated),
                 FieldDescriptor(73, "disk_free", .uint64),
                 FieldDescriptor(74, "disk_size", .uint64),
                 FieldDescriptor(80, "differences", .message({ AgentPB.HostDifference.descriptor }), .repeated),
-                FieldDescriptor(81, "own_settings", .string, .repeated),
-                FieldDescriptor(82, "troubles", .message({ AgentPB.Check.descriptor }), .repeated),
+                FieldDescriptor(81, "local_settings", .string, .repeated),
+                FieldDescriptor(82, "problems", .message({ AgentPB.Check.descriptor }), .repeated),
                 FieldDescriptor(110, "revoked", .message({ AgentPB.IssuedCertificate.descriptor }), .repeated),
                 FieldDescriptor(111, "issued", .message({ AgentPB.IssuedCertificate.descriptor }), .repeated),
-                FieldDescriptor(112, "client_authorities", .string, .repeated),
-                FieldDescriptor(113, "peer_authorities", .string, .repeated),
+                FieldDescriptor(112, "client_trust_digests", .string, .repeated),
+                FieldDescriptor(113, "peer_trust_digests", .string, .repeated),
                 FieldDescriptor(120, "is_renewal_failing", .bool),
                 FieldDescriptor(121, "is_agent_renewal_failing", .bool),
             ])
@@ -919,7 +919,7 @@ package enum AgentPB {
 
     /// The facts about a certificate that a revocation list needs.
     package struct IssuedCertificate: WireMessage {
-        package var authority: String = ""
+        package var ca: String = ""
         package var serial: String = ""
         package var owner: String = ""
         package var notAfter: Int64 = 0
@@ -927,9 +927,9 @@ package enum AgentPB {
 
         package init() {}
         package init(
-            authority: String = "", serial: String = "", owner: String = "", notAfter: Int64 = 0, revoked: Int64 = 0
+            ca: String = "", serial: String = "", owner: String = "", notAfter: Int64 = 0, revoked: Int64 = 0
         ) {
-            self.authority = authority
+            self.ca = ca
             self.serial = serial
             self.owner = owner
             self.notAfter = notAfter
@@ -939,7 +939,7 @@ package enum AgentPB {
         package mutating func merge(from reader: inout WireReader) throws(WireError) {
             while let field = try reader.nextField() {
                 switch field {
-                case 1: try reader.read(&authority)
+                case 1: try reader.read(&ca)
                 case 2: try reader.read(&serial)
                 case 3: try reader.read(&owner)
                 case 4: try reader.read(&notAfter)
@@ -954,13 +954,13 @@ package enum AgentPB {
             writer.field(4, notAfter)
             writer.field(3, owner)
             writer.field(2, serial)
-            writer.field(1, authority)
+            writer.field(1, ca)
         }
 
         package static let descriptor: MessageDescriptor = MessageDescriptor(
             "coveyagentpb.IssuedCertificate",
             [
-                FieldDescriptor(1, "authority", .string),
+                FieldDescriptor(1, "ca", .string),
                 FieldDescriptor(2, "serial", .string),
                 FieldDescriptor(3, "owner", .string),
                 FieldDescriptor(4, "not_after", .int64),
@@ -1003,7 +1003,7 @@ package enum AgentPB {
             ])
     }
 
-    package struct Straggler: WireMessage {
+    package struct LaggingVoter: WireMessage {
         package var name: String = ""
         package var lag: UInt64 = 0
         package var seconds: Int64 = 0
@@ -1035,7 +1035,7 @@ package enum AgentPB {
         }
 
         package static let descriptor: MessageDescriptor = MessageDescriptor(
-            "coveyagentpb.Straggler",
+            "coveyagentpb.LaggingVoter",
             [
                 FieldDescriptor(1, "name", .string),
                 FieldDescriptor(2, "lag", .uint64),
@@ -1043,52 +1043,52 @@ package enum AgentPB {
             ])
     }
 
-    package struct Elections: WireMessage {
+    package struct ElectionHistory: WireMessage {
         package var term: UInt64 = 0
-        package var looked: Int64 = 0
-        package var hasElected: Bool = false
-        package var elected: Int64 = 0
+        package var secondsSinceProbe: Int64 = 0
+        package var hadElection: Bool = false
+        package var secondsSinceElection: Int64 = 0
 
         package init() {}
         package init(
-            term: UInt64 = 0, looked: Int64 = 0, hasElected: Bool = false, elected: Int64 = 0
+            term: UInt64 = 0, secondsSinceProbe: Int64 = 0, hadElection: Bool = false, secondsSinceElection: Int64 = 0
         ) {
             self.term = term
-            self.looked = looked
-            self.hasElected = hasElected
-            self.elected = elected
+            self.secondsSinceProbe = secondsSinceProbe
+            self.hadElection = hadElection
+            self.secondsSinceElection = secondsSinceElection
         }
 
         package mutating func merge(from reader: inout WireReader) throws(WireError) {
             while let field = try reader.nextField() {
                 switch field {
                 case 1: try reader.read(&term)
-                case 2: try reader.read(&looked)
-                case 3: try reader.read(&hasElected)
-                case 4: try reader.read(&elected)
+                case 2: try reader.read(&secondsSinceProbe)
+                case 3: try reader.read(&hadElection)
+                case 4: try reader.read(&secondsSinceElection)
                 default: try reader.skip()
                 }
             }
         }
 
         package func encode(into writer: inout WireWriter) {
-            writer.field(4, elected)
-            writer.field(3, hasElected)
-            writer.field(2, looked)
+            writer.field(4, secondsSinceElection)
+            writer.field(3, hadElection)
+            writer.field(2, secondsSinceProbe)
             writer.field(1, term)
         }
 
         package static let descriptor: MessageDescriptor = MessageDescriptor(
-            "coveyagentpb.Elections",
+            "coveyagentpb.ElectionHistory",
             [
                 FieldDescriptor(1, "term", .uint64),
-                FieldDescriptor(2, "looked", .int64),
-                FieldDescriptor(3, "has_elected", .bool),
-                FieldDescriptor(4, "elected", .int64),
+                FieldDescriptor(2, "seconds_since_probe", .int64),
+                FieldDescriptor(3, "had_election", .bool),
+                FieldDescriptor(4, "seconds_since_election", .int64),
             ])
     }
 
-    package struct SlotState: WireMessage {
+    package struct ReleaseState: WireMessage {
         package var name: String = ""
         package var version: String = ""
         package var sha256: String = ""
@@ -1137,7 +1137,7 @@ package enum AgentPB {
         }
 
         package static let descriptor: MessageDescriptor = MessageDescriptor(
-            "coveyagentpb.SlotState",
+            "coveyagentpb.ReleaseState",
             [
                 FieldDescriptor(1, "name", .string),
                 FieldDescriptor(2, "version", .string),
@@ -1149,7 +1149,7 @@ package enum AgentPB {
             ])
     }
 
-    package struct ClaimRequest: WireMessage {
+    package struct AcquireLockRequest: WireMessage {
         package var cluster: String = ""
         package var operation: AgentPB.Operation? = nil
         package var takeOver: Bool = false
@@ -1181,7 +1181,7 @@ package enum AgentPB {
         }
 
         package static let descriptor: MessageDescriptor = MessageDescriptor(
-            "coveyagentpb.ClaimRequest",
+            "coveyagentpb.AcquireLockRequest",
             [
                 FieldDescriptor(1, "cluster", .string),
                 FieldDescriptor(2, "operation", .message({ AgentPB.Operation.descriptor }), .explicit),
@@ -1189,7 +1189,7 @@ package enum AgentPB {
             ])
     }
 
-    package struct ClaimResponse: WireMessage {
+    package struct AcquireLockResponse: WireMessage {
         package var isGranted: Bool = false
         package var epoch: UInt64 = 0
         package var heldBy: AgentPB.Operation? = nil
@@ -1225,7 +1225,7 @@ package enum AgentPB {
         }
 
         package static let descriptor: MessageDescriptor = MessageDescriptor(
-            "coveyagentpb.ClaimResponse",
+            "coveyagentpb.AcquireLockResponse",
             [
                 FieldDescriptor(1, "is_granted", .bool),
                 FieldDescriptor(2, "epoch", .uint64),
@@ -1234,20 +1234,20 @@ package enum AgentPB {
             ])
     }
 
-    package struct ReleaseRequest: WireMessage {
+    package struct ReleaseLockRequest: WireMessage {
         package var header: AgentPB.StepHeader? = nil
         package var state: String = ""
         package var outcome: String = ""
-        package var isGivenUp: Bool = false
+        package var isAborted: Bool = false
 
         package init() {}
         package init(
-            header: AgentPB.StepHeader? = nil, state: String = "", outcome: String = "", isGivenUp: Bool = false
+            header: AgentPB.StepHeader? = nil, state: String = "", outcome: String = "", isAborted: Bool = false
         ) {
             self.header = header
             self.state = state
             self.outcome = outcome
-            self.isGivenUp = isGivenUp
+            self.isAborted = isAborted
         }
 
         package mutating func merge(from reader: inout WireReader) throws(WireError) {
@@ -1256,26 +1256,26 @@ package enum AgentPB {
                 case 1: try reader.read(&header)
                 case 2: try reader.read(&state)
                 case 3: try reader.read(&outcome)
-                case 4: try reader.read(&isGivenUp)
+                case 4: try reader.read(&isAborted)
                 default: try reader.skip()
                 }
             }
         }
 
         package func encode(into writer: inout WireWriter) {
-            writer.field(4, isGivenUp)
+            writer.field(4, isAborted)
             writer.field(3, outcome)
             writer.field(2, state)
             writer.field(1, header)
         }
 
         package static let descriptor: MessageDescriptor = MessageDescriptor(
-            "coveyagentpb.ReleaseRequest",
+            "coveyagentpb.ReleaseLockRequest",
             [
                 FieldDescriptor(1, "header", .message({ AgentPB.StepHeader.descriptor }), .explicit),
                 FieldDescriptor(2, "state", .string),
                 FieldDescriptor(3, "outcome", .string),
-                FieldDescriptor(4, "is_given_up", .bool),
+                FieldDescriptor(4, "is_aborted", .bool),
             ])
     }
 
@@ -1452,15 +1452,15 @@ package enum AgentPB {
     package struct InstallCertificatesRequest: WireMessage {
         package var header: AgentPB.StepHeader? = nil
         package var certificates: [AgentPB.CertificateFile] = []
-        package var authorities: [AgentPB.CertificateFile] = []
+        package var caBundles: [AgentPB.CertificateFile] = []
 
         package init() {}
         package init(
-            header: AgentPB.StepHeader? = nil, certificates: [AgentPB.CertificateFile] = [], authorities: [AgentPB.CertificateFile] = []
+            header: AgentPB.StepHeader? = nil, certificates: [AgentPB.CertificateFile] = [], caBundles: [AgentPB.CertificateFile] = []
         ) {
             self.header = header
             self.certificates = certificates
-            self.authorities = authorities
+            self.caBundles = caBundles
         }
 
         package mutating func merge(from reader: inout WireReader) throws(WireError) {
@@ -1468,14 +1468,14 @@ package enum AgentPB {
                 switch field {
                 case 1: try reader.read(&header)
                 case 2: try reader.read(&certificates)
-                case 3: try reader.read(&authorities)
+                case 3: try reader.read(&caBundles)
                 default: try reader.skip()
                 }
             }
         }
 
         package func encode(into writer: inout WireWriter) {
-            writer.field(3, authorities)
+            writer.field(3, caBundles)
             writer.field(2, certificates)
             writer.field(1, header)
         }
@@ -1485,7 +1485,7 @@ package enum AgentPB {
             [
                 FieldDescriptor(1, "header", .message({ AgentPB.StepHeader.descriptor }), .explicit),
                 FieldDescriptor(2, "certificates", .message({ AgentPB.CertificateFile.descriptor }), .repeated),
-                FieldDescriptor(3, "authorities", .message({ AgentPB.CertificateFile.descriptor }), .repeated),
+                FieldDescriptor(3, "ca_bundles", .message({ AgentPB.CertificateFile.descriptor }), .repeated),
             ])
     }
 
@@ -1565,7 +1565,7 @@ package enum AgentPB {
     }
 
     package struct ControlRequest: WireMessage {
-        package struct Verb: WireEnum {
+        package struct Action: WireEnum {
             package var rawValue: Int32
             package init(rawValue: Int32) { self.rawValue = rawValue }
             package static var none: Self { Self(rawValue: 0) }
@@ -1579,7 +1579,7 @@ package enum AgentPB {
             package static var pause: Self { Self(rawValue: 8) }
             package static var resume: Self { Self(rawValue: 9) }
             package static let descriptor = EnumDescriptor(
-                "coveyagentpb.ControlRequest.Verb",
+                "coveyagentpb.ControlRequest.Action",
                 [
                     (0, "NONE"),
                     (1, "START"),
@@ -1595,15 +1595,15 @@ package enum AgentPB {
         }
 
         package var header: AgentPB.StepHeader? = nil
-        package var verbs: [AgentPB.ControlRequest.Verb] = []
+        package var actions: [AgentPB.ControlRequest.Action] = []
         package var reason: String = ""
 
         package init() {}
         package init(
-            header: AgentPB.StepHeader? = nil, verbs: [AgentPB.ControlRequest.Verb] = [], reason: String = ""
+            header: AgentPB.StepHeader? = nil, actions: [AgentPB.ControlRequest.Action] = [], reason: String = ""
         ) {
             self.header = header
-            self.verbs = verbs
+            self.actions = actions
             self.reason = reason
         }
 
@@ -1611,7 +1611,7 @@ package enum AgentPB {
             while let field = try reader.nextField() {
                 switch field {
                 case 1: try reader.read(&header)
-                case 2: try reader.read(&verbs)
+                case 2: try reader.read(&actions)
                 case 3: try reader.read(&reason)
                 default: try reader.skip()
                 }
@@ -1620,7 +1620,7 @@ package enum AgentPB {
 
         package func encode(into writer: inout WireWriter) {
             writer.field(3, reason)
-            writer.packed(2, verbs)
+            writer.packed(2, actions)
             writer.field(1, header)
         }
 
@@ -1628,7 +1628,7 @@ package enum AgentPB {
             "coveyagentpb.ControlRequest",
             [
                 FieldDescriptor(1, "header", .message({ AgentPB.StepHeader.descriptor }), .explicit),
-                FieldDescriptor(2, "verbs", .enumeration(AgentPB.ControlRequest.Verb.descriptor), .packed),
+                FieldDescriptor(2, "actions", .enumeration(AgentPB.ControlRequest.Action.descriptor), .packed),
                 FieldDescriptor(3, "reason", .string),
             ])
     }
@@ -1815,28 +1815,28 @@ package enum AgentPB {
 
     package struct IssueCertificatesResponse: WireMessage {
         package var certificates: [AgentPB.CertificateFile] = []
-        package var authorities: [AgentPB.CertificateFile] = []
+        package var caBundles: [AgentPB.CertificateFile] = []
 
         package init() {}
         package init(
-            certificates: [AgentPB.CertificateFile] = [], authorities: [AgentPB.CertificateFile] = []
+            certificates: [AgentPB.CertificateFile] = [], caBundles: [AgentPB.CertificateFile] = []
         ) {
             self.certificates = certificates
-            self.authorities = authorities
+            self.caBundles = caBundles
         }
 
         package mutating func merge(from reader: inout WireReader) throws(WireError) {
             while let field = try reader.nextField() {
                 switch field {
                 case 1: try reader.read(&certificates)
-                case 2: try reader.read(&authorities)
+                case 2: try reader.read(&caBundles)
                 default: try reader.skip()
                 }
             }
         }
 
         package func encode(into writer: inout WireWriter) {
-            writer.field(2, authorities)
+            writer.field(2, caBundles)
             writer.field(1, certificates)
         }
 
@@ -1844,11 +1844,11 @@ package enum AgentPB {
             "coveyagentpb.IssueCertificatesResponse",
             [
                 FieldDescriptor(1, "certificates", .message({ AgentPB.CertificateFile.descriptor }), .repeated),
-                FieldDescriptor(2, "authorities", .message({ AgentPB.CertificateFile.descriptor }), .repeated),
+                FieldDescriptor(2, "ca_bundles", .message({ AgentPB.CertificateFile.descriptor }), .repeated),
             ])
     }
 
-    package struct AuthorityRequest: WireMessage {
+    package struct GenerateCAKeyRequest: WireMessage {
         package var header: AgentPB.StepHeader? = nil
         package var role: String = ""
 
@@ -1876,14 +1876,14 @@ package enum AgentPB {
         }
 
         package static let descriptor: MessageDescriptor = MessageDescriptor(
-            "coveyagentpb.AuthorityRequest",
+            "coveyagentpb.GenerateCAKeyRequest",
             [
                 FieldDescriptor(1, "header", .message({ AgentPB.StepHeader.descriptor }), .explicit),
                 FieldDescriptor(2, "role", .string),
             ])
     }
 
-    package struct InstallAuthorityRequest: WireMessage {
+    package struct InstallCARequest: WireMessage {
         package var header: AgentPB.StepHeader? = nil
         package var role: String = ""
         package var pem: Bytes = []
@@ -1919,7 +1919,7 @@ package enum AgentPB {
         }
 
         package static let descriptor: MessageDescriptor = MessageDescriptor(
-            "coveyagentpb.InstallAuthorityRequest",
+            "coveyagentpb.InstallCARequest",
             [
                 FieldDescriptor(1, "header", .message({ AgentPB.StepHeader.descriptor }), .explicit),
                 FieldDescriptor(2, "role", .string),
@@ -1928,7 +1928,7 @@ package enum AgentPB {
             ])
     }
 
-    package struct Edge: WireMessage {
+    package struct ProbeTarget: WireMessage {
         package var host: String = ""
         package var address: String = ""
         package var port: UInt64 = 0
@@ -1968,7 +1968,7 @@ package enum AgentPB {
         }
 
         package static let descriptor: MessageDescriptor = MessageDescriptor(
-            "coveyagentpb.Edge",
+            "coveyagentpb.ProbeTarget",
             [
                 FieldDescriptor(1, "host", .string),
                 FieldDescriptor(2, "address", .string),
@@ -1978,38 +1978,38 @@ package enum AgentPB {
             ])
     }
 
-    package struct ShakeHandsRequest: WireMessage {
+    package struct ProbeTLSRequest: WireMessage {
         package var cluster: String = ""
-        package var edges: [AgentPB.Edge] = []
+        package var targets: [AgentPB.ProbeTarget] = []
 
         package init() {}
         package init(
-            cluster: String = "", edges: [AgentPB.Edge] = []
+            cluster: String = "", targets: [AgentPB.ProbeTarget] = []
         ) {
             self.cluster = cluster
-            self.edges = edges
+            self.targets = targets
         }
 
         package mutating func merge(from reader: inout WireReader) throws(WireError) {
             while let field = try reader.nextField() {
                 switch field {
                 case 1: try reader.read(&cluster)
-                case 2: try reader.read(&edges)
+                case 2: try reader.read(&targets)
                 default: try reader.skip()
                 }
             }
         }
 
         package func encode(into writer: inout WireWriter) {
-            writer.field(2, edges)
+            writer.field(2, targets)
             writer.field(1, cluster)
         }
 
         package static let descriptor: MessageDescriptor = MessageDescriptor(
-            "coveyagentpb.ShakeHandsRequest",
+            "coveyagentpb.ProbeTLSRequest",
             [
                 FieldDescriptor(1, "cluster", .string),
-                FieldDescriptor(2, "edges", .message({ AgentPB.Edge.descriptor }), .repeated),
+                FieldDescriptor(2, "targets", .message({ AgentPB.ProbeTarget.descriptor }), .repeated),
             ])
     }
 
@@ -2053,7 +2053,7 @@ package enum AgentPB {
             ])
     }
 
-    package struct ShakeHandsResponse: WireMessage {
+    package struct ProbeTLSResponse: WireMessage {
         package var handshakes: [AgentPB.Handshake] = []
 
         package init() {}
@@ -2077,7 +2077,7 @@ package enum AgentPB {
         }
 
         package static let descriptor: MessageDescriptor = MessageDescriptor(
-            "coveyagentpb.ShakeHandsResponse",
+            "coveyagentpb.ProbeTLSResponse",
             [
                 FieldDescriptor(1, "handshakes", .message({ AgentPB.Handshake.descriptor }), .repeated)
             ])
@@ -2178,7 +2178,7 @@ package enum AgentPB {
             ])
     }
 
-    package struct OfferArtifactRequest: WireMessage {
+    package struct PrepareUploadRequest: WireMessage {
         package var header: AgentPB.StepHeader? = nil
         package var manifest: Bytes = []
         package var signature: Bytes = []
@@ -2210,7 +2210,7 @@ package enum AgentPB {
         }
 
         package static let descriptor: MessageDescriptor = MessageDescriptor(
-            "coveyagentpb.OfferArtifactRequest",
+            "coveyagentpb.PrepareUploadRequest",
             [
                 FieldDescriptor(1, "header", .message({ AgentPB.StepHeader.descriptor }), .explicit),
                 FieldDescriptor(2, "manifest", .bytes),
@@ -2218,22 +2218,22 @@ package enum AgentPB {
             ])
     }
 
-    package struct OfferArtifactResponse: WireMessage {
-        package var slot: String = ""
+    package struct PrepareUploadResponse: WireMessage {
+        package var release: String = ""
         package var received: UInt64 = 0
 
         package init() {}
         package init(
-            slot: String = "", received: UInt64 = 0
+            release: String = "", received: UInt64 = 0
         ) {
-            self.slot = slot
+            self.release = release
             self.received = received
         }
 
         package mutating func merge(from reader: inout WireReader) throws(WireError) {
             while let field = try reader.nextField() {
                 switch field {
-                case 1: try reader.read(&slot)
+                case 1: try reader.read(&release)
                 case 2: try reader.read(&received)
                 default: try reader.skip()
                 }
@@ -2242,18 +2242,18 @@ package enum AgentPB {
 
         package func encode(into writer: inout WireWriter) {
             writer.field(2, received)
-            writer.field(1, slot)
+            writer.field(1, release)
         }
 
         package static let descriptor: MessageDescriptor = MessageDescriptor(
-            "coveyagentpb.OfferArtifactResponse",
+            "coveyagentpb.PrepareUploadResponse",
             [
-                FieldDescriptor(1, "slot", .string),
+                FieldDescriptor(1, "release", .string),
                 FieldDescriptor(2, "received", .uint64),
             ])
     }
 
-    package struct UploadArtifactRequest: WireMessage {
+    package struct UploadReleaseRequest: WireMessage {
         package var header: AgentPB.StepHeader? = nil
         package var sha256: String = ""
         package var offset: UInt64 = 0
@@ -2289,7 +2289,7 @@ package enum AgentPB {
         }
 
         package static let descriptor: MessageDescriptor = MessageDescriptor(
-            "coveyagentpb.UploadArtifactRequest",
+            "coveyagentpb.UploadReleaseRequest",
             [
                 FieldDescriptor(1, "header", .message({ AgentPB.StepHeader.descriptor }), .explicit),
                 FieldDescriptor(2, "sha256", .string),
@@ -2298,7 +2298,7 @@ package enum AgentPB {
             ])
     }
 
-    package struct UploadArtifactResponse: WireMessage {
+    package struct UploadReleaseResponse: WireMessage {
         package var received: UInt64 = 0
 
         package init() {}
@@ -2322,13 +2322,13 @@ package enum AgentPB {
         }
 
         package static let descriptor: MessageDescriptor = MessageDescriptor(
-            "coveyagentpb.UploadArtifactResponse",
+            "coveyagentpb.UploadReleaseResponse",
             [
                 FieldDescriptor(1, "received", .uint64)
             ])
     }
 
-    package struct InstallSlotRequest: WireMessage {
+    package struct InstallReleaseRequest: WireMessage {
         package var header: AgentPB.StepHeader? = nil
         package var sha256: String = ""
 
@@ -2356,23 +2356,23 @@ package enum AgentPB {
         }
 
         package static let descriptor: MessageDescriptor = MessageDescriptor(
-            "coveyagentpb.InstallSlotRequest",
+            "coveyagentpb.InstallReleaseRequest",
             [
                 FieldDescriptor(1, "header", .message({ AgentPB.StepHeader.descriptor }), .explicit),
                 FieldDescriptor(2, "sha256", .string),
             ])
     }
 
-    package struct InstallSlotResponse: WireMessage {
-        package var slot: String = ""
+    package struct InstallReleaseResponse: WireMessage {
+        package var release: String = ""
         package var isChanged: Bool = false
         package var evidence: String = ""
 
         package init() {}
         package init(
-            slot: String = "", isChanged: Bool = false, evidence: String = ""
+            release: String = "", isChanged: Bool = false, evidence: String = ""
         ) {
-            self.slot = slot
+            self.release = release
             self.isChanged = isChanged
             self.evidence = evidence
         }
@@ -2380,7 +2380,7 @@ package enum AgentPB {
         package mutating func merge(from reader: inout WireReader) throws(WireError) {
             while let field = try reader.nextField() {
                 switch field {
-                case 1: try reader.read(&slot)
+                case 1: try reader.read(&release)
                 case 2: try reader.read(&isChanged)
                 case 3: try reader.read(&evidence)
                 default: try reader.skip()
@@ -2391,54 +2391,54 @@ package enum AgentPB {
         package func encode(into writer: inout WireWriter) {
             writer.field(3, evidence)
             writer.field(2, isChanged)
-            writer.field(1, slot)
+            writer.field(1, release)
         }
 
         package static let descriptor: MessageDescriptor = MessageDescriptor(
-            "coveyagentpb.InstallSlotResponse",
+            "coveyagentpb.InstallReleaseResponse",
             [
-                FieldDescriptor(1, "slot", .string),
+                FieldDescriptor(1, "release", .string),
                 FieldDescriptor(2, "is_changed", .bool),
                 FieldDescriptor(3, "evidence", .string),
             ])
     }
 
-    package struct ActivateSlotRequest: WireMessage {
+    package struct ActivateReleaseRequest: WireMessage {
         package var header: AgentPB.StepHeader? = nil
-        package var slot: String = ""
+        package var release: String = ""
 
         package init() {}
         package init(
-            header: AgentPB.StepHeader? = nil, slot: String = ""
+            header: AgentPB.StepHeader? = nil, release: String = ""
         ) {
             self.header = header
-            self.slot = slot
+            self.release = release
         }
 
         package mutating func merge(from reader: inout WireReader) throws(WireError) {
             while let field = try reader.nextField() {
                 switch field {
                 case 1: try reader.read(&header)
-                case 2: try reader.read(&slot)
+                case 2: try reader.read(&release)
                 default: try reader.skip()
                 }
             }
         }
 
         package func encode(into writer: inout WireWriter) {
-            writer.field(2, slot)
+            writer.field(2, release)
             writer.field(1, header)
         }
 
         package static let descriptor: MessageDescriptor = MessageDescriptor(
-            "coveyagentpb.ActivateSlotRequest",
+            "coveyagentpb.ActivateReleaseRequest",
             [
                 FieldDescriptor(1, "header", .message({ AgentPB.StepHeader.descriptor }), .explicit),
-                FieldDescriptor(2, "slot", .string),
+                FieldDescriptor(2, "release", .string),
             ])
     }
 
-    package struct EnrolmentAuthorityRequest: WireMessage {
+    package struct GetCARequest: WireMessage {
         package init() {}
 
         package mutating func merge(from reader: inout WireReader) throws(WireError) {
@@ -2448,10 +2448,10 @@ package enum AgentPB {
         package func encode(into writer: inout WireWriter) {}
 
         package static let descriptor: MessageDescriptor = MessageDescriptor(
-            "coveyagentpb.EnrolmentAuthorityRequest", [])
+            "coveyagentpb.GetCARequest", [])
     }
 
-    package struct EnrolmentAuthorityResponse: WireMessage {
+    package struct GetCAResponse: WireMessage {
         package var pem: Bytes = []
 
         package init() {}
@@ -2475,7 +2475,7 @@ package enum AgentPB {
         }
 
         package static let descriptor: MessageDescriptor = MessageDescriptor(
-            "coveyagentpb.EnrolmentAuthorityResponse",
+            "coveyagentpb.GetCAResponse",
             [
                 FieldDescriptor(1, "pem", .bytes)
             ])
@@ -2523,15 +2523,15 @@ package enum AgentPB {
 
     package struct JoinResponse: WireMessage {
         package var certificate: Bytes = []
-        package var authority: Bytes = []
+        package var ca: Bytes = []
         package var record: String = ""
 
         package init() {}
         package init(
-            certificate: Bytes = [], authority: Bytes = [], record: String = ""
+            certificate: Bytes = [], ca: Bytes = [], record: String = ""
         ) {
             self.certificate = certificate
-            self.authority = authority
+            self.ca = ca
             self.record = record
         }
 
@@ -2539,7 +2539,7 @@ package enum AgentPB {
             while let field = try reader.nextField() {
                 switch field {
                 case 1: try reader.read(&certificate)
-                case 2: try reader.read(&authority)
+                case 2: try reader.read(&ca)
                 case 3: try reader.read(&record)
                 default: try reader.skip()
                 }
@@ -2548,7 +2548,7 @@ package enum AgentPB {
 
         package func encode(into writer: inout WireWriter) {
             writer.field(3, record)
-            writer.field(2, authority)
+            writer.field(2, ca)
             writer.field(1, certificate)
         }
 
@@ -2556,7 +2556,7 @@ package enum AgentPB {
             "coveyagentpb.JoinResponse",
             [
                 FieldDescriptor(1, "certificate", .bytes),
-                FieldDescriptor(2, "authority", .bytes),
+                FieldDescriptor(2, "ca", .bytes),
                 FieldDescriptor(3, "record", .string),
             ])
     }

@@ -94,7 +94,7 @@ final class AgentMetrics: Sendable {
 
     private func declareCluster() {
         each(
-            "covey_cluster_health_status", "Cluster health: 0 healthy, 1 degraded, 2 at risk, 3 no quorum, 4 unknown."
+            "covey_cluster_health", "Cluster health: 0 healthy, 1 degraded, 2 at risk, 3 no quorum, 4 unknown."
         ) { Double($0.report?.level.rawValue ?? ClusterReport.Level.unknown.rawValue) }
         each("covey_cluster_voters", "Number of voters in the membership ledger.") { $0.report.map { Double($0.voters) } }
         each("covey_cluster_voters_healthy", "Number of voters that are reachable and healthy.") {

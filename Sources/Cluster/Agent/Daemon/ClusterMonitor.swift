@@ -93,7 +93,7 @@ final class ClusterMonitor: @unchecked Sendable {
                 certificates: Dictionary(
                     seen.certificates.map { ($0.name, $0.notAfter - now) }, uniquingKeysWith: { min($0, $1) }),
                 operation: seen.operation, isPaused: seen.isPaused,
-                findings: seen.troubles.filter { $0.verdict != .pass }.compactMap { HealthProblem(rawValue: $0.name) },
+                findings: seen.problems.filter { $0.verdict != .pass }.compactMap { HealthProblem(rawValue: $0.name) },
                 differences: seen.differences.count, backup: keeper.backupAge(cluster, inventory),
                 disk: DiskSpace.usage(keeper.directories.data(cluster, inventory)).map {
                     DiskCapacity(freeBytes: $0.free, sizeBytes: $0.size)

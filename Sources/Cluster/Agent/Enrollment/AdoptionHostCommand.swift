@@ -101,7 +101,7 @@ struct AdoptionHostCommand {
     // MARK: Preparing
 
     private func prepare(_ input: JSONValue) throws {
-        guard let cluster = input["cluster"]?.string, isPlainName(cluster), let directory = input["folder"]?.string,
+        guard let cluster = input["cluster"]?.string, isPlainName(cluster), let directory = input["directory"]?.string,
             directory.hasPrefix("/"),
             let files = input["files"]?.members, let data = input["data"]?.array?.compactMap(\.string)
         else { throw Refused(description: "the prepare request is incomplete") }

@@ -74,7 +74,7 @@ struct JoinCommand {
     }
 
     private func install(_ input: JSONValue) throws -> JSONValue {
-        guard let certificate = input["certificate"]?.string, let ca = input["authority"]?.string,
+        guard let certificate = input["certificate"]?.string, let ca = input["ca"]?.string,
             let pin = input["pin"]?.string
         else { throw Refused(description: "the request contains no certificate") }
         let isStarted = try installCertificate(

@@ -63,14 +63,14 @@ struct TokenJoinCommand: Sendable {
             try FileSystem.write(ca.pem, to: trusted, mode: 0o644)
             defer { FileSystem.removeBestEffort(trusted) }
             let response: AgentPB.JoinResponse = try await call(
-                .init(trustedCA: trusted, serverName: EnrollmentTokens.serverName), RPC.Enrolment.join,
+                .init(trustedCA: trusted, serverName: EnrollmentTokens.serverName), RPC.Enrollment.join,
                 AgentPB.JoinRequest(token: token, host: host, request: Array(request.utf8)))
             guard let json = try? JSONValue(parsing: response.record), let record = HostRecord(json), record.name == host else {
                 return "the operator's machine returned no valid record for this host"
             }
             try command.savePendingHost(record)
             let started = try command.installCertificate(
-                certificate: response.certificate, ca: response.authority, pin: CAFingerprint.of(ca), release: release)
+                certificate: response.certificate, ca: response.ca, pin: CAFingerprint.of(ca), release: release)
             Output.data("\(host) joined; its agent \(started ? "runs" : "starts with: covey agent")\n")
             return nil
         } catch let error as ClientError {
@@ -80,8 +80,8 @@ struct TokenJoinCommand: Sendable {
 
     /// No secret is sent before the pin has been compared.
     private func fetchCA() async throws -> Certificate {
-        let response: AgentPB.EnrolmentAuthorityResponse = try await call(
-            .init(insecureSkipVerify: true), RPC.Enrolment.authority, AgentPB.EnrolmentAuthorityRequest())
+        let response: AgentPB.GetCAResponse = try await call(
+            .init(insecureSkipVerify: true), RPC.Enrollment.getCA, AgentPB.GetCARequest())
         let ca = try Certificate.chain(pem: response.pem, source: "the CA certificate from \(server)")[0]
         guard CAFingerprint.matches(pin, ca) else {
             throw JoinCommand.Refused(

@@ -36,7 +36,7 @@ struct IssuerClient: Sendable {
             let names = role.settings(order.inventory).issuers
             let response = try await requestCertificates(order.holders.filter { names.contains($0.name) }, order.cluster, own)
             issued.certificates += response.certificates
-            issued.authorities += response.authorities
+            issued.caBundles += response.caBundles
         }
         return issued
     }

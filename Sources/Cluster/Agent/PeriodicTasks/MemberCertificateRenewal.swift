@@ -140,7 +140,7 @@ extension HandshakeProbe {
 extension ConnectivityCheck {
     /// Makes handshakes from this host with its member's certificates, or the agent's own. The results are in the order of the
     /// edges.
-    static func probeAll(_ edges: [AgentPB.Edge], _ directories: AgentPaths, _ cluster: String) async -> [AgentPB.Handshake] {
+    static func probeAll(_ edges: [AgentPB.ProbeTarget], _ directories: AgentPaths, _ cluster: String) async -> [AgentPB.Handshake] {
         await probeAll(edges) { edge in
             if edge.role == agent {
                 return HandshakeProbe(

@@ -7,19 +7,19 @@ import Planner
 import Protobuf
 
 enum HandshakeQuery: AgentQuery {
-    static let method = RPC.Agent.shakeHands
+    static let method = RPC.Agent.probeTLS
     static let allowsAgentCallers = true
 
     static func respond(
-        _ request: AgentPB.ShakeHandsRequest, _ caller: AuditCaller, _ agent: AgentService
-    ) async throws(GRPCStatus) -> AgentPB.ShakeHandsResponse {
-        guard isPlainName(request.cluster), request.edges.count <= ConnectivityCheck.endpointsMax else {
+        _ request: AgentPB.ProbeTLSRequest, _ caller: AuditCaller, _ agent: AgentService
+    ) async throws(GRPCStatus) -> AgentPB.ProbeTLSResponse {
+        guard isPlainName(request.cluster), request.targets.count <= ConnectivityCheck.endpointsMax else {
             throw GRPCStatus(.invalidArgument, "the request must name a cluster and at most \(ConnectivityCheck.endpointsMax) endpoints")
         }
         let directories = try await agent.host(as: caller) { keeper throws(GRPCStatus) in
-            try keeper.peerAllowlist.authorize(request.edges, by: caller.name)
+            try keeper.peerAllowlist.authorize(request.targets, by: caller.name)
             return keeper.directories
         }
-        return AgentPB.ShakeHandsResponse(handshakes: await ConnectivityCheck.probeAll(request.edges, directories, request.cluster))
+        return AgentPB.ProbeTLSResponse(handshakes: await ConnectivityCheck.probeAll(request.targets, directories, request.cluster))
     }
 }

@@ -147,7 +147,7 @@ final class Reconciler: @unchecked Sendable {
         let work = Coordinator(
             content: content, path: path, directories: directories, host: host, resuming: resuming, soak: soak)
         let mailbox = loop.mailbox
-        BackgroundThread(name: "conductor") { [self] in
+        BackgroundThread(name: "coordinator") { [self] in
             let failure = work.run()
             mailbox.post { self.ended(failure, content) }
         }.detach()

@@ -96,17 +96,17 @@ final class AgentService: @unchecked Sendable {
                 seen.health = health
                 seen.syncTime = slowest
                 seen.elections = elections
-                seen.stragglers = stragglers
+                seen.laggingVoters = stragglers
                 return seen
             }
         }
-        router.unary(RPC.Agent.claim.path) { [unowned self] context, message in
-            guard let request = authorizeAndDecode(context, message, AgentPB.ClaimRequest.self, forAgents: true) else { return }
+        router.unary(RPC.Agent.acquireLock.path) { [unowned self] context, message in
+            guard let request = authorizeAndDecode(context, message, AgentPB.AcquireLockRequest.self, forAgents: true) else { return }
             let caller = context.peer.commonName ?? ""
             run(context) { keeper throws(GRPCStatus) in try keeper.acquireLock(request, by: caller) }
         }
-        router.unary(RPC.Agent.release.path) { [unowned self] context, message in
-            guard let request = authorizeAndDecode(context, message, AgentPB.ReleaseRequest.self, forAgents: true) else { return }
+        router.unary(RPC.Agent.releaseLock.path) { [unowned self] context, message in
+            guard let request = authorizeAndDecode(context, message, AgentPB.ReleaseLockRequest.self, forAgents: true) else { return }
             let caller = context.peer.commonName ?? ""
             run(context) { keeper throws(GRPCStatus) in try keeper.releaseLock(request, by: caller) }
         }

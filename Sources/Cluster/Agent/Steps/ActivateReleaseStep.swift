@@ -8,33 +8,33 @@ import Linux
 import Operations
 import Protobuf
 
-extension AgentPB.ActivateSlotRequest: StepRequest {}
+extension AgentPB.ActivateReleaseRequest: StepRequest {}
 
 struct ActivateReleaseStep: HostStep {
-    static let method = RPC.Agent.activateSlot
+    static let method = RPC.Agent.activateRelease
     static let allowsCoordinators = true
-    static func name(_ request: AgentPB.ActivateSlotRequest) -> String { "activate" }
+    static func name(_ request: AgentPB.ActivateReleaseRequest) -> String { "activate" }
 
-    private let order: AuthorizedRequest<AgentPB.ActivateSlotRequest>
+    private let order: AuthorizedRequest<AgentPB.ActivateReleaseRequest>
     private let host: HostState
     private let hosted: HostedCluster
     /// The program in the slot.
     private var target = ""
 
-    init(_ order: AuthorizedRequest<AgentPB.ActivateSlotRequest>, _ host: HostState) {
+    init(_ order: AuthorizedRequest<AgentPB.ActivateReleaseRequest>, _ host: HostState) {
         (self.order, self.host, hosted) = (order, host, host.cluster(order.cluster))
     }
 
     /// Allows only what the inventory file names.
     static func check(
-        _ request: AgentPB.ActivateSlotRequest, coordinatedBy file: InventoryWatcher.Content, _ host: HostState
+        _ request: AgentPB.ActivateReleaseRequest, coordinatedBy file: InventoryWatcher.Content, _ host: HostState
     ) throws(GRPCStatus) {
         let inventory = file.inventory
-        let slot = try host.perform { try host.releases.slot(request.slot) }
+        let slot = try host.perform { try host.releases.slot(request.release) }
         let sha256 = slot?.manifest.sha256
         let isNamed =
             if inventory.installedBinary != nil {
-                request.slot.isEmpty
+                request.release.isEmpty
             } else if inventory.artifact.file == nil {
                 sha256 != nil && sha256 == host.packageDigest.of(host.packagedBinary)
             } else {
@@ -44,28 +44,28 @@ struct ActivateReleaseStep: HostStep {
                     && (inventory.version ?? slot?.manifest.version) == slot?.manifest.version
                     && (slot?.signer.isEmpty == false || inventory.artifact.sha256 != nil)
             }
-        guard isNamed else { throw host.denied("an agent may not activate the release \"\(request.slot)\"") }
+        guard isNamed else { throw host.denied("an agent may not activate the release \"\(request.release)\"") }
     }
 
     private var link: String { host.directories.binaryLink(order.cluster) }
 
     mutating func alreadyDone() throws(GRPCStatus) -> String? {
         try hosted.files.makeDirectory()
-        if order.slot.isEmpty {
+        if order.release.isEmpty {
             guard host.linkTarget(link).isEmpty else { return nil }
             // Another release may have been installed in the same place.
             try hosted.files.renderForRelease()
             return Self.package
         }
-        guard let slot = try host.perform({ try host.releases.slot(order.slot) }) else {
-            throw GRPCStatus(.failedPrecondition, "release \(order.slot) is not installed on \(host.host.name)")
+        guard let slot = try host.perform({ try host.releases.slot(order.release) }) else {
+            throw GRPCStatus(.failedPrecondition, "release \(order.release) is not installed on \(host.host.name)")
         }
         try host.perform { () throws(ReleaseError) in try host.releases.check(slot) }
         target = host.releases.path(slot)
         guard host.linkTarget(link) == target else { return nil }
         // A crash may have come between the link and the unit.
         try hosted.files.renderForRelease()
-        return order.slot
+        return order.release
     }
 
     func act() throws(GRPCStatus) -> String {
@@ -73,19 +73,19 @@ struct ActivateReleaseStep: HostStep {
         let old = hosted.memberRelease.releaseName(before) ?? Self.package
         if !before.isEmpty { try host.pointLink(host.directories.previousBinaryLink(order.cluster), to: before) }
         host.crashPoint("activate/kept")
-        if order.slot.isEmpty {
+        if order.release.isEmpty {
             try host.perform { () throws(SystemError) in try FileSystem.removeDurably(link) }
         } else {
             try host.pointLink(link, to: target)
         }
         host.crashPoint("activate/linked")
         try hosted.files.renderForRelease()
-        guard !order.slot.isEmpty else { return "\(old) -> \(Self.package)" }
+        guard !order.release.isEmpty else { return "\(old) -> \(Self.package)" }
         // The release is active whether or not old ones can be removed.
         let removed = host.fileErrors.reporting(else: []) {
             try host.releases.clean(inUse: hosted.memberRelease.releasesInUse(), now: host.now)
         }
-        return "\(old) -> \(order.slot)" + (removed.isEmpty ? "" : "; removed \(removed.joined(separator: ", "))")
+        return "\(old) -> \(order.release)" + (removed.isEmpty ? "" : "; removed \(removed.joined(separator: ", "))")
     }
 
     private static let package = "the packaged binary"

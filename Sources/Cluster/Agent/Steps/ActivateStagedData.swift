@@ -40,7 +40,7 @@ struct ActivateStagedDataStep: JSONCommandStep, HostStep {
                 throw GRPCStatus(.failedPrecondition, "the old data on \(host.host.name) has not been quarantined yet")
             }
             try host.move(places.stagedMember, to: places.member)
-            host.crashPoint("put-data-in-place/half")
+            host.crashPoint("activate-staged-data/half")
         }
         if let waiting = places.stagedLog { try host.move(waiting, to: places.log) }
         bestEffort { try FileSystem.removeEmptyDirectory(places.staging) }

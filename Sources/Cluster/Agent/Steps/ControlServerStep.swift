@@ -12,7 +12,7 @@ extension AgentPB.ControlRequest: StepRequest {}
 struct ControlServerStep: HostStep {
     static let method = RPC.Agent.control
     static let allowsCoordinators = true
-    static func name(_ request: AgentPB.ControlRequest) -> String { request.verbs.map(word).joined(separator: "+") }
+    static func name(_ request: AgentPB.ControlRequest) -> String { request.actions.map(word).joined(separator: "+") }
 
     private let order: AuthorizedRequest<AgentPB.ControlRequest>
     private let host: HostState
@@ -25,10 +25,10 @@ struct ControlServerStep: HostStep {
     static func check(
         _ request: AgentPB.ControlRequest, coordinatedBy file: InventoryWatcher.Content, _ host: HostState
     ) throws(GRPCStatus) {
-        for verb in request.verbs where ![.start, .restart, .enable, .unmask].contains(verb) {
+        for verb in request.actions where ![.start, .restart, .enable, .unmask].contains(verb) {
             throw host.denied("an agent may not \(word(verb)) a server")
         }
-        guard request.verbs.contains(.unmask) else { return }
+        guard request.actions.contains(.unmask) else { return }
         guard try host.ledger(file.inventory.name)?.members.contains(where: { $0.name == host.host.name }) == true else {
             throw host.denied("this host is not a member, so its server stays masked")
         }
@@ -36,14 +36,14 @@ struct ControlServerStep: HostStep {
 
     /// An operator's order to restart is always carried out.
     func alreadyDone() throws(GRPCStatus) -> String? {
-        guard order.isFromCoordinator, order.verbs.contains(.restart) else { return nil }
+        guard order.isFromCoordinator, order.actions.contains(.restart) else { return nil }
         let unit = try state()
         let isNeeded = hosted.server.needsRestart(unit, try hosted.files.wantedFiles()) || hosted.memberRelease.needsRestartForRelease(unit)
         return isNeeded ? nil : "already running with the current settings"
     }
 
     func act() throws(GRPCStatus) -> String {
-        for verb in order.verbs { try apply(verb) }
+        for verb in order.actions { try apply(verb) }
         let state = try state()
         return "\(state.active) (\(state.sub))"
     }
@@ -52,7 +52,7 @@ struct ControlServerStep: HostStep {
         try host.perform { () throws(SupervisorError) in try host.backend.state(order.cluster) }
     }
 
-    private func apply(_ verb: AgentPB.ControlRequest.Verb) throws(GRPCStatus) {
+    private func apply(_ verb: AgentPB.ControlRequest.Action) throws(GRPCStatus) {
         let (cluster, backend) = (order.cluster, host.backend)
         let pauseFile = host.directories.records(cluster) + "/paused"
         switch verb {
@@ -75,7 +75,7 @@ struct ControlServerStep: HostStep {
         }
     }
 
-    static func word(_ verb: AgentPB.ControlRequest.Verb) -> String {
+    static func word(_ verb: AgentPB.ControlRequest.Action) -> String {
         switch verb {
         case .start: "start"
         case .stop: "stop"

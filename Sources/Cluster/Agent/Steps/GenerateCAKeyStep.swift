@@ -6,7 +6,7 @@ import Host
 import Planner
 import Protobuf
 
-extension AgentPB.AuthorityRequest: StepRequest {
+extension AgentPB.GenerateCAKeyRequest: StepRequest {
     var validationError: String? { IntermediateCAKind(rawValue: role) == nil ? IntermediateCAKind.unknown(role) : nil }
 }
 
@@ -15,14 +15,14 @@ extension IntermediateCAKind {
 }
 
 struct GenerateCAKeyStep: HostStep {
-    static let method = RPC.Agent.requestAuthority
-    static func name(_ request: AgentPB.AuthorityRequest) -> String { "authority-key" }
+    static let method = RPC.Agent.generateCAKey
+    static func name(_ request: AgentPB.GenerateCAKeyRequest) -> String { "ca-key" }
 
-    private let order: AuthorizedRequest<AgentPB.AuthorityRequest>
+    private let order: AuthorizedRequest<AgentPB.GenerateCAKeyRequest>
     private let host: HostState
     private var request = AgentPB.SigningRequestFile()
 
-    init(_ order: AuthorizedRequest<AgentPB.AuthorityRequest>, _ host: HostState) { (self.order, self.host) = (order, host) }
+    init(_ order: AuthorizedRequest<AgentPB.GenerateCAKeyRequest>, _ host: HostState) { (self.order, self.host) = (order, host) }
 
     mutating func act() throws(GRPCStatus) -> String {
         let directory = host.directories.caSet(order.cluster)

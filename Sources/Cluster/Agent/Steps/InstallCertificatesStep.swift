@@ -45,7 +45,7 @@ struct InstallCertificatesStep: HostStep {
 
     private func write(to next: String, without given: [CertificateKind]) throws(PKIError) {
         let issued = CARole.allCases.filter { role in !given.contains { $0.ca == role } }.map { "\($0.rawValue)-ca" }
-        for file in order.authorities where issued.contains(file.name) {
+        for file in order.caBundles where issued.contains(file.name) {
             _ = try Certificate.chain(pem: file.pem, source: file.name)
             try PKIFile.write(file.pem, to: "\(next)/\(file.name).crt", mode: 0o644)
         }

@@ -10,19 +10,19 @@ import Planner
 import Primitives
 import Protobuf
 
-extension AgentPB.InstallAuthorityRequest: StepRequest {
+extension AgentPB.InstallCARequest: StepRequest {
     var validationError: String? { IntermediateCAKind(rawValue: role) == nil ? IntermediateCAKind.unknown(role) : nil }
 }
 
 struct InstallIntermediateCAStep: HostStep {
-    static let method = RPC.Agent.installAuthority
-    static func name(_ request: AgentPB.InstallAuthorityRequest) -> String { "authority" }
+    static let method = RPC.Agent.installCA
+    static func name(_ request: AgentPB.InstallCARequest) -> String { "install-ca" }
 
-    private let order: AuthorizedRequest<AgentPB.InstallAuthorityRequest>
+    private let order: AuthorizedRequest<AgentPB.InstallCARequest>
     private let host: HostState
     private var path: String { "\(host.directories.caSet(order.cluster))/\(order.role)" }
 
-    init(_ order: AuthorizedRequest<AgentPB.InstallAuthorityRequest>, _ host: HostState) { (self.order, self.host) = (order, host) }
+    init(_ order: AuthorizedRequest<AgentPB.InstallCARequest>, _ host: HostState) { (self.order, self.host) = (order, host) }
 
     func alreadyDone() -> String? {
         let isHeld = FileSystem.mayExist(path + ".key") || FileSystem.mayExist(path + ".crt")

@@ -6,22 +6,22 @@ import Inventory
 import Operations
 import Protobuf
 
-extension AgentPB.InstallSlotRequest: StepRequest {}
+extension AgentPB.InstallReleaseRequest: StepRequest {}
 
 struct InstallReleaseStep: HostStep {
-    static let method = RPC.Agent.installSlot
+    static let method = RPC.Agent.installRelease
     static let allowsCoordinators = true
-    static func name(_ request: AgentPB.InstallSlotRequest) -> String { "slot" }
+    static func name(_ request: AgentPB.InstallReleaseRequest) -> String { "install" }
 
-    private let order: AuthorizedRequest<AgentPB.InstallSlotRequest>
+    private let order: AuthorizedRequest<AgentPB.InstallReleaseRequest>
     private let host: HostState
     private(set) var isChanged = false
     private var slot = ""
 
-    init(_ order: AuthorizedRequest<AgentPB.InstallSlotRequest>, _ host: HostState) { (self.order, self.host) = (order, host) }
+    init(_ order: AuthorizedRequest<AgentPB.InstallReleaseRequest>, _ host: HostState) { (self.order, self.host) = (order, host) }
 
     static func check(
-        _ request: AgentPB.InstallSlotRequest, coordinatedBy file: InventoryWatcher.Content, _ host: HostState
+        _ request: AgentPB.InstallReleaseRequest, coordinatedBy file: InventoryWatcher.Content, _ host: HostState
     ) throws(GRPCStatus) {
         guard request.sha256.isEmpty else { throw host.denied("only operators may upload binaries") }
     }
@@ -38,9 +38,9 @@ struct InstallReleaseStep: HostStep {
         return "\(found.name), \(by), SHA-256 \(found.manifest.sha256)"
     }
 
-    func makeResponse(isChanged: Bool, evidence: String) -> AgentPB.InstallSlotResponse {
-        var response = AgentPB.InstallSlotResponse()
-        response.slot = slot
+    func makeResponse(isChanged: Bool, evidence: String) -> AgentPB.InstallReleaseResponse {
+        var response = AgentPB.InstallReleaseResponse()
+        response.release = slot
         response.isChanged = isChanged
         response.evidence = evidence
         return response

@@ -58,7 +58,7 @@ struct ObtainCertificatesStep: LongRunningStep {
     }
 
     func finish(_ issued: AgentPB.IssueCertificatesResponse) throws(GRPCStatus) -> String {
-        let proof = try hosted.certificates.activateCertificates(try planned(), issued.certificates, trusted: issued.authorities)
+        let proof = try hosted.certificates.activateCertificates(try planned(), issued.certificates, trusted: issued.caBundles)
         try hosted.generations.linkClientFiles()
         let evidence = "serial \(proof.serials["server"] ?? "")"
         // No server shows them yet. The handshakes between the members will prove them.

@@ -6,18 +6,18 @@ import Operations
 import Planner
 import Protobuf
 
-extension AgentPB.OfferArtifactRequest: StepRequest {}
+extension AgentPB.PrepareUploadRequest: StepRequest {}
 
 struct OfferReleaseStep: HostStep {
-    static let method = RPC.Agent.offerArtifact
-    static func name(_ request: AgentPB.OfferArtifactRequest) -> String { "offer" }
+    static let method = RPC.Agent.prepareUpload
+    static func name(_ request: AgentPB.PrepareUploadRequest) -> String { "offer" }
 
-    private let order: AuthorizedRequest<AgentPB.OfferArtifactRequest>
+    private let order: AuthorizedRequest<AgentPB.PrepareUploadRequest>
     private let host: HostState
     private var admitted: (manifest: ArtifactManifest, signer: String)?
-    private var response = AgentPB.OfferArtifactResponse()
+    private var response = AgentPB.PrepareUploadResponse()
 
-    init(_ order: AuthorizedRequest<AgentPB.OfferArtifactRequest>, _ host: HostState) { (self.order, self.host) = (order, host) }
+    init(_ order: AuthorizedRequest<AgentPB.PrepareUploadRequest>, _ host: HostState) { (self.order, self.host) = (order, host) }
 
     mutating func alreadyDone() throws(GRPCStatus) -> String? {
         let found = try host.cluster(order.cluster).memberRelease.verifyManifest(order.manifest, order.signature, order.header)
@@ -25,7 +25,7 @@ struct OfferReleaseStep: HostStep {
         guard let there = try host.perform({ try host.releases.slot(sha256: found.manifest.sha256) }), there.problem.isEmpty else {
             return nil
         }
-        response.slot = there.name
+        response.release = there.name
         return "release \(there.name) is already installed"
     }
 
@@ -36,5 +36,5 @@ struct OfferReleaseStep: HostStep {
         return "\(manifest.slot), \(by), \(response.received) of \(manifest.size) bytes received"
     }
 
-    func makeResponse(isChanged: Bool, evidence: String) -> AgentPB.OfferArtifactResponse { response }
+    func makeResponse(isChanged: Bool, evidence: String) -> AgentPB.PrepareUploadResponse { response }
 }

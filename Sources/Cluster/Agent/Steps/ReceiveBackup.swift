@@ -60,7 +60,7 @@ extension HostState {
     }
 
     /// Takes a piece of a backup and returns how much is here; nil when no backup with this digest is expected.
-    func appendBackupChunk(_ chunk: AgentPB.UploadArtifactRequest, _ cluster: String) throws(GRPCStatus) -> UInt64? {
+    func appendBackupChunk(_ chunk: AgentPB.UploadReleaseRequest, _ cluster: String) throws(GRPCStatus) -> UInt64? {
         guard chunk.sha256.utf8.count == 64, Hexadecimal.decode(chunk.sha256) != nil else { return nil }
         let file = try MemberDataPaths(cluster, self).received(chunk.sha256)
         guard let size = try size(of: file) else { return nil }

@@ -6,18 +6,18 @@ import Host
 import Operations
 import Protobuf
 
-extension AgentPB.UploadArtifactRequest: StepRequest {}
+extension AgentPB.UploadReleaseRequest: StepRequest {}
 
 struct UploadChunkStep: HostStep {
-    static let method = RPC.Agent.uploadArtifact
+    static let method = RPC.Agent.uploadRelease
     static let isRecorded = false
-    static func name(_ request: AgentPB.UploadArtifactRequest) -> String { "upload" }
+    static func name(_ request: AgentPB.UploadReleaseRequest) -> String { "upload" }
 
-    private let order: AuthorizedRequest<AgentPB.UploadArtifactRequest>
+    private let order: AuthorizedRequest<AgentPB.UploadReleaseRequest>
     private let host: HostState
     private var received: UInt64 = 0
 
-    init(_ order: AuthorizedRequest<AgentPB.UploadArtifactRequest>, _ host: HostState) { (self.order, self.host) = (order, host) }
+    init(_ order: AuthorizedRequest<AgentPB.UploadReleaseRequest>, _ host: HostState) { (self.order, self.host) = (order, host) }
 
     mutating func act() throws(GRPCStatus) -> String {
         if let size = try host.appendBackupChunk(order.request, order.cluster) {
@@ -31,5 +31,5 @@ struct UploadChunkStep: HostStep {
         return ""
     }
 
-    func makeResponse(isChanged: Bool, evidence: String) -> AgentPB.UploadArtifactResponse { .init(received: received) }
+    func makeResponse(isChanged: Bool, evidence: String) -> AgentPB.UploadReleaseResponse { .init(received: received) }
 }

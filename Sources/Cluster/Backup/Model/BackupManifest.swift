@@ -121,12 +121,12 @@ extension BackupManifest {
             .init("compactRevision", .number(facts.compactRevision)), .init("hashKV", facts.hashKV.map { .number($0) } ?? .null),
             .init("keys", .number(facts.keys)), .init("records", .number(facts.records)), .init("leases", .number(facts.leases)),
             .init("auth", .bool(facts.usesAuth)), .init("authRevision", .number(facts.authRevision)),
-            .init("alarms", .array(facts.alarms.map { .string($0) })), .init("witnesses", .array(witnesses.map { .string($0) })),
+            .init("alarms", .array(facts.alarms.map { .string($0) })), .init("verifiedBy", .array(witnesses.map { .string($0) })),
             .init("recipients", .array(recipients.map { .string($0) })), .init("stored", stored.json), .init("snapshot", snapshot.json),
         ]
         if let operatorBundle { members.append(.init("operatorBundle", operatorBundle.json)) }
         members += [
-            .init("host", .string(host)), .init("serverVersion", .string(serverVersion)), .init("programVersion", .string(programVersion)),
+            .init("host", .string(host)), .init("serverVersion", .string(serverVersion)), .init("coveyVersion", .string(programVersion)),
             .init("inventoryDigest", .string(inventoryDigest)), .init("inventoryGeneration", .number(inventoryGeneration)),
         ]
         return .object(members)
@@ -169,8 +169,8 @@ extension BackupManifest {
         self.init(name, facts, stored: stored, snapshot: snapshot, recipients: try texts("recipients"), host: json["host"]?.string ?? "")
         operatorBundle = Stored(json["operatorBundle"])
         serverVersion = json["serverVersion"]?.string ?? ""
-        programVersion = json["programVersion"]?.string ?? ""
-        witnesses = try texts("witnesses")
+        programVersion = json["coveyVersion"]?.string ?? ""
+        witnesses = try texts("verifiedBy")
         inventoryDigest = json["inventoryDigest"]?.string ?? ""
         inventoryGeneration = try number("inventoryGeneration")
         switch json["state"]?.string {

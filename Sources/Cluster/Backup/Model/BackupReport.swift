@@ -47,7 +47,7 @@ package struct BackupReport: Equatable, Sendable {
     package var json: JSONValue {
         .object([
             .init("schemaVersion", .number(1)), .init("cluster", .string(cluster)), .init("since", .string("\(since)")),
-            .init("written", .string("\(written)")), .init("phase", .string(phase)), .init("sealed", .bool(isEncrypted)),
+            .init("written", .string("\(written)")), .init("phase", .string(phase)), .init("isEncrypted", .bool(isEncrypted)),
             .init("taking", .bool(isTaking)),
             .init("targets", .array(targets.map(\.json))),
         ])
@@ -66,7 +66,7 @@ package struct BackupReport: Equatable, Sendable {
         else { return nil }
         self.init(cluster: cluster, since: since, written: written)
         phase = json["phase"]?.string ?? ""
-        isEncrypted = json["sealed"]?.bool ?? false
+        isEncrypted = json["isEncrypted"]?.bool ?? false
         isTaking = json["taking"]?.bool ?? false
         targets = (json["targets"]?.array ?? []).compactMap { Target($0) }
     }
@@ -79,8 +79,8 @@ extension BackupReport.Target {
         if let taken { members.append(.init("taken", .string(taken.manifest))) }
         members += [.init("storedBytes", .number(storedBytes)), .init("changesRevision", .number(changesRevision))]
         if let changesMoment { members.append(.init("changesMoment", .string("\(changesMoment)"))) }
-        if let failure { members.append(.init("trouble", .string(failure))) }
-        if let changesFailure { members.append(.init("changesTrouble", .string(changesFailure))) }
+        if let failure { members.append(.init("failure", .string(failure))) }
+        if let changesFailure { members.append(.init("changesFailure", .string(changesFailure))) }
         members.append(.init("failures", .number(failures)))
         return .object(members)
     }
@@ -96,8 +96,8 @@ extension BackupReport.Target {
         storedBytes = json["storedBytes"]?.int64 ?? 0
         changesRevision = json["changesRevision"]?.int64 ?? 0
         changesMoment = json["changesMoment"]?.string.flatMap(Moment.parse)
-        failure = json["trouble"]?.string
-        changesFailure = json["changesTrouble"]?.string
+        failure = json["failure"]?.string
+        changesFailure = json["changesFailure"]?.string
         failures = json["failures"]?.int64 ?? 0
     }
 }

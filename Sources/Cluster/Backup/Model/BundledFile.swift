@@ -17,9 +17,9 @@ package struct BundledFile: Equatable, Sendable {
     }
 
     /// A nested archive with the CAs, encrypted separately so that the cluster's hosts cannot read it.
-    package static let encryptedCAs = "authorities.tar.age"
+    package static let encryptedCAs = "ca-keys.tar.age"
     /// The directory for the files of that archive. Below it they have the same names as on the operator's machine.
-    package static let caSet = "authorities/"
+    package static let caSet = "ca/"
     package static let inventory = "cluster.yaml"
     package static let ledger = "ledger.json"
 

@@ -72,7 +72,7 @@ package struct SegmentWriter: Sendable {
         bytes = SegmentFormat.magic
         let head: JSONValue = .object([
             .init("cluster", .string(history.cluster)), .init("clusterID", .string(ClusterIDText.text(history.id))),
-            .init("host", .string(host)), .init("programVersion", .string(programVersion)),
+            .init("host", .string(host)), .init("coveyVersion", .string(programVersion)),
         ])
         append("H", Array(head.text().utf8))
     }

@@ -46,7 +46,7 @@ const levels = {
 const verdict = ({ status, source }) => node("header", { class: "verdict " + levels[status.level] },
   node("h1", {}, status.cluster, " ", node("span", { class: "level" }, status.level)),
   node("p", { class: "sentence" }, status.summary),
-  status.reasons.length ? node("ul", { class: "troubles" }, status.reasons.map(reason => node("li", {}, sentence(reason)))) : null,
+  status.reasons.length ? node("ul", { class: "problems" }, status.reasons.map(reason => node("li", {}, sentence(reason)))) : null,
   node("p", { class: "quiet" }, "As seen by ", source, status.observed ? " at " + clock(status.observed) : ""));
 
 const fact = (name, value, mark) => value === null ? [] : [node("dt", {}, name), node("dd", { class: mark || null }, value)];
@@ -74,12 +74,12 @@ const member = (one, pace, hasLag) => {
           "aria-label": "Disk of " + one.name + ": " + Math.round(used * 100) + " % full" })], used > 0.95 ? "bad" : null),
       fact("Certificate", left === undefined || left === null ? null : left > 0 ? "valid for " + age(left) : "has expired",
         left <= 0 ? "bad" : left < 604800 ? "warn" : null),
-      fact("Version", one.version ? one.version + (one.slot ? " (" + one.slot + ")" : "") : null),
+      fact("Version", one.version ? one.version + (one.release ? " (" + one.release + ")" : "") : null),
       fact("Address", one.endpoint.replace("https://", ""))));
 };
 
-const members = ({ status, paces }) => [node("h2", {}, "Members"),
-  node("ul", { class: "cards plain-list" }, status.members.map(one => member(one, paces[one.name])))];
+const members = ({ status, rates }) => [node("h2", {}, "Members"),
+  node("ul", { class: "cards plain-list" }, status.members.map(one => member(one, rates[one.name])))];
 
 // Draws the points of some hours as a line, with gaps where there was no data.
 const curves = [
@@ -119,10 +119,10 @@ const plots = points => points && points.time.length > 1 ? [node("h2", {}, "The 
 
 // Readable labels for the short names of steps and safety checks.
 const steps = {
-  "claim": "lock the cluster", "release": "unlock the cluster", "ledger": "update membership record", "keys": "generate keys", "certificates": "install certificates",
+  "lock": "lock the cluster", "unlock": "unlock the cluster", "ledger": "update membership record", "keys": "generate keys", "certificates": "install certificates",
   "render": "write the configuration", "start": "start the server", "stop": "stop the server", "restart": "restart the server",
   "quarantine": "quarantine old data", "move-leader": "transfer leadership", "offer": "check for the release", "upload": "upload the release",
-  "slot": "install the release", "activate": "activate the release", "revoke": "revoke certificates", "trust": "update trusted CAs",
+  "install": "install the release", "activate": "activate the release", "revoke": "revoke certificates", "trust": "update trusted CAs",
   "recover": "recover after an agent restart", "backup": "take a backup"
 };
 const checks = {
@@ -135,10 +135,10 @@ const words = step => steps[step] || steps[step.split("+").pop()] || step;
 const states = {
   "intent": ["open", "…", "in progress"], "done": ["done", "✓", "done"], "failed": ["failed", "✕", "failed"], "refused": ["failed", "✕", "refused"],
   "passed": ["done", "✓", "passed"],
-  "told": ["told", "·", "not checked"], "overridden": ["waived", "!", "overridden"], "waits": ["open", "…", "waiting"]
+  "informational": ["informational", "·", "not checked"], "overridden": ["waived", "!", "overridden"], "waits": ["open", "…", "waiting"]
 };
 const item = (state, title, more) => {
-  const [kind, sign, word] = states[state] || ["told", "·", state];
+  const [kind, sign, word] = states[state] || ["informational", "·", state];
   return node("li", { class: kind }, node("span", { class: "mark", role: "img", "aria-label": word }, sign),
     node("span", {}, title, " ", node("span", { class: "quiet" }, more || "")));
 };
@@ -149,8 +149,8 @@ const kinds = {
 };
 const operation = ({ operation: one }) => {
   if (!one || one.state !== "open") return [];
-  const status = one.news || { gates: [], step: "", waiting: "" };
-  const waits = [...status.gates.filter(gate => gate.state === "waits").map(gate => gate.seen), status.waiting].filter(Boolean);
+  const status = one.progress || { checks: [], step: "", waiting: "" };
+  const waits = [...status.checks.filter(check => check.state === "waits").map(check => check.details), status.waiting].filter(Boolean);
   return [node("h2", {}, "Operation in progress"), node("section", { class: "card operation" },
     node("p", {}, node("strong", {}, kinds[one.kind] || one.kind), node("span", { class: "quiet" }, " by " + one.owner + ", for " + age(Date.now() / 1000 - one.began))),
     status.step ? node("p", { class: "step" }, "Step " + status.step) : null,
@@ -159,9 +159,9 @@ const operation = ({ operation: one }) => {
     node("div", { class: "halves" },
       node("div", {}, node("h3", {}, "Steps on the hosts"),
         node("ol", { class: "steps" }, one.steps.map(step => item(step.phase, [node("strong", {}, step.host + " "), words(step.step)], step.result)))),
-      status.gates.length ? node("div", {}, node("h3", {}, "Safety checks"),
-        node("ul", { class: "steps" }, status.gates.map(gate =>
-        item(gate.state, (checks[gate.name] || gate.name) + (gate.state === "overridden" ? " (overridden)" : "") + ":", gate.seen)))) : null))];
+      status.checks.length ? node("div", {}, node("h3", {}, "Safety checks"),
+        node("ul", { class: "steps" }, status.checks.map(check =>
+        item(check.state, (checks[check.name] || check.name) + (check.state === "overridden" ? " (overridden)" : "") + ":", check.details)))) : null))];
 };
 
 // What was written and what grew in the last hour, as the members estimate it.

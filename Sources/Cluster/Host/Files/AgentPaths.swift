@@ -1,7 +1,7 @@
 // The files and folders of an agent, below `root`. That is `/`, except in tests and on machines with several agents.
 //
 //     /etc/covey/agent/                 identity: agent.crt, agent.key, ca.crt, host.json
-//     /etc/covey/agent/authorities/CLUSTER/   client.crt, client.key, peer.crt, peer.key: of a holder
+//     /etc/covey/agent/intermediates/CLUSTER/   client.crt, client.key, peer.crt, peer.key: of a holder
 //     /etc/covey/inventory.yaml         put there by others, to converge by
 //     /etc/covey/CLUSTER/               cluster.yaml, server.yaml, ledger.json (a copy), tls -> tls-GENERATION,
 //                                       admitted-clients while the cluster is being made; server.d/*.yaml, which people write
@@ -41,7 +41,7 @@ package struct AgentPaths: Sendable, Equatable {
     package func tls(_ cluster: String) -> String { configuration(cluster) + "/tls" }
     /// Certificates that the agent renewed itself, beside those of an operator's operation.
     func renewedTLS(_ cluster: String) -> String { configuration(cluster) + "/tls-renewed" }
-    package func caSet(_ cluster: String) -> String { identity + "/authorities/" + cluster }
+    package func caSet(_ cluster: String) -> String { identity + "/intermediates/" + cluster }
     package func nextTLS(_ cluster: String) -> String { configuration(cluster) + "/tls-next" }
 
     package func records(_ cluster: String) -> String { "\(state)/\(cluster)" }

@@ -27,14 +27,14 @@ package struct MemberHealthMonitor: ClusterComponent {
     func withLastError(_ unit: AgentPB.UnitState) -> AgentPB.UnitState {
         var unit = unit
         let isWell = unit.active == "active" && !hosted.restartWatch.isCrashLooping
-        if !isWell, !unit.isMasked { unit.lastWords = backend.lastErrorMessage(cluster) }
+        if !isWell, !unit.isMasked { unit.lastError = backend.lastErrorMessage(cluster) }
         return unit
     }
 
     /// At each look, reports once what has begun and what is over.
     package func logChanges(_ seen: AgentPB.ObserveResponse) {
         // Checks that pass are not reported.
-        let bad = seen.troubles.filter { $0.verdict != .pass }
+        let bad = seen.problems.filter { $0.verdict != .pass }
         let troubles = Dictionary(bad.map { ($0.name, "\($0.evidence). \($0.remedy)") }, uniquingKeysWith: { first, _ in first })
         let differences = seen.differences.map(\.sentence)
         let now = Set(troubles.keys).union(differences)

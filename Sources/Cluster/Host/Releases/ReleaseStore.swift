@@ -154,7 +154,7 @@ package struct ReleaseStore: Sendable {
                 "the uploaded binary has \(facts.size) bytes and SHA-256 \(facts.sha256.prefix(12)); the manifest specifies "
                     + "\(manifest.size) bytes and \(sha256.prefix(12))")
         }
-        reach("slot/checked")
+        reach("release/checked")
         try onDisk { try FileSystem.setMode(path, 0o755) }
         let info = BinaryInfo.of(path, sandbox)
         guard info?.version == manifest.version, info?.engine == manifest.engine else {
@@ -188,7 +188,7 @@ package struct ReleaseStore: Sendable {
             try FileSystem.remove(target)
             do { try FileSystem.makeHardLink(target, to: path) } catch { try FileSystem.copy(path, to: target, mode: 0o755) }
         }
-        reach("slot/checked")
+        reach("release/checked")
         return try self.place(place, manifest, signer: "package", origin: "package", now: now, reach: reach)
     }
 
@@ -203,11 +203,11 @@ package struct ReleaseStore: Sendable {
         let program = "\(place)/\(manifest.engine)"
         try onDisk { try FileSystem.syncFile(program) }
         try onDisk { () throws(SystemError) in try FileSystem.syncParent(of: program) }
-        reach("slot/written")
+        reach("release/written")
         let name = "\(directory)/\(manifest.slot)"
         try onDisk { try FileSystem.rename(place, to: name) }
         try onDisk { () throws(SystemError) in try FileSystem.syncParent(of: name) }
-        reach("slot/placed")
+        reach("release/placed")
         guard let slot = try slot(manifest.slot) else { throw ReleaseError("\(name) cannot be read") }
         return slot
     }

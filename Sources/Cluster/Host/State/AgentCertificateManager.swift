@@ -215,7 +215,7 @@ package struct AgentCertificateManager: HostComponent {
         }
         try PKIFile.makeDirectories(directories.identity)
         try RevocationFile.write(
-            all.filter { $0.authority == IntermediateCAKind.agent.rawValue }.map(\.serial), to: directories.revokedIdentities, now: now)
+            all.filter { $0.ca == IntermediateCAKind.agent.rawValue }.map(\.serial), to: directories.revokedIdentities, now: now)
     }
 }
 

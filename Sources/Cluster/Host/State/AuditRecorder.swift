@@ -75,7 +75,7 @@ package struct AuditRecorder: ClusterComponent {
         if operation == nil { members.append(.init("op", .string(record.operation))) }
         members += [.init("epoch", .number(record.epoch)), .init("step", .string(record.step))]
         members += [.init("phase", .string(record.phase.rawValue)), .init("result", .string(record.evidence))]
-        if let operation, record.step == "claim" {
+        if let operation, record.step == "lock" {
             let overrides = SafetyCheckOverrides(recorded: operation.arguments)
             members.append(.init("arguments", .array(operation.arguments.map { .string($0) })))
             members.append(.init("inventory", .string(InventoryHash.of(operation.inventory))))

@@ -19,7 +19,7 @@ package struct Drift: ClusterComponent {
         let own = (try? hosted.files.localSettings()) ?? []
         for file in Set(own.map(\.file)).sorted() {
             let names = own.filter { $0.file == file }.map { $0.section.isEmpty ? $0.key : "\($0.section).\($0.key)" }
-            seen.ownSettings.append("\(file.dropFirst(directories.root.utf8.count)) (\(names.joined(separator: ", ")))")
+            seen.localSettings.append("\(file.dropFirst(directories.root.utf8.count)) (\(names.joined(separator: ", ")))")
         }
         guard backend.name == "systemd" else { return }
         for directory in ["covey-server@\(cluster).service.d", "covey-server@.service.d"] {
@@ -27,7 +27,7 @@ package struct Drift: ClusterComponent {
                 try FileSystem.namesIfExists(in: "\(directories.root)\(Self.units)/\(directory)")
             }
             for name in names where name.hasSuffix(".conf") {
-                if name != "50-inventory.conf" { seen.ownSettings.append("\(Self.units)/\(directory)/\(name)") }
+                if name != "50-inventory.conf" { seen.localSettings.append("\(Self.units)/\(directory)/\(name)") }
             }
         }
     }

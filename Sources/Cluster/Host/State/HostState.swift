@@ -104,12 +104,12 @@ package final class HostState {
         guard isPlainName(cluster) else { throw GRPCStatus(.invalidArgument, "\"\(cluster)\" is not a valid name for a cluster") }
     }
 
-    package func acquireLock(_ request: AgentPB.ClaimRequest, by caller: String) throws(GRPCStatus) -> AgentPB.ClaimResponse {
+    package func acquireLock(_ request: AgentPB.AcquireLockRequest, by caller: String) throws(GRPCStatus) -> AgentPB.AcquireLockResponse {
         try checkName(request.cluster)
         return try cluster(request.cluster).operationLock.acquire(request, by: caller)
     }
 
-    package func releaseLock(_ request: AgentPB.ReleaseRequest, by caller: String) throws(GRPCStatus) -> AgentPB.StepResponse {
+    package func releaseLock(_ request: AgentPB.ReleaseLockRequest, by caller: String) throws(GRPCStatus) -> AgentPB.StepResponse {
         guard let header = request.header else { throw GRPCStatus(.invalidArgument, "the step request has no header") }
         try checkName(header.cluster)
         return try cluster(header.cluster).operationLock.release(request, header, by: caller)

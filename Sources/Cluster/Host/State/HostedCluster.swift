@@ -93,11 +93,11 @@ package final class HostedCluster {
         seen.engine = keeper.fileErrors.reporting(else: "") { try DataDirectoryFormat.engine(paths.data(name, inventory)) }
         let unit = health.withLastError(try keeper.perform { () throws(SupervisorError) in try keeper.backend.state(name) })
         seen.unit = unit
-        seen.troubles = health.findings(inventory, unit)
+        seen.problems = health.findings(inventory, unit)
         seen.certificates = certificates.states(inventory)
         var operation = keeper.lastOperation(name)
         if let operationProgress, let open = operation, open.state == "open", open.id == operationProgress.operation {
-            operation?.news = operationProgress.json.text()
+            operation?.progress = operationProgress.json.text()
         }
         seen.epoch = operation?.epoch ?? 0
         seen.operation = operation
@@ -112,9 +112,9 @@ package final class HostedCluster {
         seen.wallClock = Int64(Clock.wall())
         seen.file = operationLock.fileState()
         seen.inventoryGeneration = inventory?.generation ?? 0
-        seen.voided = try records.discardedTokens()
-        seen.hadLedger = !seen.voided.isEmpty
-        seen.authorities = intermediateIssuer.caSet()
+        seen.discardedTokens = try records.discardedTokens()
+        seen.hadLedger = !seen.discardedTokens.isEmpty
+        seen.intermediates = intermediateIssuer.caSet()
         certificates.describe(&seen)
         audit.describe(&seen)
         memberRelease.describe(&seen)

@@ -74,7 +74,7 @@ package struct IntermediateIssuer: ClusterComponent {
                 AgentPB.CertificateFile(name: file.name, pem: try issue(kind, file.pem, asking, inventory)))
         }
         for role in Set(kinds.map(\.ca)).sorted(by: { $0.rawValue < $1.rawValue }) {
-            response.authorities.append(AgentPB.CertificateFile(name: "\(role.rawValue)-ca", pem: try trustBundle(role)))
+            response.caBundles.append(AgentPB.CertificateFile(name: "\(role.rawValue)-ca", pem: try trustBundle(role)))
         }
         try recordIssued(kinds.map(\.rawValue).joined(separator: ", "), to: request)
         return response

@@ -100,8 +100,8 @@ package struct MemberFiles: ClusterComponent {
     package func writeReconcileStatus(_ inventory: Inventory, _ path: String, _ status: ReconcileStatus) {
         guard inventory.hosts.contains(where: { $0.name == host.name }) else { return }
         let json = JSONValue.object([
-            .init("file", .string(path)), .init("news", .string(status.message)),
-            .init("needsOperator", .bool(status.needsOperator)), .init("isConducting", .bool(status.isCoordinating)),
+            .init("file", .string(path)), .init("message", .string(status.message)),
+            .init("needsOperator", .bool(status.needsOperator)), .init("isCoordinating", .bool(status.isCoordinating)),
             .init("isSettled", .bool(status.isSettled)),
         ])
         // Nothing depends on this file: the journal and STATUS= say the same.

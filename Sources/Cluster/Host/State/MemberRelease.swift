@@ -52,11 +52,11 @@ package struct MemberRelease: ClusterComponent {
     }
 
     func describe(_ seen: inout AgentPB.ObserveResponse) {
-        seen.slot = activeRelease() ?? ""
-        seen.runningSlot = runningRelease(seen.unit ?? AgentPB.UnitState()) ?? ""
+        seen.activeRelease = activeRelease() ?? ""
+        seen.runningRelease = runningRelease(seen.unit ?? AgentPB.UnitState()) ?? ""
         let used = keeper.fileErrors.reporting(else: []) { try releasesInUse() }
-        seen.slots = keeper.fileErrors.reporting(else: []) { try keeper.releases.all() }.map { slot in
-            AgentPB.SlotState(
+        seen.releases = keeper.fileErrors.reporting(else: []) { try keeper.releases.all() }.map { slot in
+            AgentPB.ReleaseState(
                 name: slot.name, version: slot.manifest.version, sha256: slot.manifest.sha256, signer: slot.signer,
                 size: slot.manifest.size, problem: slot.problem, isUsed: used.contains(slot.name))
         }

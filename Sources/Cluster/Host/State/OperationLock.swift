@@ -22,11 +22,11 @@ package struct OperationLock: ClusterComponent {
         return content
     }
 
-    func fileState() -> AgentPB.FileState? {
+    func fileState() -> AgentPB.InventoryFileState? {
         guard let file = keeper.hostInventory else { return nil }
-        var state = AgentPB.FileState(
-            path: file.path, news: keeper.reconcileStatus.message, needsOperator: keeper.reconcileStatus.needsOperator,
-            isConducting: keeper.reconcileStatus.isCoordinating, isSettled: keeper.reconcileStatus.isSettled)
+        var state = AgentPB.InventoryFileState(
+            path: file.path, message: keeper.reconcileStatus.message, needsOperator: keeper.reconcileStatus.needsOperator,
+            isCoordinating: keeper.reconcileStatus.isCoordinating, isSettled: keeper.reconcileStatus.isSettled)
         switch file.state {
         case .none: return nil
         case .broken(let lines): state.problem = lines.joined(separator: "; ")
@@ -68,14 +68,14 @@ package struct OperationLock: ClusterComponent {
         }
     }
 
-    func acquire(_ request: AgentPB.ClaimRequest, by caller: String) throws(GRPCStatus) -> AgentPB.ClaimResponse {
+    func acquire(_ request: AgentPB.AcquireLockRequest, by caller: String) throws(GRPCStatus) -> AgentPB.AcquireLockResponse {
         if HostState.isOperator(caller) { return try acquire(request) }
         guard let wanted = request.operation, wanted.kind == ReconcileOperation.kind, wanted.owner == caller, wanted.arguments.isEmpty
         else { throw keeper.denied("\(caller) may lock a cluster only to reconcile it, and may not override safety checks") }
         _ = try requireMatchingInventory(caller, wanted.inventory)
         if let held = try hosted.records.lastOperation(), held.state == "open" {
             guard held.isOwnedByAgent else {
-                return AgentPB.ClaimResponse(
+                return AgentPB.AcquireLockResponse(
                     epoch: held.epoch, heldBy: held,
                     refusal: "cluster is locked by operation \(held.id) (\(held.kind)) of \(held.owner)")
             }
@@ -91,22 +91,22 @@ package struct OperationLock: ClusterComponent {
         return try acquire(request)
     }
 
-    private func acquire(_ request: AgentPB.ClaimRequest) throws(GRPCStatus) -> AgentPB.ClaimResponse {
+    private func acquire(_ request: AgentPB.AcquireLockRequest) throws(GRPCStatus) -> AgentPB.AcquireLockResponse {
         let response = try decide(request)
         if !response.isGranted {
-            try hosted.audit.add(step: "claim", phase: "refused", response.refusal, request.operation)
+            try hosted.audit.add(step: "lock", phase: "refused", response.refusal, request.operation)
         }
         return response
     }
 
-    private func decide(_ request: AgentPB.ClaimRequest) throws(GRPCStatus) -> AgentPB.ClaimResponse {
+    private func decide(_ request: AgentPB.AcquireLockRequest) throws(GRPCStatus) -> AgentPB.AcquireLockResponse {
         guard var wanted = request.operation, !wanted.id.isEmpty, wanted.epoch > 0 else {
             throw GRPCStatus(.invalidArgument, "a lock request needs an operation ID and an epoch")
         }
         var held = try hosted.records.lastOperation()
         // The time of the last step here tells a caller who is refused whether somebody is at work.
         if let open = held, open.state == "open" { held?.changed = max(open.changed, try hosted.records.lastStep()) }
-        var response = AgentPB.ClaimResponse(epoch: held?.epoch ?? 0)
+        var response = AgentPB.AcquireLockResponse(epoch: held?.epoch ?? 0)
         if let held, held.epoch >= wanted.epoch {
             response.refusal = "another operation has locked the cluster first (\(host.name) is at epoch \(held.epoch))"
             response.heldBy = held
@@ -125,11 +125,11 @@ package struct OperationLock: ClusterComponent {
         wanted.state = "open"
         wanted.changed = now
         try perform { () throws(SystemError) in try FileSystem.makeDirectories(directories.records(cluster)) }
-        try hosted.audit.add(step: "claim", phase: "intent", wanted.kind, wanted)
+        try hosted.audit.add(step: "lock", phase: "intent", wanted.kind, wanted)
         try hosted.records.save(wanted)
         try hosted.records.appendToJournal(
             .init(
-                operation: wanted.id, epoch: wanted.epoch, step: "claim", phase: .done,
+                operation: wanted.id, epoch: wanted.epoch, step: "lock", phase: .done,
                 // Waived gates are part of the record.
                 evidence: ([wanted.kind] + SafetyCheckOverrides(recorded: wanted.arguments).arguments).joined(separator: " ")))
         response.isGranted = true
@@ -138,7 +138,7 @@ package struct OperationLock: ClusterComponent {
     }
 
     func release(
-        _ request: AgentPB.ReleaseRequest, _ header: AgentPB.StepHeader, by caller: String
+        _ request: AgentPB.ReleaseLockRequest, _ header: AgentPB.StepHeader, by caller: String
     ) throws(GRPCStatus) -> AgentPB.StepResponse {
         try checkFencingToken(header)
         guard var operation = try hosted.records.lastOperation() else { return AgentPB.StepResponse() }
@@ -150,13 +150,13 @@ package struct OperationLock: ClusterComponent {
         }
         operation.state = request.state
         operation.outcome = request.outcome
-        operation.isGivenUp = request.isGivenUp
+        operation.isAborted = request.isAborted
         operation.changed = now
-        try hosted.audit.add(step: "release", phase: "intent", request.state, operation)
+        try hosted.audit.add(step: "unlock", phase: "intent", request.state, operation)
         try hosted.records.save(operation)
         try hosted.records.appendToJournal(
             .init(
-                operation: operation.id, epoch: operation.epoch, step: "release", phase: .done, evidence: request.state)
+                operation: operation.id, epoch: operation.epoch, step: "unlock", phase: .done, evidence: request.state)
         )
         return AgentPB.StepResponse(isChanged: true, evidence: request.state)
     }

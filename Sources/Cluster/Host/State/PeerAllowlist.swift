@@ -41,10 +41,10 @@ package struct PeerAllowlist: HostComponent {
     package func describe(_ request: AgentPB.DescribeRequest, by caller: String) throws(GRPCStatus) -> AgentPB.DescribeResponse {
         if !HostState.isOperator(caller) {
             let known = knownInventories
-            guard request.program.isEmpty || known.contains(where: { $0.installedBinary == request.program }) else {
+            guard request.binary.isEmpty || known.contains(where: { $0.installedBinary == request.binary }) else {
                 throw GRPCStatus(
                     .permissionDenied,
-                    "\(host.name): \(caller) may not probe the binary \(request.program): no inventory on this host names it")
+                    "\(host.name): \(caller) may not probe the binary \(request.binary): no inventory on this host names it")
             }
             guard request.dataDirectory.isEmpty || known.contains(where: { $0.dataDirectory == request.dataDirectory }) else {
                 throw GRPCStatus(
@@ -57,7 +57,7 @@ package struct PeerAllowlist: HostComponent {
     }
 
     /// Handshakes are made in this host's name, so others cannot choose arbitrary targets.
-    package func authorize(_ edges: [AgentPB.Edge], by caller: String) throws(GRPCStatus) {
+    package func authorize(_ edges: [AgentPB.ProbeTarget], by caller: String) throws(GRPCStatus) {
         try authorize(caller)
         guard !HostState.isOperator(caller) else { return }
         let addresses = Set(knownInventories.flatMap { $0.hosts.map(\.address) })

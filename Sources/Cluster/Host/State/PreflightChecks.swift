@@ -19,9 +19,9 @@ package struct PreflightChecks: HostComponent {
         var response = AgentPB.DescribeResponse(
             host: host.name, version: ReleaseVersion.covey, machineId: firstLine("/etc/machine-id"), kernel: kernel,
             supervisor: backend.name, wallClock: Int64(Clock.wall()))
-        if !request.program.isEmpty { response.engineVersion = engineVersion(request.program) }
-        response.programDigest = keeper.packageDigest.of(keeper.packagedBinary)
-        response.isClockKept = isClockSynchronized
+        if !request.binary.isEmpty { response.engineVersion = engineVersion(request.binary) }
+        response.binaryDigest = keeper.packageDigest.of(keeper.packagedBinary)
+        response.isClockSynchronized = isClockSynchronized
         guard !request.cluster.isEmpty else { return response }
         try keeper.checkName(request.cluster)
         let parent = parentOfData(request)
@@ -50,12 +50,12 @@ package struct PreflightChecks: HostComponent {
         if let usage = DiskSpace.usage(parent) { (response.diskFree, response.diskSize) = (usage.free, usage.size) }
         if backend.name == "systemd" { checks.append(units) }
         checks.append(executableMountCheck(parent))
-        if !request.program.isEmpty {
+        if !request.binary.isEmpty {
             let version = response.engineVersion
             checks.append(
                 check(
-                    "engine.program", version.isEmpty ? .fail : .pass,
-                    "\(request.program): \(version.isEmpty ? "no working \(EtcdUpgradeCheck.known)" : version)",
+                    "engine.binary", version.isEmpty ? .fail : .pass,
+                    "\(request.binary): \(version.isEmpty ? "no working \(EtcdUpgradeCheck.known)" : version)",
                     "apt install etcd-server, or set spec.server.binary to another binary"))
         }
         response.checks = checks
@@ -89,7 +89,7 @@ package struct PreflightChecks: HostComponent {
 
     private var clock: AgentPB.Check {
         check(
-            "clock.synchronised", isClockSynchronized ? .pass : .warn,
+            "clock.synchronized", isClockSynchronized ? .pass : .warn,
             isClockSynchronized ? "synchronised" : "clock is not NTP-synchronized",
             "run an NTP service (systemd-timesyncd, chrony)")
     }
@@ -200,7 +200,7 @@ package struct PreflightChecks: HostComponent {
             return check("slots.exec", .fail, "\(error)")
         }
         return check(
-            "slots.exec", isRefused ? .fail : .pass, isRefused ? "\(path) is on a file system mounted noexec" : path,
+            "releases.exec", isRefused ? .fail : .pass, isRefused ? "\(path) is on a file system mounted noexec" : path,
             "mount \(directories.versions) without noexec: server binaries are run from there")
     }
 

@@ -50,7 +50,7 @@ package struct RevocationStore: ClusterComponent {
         try hosted.files.makeDirectory()
         try perform { () throws(PKIError) in
             for role in CARole.allCases {
-                let serials = own.filter { $0.authority == role.rawValue }.map(\.serial)
+                let serials = own.filter { $0.ca == role.rawValue }.map(\.serial)
                 try RevocationFile.write(serials, to: directories.revokedList(cluster, role), now: now)
             }
         }
@@ -64,6 +64,6 @@ package struct RevocationStore: ClusterComponent {
             // A host without a member has no authorities for members.
             ((try? Certificate.load("\(directories.tls(cluster))/\(role.bundle)")) ?? []).map { Hexadecimal.encode($0.fingerprint) }
         }
-        (seen.clientAuthorities, seen.peerAuthorities) = (trusted(.client), trusted(.peer))
+        (seen.clientTrustDigests, seen.peerTrustDigests) = (trusted(.client), trusted(.peer))
     }
 }

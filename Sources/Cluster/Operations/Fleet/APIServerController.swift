@@ -29,7 +29,7 @@ package struct APIServerStateRequest: ParameterlessCommand {
 extension APIServerState {
     package init?(_ json: JSONValue) {
         guard let isSetAside = json["isSetAside"]?.bool, let isListening = json["isListening"]?.bool, let isReady = json["isReady"]?.bool,
-            let words = json["words"]?.string
+            let words = json["details"]?.string
         else { return nil }
         self.init(isSetAside: isSetAside, isListening: isListening, isReady: isReady, words: words)
     }
@@ -37,7 +37,7 @@ extension APIServerState {
     package var json: JSONValue {
         .object([
             .init("isSetAside", .bool(isSetAside)), .init("isListening", .bool(isListening)), .init("isReady", .bool(isReady)),
-            .init("words", .string(details)),
+            .init("details", .string(details)),
         ])
     }
 }

@@ -91,7 +91,7 @@ package struct ClusterBootstrapper: FleetComponent {
             let (facts, clock) = try response.get()
             clocks.append((name, clock))
             versions[name] = facts.version
-            digests[name] = facts.programDigest
+            digests[name] = facts.binaryDigest
             guard let program = inventory.installedBinary else { continue }
             guard !facts.engineVersion.isEmpty else {
                 throw OperationError(
@@ -169,7 +169,7 @@ package struct ClusterBootstrapper: FleetComponent {
         }
         try await agents.runOnAll(names) { [self] host throws(OperationError) in
             let _: AgentPB.StepResponse = try await agents.call(
-                host, RPC.Agent.writeLedger, AgentPB.WriteLedgerRequest(header: held.header(cluster, "void")),
+                host, RPC.Agent.writeLedger, AgentPB.WriteLedgerRequest(header: held.header(cluster, "discard")),
                 isSafe: false)
         }
     }
@@ -181,9 +181,9 @@ package struct ClusterBootstrapper: FleetComponent {
             guard let ledger = view.agents[name].flatMap({ Ledger(text: $0.ledger) }), view.isDiscarded(ledger) else { continue }
             try await fleet.control(held, [name], [.stop, .disable])
             try await fleet.waitUntilDown(name)
-            let data = try await fleet.quarantineData(held, name, "void")
+            let data = try await fleet.quarantineData(held, name, "discard")
             let _: AgentPB.StepResponse = try await agents.call(
-                name, RPC.Agent.writeLedger, AgentPB.WriteLedgerRequest(header: held.header(cluster, "void")), isSafe: false)
+                name, RPC.Agent.writeLedger, AgentPB.WriteLedgerRequest(header: held.header(cluster, "discard")), isSafe: false)
             events.log(name, "cluster \(ledger.token) was discarded while this host was offline; data quarantined: \(data)")
         }
     }

@@ -11,7 +11,7 @@ package struct ConnectivityProber: FleetComponent {
 
     package struct ProbeResult: Sendable {
         package var from: String
-        package var edge: AgentPB.Edge
+        package var edge: AgentPB.ProbeTarget
         package var handshake: AgentPB.Handshake
     }
 
@@ -44,7 +44,7 @@ package struct ConnectivityProber: FleetComponent {
                         (HostRecord.defaultPort, ConnectivityCheck.agent), (host.clientPort, ConnectivityCheck.port),
                         (host.peerPort, ConnectivityCheck.port),
                     ].map {
-                        AgentPB.Edge(host: host.name, address: host.address, port: UInt64($0.0), role: $0.1)
+                        AgentPB.ProbeTarget(host: host.name, address: host.address, port: UInt64($0.0), role: $0.1)
                     }
                 }
                 group.addTask { [self] in await probeInBatches(from: from.name, edges) }
@@ -65,9 +65,9 @@ package struct ConnectivityProber: FleetComponent {
     }
 
     /// Those of a member that speak TLS. `dialled`: where it is reached, if that is not its address.
-    private func ports(of host: Inventory.Host, dialled: String? = nil) -> [AgentPB.Edge] {
+    private func ports(of host: Inventory.Host, dialled: String? = nil) -> [AgentPB.ProbeTarget] {
         CARole.inUse(inventory).map { role in
-            AgentPB.Edge(
+            AgentPB.ProbeTarget(
                 host: host.name, address: dialled ?? host.address, port: UInt64(role == .client ? host.clientPort : host.peerPort),
                 role: role.rawValue, name: dialled == nil ? "" : host.address)
         }
@@ -81,7 +81,7 @@ package struct ConnectivityProber: FleetComponent {
 
     /// Asks in batches, because an agent tries only so many connections at a time. If the agent does not answer, all of them count
     /// as failed.
-    private func probeInBatches(from host: String, _ edges: [AgentPB.Edge]) async -> [ProbeResult] {
+    private func probeInBatches(from host: String, _ edges: [AgentPB.ProbeTarget]) async -> [ProbeResult] {
         var results: [ProbeResult] = []
         for start in stride(from: 0, to: edges.count, by: ConnectivityCheck.endpointsMax) {
             let some = Array(edges[start..<min(start + ConnectivityCheck.endpointsMax, edges.count)])
@@ -155,9 +155,9 @@ package struct ConnectivityProber: FleetComponent {
         return checks
     }
 
-    package func probeTLS(from host: String, _ edges: [AgentPB.Edge]) async throws(OperationError) -> [AgentPB.Handshake] {
-        let request = AgentPB.ShakeHandsRequest(cluster: cluster, edges: edges)
-        let response: AgentPB.ShakeHandsResponse = try await agents.call(host, RPC.Agent.shakeHands, request)
+    package func probeTLS(from host: String, _ edges: [AgentPB.ProbeTarget]) async throws(OperationError) -> [AgentPB.Handshake] {
+        let request = AgentPB.ProbeTLSRequest(cluster: cluster, targets: edges)
+        let response: AgentPB.ProbeTLSResponse = try await agents.call(host, RPC.Agent.probeTLS, request)
         guard response.handshakes.count == edges.count else { throw OperationError(text: "\(host) did not return a result for every port") }
         return response.handshakes
     }

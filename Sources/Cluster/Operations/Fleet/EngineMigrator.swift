@@ -64,7 +64,7 @@ package struct EngineMigrator: FleetComponent {
 
     /// A member that does not serve with the other engine, or then has different data, gets its old engine back.
     private func change(_ held: LockToken, _ name: String, _ names: [String], into slot: String?) async throws(OperationError) {
-        let slotBefore = await agents.observe([name], cluster)[name].flatMap { $0.slot.isEmpty ? nil : $0.slot }
+        let slotBefore = await agents.observe([name], cluster)[name].flatMap { $0.activeRelease.isEmpty ? nil : $0.activeRelease }
         do throws(OperationError) {
             try await switchEngine(held, name, names, into: slot)
             try await compare(names)

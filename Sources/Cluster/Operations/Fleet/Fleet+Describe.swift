@@ -28,7 +28,7 @@ extension Fleet {
     {
         let before = Int64(Clock.wall())
         let facts: AgentPB.DescribeResponse = try await agents.call(
-            name, RPC.Agent.describe, AgentPB.DescribeRequest(program: program))
+            name, RPC.Agent.describe, AgentPB.DescribeRequest(binary: program))
         let after = Int64(Clock.wall())
         return (facts, facts.wallClock - (before + after) / 2, after - before)
     }

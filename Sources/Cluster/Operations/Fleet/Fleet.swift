@@ -148,7 +148,7 @@ package final class Fleet: Sendable {
         package func isDiscarded(_ ledger: Ledger) -> Bool {
             if signedAsReplaced.contains(ledger.token) { return true }
             let isClaimed =
-                predecessors.contains { $0.token == ledger.token } || agents.values.contains { $0.voided.contains(ledger.token) }
+                predecessors.contains { $0.token == ledger.token } || agents.values.contains { $0.discardedTokens.contains(ledger.token) }
             return isClaimed && !serves(ledger.token)
         }
 
@@ -199,9 +199,9 @@ package final class Fleet: Sendable {
                 seen.inventoryGeneration = agent.inventoryGeneration
                 seen.needsRestart = agent.needsRestart
                 seen.differences = agent.differences
-                let digests = Dictionary(agent.slots.map { ($0.name, $0.sha256) }, uniquingKeysWith: { first, _ in first })
-                seen.runs = digests[agent.runningSlot] ?? ""
-                seen.startsWith = digests[agent.slot] ?? ""
+                let digests = Dictionary(agent.releases.map { ($0.name, $0.sha256) }, uniquingKeysWith: { first, _ in first })
+                seen.runs = digests[agent.runningRelease] ?? ""
+                seen.startsWith = digests[agent.activeRelease] ?? ""
                 seen.isFenced = agent.unit?.isMasked == true && agent.unit?.active != "active"
             }
             if let member = view.members[host.name] {
@@ -210,7 +210,7 @@ package final class Fleet: Sendable {
                 seen.isLeader = member.facts?.isLeader == true
                 seen.lag = view.members.lag(of: host.name) ?? 0
             }
-            for one in view.agents[host.name]?.troubles ?? []
+            for one in view.agents[host.name]?.problems ?? []
             where HealthProblem(rawValue: one.name)?.blocksNothingToDo(isHealthy: seen.isHealthy) == true {
                 seen.findings.append(one.remedy.isEmpty ? one.evidence : "\(one.evidence): \(one.remedy)")
             }
@@ -245,7 +245,7 @@ package final class Fleet: Sendable {
         let names = inventory.hosts.map(\.name)
         let view = await agents.observe(names, cluster)
         let reachable = names.filter { view[$0] != nil }
-        let voided = Set(view.values.flatMap(\.voided))
+        let voided = Set(view.values.flatMap(\.discardedTokens))
         let counted = view.values.compactMap { Ledger(text: $0.ledger) }.filter { !voided.contains($0.token) }
             .map { $0.members.map(\.name) }.max { $0.count < $1.count }
         let voters = (counted ?? inventory.voters.map(\.name)).filter { reachable.contains($0) || !absent.contains($0) }
@@ -268,9 +268,9 @@ package final class Fleet: Sendable {
         await releaseStaleLocks(view)
         var granted: [String] = []
         for name in reachable {
-            let response: AgentPB.ClaimResponse = try await agents.call(
-                name, RPC.Agent.claim,
-                AgentPB.ClaimRequest(cluster: cluster, operation: operation, takeOver: resuming != nil), isSafe: false)
+            let response: AgentPB.AcquireLockResponse = try await agents.call(
+                name, RPC.Agent.acquireLock,
+                AgentPB.AcquireLockRequest(cluster: cluster, operation: operation, takeOver: resuming != nil), isSafe: false)
             guard response.isGranted else {
                 // The claims granted so far are released, because nothing was done yet.
                 await releaseLock(LockToken(operation: operation, hosts: granted), "aborted", "lock refused by \(name)")
@@ -298,9 +298,9 @@ package final class Fleet: Sendable {
         for name in held.hosts {
             // If an agent is away, its record stays open. The next claim notices that and says so.
             let _: AgentPB.StepResponse? = try? await agents.call(
-                name, RPC.Agent.release,
-                AgentPB.ReleaseRequest(
-                    header: held.header(cluster, "release"), state: state, outcome: outcome, isGivenUp: isGivenUp),
+                name, RPC.Agent.releaseLock,
+                AgentPB.ReleaseLockRequest(
+                    header: held.header(cluster, "unlock"), state: state, outcome: outcome, isAborted: isGivenUp),
                 seconds: 5)
         }
     }
@@ -342,7 +342,7 @@ package final class Fleet: Sendable {
             } catch { throw OperationError(text: "certificates of \(name): \(error)") }
             let install = AgentPB.InstallCertificatesRequest(
                 header: held.header(cluster, "certificates"), certificates: files,
-                authorities: CARole.inUse(inventory).map {
+                caBundles: CARole.inUse(inventory).map {
                     AgentPB.CertificateFile(name: "\($0.rawValue)-ca", pem: caSet.bundle(IntermediateCAKind($0)))
                 })
             // This call must not be repeated, because the first one has already moved the keys.
@@ -362,12 +362,12 @@ package final class Fleet: Sendable {
 
     /// `seconds`: more for verbs that have systemd read its units anew each, which takes it seconds on a busy host.
     package func control(
-        _ held: LockToken, _ hosts: [String], _ verbs: [AgentPB.ControlRequest.Verb], reason: String = "", seconds: Int = 15
+        _ held: LockToken, _ hosts: [String], _ verbs: [AgentPB.ControlRequest.Action], reason: String = "", seconds: Int = 15
     ) async throws(OperationError) {
         try await agents.runOnAll(hosts) { [self] host throws(OperationError) in
             let _: AgentPB.StepResponse = try await agents.call(
                 host, RPC.Agent.control,
-                AgentPB.ControlRequest(header: held.header(cluster, "control"), verbs: verbs, reason: reason), seconds: seconds)
+                AgentPB.ControlRequest(header: held.header(cluster, "control"), actions: verbs, reason: reason), seconds: seconds)
         }
     }
 

@@ -27,7 +27,7 @@ package struct IntermediateCADistributor: FleetComponent {
                     if isHolder { missing[host.name] = "agent unreachable" }
                     continue
                 }
-                let has = agent.authorities.first { $0.name == role.rawValue }
+                let has = agent.intermediates.first { $0.name == role.rawValue }
                 do throws(OperationError) {
                     if isHolder && !isCurrent(has, role) {
                         try await issueIntermediate(role, to: host, held)
@@ -58,8 +58,8 @@ package struct IntermediateCADistributor: FleetComponent {
 
     private func issueIntermediate(_ role: IntermediateCAKind, to host: Inventory.Host, _ held: LockToken) async throws(OperationError) {
         let request: AgentPB.SigningRequestFile = try await agents.call(
-            host.name, RPC.Agent.requestAuthority,
-            AgentPB.AuthorityRequest(header: held.header(cluster, "authority-key"), role: role.rawValue))
+            host.name, RPC.Agent.generateCAKey,
+            AgentPB.GenerateCAKeyRequest(header: held.header(cluster, "ca-key"), role: role.rawValue))
         let certificate: Certificate
         do throws(PKIError) { certificate = try caSet.issueIntermediateCA(role, host, request.pem) } catch {
             throw OperationError(text: "\(error)")
@@ -70,9 +70,9 @@ package struct IntermediateCADistributor: FleetComponent {
     private func install(_ role: IntermediateCAKind, _ host: Inventory.Host, _ pem: [UInt8], _ held: LockToken)
         async throws(OperationError)
     {
-        let request = AgentPB.InstallAuthorityRequest(
-            header: held.header(cluster, "authority"), role: role.rawValue, pem: pem, bundle: caSet.bundle(role))
+        let request = AgentPB.InstallCARequest(
+            header: held.header(cluster, "install-ca"), role: role.rawValue, pem: pem, bundle: caSet.bundle(role))
         let _: AgentPB.StepResponse = try await agents.call(
-            host.name, RPC.Agent.installAuthority, request, isSafe: false)
+            host.name, RPC.Agent.installCA, request, isSafe: false)
     }
 }

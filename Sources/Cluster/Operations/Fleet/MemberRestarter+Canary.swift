@@ -34,13 +34,13 @@ extension MemberRestarter {
         case .staged: isUpgrade = true
         case .inventory: isUpgrade = false
         }
-        guard let agent, let slot, agent.runningSlot != slot else { return nil }
+        guard let agent, let slot, agent.runningRelease != slot else { return nil }
         // A member that was down and starts with its old program is not an upgrade, unless an upgrade was interrupted halfway.
-        if agent.slot == slot && agent.runningSlot.isEmpty && !isUpgrade { return nil }
+        if agent.activeRelease == slot && agent.runningRelease.isEmpty && !isUpgrade { return nil }
         let before = try await fleet.query(RollbackTargetQuery(), of: name).string ?? ""
         // An interrupted operation may have switched the member already. The way back then leads to the program before that.
-        let isSwitched = agent.slot == slot
-        let former = !agent.runningSlot.isEmpty ? agent.runningSlot : isSwitched ? before : agent.slot
+        let isSwitched = agent.activeRelease == slot
+        let former = !agent.runningRelease.isEmpty ? agent.runningRelease : isSwitched ? before : agent.activeRelease
         return former.isEmpty ? nil : RollbackTarget(slot: former, before: isSwitched ? "" : before)
     }
 
@@ -111,7 +111,7 @@ extension MemberRestarter {
             )
         }
         let seen = await agents.observe(names, cluster)
-        let changed = names.filter { other in other != name && seen[other].map { $0.runningSlot != wayBack.slot } == true }
+        let changed = names.filter { other in other != name && seen[other].map { $0.runningRelease != wayBack.slot } == true }
         let rest = changed.isEmpty ? "" : "; \(changed.joined(separator: ", ")) still run the new release (to revert them: covey rollback)"
         let still = dataDiffers ? ". Its data still differs" : ""
         let data = isDown ? ", but refuses to start because its data differs from the other members'" : still

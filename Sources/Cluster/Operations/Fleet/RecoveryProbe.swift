@@ -63,9 +63,9 @@ package struct RecoveryProbe: FleetComponent {
         while offset < backup.bytes {
             guard rounds > 0 else { throw OperationError(text: "the upload of \(backup.path) to \(host) is not making progress") }
             rounds -= 1
-            let chunk = AgentPB.UploadArtifactRequest(
+            let chunk = AgentPB.UploadReleaseRequest(
                 header: held.header(cluster, "upload"), sha256: backup.sha256, offset: offset, data: try file.read(at: offset))
-            let response: AgentPB.UploadArtifactResponse = try await agents.call(host, RPC.Agent.uploadArtifact, chunk, seconds: 30)
+            let response: AgentPB.UploadReleaseResponse = try await agents.call(host, RPC.Agent.uploadRelease, chunk, seconds: 30)
             offset = response.received
             try fleet.checkInterruption(before: "completing the upload of \(backup.path) to \(host)")
         }

@@ -38,19 +38,19 @@ package struct ReleaseDistribution: FleetComponent {
     }
 
     private func install(_ held: LockToken, _ host: String, _ sha256: String) async throws(OperationError) -> String {
-        let response: AgentPB.InstallSlotResponse = try await agents.call(
-            host, RPC.Agent.installSlot,
-            AgentPB.InstallSlotRequest(header: held.header(cluster, "slot"), sha256: sha256), seconds: 30)
-        return response.slot
+        let response: AgentPB.InstallReleaseResponse = try await agents.call(
+            host, RPC.Agent.installRelease,
+            AgentPB.InstallReleaseRequest(header: held.header(cluster, "install"), sha256: sha256), seconds: 30)
+        return response.release
     }
 
     private func send(_ held: LockToken, _ artifact: ReleaseArtifact, _ host: String) async throws(OperationError) -> String {
         let sha256 = artifact.manifest.sha256
-        let offer: AgentPB.OfferArtifactResponse = try await agents.call(
-            host, RPC.Agent.offerArtifact,
-            AgentPB.OfferArtifactRequest(
+        let offer: AgentPB.PrepareUploadResponse = try await agents.call(
+            host, RPC.Agent.prepareUpload,
+            AgentPB.PrepareUploadRequest(
                 header: held.header(cluster, "offer"), manifest: artifact.text, signature: artifact.signature))
-        if !offer.slot.isEmpty { return try await install(held, host, sha256) }
+        if !offer.release.isEmpty { return try await install(held, host, sha256) }
         var offset = offer.received
         // One round for each piece, and more for pieces that were lost.
         var rounds = 4 * (artifact.manifest.size / UInt64(Self.chunkBytes) + 2)
@@ -59,9 +59,9 @@ package struct ReleaseDistribution: FleetComponent {
                 throw OperationError(text: "the upload of \(artifact.manifest.slot) to \(host) is not making progress")
             }
             rounds -= 1
-            let response: AgentPB.UploadArtifactResponse = try await agents.call(
-                host, RPC.Agent.uploadArtifact,
-                AgentPB.UploadArtifactRequest(
+            let response: AgentPB.UploadReleaseResponse = try await agents.call(
+                host, RPC.Agent.uploadRelease,
+                AgentPB.UploadReleaseRequest(
                     header: held.header(cluster, "upload"), sha256: sha256, offset: offset,
                     data: try artifact.read(at: offset, Self.chunkBytes)), seconds: 30)
             offset = response.received
@@ -72,8 +72,8 @@ package struct ReleaseDistribution: FleetComponent {
     /// The member runs the program in this slot from its next start on. `slot`: nil for an installed upstream program.
     package func activate(_ held: LockToken, _ host: String, _ slot: String?) async throws(OperationError) {
         let _: AgentPB.StepResponse = try await agents.call(
-            host, RPC.Agent.activateSlot,
-            AgentPB.ActivateSlotRequest(header: held.header(cluster, "activate"), slot: slot ?? ""))
+            host, RPC.Agent.activateRelease,
+            AgentPB.ActivateReleaseRequest(header: held.header(cluster, "activate"), release: slot ?? ""))
     }
 
     /// For members that have never been started.

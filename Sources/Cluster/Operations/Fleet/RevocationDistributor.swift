@@ -39,11 +39,11 @@ package struct RevocationDistributor: FleetComponent {
     /// the certificates that were prepared for it.
     package func revoke(_ held: LockToken, _ name: String, returns: Bool = false) async {
         let seen = await agents.observe(inventory.hosts.map(\.name), cluster)
-        var theirs = issued(seen).filter { $0.owner == name && $0.authority != IntermediateCAKind.agent.rawValue }
+        var theirs = issued(seen).filter { $0.owner == name && $0.ca != IntermediateCAKind.agent.rawValue }
         // A certificate that is in no book may still be found on the host.
         for leaf in seen[name]?.certificates ?? [] where !leaf.isExternal && !leaf.serial.isEmpty {
             guard let kind = CertificateKind(rawValue: leaf.name) else { continue }
-            theirs.append(.init(authority: kind.ca.rawValue, serial: leaf.serial, owner: name, notAfter: leaf.notAfter))
+            theirs.append(.init(ca: kind.ca.rawValue, serial: leaf.serial, owner: name, notAfter: leaf.notAfter))
         }
         if returns {
             let prepared = Set((seen[name]?.certificates ?? []).map(\.serial))
@@ -60,7 +60,7 @@ package struct RevocationDistributor: FleetComponent {
         let seen = await agents.observe(names, cluster)
         // Agents of hosts that are no longer in the inventory.
         let outsiders = issued(seen).filter {
-            $0.authority == IntermediateCAKind.agent.rawValue && !$0.owner.hasPrefix(OperatorGrant.ownerPrefix) && !names.contains($0.owner)
+            $0.ca == IntermediateCAKind.agent.rawValue && !$0.owner.hasPrefix(OperatorGrant.ownerPrefix) && !names.contains($0.owner)
         }
         var known: Set<String> = []
         let all = (self.known(seen) + more + outsiders.map { $0.revoked(at: Self.now) }).filter { known.insert($0.serial).inserted }
@@ -108,7 +108,7 @@ package struct RevocationDistributor: FleetComponent {
         let members = ledger.members.compactMap { seen[$0.name] }
         for role in CARole.allCases {
             guard let own = caSet.localCA(IntermediateCAKind(role))?.certificate else { continue }
-            let bundles = members.map { role == .client ? $0.clientAuthorities : $0.peerAuthorities }.filter { !$0.isEmpty }
+            let bundles = members.map { role == .client ? $0.clientTrustDigests : $0.peerTrustDigests }.filter { !$0.isEmpty }
             let trusting = bundles.count { $0.contains(Hexadecimal.encode(own.fingerprint)) }
             guard trusting * 2 < bundles.count else { continue }
             throw OperationError(

@@ -90,7 +90,7 @@ package struct SafetyFactsCollector: FleetComponent {
             // If the agent does not answer now, the steps will report it.
             guard let (plain, clock) = try? await fleet.describe(name) else { return nil }
             var host = SafetyFacts.Host(
-                agentVersion: plain.version, engineVersion: plain.engineVersion, clock: clock, isClockKept: plain.isClockKept)
+                agentVersion: plain.version, engineVersion: plain.engineVersion, clock: clock, isClockKept: plain.isClockSynchronized)
             if measuringDisks {
                 let request = AgentPB.DescribeRequest(
                     cluster: cluster, dataDirectory: inventory.dataDirectory, measureDisk: known[name] == nil)

@@ -16,7 +16,7 @@ package enum ConnectivityCheck {
     package static let port = "port"
 
     package static func probeAll(
-        _ edges: [AgentPB.Edge], _ probe: @escaping @Sendable (AgentPB.Edge) -> HandshakeProbe?
+        _ edges: [AgentPB.ProbeTarget], _ probe: @escaping @Sendable (AgentPB.ProbeTarget) -> HandshakeProbe?
     ) async -> [AgentPB.Handshake] {
         await withTaskGroup(of: (Int, AgentPB.Handshake).self) { group in
             for (i, edge) in edges.enumerated() {

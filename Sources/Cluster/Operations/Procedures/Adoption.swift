@@ -58,7 +58,7 @@ package struct Adoption: Procedure {
     package func rollBack(_ fleet: Fleet, _ held: Fleet.LockToken) async throws(OperationError) {
         let view = await fleet.observe()
         for name in view.agents.filter({ !$0.value.ledger.isEmpty }).keys.sorted() {
-            let request = AgentPB.WriteLedgerRequest(header: held.header(fleet.cluster, "void"))
+            let request = AgentPB.WriteLedgerRequest(header: held.header(fleet.cluster, "discard"))
             let _: AgentPB.StepResponse = try await fleet.agents.call(name, RPC.Agent.writeLedger, request, isSafe: false)
         }
     }

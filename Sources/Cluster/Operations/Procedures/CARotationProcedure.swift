@@ -197,7 +197,7 @@ extension Fleet {
     private func operatorRecords(_ role: IntermediateCAKind) throws(PKIError) -> [AgentPB.IssuedCertificate] {
         let revoked = Set(try caSet.revoked.all(now: caSet.now).map(\.serial))
         return try caSet.issuedIndex.all(now: caSet.now).filter {
-            $0.authority == role.rawValue && $0.owner.hasPrefix(OperatorGrant.ownerPrefix) && !revoked.contains($0.serial)
+            $0.ca == role.rawValue && $0.owner.hasPrefix(OperatorGrant.ownerPrefix) && !revoked.contains($0.serial)
         }
     }
 

@@ -85,7 +85,7 @@ private struct DisasterRecovery: Sendable {
 
     init(_ founding: RebuildSpec) { self.founding = founding }
 
-    private static let argumentPrefix = "--founding="
+    private static let argumentPrefix = "--new-cluster="
 
     init(recorded arguments: [String]) {
         let text = arguments.first { $0.hasPrefix(Self.argumentPrefix) }?.dropFirst(Self.argumentPrefix.count) ?? ""
@@ -120,7 +120,8 @@ private struct DisasterRecovery: Sendable {
         // Only hosts that never had a member: on others, the old one may have to be started again as it was.
         let bare = fleet.inventory.voters.map(\.name).filter { name in
             guard held.hosts.contains(name), !isFounded, let agent = view.agents[name] else { return false }
-            return !agent.hasData && agent.certificates.isEmpty && agent.slot.isEmpty && old?.members.contains { $0.name == name } != true
+            return !agent.hasData && agent.certificates.isEmpty && agent.activeRelease.isEmpty
+                && old?.members.contains { $0.name == name } != true
         }
         let ready = PreparedHosts()
         let apiServers = order.apiServers.filter(held.hosts.contains)
@@ -232,7 +233,7 @@ private struct DisasterRecovery: Sendable {
         for name in held.hosts {
             guard let there = view.agents[name].flatMap({ Ledger(text: $0.ledger) }), there.token != order.token else { continue }
             let _: AgentPB.StepResponse = try await fleet.agents.call(
-                name, RPC.Agent.writeLedger, AgentPB.WriteLedgerRequest(header: held.header(fleet.cluster, "void")), isSafe: false)
+                name, RPC.Agent.writeLedger, AgentPB.WriteLedgerRequest(header: held.header(fleet.cluster, "discard")), isSafe: false)
         }
         let ledger: Ledger
         if let there = Self.ledger(order, view) { ledger = there } else { ledger = try first(order, old, fleet) }
@@ -274,7 +275,7 @@ private struct DisasterRecovery: Sendable {
         if agent?.certificates.isEmpty != false || agent?.certificates.contains(where: { !$0.problem.isEmpty }) == true {
             try await fleet.issueCertificates(held, [name])
         }
-        if agent?.slot.isEmpty != false { try await fleet.releaseDistribution.stageAndActivate(held, [name]) }
+        if agent?.activeRelease.isEmpty != false { try await fleet.releaseDistribution.stageAndActivate(held, [name]) }
         try await fleet.render(held, [name])
         try await fleet.control(held, [name], [.unmask, .enable, .start])
         let host = try fleet.host(name)

@@ -37,7 +37,7 @@ package struct Upgrade: Procedure {
         try fleet.refuseOldInventory(view)
         var gates = SafetyCheck.change
         // Some members run the new program already, so the upgrade is continued.
-        let isBegun = Set(ledger.members.compactMap { view.agents[$0.name]?.runningSlot }).count > 1
+        let isBegun = Set(ledger.members.compactMap { view.agents[$0.name]?.runningRelease }).count > 1
         if isResuming || isBegun { gates.removeAll { $0 == .version } }
         let context = SafetyCheckContext(inventory: fleet.inventory, ledger: ledger, isResuming: isResuming, gates: gates)
         try await fleet.runSafetyChecks(context, overrides, view)
@@ -49,7 +49,7 @@ package struct Upgrade: Procedure {
                 let members = try await fleet.observe().activeLedger().members.map(\.name)
                 let slots = try await fleet.releaseDistribution.stage(held, members)
                 let seen = await fleet.agents.observe(members, fleet.cluster)
-                let behind = Set(members.filter { seen[$0]?.runningSlot != slots[$0] ?? "" })
+                let behind = Set(members.filter { seen[$0]?.runningRelease != slots[$0] ?? "" })
                 let changed = isResuming ? await fleet.restarts.completedHosts(held).filter { !behind.contains($0) } : []
                 let first = changed.count > 1 ? fleet.soak : .seconds(canary)
                 // A member whose trial was interrupted completes it now, before the next one is touched.
@@ -141,7 +141,7 @@ extension ReleaseDistribution {
         guard !former.isEmpty else { return }
         let seen = await agents.observe(former.keys.sorted(), cluster)
         // Judged by the running program and not by the link, because after a rollback the link leads forward again.
-        let behind = Set(former.filter { seen[$0.key]?.runningSlot != $0.value }.keys)
+        let behind = Set(former.filter { seen[$0.key]?.runningRelease != $0.value }.keys)
         if !behind.isEmpty { try await fleet.restarts.roll(held, only: nil, among: behind, into: .former(former)) }
         for (name, slot) in former.sorted(by: { $0.key < $1.key }) {
             // The member was switched to the other slot, but not restarted yet.

@@ -113,7 +113,7 @@ package struct EtcdProcess: Sendable, Equatable {
 
     package var json: JSONValue {
         var members: [JSONValue.Member] = [
-            .init("program", .string(program)), .init("arguments", .array(arguments.map { .string($0) })),
+            .init("binary", .string(program)), .init("arguments", .array(arguments.map { .string($0) })),
             .init("environment", .array(environment.map { .string($0) })),
             .init("controlGroups", .array(controlGroups.map { .string($0) })), .init("isMain", .bool(isMain)),
             .init("problem", .string(problem)),
@@ -126,7 +126,7 @@ package struct EtcdProcess: Sendable, Equatable {
 
     package init?(_ json: JSONValue) {
         func texts(_ name: String) -> [String]? { json[name]?.array?.compactMap(\.string) }
-        guard let program = json["program"]?.string, let arguments = texts("arguments"), let environment = texts("environment"),
+        guard let program = json["binary"]?.string, let arguments = texts("arguments"), let environment = texts("environment"),
             let controlGroups = texts("controlGroups"), let isMain = json["isMain"]?.bool
         else { return nil }
         let file = json["file"]?.members.map { members in

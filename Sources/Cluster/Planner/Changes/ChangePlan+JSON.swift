@@ -24,7 +24,7 @@ extension ChangePlan {
                         .object([
                             .init("step", .string(Self.describe(step.action))), .init("voters", .number(step.votersAfter)),
                             .init("tolerance", .number(step.toleranceAfter)), .init("isOneWay", .bool(step.isIrreversible)),
-                            .init("gates", .array(step.checks.map { .string($0) })),
+                            .init("checks", .array(step.checks.map { .string($0) })),
                         ])
                     })),
             .init(
@@ -37,7 +37,8 @@ extension ChangePlan {
                         ])
                     })),
             .init("dataWarnings", .array(dataWarnings.map { .string($0) })),
-            .init("unwell", .array(unhealthyMembers.map { .object([.init("host", .string($0.host)), .init("what", .string($0.what))]) })),
+            .init(
+                "unhealthy", .array(unhealthyMembers.map { .object([.init("host", .string($0.host)), .init("what", .string($0.what))]) })),
         ])
     }
 }

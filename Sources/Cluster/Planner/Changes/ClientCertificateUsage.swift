@@ -25,9 +25,9 @@ package struct ClientCertificateUsage: Sendable, Equatable {
     /// Nil if the JSON is not such a response.
     package init?(_ json: JSONValue) {
         guard let now = json["now"]?.int64, let since = json["completeSince"]?.int64, let all = json["clients"]?.array else { return nil }
-        (self.now, completeSince, requesterAddress) = (now, since, json["asker"]?.string ?? "")
+        (self.now, completeSince, requesterAddress) = (now, since, json["requester"]?.string ?? "")
         clients = all.compactMap { one in
-            guard let ca = one["authority"]?.string, let subject = one["subject"]?.string, let address = one["address"]?.string
+            guard let ca = one["ca"]?.string, let subject = one["subject"]?.string, let address = one["address"]?.string
             else { return nil }
             return Client(
                 ca: ca, subject: subject, issuer: one["issuer"]?.string ?? "", notAfter: one["notAfter"]?.int64 ?? 0,

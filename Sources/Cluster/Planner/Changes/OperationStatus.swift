@@ -6,10 +6,10 @@ import Primitives
 import Protobuf
 
 package struct OperationStatus: AgentCommand {
-    package static let name = "news"
+    package static let name = "progress"
 
     package struct Check: Sendable, Equatable {
-        package enum State: String, Sendable { case passed, told, overridden, refused, waits }
+        package enum State: String, Sendable { case passed, informational, overridden, refused, waits }
 
         package var name: String
         package var state: State
@@ -44,9 +44,9 @@ package struct OperationStatus: AgentCommand {
         self.number = number
         step = text(json["step"])
         waiting = text(json["waiting"])
-        checks = (json["gates"]?.array ?? []).prefix(Self.checksMax).compactMap { gate in
+        checks = (json["checks"]?.array ?? []).prefix(Self.checksMax).compactMap { gate in
             guard let state = gate["state"]?.string.flatMap(Check.State.init) else { return nil }
-            return Check(text(gate["name"]), state, text(gate["seen"]))
+            return Check(text(gate["name"]), state, text(gate["details"]))
         }
     }
 
@@ -55,12 +55,12 @@ package struct OperationStatus: AgentCommand {
             .init("operation", .string(operation)), .init("number", .number(number)), .init("step", .string(step)),
             .init("waiting", .string(waiting)),
             .init(
-                "gates",
+                "checks",
                 .array(
                     checks.map { gate in
                         .object([
                             .init("name", .string(gate.name)), .init("state", .string(gate.state.rawValue)),
-                            .init("seen", .string(gate.details)),
+                            .init("details", .string(gate.details)),
                         ])
                     })),
         ])
@@ -75,7 +75,7 @@ package struct OperationStatus: AgentCommand {
         let refusals = report.refusals
         for verdict in report.verdicts where verdict.check != .margin {
             let state: Check.State =
-                verdict.isInformational ? .told : verdict.passes ? .passed : refusals.contains(verdict) ? .refused : .overridden
+                verdict.isInformational ? .informational : verdict.passes ? .passed : refusals.contains(verdict) ? .refused : .overridden
             record(Check(verdict.check.rawValue, state, verdict.evidence))
         }
     }
@@ -83,5 +83,7 @@ package struct OperationStatus: AgentCommand {
 
 extension AgentPB.Operation {
     /// Nil if the coordinator has published no progress.
-    package var parsedStatus: OperationStatus? { news.isEmpty ? nil : (try? JSONValue(parsing: news)).flatMap(OperationStatus.init) }
+    package var parsedStatus: OperationStatus? {
+        progress.isEmpty ? nil : (try? JSONValue(parsing: progress)).flatMap(OperationStatus.init)
+    }
 }

@@ -45,11 +45,11 @@ extension CARotation.Host {
     package init?(_ json: JSONValue) {
         func names(_ value: JSONValue?) -> Set<String>? { value?.array.map { Set($0.compactMap(\.string)) } }
         guard let issuers = names(json["issuers"]) else { return nil }
-        self.init(trusts: names(json["trusts"]), takes: names(json["takes"]), issuers: issuers)
+        self.init(trusts: names(json["trusts"]), takes: names(json["accepts"]), issuers: issuers)
     }
 
     package var json: JSONValue {
         func value(_ names: Set<String>?) -> JSONValue { names.map { .array($0.sorted().map { .string($0) }) } ?? .null }
-        return .object([.init("trusts", value(trusts)), .init("takes", value(accepts)), .init("issuers", value(issuers))])
+        return .object([.init("trusts", value(trusts)), .init("accepts", value(accepts)), .init("issuers", value(issuers))])
     }
 }

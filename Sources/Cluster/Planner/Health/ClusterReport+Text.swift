@@ -23,7 +23,7 @@ extension ClusterReport {
         let showsAges = rows.contains { $0.age != nil }
         let showsSlots = rows.contains { $0.slot?.isEmpty == false }
         let showsSyncs = rows.contains { $0.syncTime != nil }
-        var titles = ["HOST", "ROLE", "STATE", "VER"] + (showsSlots ? ["SLOT"] : []) + ["TERM", "LAG", "DB/IN-USE"]
+        var titles = ["HOST", "ROLE", "STATE", "VER"] + (showsSlots ? ["RELEASE"] : []) + ["TERM", "LAG", "DB/IN-USE"]
         titles += (showsSyncs ? ["FSYNC99"] : []) + ["LEAF"]
         if showsAges { titles.append("AGE") }
         titles.append("ENDPOINT")
@@ -119,7 +119,7 @@ extension ClusterReport {
                 .init("errors", .array(facts.errors.map { .string($0) })),
             ]
         }
-        if let slot = row.slot, !slot.isEmpty { members.append(.init("slot", .string(slot))) }
+        if let slot = row.slot, !slot.isEmpty { members.append(.init("release", .string(slot))) }
         if let time = row.syncTime { members.append(.init("fsyncP99Microseconds", .number(time / 1_000))) }
         if let disk = row.disk {
             members += [.init("diskFree", .number(disk.freeBytes)), .init("diskSize", .number(disk.sizeBytes))]

@@ -17,10 +17,10 @@ package struct HostFindingMessages: Sendable, Equatable {
     package var json: JSONValue {
         func list(_ texts: [String]?) -> JSONValue { .array((texts ?? []).map { .string($0) }) }
         return .object([
-            .init("name", .string(host)), .init("troubles", list(evidence.findings[host])),
+            .init("name", .string(host)), .init("findings", list(evidence.findings[host])),
             .init("warnings", list(evidence.warnings[host])),
             .init("differences", list(evidence.differences[host])), .init("ownSettings", list(evidence.ownSettings[host])),
-            .init("news", list(evidence.notes)),
+            .init("notes", list(evidence.notes)),
         ])
     }
 
@@ -33,11 +33,11 @@ package struct HostFindingMessages: Sendable, Equatable {
         }
         self.host = host
         evidence = .init()
-        evidence.findings[host] = list("troubles")
+        evidence.findings[host] = list("findings")
         evidence.warnings[host] = list("warnings")
         evidence.differences[host] = list("differences")
         evidence.ownSettings[host] = list("ownSettings")
-        evidence.notes = list("news") ?? []
+        evidence.notes = list("notes") ?? []
     }
 }
 

@@ -19,7 +19,7 @@ package struct HostMetrics: Sendable, Equatable {
     /// The port of the status page, which is reachable only from the host itself.
     package static let browserPort = 2374
 
-    package static let syncFamily = "covey_member_sync_seconds"
+    package static let syncFamily = "covey_member_fsync_seconds"
     package static let troubleFamily = "covey_member_problem"
     package static let differenceFamily = "covey_member_differences"
     package static let diskFreeFamily = "covey_member_disk_free_bytes"
@@ -66,11 +66,11 @@ extension ClusterReport.Evidence {
 
     /// Adds what the host's agent observed.
     package mutating func add(_ host: String, _ seen: AgentPB.ObserveResponse) {
-        for one in seen.troubles { add(host, one.verdict, one.remedy.isEmpty ? one.evidence : "\(one.evidence): \(one.remedy)") }
+        for one in seen.problems { add(host, one.verdict, one.remedy.isEmpty ? one.evidence : "\(one.evidence): \(one.remedy)") }
         if !seen.differences.isEmpty {
             differences[host] = seen.differences.map { $0.sentence + ($0.remedy.isEmpty ? "" : "; \($0.remedy)") }
         }
         if seen.diskSize > 0 { disks[host] = DiskCapacity(freeBytes: seen.diskFree, sizeBytes: seen.diskSize) }
-        if !seen.ownSettings.isEmpty { ownSettings[host] = seen.ownSettings }
+        if !seen.localSettings.isEmpty { ownSettings[host] = seen.localSettings }
     }
 }

@@ -32,7 +32,7 @@ extension ClusterRates {
 
 /// Requests the plot history that an agent has stored.
 package struct PlotHistoryQuery: ParameterlessCommand {
-    package static let name = "last-hours"
+    package static let name = "plot-history"
     package init() {}
 
     /// Encodes the points as the response's result.

@@ -30,11 +30,11 @@ package struct ElectionMonitor: Sendable {
     }
 
     /// The report for a caller; nil before the first poll.
-    package func report(at now: UInt64) -> AgentPB.Elections? {
+    package func report(at now: UInt64) -> AgentPB.ElectionHistory? {
         guard term > 0 else { return nil }
-        return AgentPB.Elections(
-            term: term, looked: Self.seconds(now &- polledAt),
-            hasElected: electedAt != nil, elected: electedAt.map { Self.seconds(now &- $0) } ?? 0)
+        return AgentPB.ElectionHistory(
+            term: term, secondsSinceProbe: Self.seconds(now &- polledAt),
+            hadElection: electedAt != nil, secondsSinceElection: electedAt.map { Self.seconds(now &- $0) } ?? 0)
     }
 
     private static func seconds(_ nanoseconds: UInt64) -> Int64 { Int64(clamping: nanoseconds / 1_000_000_000) }
@@ -44,12 +44,15 @@ package struct ElectionMonitor: Sendable {
     package static func secondsSince(term: UInt64, _ agents: [AgentPB.ObserveResponse], now: Int64) -> Int64? {
         // Clamp negative ages, which would lie in the future.
         let reports = agents.compactMap(\.elections).map { one in
-            AgentPB.Elections(term: one.term, looked: max(0, one.looked), hasElected: one.hasElected, elected: max(0, one.elected))
+            AgentPB.ElectionHistory(
+                term: one.term, secondsSinceProbe: max(0, one.secondsSinceProbe), hadElection: one.hadElection,
+                secondsSinceElection: max(0, one.secondsSinceElection))
         }
-        let known = reports.filter(\.hasElected).map(\.elected).min()
-        guard let newest = reports.max(by: { ($0.term, -$0.looked) < ($1.term, -$1.looked) }), term > newest.term else { return known }
+        let known = reports.filter(\.hadElection).map(\.secondsSinceElection).min()
+        guard let newest = reports.max(by: { ($0.term, -$0.secondsSinceProbe) < ($1.term, -$1.secondsSinceProbe) }), term > newest.term
+        else { return known }
         // Both times are rounded down to whole seconds, so the poll may have been a second earlier.
-        let wasHeld = agents.contains { held($0.operation, since: now - newest.looked - 1) }
+        let wasHeld = agents.contains { held($0.operation, since: now - newest.secondsSinceProbe - 1) }
         return wasHeld ? known : 0
     }
 }

@@ -19,17 +19,17 @@ package struct LagMonitor: Sendable {
     }
 
     /// The members that have not been caught up for long enough.
-    package func report(at now: UInt64) -> [AgentPB.Straggler] {
+    package func report(at now: UInt64) -> [AgentPB.LaggingVoter] {
         behind.sorted { $0.key < $1.key }
-            .map { AgentPB.Straggler(name: $0.key, lag: $0.value.lag, seconds: Self.seconds(from: $0.value.at, to: now)) }
+            .map { AgentPB.LaggingVoter(name: $0.key, lag: $0.value.lag, seconds: Self.seconds(from: $0.value.at, to: now)) }
             .filter { $0.seconds < Self.settleSeconds }
     }
 
     /// Merges all agents' reports of recently lagging members, limited to `names`. The most recent comes first.
-    package static func stragglers(of agents: [AgentPB.ObserveResponse], among names: Set<String>) -> [AgentPB.Straggler] {
+    package static func stragglers(of agents: [AgentPB.ObserveResponse], among names: Set<String>) -> [AgentPB.LaggingVoter] {
         // Clamp negative ages, which would lie in the future.
-        agents.flatMap(\.stragglers)
-            .map { AgentPB.Straggler(name: $0.name, lag: $0.lag, seconds: max(0, $0.seconds)) }
+        agents.flatMap(\.laggingVoters)
+            .map { AgentPB.LaggingVoter(name: $0.name, lag: $0.lag, seconds: max(0, $0.seconds)) }
             .filter { names.contains($0.name) }
             .sorted { ($0.seconds, $0.name) < ($1.seconds, $1.name) }
     }

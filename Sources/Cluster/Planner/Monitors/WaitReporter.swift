@@ -59,7 +59,7 @@ package struct StartupMonitor: Sendable {
 
 extension AgentPB.UnitState {
     /// The server's last log message, formatted to be appended to a sentence.
-    package var lastLogSuffix: String { lastWords.isEmpty ? "" : "; last log message: \(lastWords)" }
+    package var lastLogSuffix: String { lastError.isEmpty ? "" : "; last log message: \(lastError)" }
 
     /// `activating (auto-restart)`
     package var summary: String { "\(active)\(sub.isEmpty || sub == active ? "" : " (\(sub))")" }

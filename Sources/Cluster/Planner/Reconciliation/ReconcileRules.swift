@@ -104,7 +104,7 @@ package struct ReconcileRules: Sendable {
         if let open, !open.isOwnedByAgent {
             return .waiting("operation \(open.id) of \(open.owner) is still open; run covey op resume or covey op abort")
         }
-        if let ended = lastEnded(), ended.kind == ReconcileOperation.kind, ended.isGivenUp, open == nil,
+        if let ended = lastEnded(), ended.kind == ReconcileOperation.kind, ended.isAborted, open == nil,
             isOf(ended)
         {
             return .needsOperator("\(ended.id) was aborted \(ended.outcome); raise the file's generation, or run covey apply")
@@ -258,7 +258,7 @@ extension ReconcileRules.AgentReport {
         digest = seen.file?.digest ?? ""
         generation = seen.file?.generation ?? 0
         problem = seen.file?.problem ?? ""
-        isCoordinating = seen.file?.isConducting ?? false
+        isCoordinating = seen.file?.isCoordinating ?? false
         ledger = Ledger(text: seen.ledger)
         digestInEffect = seen.inventoryDigest
         generationInEffect = seen.inventoryGeneration
@@ -267,7 +267,7 @@ extension ReconcileRules.AgentReport {
         needsRestart = seen.needsRestart
         differences = seen.differences.map(\.sentence)
         hadLedger = seen.hadLedger
-        voided = Set(seen.voided)
-        holds = Set(seen.authorities.compactMap { CARole(rawValue: $0.name) })
+        voided = Set(seen.discardedTokens)
+        holds = Set(seen.intermediates.compactMap { CARole(rawValue: $0.name) })
     }
 }

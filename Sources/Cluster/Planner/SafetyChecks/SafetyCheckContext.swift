@@ -89,7 +89,7 @@ package struct SafetyCheckContext: Sendable, Equatable {
 
     /// The voter that lagged most recently, and the seconds until its lag counts as settled. Members that are being removed or restarted do
     /// not count.
-    private func secondsUntilLagSettles(_ facts: SafetyFacts) -> (straggler: AgentPB.Straggler, seconds: Int64)? {
+    private func secondsUntilLagSettles(_ facts: SafetyFacts) -> (straggler: AgentPB.LaggingVoter, seconds: Int64)? {
         guard checks.contains(.caughtUp), !isResuming, let last = facts.stragglers.first(where: { !mayLag($0.name) }),
             last.seconds < LagMonitor.settleSeconds
         else { return nil }

@@ -103,7 +103,7 @@ package struct SafetyFacts: Sendable, Equatable {
     /// Seconds since the last election that no operation caused; nil when the agents have seen none.
     package var sinceElection: Int64?
     /// Healthy voters that an agent recently saw behind, the most recent first.
-    package var stragglers: [AgentPB.Straggler] = []
+    package var stragglers: [AgentPB.LaggingVoter] = []
     /// Nil when no host takes backups.
     package var backups: Backups?
 
@@ -122,7 +122,7 @@ package struct SafetyFacts: Sendable, Equatable {
 
     package init(
         voters: [String: Voter], hosts: [String: Host], hashRevision: Int64 = 0, ways: Connectivity = Connectivity(), cutOff: [String] = [],
-        sinceElection: Int64? = nil, stragglers: [AgentPB.Straggler] = []
+        sinceElection: Int64? = nil, stragglers: [AgentPB.LaggingVoter] = []
     ) {
         self.voters = voters
         self.hosts = hosts

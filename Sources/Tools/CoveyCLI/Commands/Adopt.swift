@@ -192,7 +192,7 @@ private struct AdoptCommand {
             _ = try ssh.run(
                 host, ["adopt", "prepare"],
                 .object([
-                    .init("cluster", .string(inventory.name)), .init("folder", .string(AdoptionDraft.directory(inventory.name))),
+                    .init("cluster", .string(inventory.name)), .init("directory", .string(AdoptionDraft.directory(inventory.name))),
                     .init("files", .object(files.map { .init($0.key, .string($0.value)) })),
                     .init("data", .array(data.map { .string($0) })),
                 ]))

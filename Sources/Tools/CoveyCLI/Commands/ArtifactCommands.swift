@@ -141,10 +141,10 @@ private enum ArtifactCommands {
                 list.add([host.name, "-", "-", "-", "-", "unreachable"], nil)
                 continue
             }
-            for slot in agent.slots {
+            for slot in agent.releases {
                 var state: [String] = []
-                if slot.name == agent.runningSlot { state.append("runs") }
-                if slot.name == agent.slot && slot.name != agent.runningSlot { state.append("active after the next restart") }
+                if slot.name == agent.runningRelease { state.append("runs") }
+                if slot.name == agent.activeRelease && slot.name != agent.runningRelease { state.append("active after the next restart") }
                 if state.isEmpty { state.append(slot.isUsed ? "rollback target, or used by another cluster" : "kept") }
                 if !slot.problem.isEmpty { state.append(slot.problem) }
                 list.add(
@@ -153,14 +153,14 @@ private enum ArtifactCommands {
                         state.joined(separator: ", "),
                     ],
                     [
-                        "host": .string(host.name), "slot": .string(slot.name), "version": .string(slot.version),
-                        "sha256": .string(slot.sha256), "signer": .string(slot.signer), "runs": .bool(slot.name == agent.runningSlot),
-                        "isNext": .bool(slot.name == agent.slot), "problem": .string(slot.problem),
+                        "host": .string(host.name), "release": .string(slot.name), "version": .string(slot.version),
+                        "sha256": .string(slot.sha256), "signer": .string(slot.signer), "runs": .bool(slot.name == agent.runningRelease),
+                        "isNext": .bool(slot.name == agent.activeRelease), "problem": .string(slot.problem),
                     ])
             }
-            if agent.slots.isEmpty { list.add([host.name, "-", "-", "-", "-", "no releases installed"], nil) }
+            if agent.releases.isEmpty { list.add([host.name, "-", "-", "-", "-", "no releases installed"], nil) }
         }
-        if asJSON { Output.json(["slots": list.json]) } else { Output.data(list.text) }
+        if asJSON { Output.json(["releases": list.json]) } else { Output.data(list.text) }
         return seen.count == fleet.inventory.hosts.count ? 0 : 1
     }
 }

@@ -204,7 +204,7 @@ private struct AuditCommand {
         if asJSON {
             let hosts = found.map { found in
                 JSONValue.object([
-                    .init("host", .string(found.host)), .init("holds", .bool(found.failure == nil && found.chain.broken == nil)),
+                    .init("host", .string(found.host)), .init("isIntact", .bool(found.failure == nil && found.chain.broken == nil)),
                     .init("records", .number(found.chain.count)), .init("first", .number(found.chain.first ?? 0)),
                     .init("head", .string(found.chain.head ?? "")),
                     .init("broken", found.chain.broken.map { .string("\($0)") } ?? .null),

@@ -34,14 +34,14 @@ extension FleetCommand {
                         ?? "covey certs \(isRepair ? "repair" : "renew") \(host)")
         }
         for role in IntermediateCAKind.allCases where role.holders(inventory).contains(host) {
-            let held = agent.authorities.first { $0.name == role.rawValue }
+            let held = agent.intermediates.first { $0.name == role.rawValue }
             let isGood = fleet.intermediateCAs.isCurrent(held, role)
             let lack = held.map {
                 $0.problem.isEmpty ? "the intermediate CA was signed by a different root CA" : "the intermediate CA \($0.problem)"
             }
             checks.append(
                 AgentPB.Check(
-                    name: "certs.holder.\(role.rawValue)", verdict: isGood ? .pass : .warn,
+                    name: "certs.issuer.\(role.rawValue)", verdict: isGood ? .pass : .warn,
                     evidence: isGood ? "holds an intermediate CA" : lack ?? "the intermediate CA is missing",
                     remedy: isGood ? "" : "covey ca distribute -f \(file.path)"))
         }

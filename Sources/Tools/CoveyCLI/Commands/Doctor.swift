@@ -42,9 +42,9 @@ extension FleetCommand {
             }
             if agent.differences.isEmpty { add(member.name, "host.differs", true, "matches the inventory", "") }
             // Whose data it is the agent was asked already.
-            found += agent.troubles.filter { $0.name != HealthProblem.foreignData.rawValue }.map { (member.name, $0) }
+            found += agent.problems.filter { $0.name != HealthProblem.foreignData.rawValue }.map { (member.name, $0) }
             let isMissed = !agent.hasData && !HealthProblem.isDataQuarantined(by: agent.operation, agent.unit)
-            if member.wasStarted && isMissed && agent.troubles.isEmpty {
+            if member.wasStarted && isMissed && agent.problems.isEmpty {
                 add(member.name, HealthProblem.data.rawValue, false, HealthProblem.data.text, "covey member rebuild \(member.name)")
             }
         }
@@ -56,20 +56,22 @@ extension FleetCommand {
                     host, "operation", false, "\(operation.id) is still open", "covey op resume \(operation.id)",
                     warn: true)
             }
-            for slot in agent.slots where slot.isUsed {
+            for slot in agent.releases where slot.isUsed {
                 add(host, "release \(slot.name)", slot.problem.isEmpty, slot.problem, "covey restart \(host), with the correct binary")
             }
             add(
-                host, "slot.runs", agent.slot.isEmpty || agent.slot == agent.runningSlot || agent.unit?.active != "active",
-                "the member runs \(agent.runningSlot), but will start with \(agent.slot) next", "covey restart \(host)", warn: true)
+                host, "release.running",
+                agent.activeRelease.isEmpty || agent.activeRelease == agent.runningRelease || agent.unit?.active != "active",
+                "the member runs \(agent.runningRelease), but will start with \(agent.activeRelease) next", "covey restart \(host)",
+                warn: true)
             if let file = agent.file {
                 if !file.problem.isEmpty {
                     add(host, "inventory.file", false, file.problem, "covey validate \(file.path), on \(host)")
-                } else if !file.isConducting && !file.isSettled {
+                } else if !file.isCoordinating && !file.isSettled {
                     let remedy = file.needsOperator ? "follow the instructions in the message" : "covey status"
-                    add(host, "inventory.file", false, "\(file.path): \(file.news)", remedy, warn: true)
+                    add(host, "inventory.file", false, "\(file.path): \(file.message)", remedy, warn: true)
                 } else {
-                    add(host, "inventory.file", true, file.news, "")
+                    add(host, "inventory.file", true, file.message, "")
                 }
             }
             add(host, "audit", agent.auditDamage.isEmpty, agent.auditDamage, "covey audit --verify -f \(file.path)")

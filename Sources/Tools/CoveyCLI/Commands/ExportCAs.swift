@@ -1,8 +1,8 @@
 // `covey ca export` and `covey ca import`: copy the authorities from one operator's machine to another, in a file sealed for chosen
 // people.
 //
-//     covey ca export --to age1...                             .covey/main/pki  ->  main-authorities.tar.age
-//     covey ca import main-authorities.tar.age -i key.txt      main-authorities.tar.age  ->  .covey/main/pki
+//     covey ca export --to age1...                             .covey/main/pki  ->  main-ca-keys.tar.age
+//     covey ca import main-ca-keys.tar.age -i key.txt      main-ca-keys.tar.age  ->  .covey/main/pki
 
 import AgentAPI
 import CLI
@@ -25,7 +25,7 @@ extension Subcommand {
                 """,
             options: CommonOptions.standard + [
                 Option("to", .list, "Public keys (age1...) to encrypt the file to, as printed by `age-keygen`."),
-                Option("output-file", .text, "The file to write. Default: NAME-authorities.tar.age."),
+                Option("output-file", .text, "The file to write. Default: NAME-ca-keys.tar.age."),
             ])
     ) { command throws(OperationError) in try command.exportCAs() }
 
@@ -33,7 +33,7 @@ extension Subcommand {
         Command(
             "import", "FILE", "import the CAs that `covey ca export` wrote on another machine",
             description: """
-                Also reads the authorities.tar.age file of a backup. Existing CAs are never overwritten. Afterwards, manage the
+                Also reads the ca-keys.tar.age file of a backup. Existing CAs are never overwritten. Afterwards, manage the
                 cluster from only one of the two machines: neither can revoke certificates that the other has issued.
                 """,
             options: CommonOptions.standard + [
@@ -74,7 +74,7 @@ extension FleetCommand {
             throw OperationError(
                 code: 2, text: "specify a recipient with --to; `age-keygen -o key.txt` generates a key and prints its public key")
         }
-        let path = values.text("output-file").isEmpty ? "\(inventory.name)-authorities.tar.age" : values.text("output-file")
+        let path = values.text("output-file").isEmpty ? "\(inventory.name)-ca-keys.tar.age" : values.text("output-file")
         let exists: Bool
         do throws(SystemError) { exists = try FileSystem.exists(path) } catch { throw OperationError(text: "\(error)") }
         guard !exists else { throw OperationError(code: 3, text: "\(path) already exists and will not be overwritten") }

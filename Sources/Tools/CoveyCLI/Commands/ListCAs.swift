@@ -16,7 +16,7 @@ extension Subcommand {
     ) { command, fleet in
         let seen = await fleet.agents.observe(fleet.inventory.hosts.map(\.name), fleet.cluster)
         let caSet = command.caRows(fleet, seen)
-        if command.values.asJSON { Output.json(["authorities": caSet.json]) } else { Output.data(caSet.text) }
+        if command.values.asJSON { Output.json(["cas": caSet.json]) } else { Output.data(caSet.text) }
         return 0
     }
 
@@ -43,12 +43,12 @@ extension FleetCommand {
             let end = certificate.notAfter
             list.add(
                 [certificate.commonName, UTCTime.text(end), CertificateTime.left(end), place],
-                ["authority": .string(certificate.commonName), "notAfter": .number(end), "key": .string(place)])
+                ["ca": .string(certificate.commonName), "notAfter": .number(end), "key": .string(place)])
         }
         func add(_ host: String, _ role: String, _ end: Int64?, _ place: String) {
             list.add(
                 ["  intermediate \(role) CA on \(host)", end.map(UTCTime.text) ?? "-", end.map(CertificateTime.left) ?? "-", place],
-                ["holder": .string(host), "role": .string(role), "notAfter": end.map { .number($0) } ?? .null, "key": .string(place)])
+                ["host": .string(host), "role": .string(role), "notAfter": end.map { .number($0) } ?? .null, "key": .string(place)])
         }
         for role in IntermediateCAKind.allCases {
             let files = CARole(rawValue: role.rawValue)?.settings(inventory).files
@@ -61,7 +61,7 @@ extension FleetCommand {
                 }
             }
             for host in inventory.hosts {
-                let held = seen[host.name]?.authorities.first { $0.name == role.rawValue }
+                let held = seen[host.name]?.intermediates.first { $0.name == role.rawValue }
                 let isHolder = role.holders(inventory).contains(host.name)
                 if let held {
                     add(

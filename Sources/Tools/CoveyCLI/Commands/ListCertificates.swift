@@ -86,7 +86,7 @@ extension FleetCommand {
         let caSet = caRows(fleet, seen)
         if values.asJSON {
             Output.json([
-                "certificates": .array(certificateFacts(seen)), "authorities": caSet.json,
+                "certificates": .array(certificateFacts(seen)), "cas": caSet.json,
                 "revoked": revokedFacts(fleet, seen),
                 "problems": .array(problems.map { .string($0) }),
             ])

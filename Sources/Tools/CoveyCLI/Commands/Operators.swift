@@ -30,7 +30,7 @@ extension FleetCommand {
         let seen = await fleet.agents.observe(inventory.hosts.map(\.name), inventory.name)
         let revoked = Dictionary(fleet.revocations.known(seen).map { ($0.serial, $0.revoked) }, uniquingKeysWith: { first, _ in first })
         let all = try issued(by: caSet).filter {
-            $0.owner.hasPrefix(OperatorGrant.ownerPrefix) && $0.authority == IntermediateCAKind.agent.rawValue
+            $0.owner.hasPrefix(OperatorGrant.ownerPrefix) && $0.ca == IntermediateCAKind.agent.rawValue
         }
         var list = TableOutput(["OPERATOR", "UNTIL", "SERIAL", "STATE"])
         for one in all {
@@ -85,7 +85,7 @@ extension FleetCommand {
         var rows = [["REVOKED CERTIFICATE OF", "FOR", "SERIAL", "REVOKED", "EXPIRES"]]
         for one in all.sorted(by: { ($0.revoked, $0.owner, $0.serial) < ($1.revoked, $1.owner, $1.serial) }) {
             rows.append([
-                one.owner, one.authority + "s", String(one.serial.prefix(16)), UTCTime.text(one.revoked), UTCTime.text(one.notAfter),
+                one.owner, one.ca + "s", String(one.serial.prefix(16)), UTCTime.text(one.revoked), UTCTime.text(one.notAfter),
             ])
         }
         return "\n" + TextTable.text(rows)
@@ -95,7 +95,7 @@ extension FleetCommand {
         .array(
             fleet.revocations.known(seen).sorted { ($0.revoked, $0.serial) < ($1.revoked, $1.serial) }.map { one in
                 .object([
-                    .init("owner", .string(one.owner)), .init("authority", .string(one.authority)), .init("serial", .string(one.serial)),
+                    .init("owner", .string(one.owner)), .init("ca", .string(one.ca)), .init("serial", .string(one.serial)),
                     .init("revoked", .number(one.revoked)), .init("notAfter", .number(one.notAfter)),
                 ])
             })

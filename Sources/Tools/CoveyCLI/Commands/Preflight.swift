@@ -32,7 +32,7 @@ extension FleetCommand {
             let request = AgentPB.DescribeRequest(
                 cluster: inventory.name, ports: [host.clientPort, host.peerPort].map { UInt64($0) },
                 address: inventory.listenAddress ?? host.address, dataDirectory: inventory.dataDirectory,
-                measureDisk: true, program: inventory.installedBinary ?? "")
+                measureDisk: true, binary: inventory.installedBinary ?? "")
             do throws(OperationError) {
                 return .success(try await fleet.agents.call(host.name, RPC.Agent.describe, request, seconds: 30))
             } catch { return .failure(error) }
@@ -59,7 +59,7 @@ extension FleetCommand {
             found.append((host, applyingFsyncLimits(own, seen.syncTime)))
         }
         do throws(OperationError) { if !seen.isEmpty { try await fleet.bootstrapper.compareHosts(seen.keys.sorted()) } } catch {
-            found.append(("*", AgentPB.Check(name: "hosts.alike", verdict: .fail, evidence: error.text)))
+            found.append(("*", AgentPB.Check(name: "hosts.compatible", verdict: .fail, evidence: error.text)))
         }
         return found
     }

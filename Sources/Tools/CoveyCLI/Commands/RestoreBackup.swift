@@ -201,7 +201,7 @@ private struct RestoreBackupCommand {
         let written = (counts[.restored] ?? 0) + (counts[.replaced] ?? 0)
         if Output.isJSONMode.isSet {
             Output.json([
-                "isDryRun": .bool(isDryRun), "keys": .number(keys.pairs.count), "putBack": .number(written),
+                "isDryRun": .bool(isDryRun), "keys": .number(keys.pairs.count), "restored": .number(written),
                 "same": .number(counts[.unchanged] ?? 0), "changedSince": .number(counts[.newer] ?? 0),
             ])
         }

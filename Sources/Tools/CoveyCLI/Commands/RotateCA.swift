@@ -102,14 +102,14 @@ extension FleetCommand {
                     ],
                     [
                         "member": .string(member), "subject": .string(client.subject), "address": .string(client.address),
-                        "authority": .string(client.ca), "issuer": .string(client.issuer), "notAfter": .number(client.notAfter),
+                        "ca": .string(client.ca), "issuer": .string(client.issuer), "notAfter": .number(client.notAfter),
                         "connections": .number(client.open), "last": .number(client.last),
                     ])
             }
         }
         let unreachable = usages.filter { $0.value == nil }.map(\.key)
         if values.asJSON {
-            Output.json(["clients": list.json, "silent": .array(unreachable.map { .string($0) })])
+            Output.json(["clients": list.json, "unreachable": .array(unreachable.map { .string($0) })])
         } else {
             Output.data(list.text)
         }

@@ -61,7 +61,7 @@ extension Subcommand {
         let view = await fleet.observe()
         let ledger = try view.activeLedger()
         let members = fleet.inventory.hosts.filter(ledger.has)
-        let programs = Set(members.compactMap { view.agents[$0.name]?.runningSlot })
+        let programs = Set(members.compactMap { view.agents[$0.name]?.runningRelease })
         guard programs.count == 1, members.allSatisfy({ view.members[$0.name]?.isHealthy == true }) else {
             throw OperationError(
                 code: 3,

@@ -142,7 +142,7 @@ struct EnrollCommand {
             host, "install",
             .object([
                 .init("certificate", .string(String(decoding: leaf.pem, as: UTF8.self))),
-                .init("authority", .string(String(decoding: caSet.bundle(.agent), as: UTF8.self))),
+                .init("ca", .string(String(decoding: caSet.bundle(.agent), as: UTF8.self))),
                 .init("pin", .string(Hexadecimal.encode(ca.fingerprint))), .init("release", .string(release)),
             ]))
     }

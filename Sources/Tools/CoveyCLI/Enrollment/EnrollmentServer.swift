@@ -124,10 +124,10 @@ final class EnrollmentServer {
 
     private func route(_ router: GRPCRouter) {
         let ca = caSet.agents.certificate
-        router.unary(RPC.Enrolment.authority.path) { [unowned self] context, _ in
-            reply(context.call, AgentPB.EnrolmentAuthorityResponse(pem: ca.pem))
+        router.unary(RPC.Enrollment.getCA.path) { [unowned self] context, _ in
+            reply(context.call, AgentPB.GetCAResponse(pem: ca.pem))
         }
-        router.unary(RPC.Enrolment.join.path) { [unowned self] context, message in
+        router.unary(RPC.Enrollment.join.path) { [unowned self] context, message in
             let request: AgentPB.JoinRequest
             do throws(WireError) { request = try AgentPB.JoinRequest(decoding: message) } catch {
                 return server.finish(context.call, GRPCStatus(.invalidArgument, "\(error)"))
@@ -166,6 +166,6 @@ final class EnrollmentServer {
         // The pause lets the answer be sent first.
         if waiting.isEmpty { loop.schedule(after: 500_000_000) { [loop] in loop.stop() } }
         return AgentPB.JoinResponse(
-            certificate: certificate.pem, authority: caSet.bundle(.agent), record: record.json.text())
+            certificate: certificate.pem, ca: caSet.bundle(.agent), record: record.json.text())
     }
 }

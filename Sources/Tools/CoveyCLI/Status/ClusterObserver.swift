@@ -206,7 +206,7 @@ struct ClusterObserver: Sendable {
 
     private func collectEvidence(_ seen: [String: AgentPB.ObserveResponse], _ agents: AgentClient) async -> ClusterReport.Evidence {
         var evidence = ClusterReport.Evidence()
-        let voided = Set(seen.values.flatMap(\.voided))
+        let voided = Set(seen.values.flatMap(\.discardedTokens))
         evidence.ledger = Ledger.newest(seen.values.compactMap { Ledger(text: $0.ledger) }.filter { !voided.contains($0.token) })
         evidence.source = "agents of \(seen.keys.sorted().joined(separator: ", "))"
         let inEffect = seen.values.filter { $0.inventoryDigest == evidence.ledger?.digest.hex }
@@ -226,8 +226,8 @@ struct ClusterObserver: Sendable {
             // The one that ends first is the one that counts.
             certificates[host] = agent.certificates.map { $0.notAfter - now }.min()
             if let own = agent.agentCertificate { evidence.identities[host] = own.notAfter - now }
-            if !agent.slot.isEmpty, agent.unit?.active == "active" {
-                evidence.slots[host] = .init(runs: agent.runningSlot, next: agent.slot)
+            if !agent.activeRelease.isEmpty, agent.unit?.active == "active" {
+                evidence.slots[host] = .init(runs: agent.runningRelease, next: agent.activeRelease)
             }
             if agent.syncTime > 0 { evidence.syncTimes[host] = agent.syncTime }
             evidence.add(host, agent)
@@ -235,7 +235,7 @@ struct ClusterObserver: Sendable {
                 evidence.units[host] =
                     "\(unit.isMasked ? "masked" : unit.active) (exit \(unit.exitStatus))"
                     // Whoever is in trouble is told of below, in better words.
-                    + (unit.lastWords.isEmpty || evidence.findings[host] != nil ? "" : ", last error: \(unit.lastWords)")
+                    + (unit.lastError.isEmpty || evidence.findings[host] != nil ? "" : ", last error: \(unit.lastError)")
             }
         }
         evidence.certificates = certificates

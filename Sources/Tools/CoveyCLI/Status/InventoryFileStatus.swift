@@ -13,7 +13,7 @@ enum InventoryFileStatus {
         var hosts: [String: [String]] = [:]
         for (host, agent) in seen.sorted(by: { $0.key < $1.key }) {
             guard let file = agent.file else { continue }
-            let text = file.problem.isEmpty ? file.news : "ignored: \(file.problem)"
+            let text = file.problem.isEmpty ? file.message : "ignored: \(file.problem)"
             guard !text.isEmpty, !file.isSettled || !file.problem.isEmpty else { continue }
             hosts["\(file.path) \(text)", default: []].append(host)
         }
@@ -24,7 +24,7 @@ enum InventoryFileStatus {
     static func readLocal(in directory: String) -> String? {
         // The note is only a hint, and users other than root may have no access to it.
         guard let bytes = bestEffort({ try FileSystem.read(directory + "/convergence.json") }), let json = try? JSONValue(parsing: bytes),
-            let file = json["file"]?.string, let message = json["news"]?.string,
+            let file = json["file"]?.string, let message = json["message"]?.string,
             !message.isEmpty && json["isSettled"]?.bool != true
         else { return nil }
         return "\(file): \(message)"
