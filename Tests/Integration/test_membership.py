@@ -309,15 +309,15 @@ def test_leases(scenario):
             except grpc.RpcError as error:
                 problems.append(error_text(error))
             stopped.wait(1)
-    keeper = threading.Thread(target=keep, daemon=True)
-    keeper.start()
+    renewer = threading.Thread(target=keep, daemon=True)
+    renewer.start()
     leader.kill()
     end = time.monotonic() + 9
     while time.monotonic() < end:
         until("a leased key", lambda: b.get("leased/3") == b"3", 10)
         time.sleep(0.1)
     stopped.set()
-    keeper.join(10)
+    renewer.join(10)
     expect(responses and set(responses) == {6}, "keep-alives returned %s, failed %s" % (responses, problems))
     leader.start()
     c.ready()

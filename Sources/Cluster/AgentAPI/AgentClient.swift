@@ -144,12 +144,12 @@ package struct AgentClient: Sendable {
         do throws(SystemError) {
             let descriptor = try Socket.connect(place)
             defer { close(descriptor) }
-            var wish = pollfd(fd: descriptor, events: Int16(POLLOUT), revents: 0)
+            var pollEntry = pollfd(fd: descriptor, events: Int16(POLLOUT), revents: 0)
             // This wait must not keep others from asking.
-            for _ in 0..<Self.connectProbeMilliseconds / 10 where unsafe poll(&wish, 1, 0) != 1 {
+            for _ in 0..<Self.connectProbeMilliseconds / 10 where unsafe poll(&pollEntry, 1, 0) != 1 {
                 try? await Task.sleep(for: .milliseconds(10))  // tasks are not cancelled
             }
-            guard unsafe poll(&wish, 1, 0) == 1 else { return .unknown }
+            guard unsafe poll(&pollEntry, 1, 0) == 1 else { return .unknown }
             let code = Socket.pendingError(descriptor)
             return code == 0 ? .open : code == ECONNREFUSED ? .refused : .unknown
         } catch { return error.code == ECONNREFUSED ? .refused : .unknown }

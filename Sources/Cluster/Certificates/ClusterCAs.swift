@@ -58,7 +58,7 @@ package struct ClusterCAs {
         var issuing: [CARole: CertificateAuthority] = [:]
         var bundles: [IntermediateCAKind: [UInt8]] = [:]
         var bridges: [IntermediateCAKind: [UInt8]] = [:]
-        func take(_ shelf: CAStore, _ role: IntermediateCAKind) { (bundles[role], bridges[role]) = (shelf.bundle, shelf.crossCertificate) }
+        func take(_ store: CAStore, _ role: IntermediateCAKind) { (bundles[role], bridges[role]) = (store.bundle, store.crossCertificate) }
         take(try CAStore(directory.pki, .agent), .agent)
         for role in CARole.allCases {
             let settings = role.settings(inventory)

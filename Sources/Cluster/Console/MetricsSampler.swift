@@ -32,12 +32,12 @@ package struct MetricsSampler: Sendable {
     /// unless a plot point is due.
     package mutating func record(
         _ counts: [String: MemberCounters], at now: UInt64, time: Int64
-    ) -> (paces: [String: MemberRates], point: ClusterRates?) {
-        let paces = live.record(counts, at: now)
-        guard isDue(at: now), !counts.isEmpty else { return (paces, nil) }
+    ) -> (rates: [String: MemberRates], point: ClusterRates?) {
+        let rates = live.record(counts, at: now)
+        guard isDue(at: now), !counts.isEmpty else { return (rates, nil) }
         lastPoint = now
         let point = ClusterRates(slow.record(counts, at: now), time: time)
         if let point { file?.add(point) }
-        return (paces, point)
+        return (rates, point)
     }
 }

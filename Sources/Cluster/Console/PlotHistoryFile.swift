@@ -18,9 +18,9 @@ package struct PlotHistoryFile: Sendable {
     package init(_ path: String) { self.path = path }
 
     /// Saves a point. Errors are ignored, because they only leave a gap in the plots.
-    package func add(_ pace: ClusterRates) {
-        let place = pace.time / Self.interval % Self.places * Int64(ClusterRates.recordBytes)
-        let record = pace.record
+    package func add(_ rates: ClusterRates) {
+        let place = rates.time / Self.interval % Self.places * Int64(ClusterRates.recordBytes)
+        let record = rates.record
         bestEffort { try DiskFile(opening: path, O_WRONLY | O_CREAT | O_NOFOLLOW).write(record, record.indices, at: Int(place)) }
     }
 

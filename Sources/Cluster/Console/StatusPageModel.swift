@@ -67,11 +67,11 @@ package struct StatusPageModel: Sendable, Equatable {
         return .object(members)
     }
 
-    private static func json(_ pace: MemberRates) -> JSONValue {
+    private static func json(_ rates: MemberRates) -> JSONValue {
         func number(_ value: Double?) -> JSONValue { value.map { .number(short($0)) } ?? .null }
         return .object([
-            .init("writes", number(pace.writes)), .init("reads", number(pace.reads)), .init("writeTime", number(pace.writeTime)),
-            .init("syncTime", number(pace.syncTime)), .init("memory", number(pace.memoryBytes)),
+            .init("writes", number(rates.writes)), .init("reads", number(rates.reads)), .init("writeTime", number(rates.writeTime)),
+            .init("syncTime", number(rates.syncTime)), .init("memory", number(rates.memoryBytes)),
         ])
     }
 

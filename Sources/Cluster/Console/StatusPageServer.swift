@@ -52,10 +52,10 @@ package final class StatusPageServer {
         let listener = try Listener(
             address, loop: loop, makeRoom: { [server] in HTTPServer.evictConnections(in: [server], for: $0) }
         ) { [server] descriptor in server.add(descriptor, tls: tls?.makeServerSession(), httpOnly: true) }
-        let gate = StatusPageAccess(rule, port: listener.address.port, now: loop.now)
+        let access = StatusPageAccess(rule, port: listener.address.port, now: loop.now)
         self.listener = listener
-        self.access = gate
-        return gate
+        self.access = access
+        return access
     }
 
     package func stop() {

@@ -159,7 +159,7 @@ extension Inventory {
                     "at least \(DurationText.format(2 * leafLifetime))"))
         }
         for (name, ca) in [("peerCA", peerCA), ("clientCA", clientCA)] {
-            found += holders(ca.issuers, "spec.tls.\(name).key.issuers")
+            found += issuerHosts(ca.issuers, "spec.tls.\(name).key.issuers")
             found += files(ca, "spec.tls.\(name)") + leaves(ca, "spec.tls.\(name)")
             if ca.isNone && !ca.issuers.isEmpty {
                 found.append(problem("spec.tls.\(name).key.issuers", "mode none has no CA", "leave them out"))
@@ -206,7 +206,7 @@ extension Inventory {
         return found
     }
 
-    private func holders(_ names: [String], _ path: String) -> [InventoryProblem] {
+    private func issuerHosts(_ names: [String], _ path: String) -> [InventoryProblem] {
         var found: [InventoryProblem] = []
         var seen: Set<String> = []
         for name in names {

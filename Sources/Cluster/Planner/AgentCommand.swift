@@ -31,20 +31,20 @@ extension ParameterlessCommand {
 }
 
 /// A command on the wire, with a header that identifies the operation.
-package struct CommandRequest<Order: AgentCommand>: WireMessage {
+package struct CommandRequest<Payload: AgentCommand>: WireMessage {
     package var header: AgentPB.StepHeader?
     /// The decoded command; nil if it was invalid.
-    package private(set) var command: Order?
+    package private(set) var command: Payload?
 
     package init() {}
-    package init(_ wanted: Order, header: AgentPB.StepHeader?) {
+    package init(_ wanted: Payload, header: AgentPB.StepHeader?) {
         self.command = wanted
         self.header = header
     }
 
     /// An agent that does not know the command responds that the method does not exist.
     package static var method: MethodDescriptor {
-        MethodDescriptor("/coveyagentpb.Commands/\(Order.name)", descriptor, CommandResponse.descriptor)
+        MethodDescriptor("/coveyagentpb.Commands/\(Payload.name)", descriptor, CommandResponse.descriptor)
     }
 
     package mutating func merge(from reader: inout WireReader) throws(WireError) {
@@ -57,7 +57,7 @@ package struct CommandRequest<Order: AgentCommand>: WireMessage {
             }
         }
         // Invalid JSON leaves the command nil.
-        if let json = try? JSONValue(parsing: text) { command = Order(json) }
+        if let json = try? JSONValue(parsing: text) { command = Payload(json) }
     }
 
     package func encode(into writer: inout WireWriter) {

@@ -64,7 +64,7 @@ package struct ArtifactManifest: Sendable, Equatable {
     }
 
     /// The name of the directory in which this release is installed on a host.
-    package var slot: String { "\(version)-\(sha256.prefix(12))" }
+    package var directoryName: String { "\(version)-\(sha256.prefix(12))" }
 
     package static func version(ofSlot name: String) -> String { String(name[..<(name.lastIndex(of: "-") ?? name.endIndex)]) }
 

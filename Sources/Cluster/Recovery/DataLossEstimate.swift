@@ -24,13 +24,13 @@ package struct DataLossEstimate: Sendable, Equatable {
     /// Entries at the end of its log that may never have been confirmed to a client. They take effect from now on.
     package var uncommitted: LogIndex
 
-    package init(of best: OfflineMemberState, among witnesses: [OfflineMemberState]) {
+    package init(of best: OfflineMemberState, among states: [OfflineMemberState]) {
         let end = best.end
         self.best = end
         let voters = best.voters.map(\.id)
-        let watermarks = witnesses.flatMap(\.acknowledged)
+        let watermarks = states.flatMap(\.acknowledged)
         let had = voters.map { voter -> OfflineMemberState.LogPosition in
-            let own = witnesses.filter { $0.member == voter }.map(\.end)
+            let own = states.filter { $0.member == voter }.map(\.end)
             return (own + watermarks.filter { $0.member == voter }.map(\.end)).max() ?? OfflineMemberState.LogPosition()
         }.sorted(by: >)
         let majority = voters.count / 2

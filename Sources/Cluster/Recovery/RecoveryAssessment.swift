@@ -19,11 +19,13 @@ package struct VoterReport: Sendable, Equatable {
     /// Why there is no data, or why the server is not running; empty if unknown.
     package var problem: String
 
-    package init(name: String, hasAgent: Bool = true, isRunning: Bool = false, remains: OfflineMemberState? = nil, trouble: String = "") {
+    package init(
+        name: String, hasAgent: Bool = true, isRunning: Bool = false, offlineState: OfflineMemberState? = nil, trouble: String = ""
+    ) {
         self.name = name
         self.hasAgent = hasAgent
         self.isRunning = isRunning
-        self.offlineState = remains
+        self.offlineState = offlineState
         self.problem = trouble
     }
 }
@@ -41,15 +43,15 @@ package struct RecoveryAssessment: Sendable, Equatable {
     /// The members with data of this cluster, the best first.
     package let ranked: [VoterReport]
 
-    /// `witnesses`: the reports of all voters. `cluster`: the ID of the cluster to recover; nil for the one that most voters have data of.
-    package init(_ witnesses: [VoterReport], cluster: ClusterID? = nil) {
-        let wanted = cluster ?? Self.commonCluster(witnesses)
-        self.voters = witnesses.map { witness in
-            guard let remains = witness.offlineState, remains.cluster != wanted else { return witness }
-            var witness = witness
-            witness.offlineState = nil
-            witness.problem = "it has the data of another cluster, \(remains.cluster)"
-            return witness
+    /// `reports`: the reports of all voters. `cluster`: the ID of the cluster to recover; nil for the one that most voters have data of.
+    package init(_ reports: [VoterReport], cluster: ClusterID? = nil) {
+        let wanted = cluster ?? Self.commonCluster(reports)
+        self.voters = reports.map { voter in
+            guard let offlineState = voter.offlineState, offlineState.cluster != wanted else { return voter }
+            var voter = voter
+            voter.offlineState = nil
+            voter.problem = "it has the data of another cluster, \(offlineState.cluster)"
+            return voter
         }
         ranked = self.voters.filter { $0.offlineState != nil }.sorted(by: Self.isBetter)
     }
@@ -68,9 +70,9 @@ package struct RecoveryAssessment: Sendable, Equatable {
         return .lacks(needed - present.count, of: unreachable.map(\.name))
     }
 
-    private static func commonCluster(_ witnesses: [VoterReport]) -> ClusterID? {
+    private static func commonCluster(_ reports: [VoterReport]) -> ClusterID? {
         var counts: [ClusterID: Int] = [:]
-        for remains in witnesses.compactMap(\.offlineState) { counts[remains.cluster, default: 0] += 1 }
+        for offlineState in reports.compactMap(\.offlineState) { counts[offlineState.cluster, default: 0] += 1 }
         return counts.max { ($0.value, $1.key.rawValue) < ($1.value, $0.key.rawValue) }?.key
     }
 

@@ -47,18 +47,20 @@ package struct RecoveryPlan: Sendable, Equatable {
 
     /// Why the plan must not be carried out in the present situation; nil when it may.
     package func objection(_ now: RecoveryAssessment) -> String? {
-        let returned = now.voters.filter { witness in
-            lost.contains(witness.name) && (witness.isRunning || witness.offlineState != nil)
+        let returned = now.voters.filter { voter in
+            lost.contains(voter.name) && (voter.isRunning || voter.offlineState != nil)
         }.map(\.name)
         if !returned.isEmpty {
             return "\(returned.joined(separator: " and ")) came back and may have the writes that the plan would discard"
         }
         if case .hasQuorum = now.verdict { return "a majority of the voters still have their data, so no recovery is needed" }
         for survivor in survivors {
-            guard let remains = now.ranked.first(where: { $0.name == survivor.name })?.offlineState else {
+            guard let offlineState = now.ranked.first(where: { $0.name == survivor.name })?.offlineState else {
                 return "the data of \(survivor.name) cannot be read any more"
             }
-            if remains.end != survivor.end { return "the log of \(survivor.name) ends at \(remains.end) now, not at \(survivor.end)" }
+            if offlineState.end != survivor.end {
+                return "the log of \(survivor.name) ends at \(offlineState.end) now, not at \(survivor.end)"
+            }
         }
         return now.best?.name == best.name ? nil : "the most recent data is now on \(now.best?.name ?? "no host"), not on \(best.name)"
     }

@@ -111,7 +111,7 @@ private func segment(_ revisions: ClosedRange<Int64>, _ written: String) -> Chan
         written.facts.hashKV = 0x5d0a_77c1
         (written.facts.keys, written.facts.records, written.facts.usesAuth) = (7, 9, true)
         written.operatorBundle = written.stored
-        written.witnesses = ["https://kv1:2379"]
+        written.verifiedBy = ["https://kv1:2379"]
         #expect(try BackupManifest(Array(written.text.utf8), of: written.name) == written)
         let other = BackupName(history, revision: 918_205, taken: written.name.taken)
         #expect(throws: BackupManifest.Unreadable.self) { try BackupManifest(Array(written.text.utf8), of: other) }
@@ -192,8 +192,8 @@ private func segment(_ revisions: ClosedRange<Int64>, _ written: String) -> Chan
         segment(30...31, "2026-12-18T14:00:00Z"),
     ]
 
-    private func chain(_ wish: RestoreChain.RestorePoint, known: ChangesHeartbeat? = nil) throws -> RestoreChain {
-        try RestoreChain(wish, manifests: backups, segments: segments, known: known)
+    private func chain(_ restorePoint: RestoreChain.RestorePoint, known: ChangesHeartbeat? = nil) throws -> RestoreChain {
+        try RestoreChain(restorePoint, manifests: backups, segments: segments, known: known)
     }
 
     @Test func `changes are followed from the newest verified backup to the first gap`() throws {

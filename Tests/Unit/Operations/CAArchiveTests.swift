@@ -23,8 +23,8 @@ import Testing
     @Test func `another machine can import the CAs, even during a rotation`() throws {
         let inventory = try inventory(threeHosts)
         let made = try ClusterCAs.creatingIfMissing(directory("one"), inventory)
-        var shelf = try CAStore(directory("one").pki, .peer)
-        try shelf.createNext(now: made.now, seconds: 86_400)
+        var store = try CAStore(directory("one").pki, .peer)
+        try store.createNext(now: made.now, seconds: 86_400)
         let encrypted = CAArchive.encrypted(try CAArchive.files(of: directory("one")), to: [key.recipient])
 
         let other = AgeIdentity.generate()
@@ -38,7 +38,7 @@ import Testing
         try archive.install(in: directory("two"), of: "main")
         let there = try ClusterCAs(directory("two"), inventory)
         #expect(there.agents.certificate.fingerprint == made.agents.certificate.fingerprint)
-        #expect(try CAStore(directory("two").pki, .peer).names == shelf.names)
+        #expect(try CAStore(directory("two").pki, .peer).names == store.names)
         #expect(try Set(made.issuedIndex.all(now: made.now).map(\.serial)).isSubset(of: there.issuedIndex.all(now: made.now).map(\.serial)))
         #expect(try FileSystem.readWithMode(directory("two").pki + "/agent-ca.key").mode & 0o077 == 0)
         let again = #expect(throws: PKIError.self) { try archive.install(in: directory("two"), of: "main") }

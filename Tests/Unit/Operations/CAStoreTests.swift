@@ -29,34 +29,34 @@ import Testing
     }
 
     @Test func `after a rotation, clients that trust only the previous CA accept new certificates`() throws {
-        var shelf = try begin(.client)
-        let old = shelf.current
-        try shelf.createNext(now: now, seconds: 86_400)
-        #expect(shelf.names == .init(current: "main client CA", next: "main client CA G2"))
-        #expect(try Certificate.chain(pem: shelf.bundle).map(\.commonName) == ["main client CA", "main client CA G2"])
-        try shelf.promoteNext(isBridged: true, operators: ["a1", "b2"], now: now)
-        #expect(shelf.names == .init(current: "main client CA G2", former: "main client CA"))
-        #expect(try shelf.formerOperatorSerials() == ["a1", "b2"])
+        var store = try begin(.client)
+        let old = store.current
+        try store.createNext(now: now, seconds: 86_400)
+        #expect(store.names == .init(current: "main client CA", next: "main client CA G2"))
+        #expect(try Certificate.chain(pem: store.bundle).map(\.commonName) == ["main client CA", "main client CA G2"])
+        try store.promoteNext(isBridged: true, operators: ["a1", "b2"], now: now)
+        #expect(store.names == .init(current: "main client CA G2", former: "main client CA"))
+        #expect(try store.formerOperatorSerials() == ["a1", "b2"])
         let leaf = try ca(.client).issue(
             CertificateProfile(commonName: "kv1", hosts: ["10.0.0.1"], now: now, validitySeconds: 600), for: .generate())
-        let bridge = try Certificate.chain(pem: shelf.crossCertificate)
+        let bridge = try Certificate.chain(pem: store.crossCertificate)
         func problem(_ chain: [Certificate], _ trusted: [Certificate]) -> String? {
             CertificateChain.verificationError(chain, trusted: trusted, usages: [.server, .client], at: now)
         }
         #expect(problem([leaf] + bridge, [old]) == nil, "a client that trusts only the old CA")
-        #expect(problem([leaf] + bridge, [shelf.current]) == nil && problem([leaf], [old]) != nil)
-        try shelf.retireFormer()
-        #expect(try shelf.names == .init(current: "main client CA G2") && shelf.formerOperatorSerials().isEmpty)
+        #expect(problem([leaf] + bridge, [store.current]) == nil && problem([leaf], [old]) != nil)
+        try store.retireFormer()
+        #expect(try store.names == .init(current: "main client CA G2") && store.formerOperatorSerials().isEmpty)
         #expect(try FileSystem.namesIfExists(in: directory + "/retired").count == 2)
         // A second rotation, without a cross-certificate, as for a key that may have been stolen.
-        try shelf.createNext(now: now, seconds: 86_400)
-        try shelf.promoteNext(isBridged: false, operators: [], now: now)
-        #expect(shelf.current.commonName == "main client CA G3" && shelf.crossCertificate.isEmpty)
+        try store.createNext(now: now, seconds: 86_400)
+        try store.promoteNext(isBridged: false, operators: [], now: now)
+        #expect(store.current.commonName == "main client CA G3" && store.crossCertificate.isEmpty)
     }
 
     @Test func `a crash between two renames leaves one CA with its matching key`() throws {
-        var shelf = try begin(.peer)
-        try shelf.createNext(now: now, seconds: 86_400)
+        var store = try begin(.peer)
+        try store.createNext(now: now, seconds: 86_400)
         // The files as `promoteNext` leaves them before its first rename, and between the two renames.
         for name in ["key", "crt"] {
             try FileSystem.write(FileSystem.read("\(directory)/peer-ca.\(name)"), to: "\(directory)/peer-ca.former.\(name)", mode: 0o600)

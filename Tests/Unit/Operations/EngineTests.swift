@@ -37,8 +37,8 @@ struct EngineTests {
             ("3.6.0", "3.5.1", "covey ctl downgrade enable 3.5"), ("3.5.0", "3.4.23", "A downgrade to 3.4 is not possible"),
             ("3.5.0", "", "is not a working etcd 3.4 to 3.7"), ("", "3.5.1", "do not report the cluster's version"),
         ] as [(String, String, String?)])
-    func `etcd can join clusters of its own version or older`(_ cluster: String, _ program: String, _ obstacle: String?) {
-        let fit = EngineMigrationCheck.toEtcd(cluster, ["kv1": "3.7.1", "kv2": program], path: "/usr/bin/etcd")
+    func `etcd can join clusters of its own version or older`(_ cluster: String, _ binary: String, _ obstacle: String?) {
+        let fit = EngineMigrationCheck.toEtcd(cluster, ["kv1": "3.7.1", "kv2": binary], path: "/usr/bin/etcd")
         if let obstacle { #expect(fit.obstacle?.contains(obstacle) == true, "\(fit)") } else { #expect(fit.obstacle == nil) }
     }
 

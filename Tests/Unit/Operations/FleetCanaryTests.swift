@@ -10,8 +10,8 @@ import Testing
 
 extension FleetTests {
     /// Creates a binary that reports a newer version, and runs `first` before it serves.
-    private func name(_ program: String, _ first: String, in fleet: Fleet) throws {
-        let path = "\(fleet.directory)/\(program)"
+    private func name(_ binary: String, _ first: String, in fleet: Fleet) throws {
+        let path = "\(fleet.directory)/\(binary)"
         let script = """
             #!/bin/sh
             case "$*" in

@@ -15,10 +15,10 @@ extension FleetTests {
     /// Runs without TLS, like most small clusters. The drills cover migration with TLS.
     @Test(.enabled(if: ExternalTools.required(ExternalTools.etcd35)), arguments: ["3.5"] + ExternalTools.laterEtcd)
     func `an etcd cluster migrates to Covey and back without losing data`(_ which: String) throws {
-        let program = try which == "3.5" ? #require(ExternalTools.etcd35) + "/etcd" : which
-        let version = version(program)
+        let binary = try which == "3.5" ? #require(ExternalTools.etcd35) + "/etcd" : which
+        let version = version(binary)
         let fleet = try Fleet(
-            "  tls: {clientCA: {mode: none}, peerCA: {mode: none}}\n", server: "{binary: \(program), engine: etcd} # ours until spring")
+            "  tls: {clientCA: {mode: none}, peerCA: {mode: none}}\n", server: "{binary: \(binary), engine: etcd} # ours until spring")
         try #require(fleet.covey("enroll", "--remote-shell", "env COVEY_AGENT_ROOT=\(fleet.directory)/HOST").status == 0)
         for host in fleet.hosts where host != "n2" { fleet.start(host) }
         fleet.start("n2", crashAt: "change-engine/acted")

@@ -19,7 +19,7 @@ extension FleetTests {
         try FileSystem.write(Array(text.utf8), to: fleet.directory + "/cluster.yaml", mode: 0o600)
     }
 
-    private func slot(_ fleet: Fleet, _ host: String) -> String {
+    private func release(_ fleet: Fleet, _ host: String) -> String {
         let target = try? FileSystem.linkTarget("\(fleet.directory)/\(host)/etc/covey/main/program")
         return target?.split(separator: "/").dropLast().last.map(String.init)
             ?? ""
@@ -32,30 +32,30 @@ extension FleetTests {
         for host in fleet.hosts { fleet.start(host) }
         let made = fleet.covey("apply")
         try #require(made.status == 0, "\(made.output)")
-        let packaged = slot(fleet, "n1")
-        #expect(!packaged.isEmpty && ["n2", "n3"].allSatisfy { slot(fleet, $0) == packaged })
+        let packaged = release(fleet, "n1")
+        #expect(!packaged.isEmpty && ["n2", "n3"].allSatisfy { release(fleet, $0) == packaged })
         let status = fleet.covey("status")
         #expect(status.status == 0 && status.output.contains(packaged), "\(status.output)")
 
         // The same binary with another digest.
-        let program = directory + "/covey-next"
-        let bytes = Subprocess.run("/bin/sh", ["-c", "cat \(ExternalTools.covey) > \(program); echo >> \(program); chmod 755 \(program)"])
+        let binary = directory + "/covey-next"
+        let bytes = Subprocess.run("/bin/sh", ["-c", "cat \(ExternalTools.covey) > \(binary); echo >> \(binary); chmod 755 \(binary)"])
         #expect(bytes.status == 0)
         func tool(_ words: String...) -> Subprocess { Subprocess.run(ExternalTools.covey, words) }
         #expect(tool("artifact", "key", "release", "--output-dir", directory).status == 0)
         #expect(tool("artifact", "key", "other", "--output-dir", directory).status == 0)
         let key = String(decoding: try FileSystem.read(directory + "/release.pub"), as: UTF8.self).trimmed
-        let trusting = "file: \(program), keys: {release: \"\(key)\"}"
+        let trusting = "file: \(binary), keys: {release: \"\(key)\"}"
         try write(fleet, trusting)
         let unsigned = fleet.covey("apply")
         #expect(unsigned.status == 3 && unsigned.output.contains("is not signed"), "\(unsigned.output)")
-        #expect(tool("artifact", "sign", program, "--key", directory + "/other.key").status == 0)
-        #expect(tool("artifact", "verify", program, "--key", directory + "/release.pub").status == 1)
+        #expect(tool("artifact", "sign", binary, "--key", directory + "/other.key").status == 0)
+        #expect(tool("artifact", "verify", binary, "--key", directory + "/release.pub").status == 1)
         let foreign = fleet.covey("apply")
         #expect(foreign.status == 3 && foreign.output.contains("does not match any trusted key (release)"), "\(foreign.output)")
-        #expect(tool("artifact", "sign", program, "--key", directory + "/release.key").status == 0)
-        #expect(tool("artifact", "verify", program, "--key", directory + "/release.pub").status == 0)
-        #expect(slot(fleet, "n1") == packaged, "nothing was changed")
+        #expect(tool("artifact", "sign", binary, "--key", directory + "/release.key").status == 0)
+        #expect(tool("artifact", "verify", binary, "--key", directory + "/release.pub").status == 0)
+        #expect(release(fleet, "n1") == packaged, "nothing was changed")
 
         fleet.kill("n2")
         fleet.start("n2", crashAt: "activate/kept")
@@ -67,8 +67,8 @@ extension FleetTests {
         #expect(eventually { fleet.covey("status").output.contains("main  HEALTHY") })
         let rolled = fleet.covey("op", "resume", "--soak", "2s")
         try #require(rolled.status == 0, "\(rolled.output)")
-        let next = slot(fleet, "n1")
-        #expect(next != packaged && ["n2", "n3"].allSatisfy { slot(fleet, $0) == next })
+        let next = release(fleet, "n1")
+        #expect(next != packaged && ["n2", "n3"].allSatisfy { release(fleet, $0) == next })
         let settled = fleet.covey("apply")
         #expect(settled.status == 0 && settled.output.contains("Nothing to do"), "\(settled.output)")
         let list = fleet.covey("artifact", "ls").output.split(separator: "\n").map(String.init)

@@ -266,18 +266,18 @@ import Testing
     }
 
     /// Returns the version that `etcd --version` prints.
-    func version(_ program: String) -> String {
-        Subprocess.run(program, ["--version"]).output.split(separator: "\n").first.map { String($0.dropFirst(14)) } ?? ""
+    func version(_ binary: String) -> String {
+        Subprocess.run(binary, ["--version"]).output.split(separator: "\n").first.map { String($0.dropFirst(14)) } ?? ""
     }
 
     @Test(.enabled(if: ExternalTools.required(ExternalTools.etcd35)), arguments: ["3.5", "3.4"] + ExternalTools.laterEtcd)
     func `bootstrap, replacement and restart also work with upstream etcd`(_ which: String) throws {
         let known = which == "3.5" ? ExternalTools.etcd35.map { $0 + "/etcd" } : ExternalTools.etcd34Server
-        let program = try #require(which.hasPrefix("/") ? which : known)
-        let version = version(program)
+        let binary = try #require(which.hasPrefix("/") ? which : known)
+        let version = version(binary)
         // One case runs without client TLS.
         let isOpen = which == "3.4"
-        let fleet = try Fleet(isOpen ? "  tls: {clientCA: {mode: none}}\n" : "", server: "{engine: etcd, binary: \(program)}")
+        let fleet = try Fleet(isOpen ? "  tls: {clientCA: {mode: none}}\n" : "", server: "{engine: etcd, binary: \(binary)}")
         try #require(fleet.covey("enroll", "--remote-shell", "env COVEY_AGENT_ROOT=\(fleet.directory)/HOST").status == 0)
         for host in fleet.hosts { fleet.start(host) }
         let made = fleet.covey("apply")

@@ -16,10 +16,10 @@ import Testing
 
 @Suite(.serialized) struct FleetTrustTests {
     typealias Fleet = FleetTests.Fleet
-    private static let holders = "  tls: {peerCA: {key: {issuers: [n1]}}, clientCA: {key: {issuers: [n1]}}}\n"
+    private static let issuers = "  tls: {peerCA: {key: {issuers: [n1]}}, clientCA: {key: {issuers: [n1]}}}\n"
 
     @Test func `a fresh checkout cannot take over, an operator is added and revoked, and a removed host is rejected`() throws {
-        let fleet = try Fleet(Self.holders)
+        let fleet = try Fleet(Self.issuers)
         let through = "env COVEY_AGENT_ROOT=\(fleet.directory)/HOST"
         let enrolled = fleet.covey("enroll", "--remote-shell", through)
         try #require(enrolled.status == 0, "\(enrolled.output)")
@@ -78,7 +78,7 @@ import Testing
         #expect(colleague("status").output.contains("HEALTHY"))
         #expect(colleague("ca", "distribute").status == 3)
 
-        let inventory = try InventoryFile.parse(Array(fleet.inventory(Self.holders).utf8), "test").inventory
+        let inventory = try InventoryFile.parse(Array(fleet.inventory(Self.issuers).utf8), "test").inventory
         func shakes(_ certificate: String, _ port: (Inventory.Host) -> Int, _ ca: String) -> String {
             let host = inventory.hosts[0]
             let probe = HandshakeProbe(

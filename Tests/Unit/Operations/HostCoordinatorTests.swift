@@ -23,7 +23,7 @@ import Testing
         return text
     }
 
-    private let directory = temporaryDirectory("conductor")
+    private let directory = temporaryDirectory("coordinator")
     private let backend = RecordingBackend()
     private let keeper: HostState
 
@@ -242,8 +242,8 @@ import Testing
         #expect(try claim(text).isGranted)
         let (old, new) = (try package("1.2.3"), try package("1.2.4"))
         keeper.packagedBinary = "\(directory)/package-1.2.4"
-        func activate(_ slot: String, by caller: String = "agent:kv2") throws -> AgentPB.StepResponse {
-            try keeper.activateSlot(AgentPB.ActivateReleaseRequest(header: header(), release: slot), by: caller)
+        func activate(_ release: String, by caller: String = "agent:kv2") throws -> AgentPB.StepResponse {
+            try keeper.activateSlot(AgentPB.ActivateReleaseRequest(header: header(), release: release), by: caller)
         }
         var unit = AgentPB.UnitState(active: "active", mainProcess: getpid())
         #expect(!keeper.cluster("main").memberRelease.needsRestartForRelease(unit), "neither is in a slot")
@@ -265,17 +265,17 @@ import Testing
         let installed = Self.text(1) + "  server: {engine: etcd}\n"
         try place(installed)
         #expect(try claim(installed).isGranted)
-        let slot = try package("1.2.3")
-        func activate(_ slot: String, _ epoch: UInt64 = 1) throws -> AgentPB.StepResponse {
-            try keeper.activateSlot(AgentPB.ActivateReleaseRequest(header: header("a", epoch), release: slot), by: "agent:kv2")
+        let release = try package("1.2.3")
+        func activate(_ release: String, _ epoch: UInt64 = 1) throws -> AgentPB.StepResponse {
+            try keeper.activateSlot(AgentPB.ActivateReleaseRequest(header: header("a", epoch), release: release), by: "agent:kv2")
         }
-        #expect(refusal { try activate(slot.name) } == .permissionDenied)
+        #expect(refusal { try activate(release.name) } == .permissionDenied)
         #expect(try !activate("").isChanged)
         _ = try keeper.releaseLock(AgentPB.ReleaseLockRequest(header: header(), state: "done"), by: "agent:kv2")
         let named = Self.text(2) + "  server: {artifact: {file: /srv/covey, allowUnsigned: true}}\n"
         try place(named)
         #expect(try claim(named, epoch: 2).isGranted)
-        #expect(refusal { try activate(slot.name, 2) } == .permissionDenied, "the package's was not sent")
+        #expect(refusal { try activate(release.name, 2) } == .permissionDenied, "the package's was not sent")
         #expect(refusal { try activate("", 2) } == .permissionDenied)
     }
 

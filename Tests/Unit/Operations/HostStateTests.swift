@@ -49,7 +49,7 @@ final class RecordingBackend: ServiceBackend {
     private static let text =
         "metadata: {name: main}\nspec:\n  hosts:\n    kv1: 10.0.0.1\n    kv2: 10.0.0.2\n    kv3: 10.0.0.3\n"
 
-    private let directory = temporaryDirectory("keeper")
+    private let directory = temporaryDirectory("host-state")
     private let backend = RecordingBackend()
     private let keeper: HostState
     private let inventory: Inventory

@@ -33,54 +33,54 @@ private func read(_ host: HostState, _ cluster: String) -> String {
 }
 
 private struct RememberStep: JSONCommandStep, HostStep {
-    typealias Order = Remember
+    typealias Payload = Remember
 
-    private let order: AuthorizedRequest<CommandRequest<Remember>>
+    private let request: AuthorizedRequest<CommandRequest<Remember>>
     private let host: HostState
 
-    init(_ order: AuthorizedRequest<CommandRequest<Remember>>, _ host: HostState) { (self.order, self.host) = (order, host) }
+    init(_ request: AuthorizedRequest<CommandRequest<Remember>>, _ host: HostState) { (self.request, self.host) = (request, host) }
 
-    func alreadyDone() -> String? { read(host, order.cluster) == order.wanted().word ? "known" : nil }
+    func alreadyDone() -> String? { read(host, request.cluster) == request.payload().word ? "known" : nil }
     func act() throws(GRPCStatus) -> String {
         try host.perform { () throws(SystemError) in
-            try FileSystem.write(Array(order.wanted().word.utf8), to: file(host, order.cluster), mode: 0o600)
+            try FileSystem.write(Array(request.payload().word.utf8), to: file(host, request.cluster), mode: 0o600)
         }
-        return "learnt \(order.wanted().word)"
+        return "learnt \(request.payload().word)"
     }
     func verify() throws(GRPCStatus) {
-        guard read(host, order.cluster) != "lost" else { throw GRPCStatus(.dataLoss, "it does not stay there") }
+        guard read(host, request.cluster) != "lost" else { throw GRPCStatus(.dataLoss, "it does not stay there") }
     }
-    var facts: JSONValue { .object([.init("length", .number(order.wanted().word.count))]) }
+    var facts: JSONValue { .object([.init("length", .number(request.payload().word.count))]) }
 }
 
 /// The same as a long-running step, which runs off the host's thread.
 private struct LongRememberStep: JSONCommandStep, LongRunningStep {
-    typealias Order = Remember
+    typealias Payload = Remember
 
-    private let order: AuthorizedRequest<CommandRequest<Remember>>
+    private let request: AuthorizedRequest<CommandRequest<Remember>>
     private let host: HostState
 
-    init(_ order: AuthorizedRequest<CommandRequest<Remember>>, _ host: HostState) { (self.order, self.host) = (order, host) }
+    init(_ request: AuthorizedRequest<CommandRequest<Remember>>, _ host: HostState) { (self.request, self.host) = (request, host) }
 
-    func alreadyDone() -> String? { read(host, order.cluster) == order.wanted().word ? "known" : nil }
-    func begin() -> String { order.wanted().word }
+    func alreadyDone() -> String? { read(host, request.cluster) == request.payload().word ? "known" : nil }
+    func begin() -> String { request.payload().word }
     static func work(_ plan: String) async throws(GRPCStatus) -> [UInt8] {
         if plan == "nothing" { throw GRPCStatus(.unavailable, "there is nothing to learn") }
         return Array(plan.utf8)
     }
     func finish(_ product: [UInt8]) throws(GRPCStatus) -> String {
-        try host.perform { () throws(SystemError) in try FileSystem.write(product, to: file(host, order.cluster), mode: 0o600) }
+        try host.perform { () throws(SystemError) in try FileSystem.write(product, to: file(host, request.cluster), mode: 0o600) }
         return "learnt"
     }
 }
 
 private enum RememberRequest: JSONCommandQuery {
-    typealias Order = Remember
+    typealias Payload = Remember
 
     static func facts(
-        _ order: Remember, of cluster: String, _ caller: AuditCaller, _ agent: AgentService
+        _ request: Remember, of cluster: String, _ caller: AuditCaller, _ agent: AgentService
     ) async throws(GRPCStatus) -> JSONValue {
-        try await agent.host(as: caller) { keeper in .bool(read(keeper, cluster) == order.word) }
+        try await agent.host(as: caller) { keeper in .bool(read(keeper, cluster) == request.word) }
     }
 }
 

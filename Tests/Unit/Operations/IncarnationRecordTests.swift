@@ -77,7 +77,7 @@ import Testing
 }
 
 @Suite struct StagedDataTests {
-    private static let order = RebuildSpec(
+    private static let spec = RebuildSpec(
         host: "kv1", peerURL: "https://10.0.0.1:2380", token: "main-2", member: MemberID(7), cluster: ClusterID(9), ended: "main-1", bump: 1
     )
     private let header = AgentPB.StepHeader(cluster: "main", operation: "r", epoch: 1)
@@ -106,7 +106,7 @@ import Testing
 
     private func put(_ keeper: HostState) throws(GRPCStatus) -> CommandResponse {
         try keeper.runStep(
-            ActivateStagedDataStep.self, CommandRequest(ActivateStagedDataCommand(Self.order), header: header), by: "operator")
+            ActivateStagedDataStep.self, CommandRequest(ActivateStagedDataCommand(Self.spec), header: header), by: "operator")
     }
 
     @Test(arguments: [false, true])
@@ -119,11 +119,11 @@ import Testing
         #expect(throws: GRPCStatus(.failedPrecondition, "the old data on kv1 has not been quarantined yet")) { try put(keeper) }
         try keeper.move(places.member, to: places.data + "/aside")
         #expect(try put(keeper).isChanged)
-        #expect(try places.isActivated(Self.order) && !places.isStaged(Self.order))
+        #expect(try places.isActivated(Self.spec) && !places.isStaged(Self.spec))
         #expect(try !put(keeper).isChanged)
         #expect(throws: GRPCStatus.self) {
             try keeper.runStep(
-                DiscardStagedDataStep.self, CommandRequest(DiscardStagedDataCommand(Self.order), header: header), by: "operator")
+                DiscardStagedDataStep.self, CommandRequest(DiscardStagedDataCommand(Self.spec), header: header), by: "operator")
         }
     }
 
@@ -131,18 +131,18 @@ import Testing
         let (keeper, places) = try host(isLogElsewhere: true)
         try FileSystem.makeDirectories(places.member)
         try makeLog(try #require(places.stagedLog), 7)
-        #expect(try places.isPartlyActivated(Self.order) && !places.isActivated(Self.order))
+        #expect(try places.isPartlyActivated(Self.spec) && !places.isActivated(Self.spec))
         #expect(try put(keeper).isChanged)
-        #expect(try places.isActivated(Self.order))
+        #expect(try places.isActivated(Self.spec))
     }
 
     @Test func `staged data of another attempt is discarded`() throws {
         let (keeper, places) = try host(isLogElsewhere: false)
         try FileSystem.makeDirectories(places.stagedMember)
         try makeLog(places.stagedMember + "/wal", 8)
-        #expect(try !places.isStaged(Self.order))
+        #expect(try !places.isStaged(Self.spec))
         let left = try keeper.runStep(
-            DiscardStagedDataStep.self, CommandRequest(DiscardStagedDataCommand(Self.order), header: header), by: "operator")
+            DiscardStagedDataStep.self, CommandRequest(DiscardStagedDataCommand(Self.spec), header: header), by: "operator")
         #expect(try left.evidence == "the staged data was moved aside" && !FileSystem.exists(places.staging))
     }
 }

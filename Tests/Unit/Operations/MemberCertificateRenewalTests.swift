@@ -161,11 +161,11 @@ import Testing
         let before = try server()
         let oldKey = try PrivateKey.load(kv2.directories.tls("main") + "/server.key")
         time.now = start + 22 * Self.day
-        let order = try #require(kv2.cluster("main").certificates.dueRenewal())
-        #expect(order.kinds == [.server, .peer, .client] && order.holders.map(\.name) == ["kv1"])
+        let renewal = try #require(kv2.cluster("main").certificates.dueRenewal())
+        #expect(renewal.kinds == [.server, .peer, .client] && renewal.issuerHosts.map(\.name) == ["kv1"])
         let old = kv2.linkTarget(kv2.directories.tls("main"))
         let proof = try kv2.cluster("main").certificates.activateCertificates(
-            order, try issue(try kv2.cluster("main").certificates.beginRenewal(order)))
+            renewal, try issue(try kv2.cluster("main").certificates.beginRenewal(renewal)))
         #expect(kv2.cluster("main").certificates.pendingRenewal() == proof && proof.old == old)
         let after = try server()
         #expect(after.notAfter == time.now + 30 * Self.day && Hexadecimal.encode(after.serial) == proof.serials["server"])
@@ -184,9 +184,9 @@ import Testing
     @Test func `certificates that the ports do not serve are rolled back, also after an agent crash`() throws {
         time.now = start + 22 * Self.day
         let before = try server().serial
-        let order = try #require(kv2.cluster("main").certificates.dueRenewal())
+        let renewal = try #require(kv2.cluster("main").certificates.dueRenewal())
         _ = try kv2.cluster("main").certificates.activateCertificates(
-            order, try issue(try kv2.cluster("main").certificates.beginRenewal(order)))
+            renewal, try issue(try kv2.cluster("main").certificates.beginRenewal(renewal)))
         let again = HostState(kv2.directories, kv2.host, Idle(), time: { [time] in time.now })
         let proof = try #require(again.cluster("main").certificates.pendingRenewal(), "it is on disk")
         let failure = refusal { try again.cluster("main").certificates.endRenewal(proof, "", failure: "port 2379 shows another") }
@@ -250,7 +250,7 @@ import Testing
     @Test func `certificates that do not verify against the trusted bundle are rejected without changes`() throws {
         time.now = start + 22 * Self.day
         let before = kv2.linkTarget(kv2.directories.tls("main"))
-        let order = try #require(kv2.cluster("main").certificates.dueRenewal())
+        let renewal = try #require(kv2.cluster("main").certificates.dueRenewal())
         let outsider = try CertificateAuthority.create(name: "main client CA", now: start, validitySeconds: 99 * Self.day)
         let me = caSet.inventory.hosts[1]
         let forged: [(String, (CertificateKind, SigningRequest) throws -> Certificate)] = [
@@ -291,12 +291,13 @@ import Testing
             ),
         ]
         for (name, make) in forged {
-            let files = try kv2.cluster("main").certificates.beginRenewal(order).map { file in
+            let files = try kv2.cluster("main").certificates.beginRenewal(renewal).map { file in
                 let kind = try #require(CertificateKind(rawValue: file.name))
                 return AgentPB.CertificateFile(name: file.name, pem: try make(kind, try SigningRequest(pem: file.pem)).pem)
             }
             #expect(
-                refusal { try kv2.cluster("main").certificates.activateCertificates(order, files) }?.code == .failedPrecondition, "\(name)")
+                refusal { try kv2.cluster("main").certificates.activateCertificates(renewal, files) }?.code == .failedPrecondition,
+                "\(name)")
             #expect(
                 kv2.linkTarget(kv2.directories.tls("main")) == before && kv2.cluster("main").certificates.pendingRenewal() == nil, "\(name)"
             )
@@ -343,7 +344,7 @@ import Testing
         #expect(kv2.identity.state().problem == nil && kv2.identity.dueRenewal() == nil && kv2.identity.expiryStatus().level == .good)
         let before = try PrivateKey.load(kv2.directories.key)
         time.now = start + Self.year * 7 / 10
-        #expect(kv2.identity.dueRenewal()?.holders.map(\.name) == ["kv1"])
+        #expect(kv2.identity.dueRenewal()?.issuerHosts.map(\.name) == ["kv1"])
         #expect(kv2.identity.expiryStatus().level == .good, "it is about to renew itself")
         var proven = ""
         kv2.verifyAgentCertificate = { _, _, serial in

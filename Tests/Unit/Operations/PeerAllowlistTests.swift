@@ -33,7 +33,7 @@ import Testing
     }
 
     /// Creates a script that leaves a trace when it runs, and reports an etcd version.
-    private func program(_ name: String, _ more: String = "") throws -> String {
+    private func binary(_ name: String, _ more: String = "") throws -> String {
         let path = "\(directory)/\(name)"
         let text = "#!/bin/sh\n\(more)\necho 'etcd Version: 3.5.1'\n"
         try FileSystem.write(Array(text.utf8), to: path, mode: 0o755)
@@ -47,14 +47,14 @@ import Testing
         } catch { return (error as? GRPCStatus)?.code }
     }
 
-    private func describe(_ program: String, by caller: String, data: String = "") throws -> AgentPB.DescribeResponse {
-        try keeper.peerAllowlist.describe(AgentPB.DescribeRequest(dataDirectory: data, binary: program), by: caller)
+    private func describe(_ binary: String, by caller: String, data: String = "") throws -> AgentPB.DescribeResponse {
+        try keeper.peerAllowlist.describe(AgentPB.DescribeRequest(dataDirectory: data, binary: binary), by: caller)
     }
 
     @Test func `an agent may only probe binaries that an inventory on this host names`() throws {
         let mark = directory + "/ran"
-        let strange = try program("strange", "touch \(mark)")
-        let known = try program("known")
+        let strange = try binary("strange", "touch \(mark)")
+        let known = try binary("known")
         #expect(chmod(directory, 0o777) == 0, "whoever it runs as could leave its mark")
         #expect(refusal { try describe(strange, by: "agent:kv2") } == .permissionDenied, "there is no inventory yet")
         try place("kv1: 10.0.0.1, kv2: 10.0.0.2, kv3: 10.0.0.3", "  server: {engine: etcd, binary: \(known)}\n")
@@ -83,13 +83,13 @@ import Testing
 
     @Test(.enabled(if: geteuid() == 0))
     func `a version probe runs unprivileged, with a clean environment and a timeout`() throws {
-        let curious = try program(
+        let curious = try binary(
             "curious", "echo \"$(id -u) $(id -G) $(env | grep -vc '^PWD=\\|^_=\\|^SHLVL=') $(ls /sys/class/net | wc -l)\"")
         let response = try #require(BinarySandbox.child.firstLine(curious))
         let words = response.split(separator: " ")
         #expect(words.count >= 3 && words[0] != "0" && words[0] == words[1] && words[2] == "0", "\(response)")
         // The script never closes its output, and starts a child that holds the pipe open.
-        let slow = try program("slow", "sleep 1000 &\nsleep 1000")
+        let slow = try binary("slow", "sleep 1000 &\nsleep 1000")
         let result = try SandboxedProcess.run(slow, ["--version"], user: nil, seconds: 1)
         #expect(result.outcome == .killed(signal: SIGKILL) && result.output.isEmpty)
     }

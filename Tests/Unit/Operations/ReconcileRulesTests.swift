@@ -15,10 +15,10 @@ import Testing
     private typealias Agent = ReconcileRules.AgentReport
     private typealias Decision = ReconcileRules.Decision
 
-    private static func file(_ generation: Int, _ hosts: [String], quota: String = "1GiB", holders: String = "[kv1]") throws -> Inventory {
+    private static func file(_ generation: Int, _ hosts: [String], quota: String = "1GiB", issuers: String = "[kv1]") throws -> Inventory {
         var text =
             "metadata: {name: main, generation: \(generation)}\nspec:\n  storage: {quota: \(quota)}\n  tls: "
-            + "{peerCA: {key: {issuers: \(holders)}}, clientCA: {key: {issuers: \(holders)}}}\n  hosts:\n"
+            + "{peerCA: {key: {issuers: \(issuers)}}, clientCA: {key: {issuers: \(issuers)}}}\n  hosts:\n"
         for host in hosts {
             let name = host.split(separator: " ")[0]
             text += "    \(name): {address: 10.0.0.\(name.last!)\(host.hasSuffix("spare") ? ", role: spare" : "")}\n"
@@ -151,12 +151,12 @@ import Testing
         seen["kv2"]?.ledger = halfway
         #expect(text(decide("kv1", wider, seen)) == "conducts anew", "an addition that was interrupted is still to be made")
         #expect(text(decide("kv2", wider, seen)) == "follows kv1")
-        let program = try InventoryFile.parse(
+        let binary = try InventoryFile.parse(
             Array(
                 ("metadata: {name: main, generation: 2}\nspec:\n  server: {artifact: {file: /root/covey-2, allowUnsigned: true}}\n"
                     + "  hosts: {kv1: 10.0.0.1}\n").utf8), "test"
         ).inventory
-        #expect(text(decide("kv1", program, agents(program, inEffect: old))).contains("only an operator can change releases"))
+        #expect(text(decide("kv1", binary, agents(binary, inEffect: old))).contains("only an operator can change releases"))
         seen["kv1"]?.holds = []
         #expect(text(decide("kv1", wider, seen)).contains("kv1 should have an intermediate CA; run: covey ca distribute"))
         let three = try Self.file(2, Self.three + ["kv4 spare"])
@@ -210,7 +210,7 @@ import Testing
         var seen = agents(file)
         seen["kv2"]?.hadLedger = true
         #expect(text(decide("kv1", file, seen)).contains("kv2 has a quarantined ledger"))
-        let nobody = try Self.file(1, Self.three, holders: "[]")
+        let nobody = try Self.file(1, Self.three, issuers: "[]")
         #expect(text(decide("kv1", nobody, agents(nobody))).contains("list hosts in spec.tls.clientCA.key.issuers"))
         seen = agents(file)
         let given =

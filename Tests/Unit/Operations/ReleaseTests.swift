@@ -17,7 +17,7 @@ import Testing
 @testable import Planner
 
 /// Creates a binary that reports its version.
-private func program(_ directory: String, _ version: String = "1.2.3", padding: String = "") throws -> String {
+private func binary(_ directory: String, _ version: String = "1.2.3", padding: String = "") throws -> String {
     let path = "\(directory)/covey-\(version)-\(padding.count)"
     try FileSystem.makeDirectories(directory)
     try FileSystem.write(Array("#!/bin/sh\necho 'covey \(version) (etcd API 3.6.0)'\n# \(padding)\n".utf8), to: path, mode: 0o755)
@@ -96,18 +96,18 @@ private func program(_ directory: String, _ version: String = "1.2.3", padding: 
     }
 
     @Test func `a chunked upload is installed only if it matches its manifest`() throws {
-        let path = try program(directory)
+        let path = try binary(directory)
         let store = store
         let manifest = try send(path, store)
         #expect(try store.all().isEmpty, "not before it has been checked")
         #expect(try store.append(manifest.sha256, at: 3, [1]) == manifest.size, "a chunk at the wrong offset is ignored")
         #expect(throws: ReleaseError.self) { try store.append(manifest.sha256, at: manifest.size, [1]) }
         #expect(throws: ReleaseError.self) { try store.append("../" + manifest.sha256.dropFirst(3), at: 0, [1]) }
-        let slot = try store.install(manifest.sha256, signer: "me", now: 5) { _ in }
-        #expect(slot.name == "1.2.3-\(manifest.sha256.prefix(12))" && slot.signer == "me" && slot.problem.isEmpty)
-        try store.check(slot)
+        let release = try store.install(manifest.sha256, signer: "me", now: 5) { _ in }
+        #expect(release.name == "1.2.3-\(manifest.sha256.prefix(12))" && release.signer == "me" && release.problem.isEmpty)
+        try store.check(release)
 
-        let other = try program(directory, "1.2.4")
+        let other = try binary(directory, "1.2.4")
         let announced = try self.manifest(other)
         _ = try store.begin(announced, [])
         let wrong = [UInt8](repeating: 0x23, count: Int(announced.size))
@@ -118,7 +118,7 @@ private func program(_ directory: String, _ version: String = "1.2.3", padding: 
     }
 
     @Test func `a binary whose version differs from its manifest is rejected`() throws {
-        let path = try program(directory)
+        let path = try binary(directory)
         var manifest = try manifest(path)
         manifest.version = "9.9.9"
         _ = try store.begin(manifest, [])
@@ -129,7 +129,7 @@ private func program(_ directory: String, _ version: String = "1.2.3", padding: 
 
     @Test(arguments: [false, true])
     func `an install is atomic at every crash point, and a retry completes it`(_ isPackage: Bool) throws {
-        let path = try program(directory)
+        let path = try binary(directory)
         let first = store
         if !isPackage { _ = try send(path, first) }
         let sha256 = try manifest(path).sha256
@@ -150,28 +150,28 @@ private func program(_ directory: String, _ version: String = "1.2.3", padding: 
         for (point, copy) in states {
             let again = ReleaseStore(copy)
             #expect(try again.all().count == (point == "release/placed" ? 1 : 0), "\(point)")
-            let slot = try install(again) { _ in }
-            try again.check(slot)
-            #expect(try again.all() == [slot], "\(point)")
+            let release = try install(again) { _ in }
+            try again.check(release)
+            #expect(try again.all() == [release], "\(point)")
         }
     }
 
     @Test func `a modified release is detected before use`() throws {
-        let path = try program(directory)
+        let path = try binary(directory)
         let manifest = try send(path, store)
-        let slot = try store.install(manifest.sha256, signer: "", now: 5) { _ in }
+        let release = try store.install(manifest.sha256, signer: "", now: 5) { _ in }
         var bytes = try FileSystem.read(path)
         bytes[bytes.count - 2] ^= 1
-        try FileSystem.write(bytes, to: store.path(slot), mode: 0o755)
-        let failure = #expect(throws: ReleaseError.self) { try store.check(slot) }
+        try FileSystem.write(bytes, to: store.path(release), mode: 0o755)
+        let failure = #expect(throws: ReleaseError.self) { try store.check(release) }
         #expect(failure?.description.contains("was modified") == true)
-        unlink(store.path(slot))
+        unlink(store.path(release))
         #expect(try store.all().first?.problem == "its binary is missing")
     }
 
     @Test func `cleanup keeps the newest three releases and those in use`() throws {
         for number in 1...7 {
-            let path = try program(directory, "1.0.\(number)")
+            let path = try binary(directory, "1.0.\(number)")
             _ = try store.install(package: path, now: Int64(number)) { _ in }
         }
         let oldest = try #require(try store.all().last)
@@ -226,7 +226,7 @@ private func program(_ directory: String, _ version: String = "1.2.3", padding: 
     private func sign(_ manifest: ArtifactManifest) throws -> [UInt8] { try DetachedSignature.make(key, Array(manifest.text.utf8)) }
 
     @Test func `signer, version and platform are checked before the upload starts`() throws {
-        let path = try program(directory + "/made")
+        let path = try binary(directory + "/made")
         let manifest = try ReleaseArtifact.describe(path)
         let mine = try PublicKeyText.text(key)
         let other = try PublicKeyText.text(try PrivateKey.generate(.ed25519))
@@ -258,7 +258,7 @@ private func program(_ directory: String, _ version: String = "1.2.3", padding: 
     }
 
     @Test func `keys on the host are trusted too, and an invalid key file is reported`() throws {
-        let manifest = try ReleaseArtifact.describe(try program(directory + "/made"))
+        let manifest = try ReleaseArtifact.describe(try binary(directory + "/made"))
         try FileSystem.makeDirectories(keeper.directories.releaseKeys)
         try FileSystem.write(Array("rubbish\n".utf8), to: keeper.directories.releaseKeys + "/b.pub", mode: 0o644)
         try claim(1, "signer: release")
@@ -278,14 +278,14 @@ private func program(_ directory: String, _ version: String = "1.2.3", padding: 
         return try keeper.installSlot(AgentPB.InstallReleaseRequest(header: header(epoch), sha256: manifest.sha256)).release
     }
 
-    private func activate(_ epoch: UInt64, _ slot: String) throws -> AgentPB.StepResponse {
-        try keeper.activateSlot(AgentPB.ActivateReleaseRequest(header: header(epoch), release: slot))
+    private func activate(_ epoch: UInt64, _ release: String) throws -> AgentPB.StepResponse {
+        try keeper.activateSlot(AgentPB.ActivateReleaseRequest(header: header(epoch), release: release))
     }
 
     @Test func `activation switches one link, keeps the rollback target, and rejects a modified release`() throws {
         try claim(1, "keys: {me: \"\(try PublicKeyText.text(key))\"}")
-        let a = try install(1, try program(directory + "/made", "1.0.0"))
-        let b = try install(1, try program(directory + "/made", "1.1.0"))
+        let a = try install(1, try binary(directory + "/made", "1.0.0"))
+        let b = try install(1, try binary(directory + "/made", "1.1.0"))
         #expect(keeper.cluster("main").memberRelease.activeRelease() == nil)
         #expect(try activate(1, a).isChanged)
         #expect(try !activate(1, a).isChanged)
@@ -293,8 +293,8 @@ private func program(_ directory: String, _ version: String = "1.2.3", padding: 
         #expect(keeper.cluster("main").memberRelease.activeRelease() == b)
         #expect(keeper.linkTarget(keeper.directories.previousBinaryLink("main")).contains(a))
         #expect(throws: GRPCStatus.self) { try activate(1, "../../../bin") }
-        let slot = try #require(try keeper.releases.slot(a))
-        try FileSystem.write([UInt8](repeating: 0x20, count: Int(slot.manifest.size)), to: keeper.releases.path(slot), mode: 0o755)
+        let release = try #require(try keeper.releases.release(a))
+        try FileSystem.write([UInt8](repeating: 0x20, count: Int(release.manifest.size)), to: keeper.releases.path(release), mode: 0o755)
         #expect(refusal { try activate(1, a) }.contains("was modified"))
         #expect(keeper.cluster("main").memberRelease.activeRelease() == b)
         #expect(try activate(1, "").isChanged)
@@ -303,20 +303,20 @@ private func program(_ directory: String, _ version: String = "1.2.3", padding: 
 
     @Test func `a rollback restores the previous rollback target until it is removed`() throws {
         try claim(1, "keys: {me: \"\(try PublicKeyText.text(key))\"}")
-        let slots = try ["1.0.0", "1.1.0", "1.2.0"].map { try install(1, try program(directory + "/made", $0)) }
-        func lead(to slot: String) throws -> CommandResponse {
+        let releases = try ["1.0.0", "1.1.0", "1.2.0"].map { try install(1, try binary(directory + "/made", $0)) }
+        func lead(to release: String) throws -> CommandResponse {
             try keeper.runStep(
-                SetRollbackTargetStep.self, CommandRequest(RollbackTargetCommand(to: slot), header: header(1)), by: "operator")
+                SetRollbackTargetStep.self, CommandRequest(RollbackTargetCommand(to: release), header: header(1)), by: "operator")
         }
         var former: String? { keeper.cluster("main").memberRelease.previousRelease() }
-        for slot in slots { _ = try activate(1, slot) }
-        #expect(former == slots[1])
-        _ = try activate(1, slots[1])
-        #expect(former == slots[2], "as the link alone has it")
-        #expect(try lead(to: slots[0]).isChanged && former == slots[0])
-        #expect(try !lead(to: slots[0]).isChanged)
+        for release in releases { _ = try activate(1, release) }
+        #expect(former == releases[1])
+        _ = try activate(1, releases[1])
+        #expect(former == releases[2], "as the link alone has it")
+        #expect(try lead(to: releases[0]).isChanged && former == releases[0])
+        #expect(try !lead(to: releases[0]).isChanged)
         #expect(try lead(to: "0.9.0-cleaned").isChanged && former == nil, "what is gone cannot be gone back to")
-        _ = try lead(to: slots[0])
+        _ = try lead(to: releases[0])
         #expect(try lead(to: "").isChanged && former == nil)
         #expect(throws: GRPCStatus.self) {
             try keeper.runStep(SetRollbackTargetStep.self, CommandRequest(RollbackTargetCommand(), header: header(1)), by: "agent:kv2")
@@ -325,11 +325,11 @@ private func program(_ directory: String, _ version: String = "1.2.3", padding: 
 
     @Test func `a member does not start with a modified binary or one outside the release store`() throws {
         try claim(1, "keys: {me: \"\(try PublicKeyText.text(key))\"}")
-        let name = try install(1, try program(directory + "/made"))
+        let name = try install(1, try binary(directory + "/made"))
         _ = try activate(1, name)
         try keeper.cluster("main").memberRelease.verifyActiveBinary()
-        let slot = try #require(try keeper.releases.slot(name))
-        try FileSystem.write([UInt8](repeating: 0x20, count: Int(slot.manifest.size)), to: keeper.releases.path(slot), mode: 0o755)
+        let release = try #require(try keeper.releases.release(name))
+        try FileSystem.write([UInt8](repeating: 0x20, count: Int(release.manifest.size)), to: keeper.releases.path(release), mode: 0o755)
         #expect(refusal { try keeper.cluster("main").memberRelease.verifyActiveBinary() }.contains("was modified"))
         try keeper.pointLink(keeper.directories.binaryLink("main"), to: "/bin/true")
         #expect(refusal { try keeper.cluster("main").memberRelease.verifyActiveBinary() }.contains("not an installed release"))
@@ -339,15 +339,15 @@ private func program(_ directory: String, _ version: String = "1.2.3", padding: 
     }
 
     @Test func `the packaged binary needs no signature but must match the inventory`() throws {
-        keeper.packagedBinary = try program(directory + "/usr", "2.0.0")
+        keeper.packagedBinary = try binary(directory + "/usr", "2.0.0")
         try claim(1, "")
-        let slot = try keeper.installSlot(AgentPB.InstallReleaseRequest(header: header(1))).release
-        #expect(try slot.hasPrefix("2.0.0-") && keeper.releases.slot(slot)?.signer == "package")
+        let release = try keeper.installSlot(AgentPB.InstallReleaseRequest(header: header(1))).release
+        #expect(try release.hasPrefix("2.0.0-") && keeper.releases.release(release)?.signer == "package")
         #expect(try !keeper.installSlot(AgentPB.InstallReleaseRequest(header: header(1))).isChanged)
         // Packages replace files; what is in the slot stays as it was.
         let path = keeper.packagedBinary
         try FileSystem.write(Array("#!/bin/sh\necho 'covey 2.1.0 (x)'\n".utf8), to: path, mode: 0o755)
-        try keeper.releases.check(try #require(try keeper.releases.slot(slot)))
+        try keeper.releases.check(try #require(try keeper.releases.release(release)))
         #expect(try keeper.installSlot(AgentPB.InstallReleaseRequest(header: header(1))).release.hasPrefix("2.1.0-"))
         var seen = AgentPB.ObserveResponse()
         keeper.cluster("main").memberRelease.describe(&seen)
@@ -355,7 +355,7 @@ private func program(_ directory: String, _ version: String = "1.2.3", padding: 
     }
 
     @Test func `uploads require the operation lock`() throws {
-        let path = try program(directory + "/made")
+        let path = try binary(directory + "/made")
         let manifest = try ReleaseArtifact.describe(path)
         #expect(throws: GRPCStatus.self) { try offer(1, manifest, []) }
         #expect(throws: GRPCStatus.self) {

@@ -39,11 +39,11 @@ import Testing
     @Test(arguments: ["covey", "etcd"]) func `the unit starts the binary that the release link points to`(_ engine: String) throws {
         let text = "metadata: {name: main}\nspec: {server: {engine: \(engine)}, hosts: {kv1: 10.0.0.1}}\n"
         let inventory = try InventoryFile.parse(Array(text.utf8), "test").inventory
-        let lines = HostFiles.dropIn(inventory, program: "/etc/covey/main/program").text.split(separator: "\n")
+        let lines = HostFiles.dropIn(inventory, binary: "/etc/covey/main/program").text.split(separator: "\n")
         let wanted = engine == "covey" ? "program server --config-file" : "program --config-file"
         let start = "ExecStart=/etc/covey/main/\(wanted)=/etc/covey/%i/server.yaml"
         #expect(lines.filter { $0.hasPrefix("ExecStart=") } == ["ExecStart=", start[...]])
-        let without = HostFiles.dropIn(inventory, program: nil).text
+        let without = HostFiles.dropIn(inventory, binary: nil).text
         #expect(without.contains("ExecStart") == (engine == "etcd"))
     }
 
@@ -93,14 +93,14 @@ import Testing
         .enabled(if: ExternalTools.required(ExternalTools.etcd35) && ExternalTools.required(ExternalTools.etcd34Server)),
         arguments: ["3.5", "3.4"])
     func `upstream knows every flag that is rendered for it`(_ version: String) throws {
-        let program = try #require(version == "3.5" ? ExternalTools.etcd35.map { $0 + "/etcd" } : ExternalTools.etcd34Server)
+        let binary = try #require(version == "3.5" ? ExternalTools.etcd35.map { $0 + "/etcd" } : ExternalTools.etcd34Server)
         let more = "  tuning: {corruptionCheck: 1h, watchProgress: 5s, ioThreads: 2}\n  storage: {walDir: /srv/wal}\n"
         let inventory = try upstream(more).inventory
         let settings = ServerSettings(inventory, inventory.hosts[0], identity(inventory), HostFiles.directories(inventory))
         // etcd parses all arguments before it prints its version.
-        let read = Subprocess.run(program, settings.commandLine + ["--version"])
+        let read = Subprocess.run(binary, settings.commandLine + ["--version"])
         #expect(read.status == 0 && read.output.hasPrefix("etcd Version: \(version)"), "\(read.output)")
-        #expect(Subprocess.run(program, ["--log-format=json", "--version"]).status != 0)
+        #expect(Subprocess.run(binary, ["--log-format=json", "--version"]).status != 0)
         #expect(settings.entries.count > 25)
     }
 

@@ -43,23 +43,23 @@ import Transport
 
     @Test func `a link works once, for one browser, and expires`() throws {
         func isRefused(_ verdict: StatusPageAccess.Verdict) -> Bool { if case .refused(403, _) = verdict { true } else { false } }
-        let gate = StatusPageAccess(.link, port: 7, now: 0), peer = PeerIdentity()
-        let address = gate.address("127.0.0.1")
+        let access = StatusPageAccess(.link, port: 7, now: 0), peer = PeerIdentity()
+        let address = access.address("127.0.0.1")
         #expect(address.hasPrefix("http://127.0.0.1:7/open?ticket="))
         let link = String(address.dropFirst("http://127.0.0.1:7".count))
-        #expect(isRefused(gate.authorize(request("/"), peer, now: 1)))
-        #expect(isRefused(gate.authorize(request("/open?ticket="), peer, now: 1)))
-        #expect(isRefused(gate.authorize(request("/open"), peer, now: 1)))
-        guard case .newSession(let cookie) = gate.authorize(request(link), peer, now: 1) else {
+        #expect(isRefused(access.authorize(request("/"), peer, now: 1)))
+        #expect(isRefused(access.authorize(request("/open?ticket="), peer, now: 1)))
+        #expect(isRefused(access.authorize(request("/open"), peer, now: 1)))
+        guard case .newSession(let cookie) = access.authorize(request(link), peer, now: 1) else {
             Issue.record("the link does not open")
             return
         }
         let shown = String(cookie.prefix { $0 != ";" })
         #expect(cookie.contains("HttpOnly") && shown.hasPrefix("covey-7="))
-        #expect(gate.authorize(request("/events", cookie: shown), peer, now: 2) == .allowed)
-        #expect(isRefused(gate.authorize(request(link), peer, now: 2)), "a second browser")
-        #expect(isRefused(gate.authorize(request("/", cookie: shown + "0"), peer, now: 2)))
-        #expect(isRefused(gate.authorize(request("/", cookie: "covey-7="), peer, now: 2)))
+        #expect(access.authorize(request("/events", cookie: shown), peer, now: 2) == .allowed)
+        #expect(isRefused(access.authorize(request(link), peer, now: 2)), "a second browser")
+        #expect(isRefused(access.authorize(request("/", cookie: shown + "0"), peer, now: 2)))
+        #expect(isRefused(access.authorize(request("/", cookie: "covey-7="), peer, now: 2)))
 
         let late = StatusPageAccess(.link, port: 7, now: 0)
         let old = String(late.address("127.0.0.1").dropFirst("http://127.0.0.1:7".count))
@@ -162,7 +162,7 @@ import Transport
                 guard !wasWatched, text.contains("first") else { return }
                 wasWatched = place.page.isWatched
                 place.page.show([document("second")])
-                if let point = ClusterRates(["kv1": Self.pace], time: 1_800_000_000) { place.page.add(point, to: "main") }
+                if let point = ClusterRates(["kv1": Self.rates], time: 1_800_000_000) { place.page.add(point, to: "main") }
             })
         #expect(response.head?.fields["content-type"] == "text/event-stream; charset=utf-8" && wasWatched)
         let events = response.text.split(separator: "\n\n").map { $0.split(separator: "\n", maxSplits: 1) }
@@ -174,11 +174,11 @@ import Transport
 
     // MARK: Numbers
 
-    private static let pace: MemberRates = {
+    private static let rates: MemberRates = {
         guard let before = MemberCounters(page(puts: 100, syncs: 10)), let now = MemberCounters(page(puts: 150, syncs: 110)),
-            let pace = MemberRates(before, now, seconds: 4)
+            let rates = MemberRates(before, now, seconds: 4)
         else { fatalError("no page") }
-        return pace
+        return rates
     }()
 
     private static func page(puts: Int, syncs: Int) -> [UInt8] {
@@ -199,8 +199,8 @@ import Transport
     }
 
     @Test func `rates are computed from two samples of a member`() throws {
-        #expect(Self.pace.writes == 12.5 && Self.pace.reads == 0 && Self.pace.storeBytes == 1_048_576)
-        let sync = try #require(Self.pace.syncTime), write = try #require(Self.pace.writeTime)
+        #expect(Self.rates.writes == 12.5 && Self.rates.reads == 0 && Self.rates.storeBytes == 1_048_576)
+        let sync = try #require(Self.rates.syncTime), write = try #require(Self.rates.writeTime)
         #expect(abs(sync - 0.00199) < 1e-9 && abs(write - 0.0099) < 1e-9)
         #expect(MemberCounters(Array("<html>\n".utf8)) == nil)
         var watch = RateTracker()
@@ -253,7 +253,7 @@ import Transport
         defer { _ = Subprocess.run("/bin/rm", ["-rf", directory]) }
         let file = PlotHistoryFile(directory + "/pace")
         #expect(file.read(now: now) == [])
-        let points = try (0..<5_000).map { try #require(ClusterRates(["kv1": Self.pace], time: now - Int64(4_999 - $0) * 20)) }
+        let points = try (0..<5_000).map { try #require(ClusterRates(["kv1": Self.rates], time: now - Int64(4_999 - $0) * 20)) }
         for point in points { file.add(point) }
         #expect(file.read(now: now) == Array(points.suffix(PlotHistoryFile.pointsShown)))
         var bytes = try FileSystem.read(file.path)

@@ -14,7 +14,7 @@ private func parsed(_ text: String) throws -> Inventory { try inventory(text) }
     /// Settings come from `/etc/default/etcd` and the unit's variables; flags only from DAEMON_ARGS.
     private static func debian(_ name: String, _ address: String, data: String = "/var/lib/etcd/default") -> EtcdProcess {
         EtcdProcess(
-            program: "/usr/bin/etcd", arguments: [],
+            binary: "/usr/bin/etcd", arguments: [],
             environment: [
                 "ETCD_NAME=\(name)", "ETCD_DATA_DIR=\(data)", "ETCD_LISTEN_CLIENT_URLS=https://127.0.0.1:2379,https://\(address):2379",
                 "ETCD_LISTEN_METRICS_URLS=http://127.0.0.1:9381", "ETCD_CERT_FILE=/etc/etcd/server.crt",
@@ -60,7 +60,7 @@ private func parsed(_ text: String) throws -> Inventory { try inventory(text) }
 
     @Test func `a configuration file overrides everything, and its TLS sections map to flags`() {
         let process = EtcdProcess(
-            program: "/usr/local/bin/etcd", arguments: ["--config-file", "/etc/etcd.yml", "--name=flag"],
+            binary: "/usr/local/bin/etcd", arguments: ["--config-file", "/etc/etcd.yml", "--name=flag"],
             environment: ["ETCD_NAME=variable"],
             file: ["name": "file", "client-transport-security.cert-file": "/a", "peer-transport-security.cert-file": "/b"])
         #expect(process.filePath == "/etc/etcd.yml")
@@ -69,7 +69,7 @@ private func parsed(_ text: String) throws -> Inventory { try inventory(text) }
 
     @Test func `flags override variables, in every flag syntax`() {
         let process = EtcdProcess(
-            program: "/opt/etcd", arguments: ["--name", "flag", "--client-cert-auth", "-data-dir=/data"],
+            binary: "/opt/etcd", arguments: ["--name", "flag", "--client-cert-auth", "-data-dir=/data"],
             environment: ["ETCD_NAME=variable", "ETCD_WAL_DIR=/wal", "ETCD_UNSET="])
         #expect(process.settings == ["name": "flag", "client-cert-auth": "true", "data-dir": "/data", "wal-dir": "/wal"])
     }
@@ -92,16 +92,16 @@ private func parsed(_ text: String) throws -> Inventory { try inventory(text) }
         ("by hand", "0::/user.slice/user-0.slice/session-3.scope", false, EtcdProcess.Supervisor.other("session-3.scope")),
     ])
     func `the supervisor is derived from the control group`(
-        _ layout: String, _ group: String, _ isMain: Bool, _ keeper: EtcdProcess.Supervisor
+        _ layout: String, _ group: String, _ isMain: Bool, _ supervisor: EtcdProcess.Supervisor
     ) {
-        let process = EtcdProcess(program: "/usr/local/bin/etcd", arguments: [], controlGroups: [group], isMain: isMain)
-        #expect(process.supervisor == keeper, "\(layout)")
+        let process = EtcdProcess(binary: "/usr/local/bin/etcd", arguments: [], controlGroups: [group], isMain: isMain)
+        #expect(process.supervisor == supervisor, "\(layout)")
     }
 
     @Test func `kubeadm's static pod is monitored but never stopped`() throws {
         let pki = "/etc/kubernetes/pki/etcd"
         let process = EtcdProcess(
-            program: "/usr/local/bin/etcd",
+            binary: "/usr/local/bin/etcd",
             arguments: [
                 "--advertise-client-urls=https://10.0.0.1:2379", "--cert-file=\(pki)/server.crt", "--client-cert-auth=true",
                 "--data-dir=/var/lib/etcd", "--experimental-initial-corrupt-check=true", "--experimental-watch-progress-notify-interval=5s",

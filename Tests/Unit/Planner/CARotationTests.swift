@@ -12,13 +12,13 @@ import Testing
 
     @Test func `a full rotation derives each step from the observed state`() {
         // A model of the hosts that executes each step.
-        var shelf = LocalCAs(current: "CA")
+        var localCAs = LocalCAs(current: "CA")
         var hosts = ["a": host(["CA"], by: "CA"), "b": host(["CA"], by: "CA of a"), "c": Host(trusts: ["CA"], takes: nil, issuers: ["CA"])]
         var steps: [CARotation.Step] = []
         var clients = [CARotation.Client(name: "CN=app", address: "10.0.0.9", age: 5)]
         var mayBegin = true
         while steps.last != .done {
-            let step = CARotation.next(shelf, hosts, waiting: clients, mayBegin: mayBegin)
+            let step = CARotation.next(localCAs, hosts, waiting: clients, mayBegin: mayBegin)
             steps.append(step)
             // Invariant: no host presents a certificate that another host does not trust.
             let shown = Set(hosts.values.flatMap(\.issuers))
@@ -26,15 +26,15 @@ import Testing
                 #expect(shown.allSatisfy { issuer in host.trusts!.contains { CARotation.isIssuedBy($0, issuer) } }, "\(steps)")
             }
             switch step {
-            case .make: (shelf.next, mayBegin) = (CARotation.successor(of: shelf.current), false)
+            case .make: (localCAs.next, mayBegin) = (CARotation.successor(of: localCAs.current), false)
             // One at a time, as if each were interrupted after its first host.
             case .trust(let names, let caSet):
                 hosts[names[0]]?.trusts = Set(caSet)
                 if hosts[names[0]]?.accepts != nil { hosts[names[0]]?.accepts = Set(caSet) }
-            case .activate: shelf = LocalCAs(current: shelf.next!, former: shelf.current)
-            case .reissue(let names): hosts[names[0]]?.issuers = [shelf.current]
+            case .activate: localCAs = LocalCAs(current: localCAs.next!, former: localCAs.current)
+            case .reissue(let names): hosts[names[0]]?.issuers = [localCAs.current]
             case .wait: clients = []
-            case .retire: shelf.former = nil
+            case .retire: localCAs.former = nil
             case .done: break
             }
         }
@@ -50,19 +50,19 @@ import Testing
 
     @Test func `a bundle that is on disk but not yet served does not count`() {
         let both: Set = ["CA", "CA G2"]
-        let shelf = LocalCAs(current: "CA", next: "CA G2")
+        let localCAs = LocalCAs(current: "CA", next: "CA G2")
         let stale = ["a": host(both, ["CA"], by: "CA"), "b": host(both, by: "CA")]
-        #expect(CARotation.next(shelf, stale, mayBegin: false) == .trust(["a"], caSet: ["CA", "CA G2"]))
-        #expect(CARotation.stage(shelf, stale) == .trust)
+        #expect(CARotation.next(localCAs, stale, mayBegin: false) == .trust(["a"], caSet: ["CA", "CA G2"]))
+        #expect(CARotation.stage(localCAs, stale) == .trust)
         let last = ["a": host(["CA G2"], both, by: "CA G2"), "b": host(["CA G2"], by: "CA G2")]
         #expect(CARotation.next(LocalCAs(current: "CA G2", former: "CA"), last, mayBegin: true) == .trust(["a"], caSet: ["CA G2"]))
     }
 
     @Test func `a host that was offline trusts the new CA before it gets certificates`() {
-        let shelf = LocalCAs(current: "CA G2", former: "CA")
+        let localCAs = LocalCAs(current: "CA G2", former: "CA")
         let hosts = ["a": host(["CA", "CA G2"], by: "CA G2 of b"), "b": host(["CA"], by: "CA")]
-        #expect(CARotation.next(shelf, hosts, mayBegin: true) == .trust(["b"], caSet: ["CA G2", "CA"]))
-        #expect(CARotation.stage(shelf, hosts) == .issue)
+        #expect(CARotation.next(localCAs, hosts, mayBegin: true) == .trust(["b"], caSet: ["CA G2", "CA"]))
+        #expect(CARotation.stage(localCAs, hosts) == .issue)
         #expect(CARotation.stage(LocalCAs(current: "CA"), hosts) == nil)
     }
 

@@ -89,9 +89,9 @@ import Testing
     }
 
     @Test func `an upgrade restarts the leader last, and is refused during a membership change`() throws {
-        let program = ChangePlan.Release(slot: "1.1.0-new", sha256: "new", isUnsigned: false)
+        let release = ChangePlan.Release(name: "1.1.0-new", sha256: "new", isUnsigned: false)
         func plan(_ hosts: [String: ChangePlan.ObservedState], _ voters: [String]? = nil) throws -> ChangePlan {
-            try ChangePlan.decide(.init(inventory: inventory, program: program, voters: voters), hosts)
+            try ChangePlan.decide(.init(inventory: inventory, release: release, voters: voters), hosts)
         }
         var hosts = seen(["kv1", "kv2", "kv3"])
         for name in hosts.keys {
@@ -100,7 +100,7 @@ import Testing
         }
         let all = try plan(hosts)
         #expect(all.kind == .roll)
-        #expect(all.steps.map(\.action) == ["kv2", "kv3", "kv1"].map { .roll($0, slot: "1.1.0-new") })
+        #expect(all.steps.map(\.action) == ["kv2", "kv3", "kv1"].map { .roll($0, release: "1.1.0-new") })
         #expect(all.safetyCheckContext(inventory, isResuming: false)?.checks.contains(.version) == true)
         #expect(refusal { try plan(hosts, ["kv1", "kv3", "kv4"]) } == "ARTIFACT")
         // kv2 was switched but not restarted; kv3 is done.
@@ -108,7 +108,7 @@ import Testing
         hosts["kv3"]?.startsWith = "new"
         hosts["kv3"]?.runs = "new"
         let rest = try plan(hosts)
-        #expect(rest.steps.map(\.action) == ["kv2", "kv1"].map { .roll($0, slot: "1.1.0-new") })
+        #expect(rest.steps.map(\.action) == ["kv2", "kv1"].map { .roll($0, release: "1.1.0-new") })
         #expect(rest.safetyCheckContext(inventory, isResuming: false)?.checks.contains(.version) == false, "versions differ meanwhile")
         hosts["kv1"]?.hasAgent = false
         #expect(refusal { try plan(hosts) } == "AGENTS")
@@ -140,20 +140,20 @@ import Testing
             ("kv4", .init(hasData: true), "has member data of an unknown cluster"),
             ("kv4", .init(hasAgent: false), "it is unknown whether it has member data"),
         ]
-        var wish = ChangePlan.DesiredState(inventory: inventory)
+        var desired = ChangePlan.DesiredState(inventory: inventory)
         let harmless = try decide(bare())
-        #expect(harmless.missingConfirmation(wish) == nil)
+        #expect(harmless.missingConfirmation(desired) == nil)
         for (host, seen, warning) in cases {
             var hosts = bare()
             hosts[host] = seen
             let plan = try decide(hosts)
             #expect(plan.text(inventory).contains(warning) && plan.text(inventory).contains("--confirm-plan \(plan.hash)"))
             for other in [nil, "", harmless.hash] {
-                wish.confirmedPlan = other
-                #expect(plan.missingConfirmation(wish)?.check == "DATA", "\(warning)")
+                desired.confirmedPlan = other
+                #expect(plan.missingConfirmation(desired)?.check == "DATA", "\(warning)")
             }
-            wish.confirmedPlan = plan.hash
-            #expect(plan.missingConfirmation(wish) == nil)
+            desired.confirmedPlan = plan.hash
+            #expect(plan.missingConfirmation(desired) == nil)
         }
         var hosts = bare()
         hosts["kv1"] = .init(ledger: ledger(["kv1", "kv2", "kv3"], .pending), hasData: true, isRunning: true)
@@ -163,13 +163,13 @@ import Testing
     }
 
     @Test func `a change needs confirmation where one host's record would evict another host`() throws {
-        let wish = ChangePlan.DesiredState(inventory: inventory)
+        let desired = ChangePlan.DesiredState(inventory: inventory)
         var hosts = seen(["kv3"], leader: "kv3")
         hosts["kv1"] = .init(ledger: ledger(["kv1", "kv2", "kv3"], token: "main-0"), isVoid: true, hasData: true)
         var plan = try decide(hosts)
-        #expect(plan.kind == .change && plan.missingConfirmation(wish)?.what.contains("kv1 has member data") == true)
+        #expect(plan.kind == .change && plan.missingConfirmation(desired)?.what.contains("kv1 has member data") == true)
         hosts["kv1"]?.isSignedAsReplaced = true
-        #expect(try decide(hosts).missingConfirmation(wish) == nil)
+        #expect(try decide(hosts).missingConfirmation(desired) == nil)
 
         // The same cluster, and a newer ledger without the other members.
         hosts = seen(["kv1", "kv2", "kv3"])
@@ -177,9 +177,9 @@ import Testing
         alone.generation += 1
         hosts["kv3"]?.ledger = alone
         plan = try decide(hosts)
-        #expect(plan.dataWarnings.map { $0.prefix(3) } == ["kv1", "kv2"] && plan.missingConfirmation(wish)?.check == "DATA")
+        #expect(plan.dataWarnings.map { $0.prefix(3) } == ["kv1", "kv2"] && plan.missingConfirmation(desired)?.check == "DATA")
         hosts["kv4"]?.ledger = alone
-        #expect(try decide(hosts).missingConfirmation(wish) == nil)
+        #expect(try decide(hosts).missingConfirmation(desired) == nil)
     }
 
     @Test func `an interrupted bootstrap resumes with its own token`() throws {
@@ -238,7 +238,7 @@ import Testing
                 seen[name]?.inventoryGeneration = inventory.generation
             }
         }
-        func gate(_ inventory: Inventory) -> String? { refusal { try ChangePlan.decide(.init(inventory: inventory), seen) } }
+        func check(_ inventory: Inventory) -> String? { refusal { try ChangePlan.decide(.init(inventory: inventory), seen) } }
         let current = try changed(4)
         // One host was offline when the inventory took effect.
         hold(current, ["kv1", "kv2", "kv4"])
@@ -246,11 +246,11 @@ import Testing
             (3, "1GiB", "GENERATION"), (0, "1GiB", "GENERATION"), (3, "2GiB", nil), (4, "1GiB", "GENERATION"), (4, "2GiB", nil),
             (5, "1GiB", nil),
         ] as [(Int, String, String?)] {
-            #expect(gate(try changed(generation, quota: quota)) == expected, "generation \(generation), \(quota)")
+            #expect(check(try changed(generation, quota: quota)) == expected, "generation \(generation), \(quota)")
         }
         hold(try changed(0), ["kv1", "kv2", "kv3", "kv4"])
         for name in seen.keys { seen[name]?.inventoryGeneration = 0 }
-        #expect(gate(try changed(0, quota: "1GiB")) == nil, "undetectable without generations")
+        #expect(check(try changed(0, quota: "1GiB")) == nil, "undetectable without generations")
     }
 
     @Test func `a host that was enrolled under another name is refused before the cluster is locked`() throws {
@@ -307,26 +307,26 @@ import Testing
         seen["kv2"]?.isHealthy = false
         seen["kv2"]?.ledger = nil
         #expect(refusal { try decide(seen) } == "DATA")
-        var wish = ChangePlan.DesiredState(inventory: inventory)
-        wish.rebuilds = ["kv2": "1"]
-        let plan = try ChangePlan.decide(wish, seen)
+        var desired = ChangePlan.DesiredState(inventory: inventory)
+        desired.rebuilds = ["kv2": "1"]
+        let plan = try ChangePlan.decide(desired, seen)
         #expect(plan.steps.map(\.action) == [.prepare("kv2"), .remove("kv2", isDead: true), .add("kv2")])
         #expect(plan.steps.map(\.toleranceAfter) == [0, 0, 1])
         // Resumed after the new member was added, which has another id.
-        wish.rebuilds = ["kv2": "0"]
-        #expect(throws: ChangePlan.Refusal.self) { try ChangePlan.decide(wish, seen) }
-        #expect(ChangePlan.DesiredState.rebuilds(recorded: wish.rebuildArguments) == wish.rebuilds)
+        desired.rebuilds = ["kv2": "0"]
+        #expect(throws: ChangePlan.Refusal.self) { try ChangePlan.decide(desired, seen) }
+        #expect(ChangePlan.DesiredState.rebuilds(recorded: desired.rebuildArguments) == desired.rebuilds)
     }
 
     @Test func `a living member is rebuilt in its place only while the others have a quorum`() throws {
-        var wish = ChangePlan.DesiredState(inventory: inventory)
-        wish.rebuilds = ["kv1": "1"]
-        let plan = try ChangePlan.decide(wish, seen(["kv1", "kv2", "kv3"]))
+        var desired = ChangePlan.DesiredState(inventory: inventory)
+        desired.rebuilds = ["kv1": "1"]
+        let plan = try ChangePlan.decide(desired, seen(["kv1", "kv2", "kv3"]))
         #expect(plan.steps.map(\.action) == [.prepare("kv1"), .remove("kv1", isDead: false), .add("kv1")])
         #expect(plan.steps.map(\.votersAfter) == [3, 2, 3])
-        wish.voters = ["kv1"]
-        wish.acceptsAnyCount = true
-        #expect(throws: ChangePlan.Refusal.self) { try ChangePlan.decide(wish, seen(["kv1"])) }
+        desired.voters = ["kv1"]
+        desired.acceptsAnyCount = true
+        #expect(throws: ChangePlan.Refusal.self) { try ChangePlan.decide(desired, seen(["kv1"])) }
     }
 
     @Test func `a dead member is removed first, after the spare is prepared, and only when it is fenced or attested`()
@@ -380,9 +380,9 @@ import Testing
     @Test func `an overridden safety check does not block the plan`() throws {
         var hosts = seen(["kv1", "kv2", "kv3"])
         hosts["kv3"]?.lag = MemberView.lagMax + 1
-        var wish = ChangePlan.DesiredState(inventory: inventory, voters: ["kv1", "kv3", "kv4"])
-        wish.overrides = try SafetyCheckOverrides(["CAUGHTUP"], reason: "test")
-        #expect(try ChangePlan.decide(wish, hosts).kind == .change)
+        var desired = ChangePlan.DesiredState(inventory: inventory, voters: ["kv1", "kv3", "kv4"])
+        desired.overrides = try SafetyCheckOverrides(["CAUGHTUP"], reason: "test")
+        #expect(try ChangePlan.decide(desired, hosts).kind == .change)
     }
 
     @Test func `an even number of voters must be accepted explicitly`() throws {

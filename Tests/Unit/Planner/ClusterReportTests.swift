@@ -239,9 +239,9 @@ import Testing
 
     @Test func `a partial upgrade is reported with how to finish or revert it`() throws {
         let all = ["m1": Self.leading, "m2": Self.good, "m3": Self.good]
-        func drift(_ slots: [String: String]) throws -> [String] {
+        func drift(_ releases: [String: String]) throws -> [String] {
             var evidence = ClusterReport.Evidence()
-            evidence.slots = slots.mapValues { .init(runs: $0, next: $0) }
+            evidence.releases = releases.mapValues { .init(runs: $0, next: $0) }
             return ClusterReport(try inventory(Self.spare), evidence, all).drift
         }
         #expect(try drift(["m1": "1.0-a", "m2": "1.0-a", "m3": ""]).isEmpty)

@@ -158,13 +158,13 @@ import Testing
 
     struct Case: Sendable, CustomTestStringConvertible {
         var testDescription: String
-        var gate: SafetyCheck
+        var check: SafetyCheck
         var evidence: String
         var change: @Sendable (inout SafetyFacts) -> Void
 
-        init(_ gate: SafetyCheck, _ evidence: String, _ change: @escaping @Sendable (inout SafetyFacts) -> Void) {
-            testDescription = "\(gate.rawValue): \(evidence)"
-            self.gate = gate
+        init(_ check: SafetyCheck, _ evidence: String, _ change: @escaping @Sendable (inout SafetyFacts) -> Void) {
+            testDescription = "\(check.rawValue): \(evidence)"
+            self.check = check
             self.evidence = evidence
             self.change = change
         }
@@ -227,15 +227,15 @@ import Testing
         var facts = Self.facts()
         example.change(&facts)
         let report = try report(facts)
-        #expect(report.refusals.map(\.check) == [example.gate], "\(report.text)")
+        #expect(report.refusals.map(\.check) == [example.check], "\(report.text)")
         #expect(report.refusals.first?.evidence.contains(example.evidence) == true, "\(report.text)")
         #expect(report.refusals.first?.next.isEmpty == false)
-        guard example.gate.canBeOverridden else {
+        guard example.check.canBeOverridden else {
             var forced = SafetyCheckOverrides()
             forced.checks = Set(SafetyCheck.allCases.map(\.rawValue))
-            return #expect(try self.report(facts, forced).refusals.map(\.check) == [example.gate], "it cannot be overridden")
+            return #expect(try self.report(facts, forced).refusals.map(\.check) == [example.check], "it cannot be overridden")
         }
-        let overrides = try SafetyCheckOverrides([example.gate.rawValue], reason: "a test")
+        let overrides = try SafetyCheckOverrides([example.check.rawValue], reason: "a test")
         #expect(try self.report(facts, overrides).refusals.isEmpty)
     }
 

@@ -9,7 +9,7 @@ private let cluster = ClusterID(0xc1)
 private let names = ["h1", "h2", "h3", "h4", "h5"]
 
 /// `h1` is member 1. `of`: how many voters there are.
-private func remains(
+private func offlineState(
     _ number: Int, _ term: Term, _ index: LogIndex, of count: Int = 3, applied: LogIndex? = nil, vote: Int = 0, inTerm: Term? = nil,
     acknowledged: [OfflineMemberState.Acknowledged] = [], isSilent: Bool = false, cluster: ClusterID = cluster
 ) -> OfflineMemberState {
@@ -27,77 +27,80 @@ private func watermark(_ number: Int, _ term: Term, _ index: LogIndex, vote: Int
     .init(member: MemberID(UInt64(number)), term: term, vote: MemberID(UInt64(vote)), end: .init(term: term, index: index))
 }
 
-private func running(_ name: String, _ remains: OfflineMemberState) -> VoterReport {
-    VoterReport(name: name, isRunning: true, remains: remains)
+private func running(_ name: String, _ offlineState: OfflineMemberState) -> VoterReport {
+    VoterReport(name: name, isRunning: true, offlineState: offlineState)
 }
-private func off(_ name: String, _ remains: OfflineMemberState) -> VoterReport { VoterReport(name: name, remains: remains) }
+private func off(_ name: String, _ offlineState: OfflineMemberState) -> VoterReport { VoterReport(name: name, offlineState: offlineState) }
 private func away(_ name: String) -> VoterReport { VoterReport(name: name, hasAgent: false) }
 private func bare(_ name: String) -> VoterReport { VoterReport(name: name, trouble: "its data is gone") }
 
 @Suite struct `Recovery: assessment` {
     @Test func `a damaged store is not preferred, even with the longest log`() throws {
-        var damaged = remains(1, 3, 10, of: 5)
+        var damaged = offlineState(1, 3, 10, of: 5)
         damaged.isDamaged = true
         let reported = try #require(OfflineMemberState(damaged.json))
-        let survey = RecoveryAssessment([off("h1", reported), off("h2", remains(2, 3, 9, of: 5)), away("h3"), away("h4"), away("h5")])
-        #expect(survey.ranked.map(\.name) == ["h2", "h1"])
+        let assessment = RecoveryAssessment([
+            off("h1", reported), off("h2", offlineState(2, 3, 9, of: 5)), away("h3"), away("h4"), away("h5"),
+        ])
+        #expect(assessment.ranked.map(\.name) == ["h2", "h1"])
     }
 
     struct Case: CustomTestStringConvertible, Sendable {
         var testDescription: String
-        var witnesses: [VoterReport]
+        var reports: [VoterReport]
         var verdict: RecoveryAssessment.Verdict
     }
 
     @Test(arguments: [
         Case(
             testDescription: "two stopped members are started, and nothing is lost",
-            witnesses: [running("h1", remains(1, 3, 9)), off("h2", remains(2, 3, 9)), off("h3", remains(3, 3, 9))],
+            reports: [running("h1", offlineState(1, 3, 9)), off("h2", offlineState(2, 3, 9)), off("h3", offlineState(3, 3, 9))],
             verdict: .hasQuorum(start: ["h2", "h3"])),
         Case(
             testDescription: "one disk is gone: the others are a majority",
-            witnesses: [running("h1", remains(1, 3, 9)), off("h2", remains(2, 3, 9)), bare("h3")], verdict: .hasQuorum(start: ["h2"])),
+            reports: [running("h1", offlineState(1, 3, 9)), off("h2", offlineState(2, 3, 9)), bare("h3")],
+            verdict: .hasQuorum(start: ["h2"])),
         Case(
             testDescription: "two hosts are unreachable: one of them is enough",
-            witnesses: [running("h1", remains(1, 3, 9)), away("h2"), away("h3")], verdict: .lacks(1, of: ["h2", "h3"])),
+            reports: [running("h1", offlineState(1, 3, 9)), away("h2"), away("h3")], verdict: .lacks(1, of: ["h2", "h3"])),
         Case(
             testDescription: "two disks are gone: no member can restore quorum",
-            witnesses: [running("h1", remains(1, 3, 9)), bare("h2"), bare("h3")], verdict: .lacks(1, of: [])),
+            reports: [running("h1", offlineState(1, 3, 9)), bare("h2"), bare("h3")], verdict: .lacks(1, of: [])),
         Case(
             testDescription: "a fenced member has no vote",
-            witnesses: [running("h1", remains(1, 3, 9)), running("h2", remains(2, 3, 5, isSilent: true)), away("h3")],
+            reports: [running("h1", offlineState(1, 3, 9)), running("h2", offlineState(2, 3, 5, isSilent: true)), away("h3")],
             verdict: .lacks(1, of: ["h3"])),
         Case(
             testDescription: "another cluster's data does not count",
-            witnesses: [
-                running("h1", remains(1, 3, 9)), off("h2", remains(2, 8, 99, cluster: ClusterID(0xbad))), bare("h3"),
+            reports: [
+                running("h1", offlineState(1, 3, 9)), off("h2", offlineState(2, 8, 99, cluster: ClusterID(0xbad))), bare("h3"),
             ],
             verdict: .lacks(1, of: [])),
         Case(
             testDescription: "a running member without an agent counts as present",
-            witnesses: [running("h1", remains(1, 3, 9)), VoterReport(name: "h2", hasAgent: false, isRunning: true), away("h3")],
+            reports: [running("h1", offlineState(1, 3, 9)), VoterReport(name: "h2", hasAgent: false, isRunning: true), away("h3")],
             verdict: .hasQuorum(start: [])),
-        Case(testDescription: "everything is gone", witnesses: [bare("h1"), bare("h2"), bare("h3")], verdict: .noData),
+        Case(testDescription: "everything is gone", reports: [bare("h1"), bare("h2"), bare("h3")], verdict: .noData),
         Case(
             testDescription: "no host responds: perhaps only this machine is cut off",
-            witnesses: [away("h1"), away("h2"), away("h3")], verdict: .lacks(2, of: ["h1", "h2", "h3"])),
+            reports: [away("h1"), away("h2"), away("h3")], verdict: .lacks(2, of: ["h1", "h2", "h3"])),
     ])
     func `the assessment names what can restore quorum`(one: Case) {
-        #expect(RecoveryAssessment(one.witnesses, cluster: cluster).verdict == one.verdict)
+        #expect(RecoveryAssessment(one.reports, cluster: cluster).verdict == one.verdict)
     }
 
     @Test func `a later term counts more than a longer log, and ties prefer unfenced members that have applied more`() {
-        let survey = RecoveryAssessment([
-            off("h1", remains(1, 3, 900, of: 5)), off("h2", remains(2, 4, 12, of: 5)),
-            off("h3", remains(3, 4, 12, of: 5, applied: 11)), off("h4", remains(4, 4, 12, of: 5, isSilent: true)), away("h5"),
+        let assessment = RecoveryAssessment([
+            off("h1", offlineState(1, 3, 900, of: 5)), off("h2", offlineState(2, 4, 12, of: 5)),
+            off("h3", offlineState(3, 4, 12, of: 5, applied: 11)), off("h4", offlineState(4, 4, 12, of: 5, isSilent: true)), away("h5"),
         ])
-        #expect(survey.ranked.map(\.name) == ["h2", "h3", "h4", "h1"])
+        #expect(assessment.ranked.map(\.name) == ["h2", "h3", "h4", "h1"])
     }
 }
 
 @Suite struct `Recovery: data loss` {
     @Test func `entries on a majority are certainly lost, and those on a minority possibly`() {
-        let best = remains(
+        let best = offlineState(
             1, 7, 1041, applied: 1040, vote: 2, acknowledged: [watermark(2, 7, 1043, vote: 2), watermark(3, 7, 1042, vote: 2)])
         let loss = DataLossEstimate(of: best, among: [best])
         #expect(loss.certain == .init(term: 7, index: 1042))
@@ -111,19 +114,19 @@ private func bare(_ name: String) -> VoterReport { VoterReport(name: name, troub
 
     @Test func `a leader has everything that was acknowledged`() {
         let followers = [watermark(2, 7, 1040, vote: 1), watermark(3, 7, 1039, vote: 1)]
-        let best = remains(1, 7, 1041, applied: 1041, vote: 1, acknowledged: followers)
+        let best = offlineState(1, 7, 1041, applied: 1041, vote: 1, acknowledged: followers)
         let loss = DataLossEstimate(of: best, among: [best])
         #expect(loss.certain == nil && loss.possible == nil && loss.wasLeader && loss.uncommitted == 0)
         #expect(loss.messages("h1", lost: ["h2", "h3"], changed: "14:03")[0].contains("h1 was the leader"))
         // A member's own vote does not prove that it was leader, and a later term means that it was replaced.
-        let alone = remains(1, 7, 1041, vote: 1)
+        let alone = offlineState(1, 7, 1041, vote: 1)
         #expect(!DataLossEstimate(of: alone, among: [alone]).wasLeader)
-        let deposed = remains(1, 7, 1041, vote: 1, acknowledged: followers + [watermark(2, 8, 1042, vote: 2)])
+        let deposed = offlineState(1, 7, 1041, vote: 1, acknowledged: followers + [watermark(2, 8, 1042, vote: 2)])
         #expect(!DataLossEstimate(of: deposed, among: [deposed]).wasLeader)
     }
 
     @Test func `a leader is recognized by its own record when its followers joined after the election`() {
-        var best = remains(1, 7, 1041, applied: 1041, vote: 1, acknowledged: [watermark(2, 7, 1041), watermark(3, 7, 1040)])
+        var best = offlineState(1, 7, 1041, applied: 1041, vote: 1, acknowledged: [watermark(2, 7, 1041), watermark(3, 7, 1040)])
         #expect(!DataLossEstimate(of: best, among: [best]).wasLeader)
         best.lastLeaderTerm = 7
         #expect(DataLossEstimate(of: best, among: [best]).wasLeader)
@@ -132,14 +135,14 @@ private func bare(_ name: String) -> VoterReport { VoterReport(name: name, troub
     }
 
     @Test func `entries of another term cannot be counted`() {
-        let best = remains(1, 7, 1041, acknowledged: [watermark(2, 9, 1020), watermark(3, 9, 1020)])
+        let best = offlineState(1, 7, 1041, acknowledged: [watermark(2, 9, 1020), watermark(3, 9, 1020)])
         let loss = DataLossEstimate(of: best, among: [best])
         #expect(loss.certain == .init(term: 9, index: 1020))
         #expect(loss.messages("h1", lost: [], changed: "14:03")[0].hasPrefix("CERTAIN DATA LOSS: changes that a majority"))
     }
 
     @Test func `a survivor with a shorter log implies no loss`() {
-        let (first, second) = (remains(1, 7, 50, of: 5), remains(2, 7, 48, of: 5, acknowledged: [watermark(1, 7, 50)]))
+        let (first, second) = (offlineState(1, 7, 50, of: 5), offlineState(2, 7, 48, of: 5, acknowledged: [watermark(1, 7, 50)]))
         let loss = DataLossEstimate(of: first, among: [first, second])
         #expect(loss.certain == nil && loss.possible == nil)
     }
@@ -151,19 +154,20 @@ private func bare(_ name: String) -> VoterReport { VoterReport(name: name, troub
         lost: ["h2", "h3"], bump: 1_000_000_000, losses: ["Expected data loss: none."])
 
     @Test func `a plan is valid only while the hosts' data is unchanged`() {
-        func objection(_ witnesses: VoterReport...) -> String? { plan.objection(RecoveryAssessment(witnesses, cluster: cluster)) }
-        #expect(objection(running("h1", remains(1, 3, 9)), away("h2"), bare("h3")) == nil)
-        #expect(objection(off("h1", remains(1, 3, 9)), away("h2"), away("h3")) == nil)
-        let back = objection(running("h1", remains(1, 3, 9)), off("h2", remains(2, 3, 12)), away("h3"))
+        func objection(_ reports: VoterReport...) -> String? { plan.objection(RecoveryAssessment(reports, cluster: cluster)) }
+        #expect(objection(running("h1", offlineState(1, 3, 9)), away("h2"), bare("h3")) == nil)
+        #expect(objection(off("h1", offlineState(1, 3, 9)), away("h2"), away("h3")) == nil)
+        let back = objection(running("h1", offlineState(1, 3, 9)), off("h2", offlineState(2, 3, 12)), away("h3"))
         #expect(back == "h2 came back and may have the writes that the plan would discard")
-        #expect(objection(running("h1", remains(1, 3, 11)), away("h2"), away("h3"))?.contains("ends at entry 11 of term 3 now") == true)
+        #expect(
+            objection(running("h1", offlineState(1, 3, 11)), away("h2"), away("h3"))?.contains("ends at entry 11 of term 3 now") == true)
         #expect(objection(away("h1"), away("h2"), away("h3"))?.contains("h1 cannot be read") == true)
     }
 
     @Test func `plans and member states round-trip`() throws {
         #expect(RecoveryPlan(try JSONValue(parsing: plan.json.text())) == plan)
         #expect(RecoveryPlan(try JSONValue(parsing: plan.json.text().replacing("RecoveryPlan", with: "Other"))) == nil)
-        var whole = remains(1, 7, 1041, vote: 1, acknowledged: [watermark(2, 7, 1040, vote: 1)], isSilent: true)
+        var whole = offlineState(1, 7, 1041, vote: 1, acknowledged: [watermark(2, 7, 1040, vote: 1)], isSilent: true)
         #expect(OfflineMemberState(try JSONValue(parsing: whole.json.text())) == whole)
         whole.revision = nil
         #expect(OfflineMemberState(try JSONValue(parsing: whole.json.text())) == whole)

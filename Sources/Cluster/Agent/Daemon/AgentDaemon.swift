@@ -79,12 +79,12 @@ final class AgentDaemon {
         else {
             throw StartupError(description: "\(directories.hostFile) cannot be read; enroll this host again")
         }
-        guard let program = MemberProcess.ownBinary() else {
+        guard let binary = MemberProcess.ownBinary() else {
             throw StartupError(description: "cannot find the covey binary through /proc/self/exe")
         }
         let usesSystemd = settings.supervisor.isEmpty ? SystemBus.isPresent : settings.supervisor == "systemd"
         let backend: any ServiceBackend =
-            try usesSystemd ? SystemdBackend(AdoptedUnitRegistry(directories: directories)) : ProcessBackend(directories, program: program)
+            try usesSystemd ? SystemdBackend(AdoptedUnitRegistry(directories: directories)) : ProcessBackend(directories, binary: binary)
         loop = try EventLoop()
         // Must come before any thread is created, because threads inherit the blocked signals.
         var stop: (() -> Void)?

@@ -52,7 +52,7 @@ struct AdoptionHostCommand {
             return nil
         }
         var found = EtcdProcess(
-            program: program(place, first), arguments: Array(words.dropFirst()),
+            binary: binary(place, first), arguments: Array(words.dropFirst()),
             environment: texts(place + "/environ").filter { $0.hasPrefix("ETCD_") },
             controlGroups: lines(place + "/cgroup"),
             isMain: lines(place + "/status").contains { $0.hasPrefix("PPid:") && $0.split(whereSeparator: \.isWhitespace).last == "1" })
@@ -65,7 +65,7 @@ struct AdoptionHostCommand {
     }
 
     /// A program that was replaced since is still named by its path.
-    private func program(_ place: String, _ typed: String) -> String {
+    private func binary(_ place: String, _ typed: String) -> String {
         let path = bestEffort { try FileSystem.linkTarget(place + "/exe") } ?? ""
         return path.isEmpty ? typed : path.hasSuffix(" (deleted)") ? String(path.dropLast(10)) : path
     }

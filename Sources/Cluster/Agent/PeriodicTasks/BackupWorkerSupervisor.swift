@@ -18,7 +18,7 @@ struct BackupWorkerSupervisor: PeriodicTask {
         var isWanted: Bool
     }
 
-    func due(_ keeper: HostState) -> [(key: String, order: Job)] {
+    func due(_ keeper: HostState) -> [(key: String, job: Job)] {
         keeper.clusters.compactMap { cluster in
             // The steps report a ledger that cannot be read; nothing is changed meanwhile.
             guard let ledger = try? keeper.ledger(cluster) else { return nil }
@@ -53,16 +53,16 @@ struct BackupWorkerSupervisor: PeriodicTask {
         _ = try FileSystem.ifExists { () throws(SystemError) in try FileSystem.write([], to: path, mode: 0o644) }
     }
 
-    func perform(_ order: Job) async {
+    func perform(_ job: Job) async {
         await service.host { keeper in
             // That process may not read the agent's own files, and an adopted member has none of ours. If this fails, it says so.
-            if order.isWanted {
+            if job.isWanted {
                 keeper.fileErrors.reporting {
-                    try FileSystem.write(Array(keeper.host.name.utf8), to: keeper.directories.hostNameFile(order.cluster), mode: 0o644)
+                    try FileSystem.write(Array(keeper.host.name.utf8), to: keeper.directories.hostNameFile(job.cluster), mode: 0o644)
                 }
             }
-            do throws(SupervisorError) { try keeper.backend.setBackupWorkerRunning(order.cluster, order.isWanted) } catch {
-                Output.error("covey agent: backups of \(order.cluster): \(error)\n")
+            do throws(SupervisorError) { try keeper.backend.setBackupWorkerRunning(job.cluster, job.isWanted) } catch {
+                Output.error("covey agent: backups of \(job.cluster): \(error)\n")
             }
         }
     }

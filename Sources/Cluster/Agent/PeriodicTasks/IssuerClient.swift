@@ -26,15 +26,15 @@ struct IssuerClient: Sendable {
     }
 
     /// If a holder does not answer or cannot issue, the next one is asked. If it is another host's turn, this waits.
-    func requestCertificates(_ order: RenewalRequest, _ requests: [AgentPB.SigningRequestFile]) async throws(Failure)
+    func requestCertificates(_ request: RenewalRequest, _ requests: [AgentPB.SigningRequestFile]) async throws(Failure)
         -> AgentPB.IssueCertificatesResponse
     {
         var issued = AgentPB.IssueCertificatesResponse()
         for role in CARole.allCases {
             let own = requests.filter { CertificateKind(rawValue: $0.name)?.ca == role }
             if own.isEmpty { continue }
-            let names = role.settings(order.inventory).issuers
-            let response = try await requestCertificates(order.holders.filter { names.contains($0.name) }, order.cluster, own)
+            let names = role.settings(request.inventory).issuers
+            let response = try await requestCertificates(request.issuerHosts.filter { names.contains($0.name) }, request.cluster, own)
             issued.certificates += response.certificates
             issued.caBundles += response.caBundles
         }
@@ -43,10 +43,10 @@ struct IssuerClient: Sendable {
 
     /// Asks one after the other, until one issues.
     func requestCertificates(
-        _ holders: [Inventory.Host], _ cluster: String, _ requests: [AgentPB.SigningRequestFile]
+        _ issuerHosts: [Inventory.Host], _ cluster: String, _ requests: [AgentPB.SigningRequestFile]
     ) async throws(Failure) -> AgentPB.IssueCertificatesResponse {
         var failures: [String] = []
-        for holder in holders {
+        for holder in issuerHosts {
             do throws(GRPCStatus) { return try await requestCertificates(holder, cluster, requests) } catch {
                 if error.code == AgentStatusCode.renewalInProgress { throw .waiting(error.message) }
                 failures.append("\(holder.name): \(error.message)")

@@ -28,7 +28,7 @@ struct MemberCertificateRenewal: PeriodicTask {
         case renew(RenewalRequest)
     }
 
-    func due(_ keeper: HostState) -> [(key: String, order: Job)] {
+    func due(_ keeper: HostState) -> [(key: String, job: Job)] {
         keeper.clusters.compactMap { cluster in
             if let proof = keeper.cluster(cluster).certificates.pendingRenewal() {
                 return keeper.storedInventory(cluster).map { (cluster, .verify(proof, $0)) }
@@ -37,24 +37,24 @@ struct MemberCertificateRenewal: PeriodicTask {
         }
     }
 
-    func perform(_ order: Job) async {
-        switch order {
+    func perform(_ job: Job) async {
+        switch job {
         case .verify(let proof, let inventory): await resumeVerification(proof, inventory)
-        case .renew(let order): await run(order)
+        case .renew(let job): await run(job)
         }
     }
 
-    private func run(_ order: RenewalRequest) async {
+    private func run(_ job: RenewalRequest) async {
         do throws(IssuerClient.Failure) {
             let requests = try await onHost { keeper throws(GRPCStatus) in
-                try keeper.cluster(order.cluster).certificates.beginRenewal(order)
+                try keeper.cluster(job.cluster).certificates.beginRenewal(job)
             }
-            let issued = try await issuers.requestCertificates(order, requests)
+            let issued = try await issuers.requestCertificates(job, requests)
             let proof = try await onHost { keeper throws(GRPCStatus) in
-                try keeper.cluster(order.cluster).certificates.activateCertificates(order, issued.certificates)
+                try keeper.cluster(job.cluster).certificates.activateCertificates(job, issued.certificates)
             }
-            try await verify(proof, order.inventory)
-        } catch { await recordFailure(order.cluster, error, order.retrySeconds) }
+            try await verify(proof, job.inventory)
+        } catch { await recordFailure(job.cluster, error, job.retrySeconds) }
     }
 
     /// Completes a renewal that a crash interrupted between the switch and its proof.

@@ -8,9 +8,9 @@ protocol PeriodicTask: Sendable {
 
     /// Returns the work that is due now. It is called on the host's thread every few seconds, so it must be fast, and also while
     /// earlier work is running. Two orders with the same key never run at the same time.
-    func due(_ keeper: HostState) -> [(key: String, order: Job)]
+    func due(_ keeper: HostState) -> [(key: String, job: Job)]
     /// Runs beside the host's thread, for as long as it takes. It records its result itself, on the host's thread.
-    func perform(_ order: Job) async
+    func perform(_ job: Job) async
 }
 
 // Used on the loop's thread only, but for what it is asked to look at.
@@ -43,14 +43,14 @@ final class PeriodicTaskScheduler: @unchecked Sendable {
     private func poll<Work: PeriodicTask>(_ work: Work, _ keeper: HostState) {
         let due = work.due(keeper)
         guard !due.isEmpty else { return }
-        mailbox.post { [self] in for (key, order) in due { begin(work, "\(Work.self) \(key)", order) } }
+        mailbox.post { [self] in for (key, job) in due { begin(work, "\(Work.self) \(key)", job) } }
     }
 
-    private func begin<Work: PeriodicTask>(_ work: Work, _ name: String, _ order: Work.Job) {
+    private func begin<Work: PeriodicTask>(_ work: Work, _ name: String, _ job: Work.Job) {
         guard running.insert(name).inserted else { return }
         let mailbox = mailbox
         Task {
-            await work.perform(order)
+            await work.perform(job)
             mailbox.post { [self] in running.remove(name) }
         }
     }

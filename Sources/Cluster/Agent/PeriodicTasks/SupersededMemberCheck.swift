@@ -38,7 +38,7 @@ final class SupersededMemberCheck: PeriodicTask {
     /// Seconds from one question to the next: often after a start, seldom when all has been well for a while.
     static func pause(after requests: Int) -> Int64 { min(30, 1 << min(5, Int64(requests))) }
 
-    func due(_ keeper: HostState) -> [(key: String, order: Job)] {
+    func due(_ keeper: HostState) -> [(key: String, job: Job)] {
         keeper.clusters.compactMap { cluster in
             // The steps report records that cannot be read.
             guard let ledger = try? keeper.ledger(cluster), ledger.state == .active, let inventory = keeper.storedInventory(cluster),
@@ -60,21 +60,21 @@ final class SupersededMemberCheck: PeriodicTask {
         }
     }
 
-    func perform(_ order: Job) async {
+    func perform(_ job: Job) async {
         // Without an identity nobody can be asked; this is reported elsewhere.
-        guard let agents = try? AgentClient(order.inventory, CallerIdentity.toAgents(directories)) else { return }
+        guard let agents = try? AgentClient(job.inventory, CallerIdentity.toAgents(directories)) else { return }
         defer { agents.client.close() }
-        let responses = await order.others.concurrentMap { host -> JSONValue? in
+        let responses = await job.others.concurrentMap { host -> JSONValue? in
             let request = CommandRequest(
-                PredecessorsRequest(), header: AgentPB.StepHeader(cluster: order.cluster, step: PredecessorsRequest.name))
+                PredecessorsRequest(), header: AgentPB.StepHeader(cluster: job.cluster, step: PredecessorsRequest.name))
             // A host that does not answer tells nothing; one that has just started is slow to answer.
             let response: CommandResponse? = try? await agents.call(
                 host, CommandRequest<PredecessorsRequest>.method, request, seconds: 15, isStep: false)
             return response?.facts
         }
         let predecessors = responses.flatMap { $0?.array ?? [] }.compactMap { Ledger.Predecessor($0) }
-        guard let successor = predecessors.first(where: { $0.token == order.token }) else { return }
-        await service.host { keeper in keeper.stopIfSuperseded(order.cluster, order.token, successor) }
+        guard let successor = predecessors.first(where: { $0.token == job.token }) else { return }
+        await service.host { keeper in keeper.stopIfSuperseded(job.cluster, job.token, successor) }
     }
 }
 

@@ -7,10 +7,10 @@ import Operations
 import Planner
 
 enum APIServerQuery: JSONCommandQuery {
-    typealias Order = APIServerStateRequest
+    typealias Payload = APIServerStateRequest
 
     static func facts(
-        _ order: APIServerStateRequest, of cluster: String, _ caller: AuditCaller, _ agent: AgentService
+        _ payload: APIServerStateRequest, of cluster: String, _ caller: AuditCaller, _ agent: AgentService
     ) async throws(GRPCStatus) -> JSONValue {
         let places = try await agent.host(as: caller) { keeper throws(GRPCStatus) in APIServerPaths(keeper.directories) }
         return await runBlocking { places.probe() }?.json ?? .null

@@ -12,16 +12,16 @@ import Telemetry
 import YAML
 
 enum AccessLogQuery: JSONCommandQuery {
-    typealias Order = LastChangeQuery
+    typealias Payload = LastChangeQuery
 
     static func facts(
-        _ order: LastChangeQuery, of cluster: String, _ caller: AuditCaller, _ agent: AgentService
+        _ payload: LastChangeQuery, of cluster: String, _ caller: AuditCaller, _ agent: AgentService
     ) async throws(GRPCStatus) -> JSONValue {
         let settings = try await agent.host(as: caller) { keeper in keeper.directories.configuration(cluster) + "/server.yaml" }
-        return await runBlocking { find(order, of: cluster, settings).json }
+        return await runBlocking { find(payload, of: cluster, settings).json }
     }
 
-    private static func find(_ order: LastChangeQuery, of cluster: String, _ settings: String) -> AccessLogResult {
+    private static func find(_ payload: LastChangeQuery, of cluster: String, _ settings: String) -> AccessLogResult {
         let place: String
         do {
             guard case .text(let text)? = try YAMLNode.parse(FileSystem.read(settings))?["access-log"]?.scalar else {
@@ -29,7 +29,7 @@ enum AccessLogQuery: JSONCommandQuery {
             }
             place = text
         } catch { return AccessLogResult(trouble: "cannot read the server configuration: \(error)") }
-        let search = AccessLogSearch(revision: order.revision, key: order.key)
+        let search = AccessLogSearch(revision: payload.revision, key: payload.key)
         if place == AccessLogWriter.journal {
             return AccessLogResult(place: "the journal", line: search.journal(of: "covey-server@\(cluster).service"))
         }

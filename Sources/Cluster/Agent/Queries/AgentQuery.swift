@@ -26,10 +26,10 @@ enum AgentQueryRegistry {
 }
 
 /// A question without a message of its own in agent.proto.
-protocol JSONCommandQuery: AgentQuery where Request == CommandRequest<Order>, Response == CommandResponse {
-    associatedtype Order: AgentCommand
+protocol JSONCommandQuery: AgentQuery where Request == CommandRequest<Payload>, Response == CommandResponse {
+    associatedtype Payload: AgentCommand
     static func facts(
-        _ order: Order, of cluster: String, _ caller: AuditCaller, _ agent: AgentService
+        _ payload: Payload, of cluster: String, _ caller: AuditCaller, _ agent: AgentService
     ) async throws(GRPCStatus) -> JSONValue
 }
 
@@ -38,9 +38,9 @@ extension JSONCommandQuery {
     static var allowsAgentCallers: Bool { false }
 
     static func respond(_ request: Request, _ caller: AuditCaller, _ agent: AgentService) async throws(GRPCStatus) -> Response {
-        guard let order = request.command, let cluster = request.header?.cluster, isPlainName(cluster) else {
+        guard let payload = request.command, let cluster = request.header?.cluster, isPlainName(cluster) else {
             throw GRPCStatus(.invalidArgument, request.validationError ?? "the request must name a cluster")
         }
-        return CommandResponse(isChanged: false, evidence: "", facts: try await facts(order, of: cluster, caller, agent))
+        return CommandResponse(isChanged: false, evidence: "", facts: try await facts(payload, of: cluster, caller, agent))
     }
 }

@@ -6,10 +6,10 @@ import JSON
 import Planner
 
 enum BackupReportQuery: JSONCommandQuery {
-    typealias Order = BackupStatusQuery
+    typealias Payload = BackupStatusQuery
 
     static func facts(
-        _ order: BackupStatusQuery, of cluster: String, _ caller: AuditCaller, _ agent: AgentService
+        _ payload: BackupStatusQuery, of cluster: String, _ caller: AuditCaller, _ agent: AgentService
     ) async throws(GRPCStatus) -> JSONValue {
         try await agent.host(as: caller) { keeper throws(GRPCStatus) in
             try keeper.perform { try keeper.backupReport(cluster) }?.json ?? .null

@@ -7,21 +7,21 @@ import Planner
 
 /// Which authorities this host trusts in one role, and which one issued its certificates.
 enum TrustedCAsHandler: JSONCommandQuery {
-    typealias Order = TrustedCAsQuery
+    typealias Payload = TrustedCAsQuery
 
     static func facts(
-        _ order: TrustedCAsQuery, of cluster: String, _ caller: AuditCaller, _ agent: AgentService
+        _ payload: TrustedCAsQuery, of cluster: String, _ caller: AuditCaller, _ agent: AgentService
     ) async throws(GRPCStatus) -> JSONValue {
-        try await agent.host(as: caller) { keeper throws(GRPCStatus) in try keeper.trust(order.role, cluster).json }
+        try await agent.host(as: caller) { keeper throws(GRPCStatus) in try keeper.trust(payload.role, cluster).json }
     }
 }
 
 /// The program that the member ran before.
 enum PreviousReleaseQuery: JSONCommandQuery {
-    typealias Order = RollbackTargetQuery
+    typealias Payload = RollbackTargetQuery
 
     static func facts(
-        _ order: RollbackTargetQuery, of cluster: String, _ caller: AuditCaller, _ agent: AgentService
+        _ payload: RollbackTargetQuery, of cluster: String, _ caller: AuditCaller, _ agent: AgentService
     ) async throws(GRPCStatus) -> JSONValue {
         try await agent.host(as: caller) { keeper in .string(keeper.cluster(cluster).memberRelease.previousRelease() ?? "") }
     }

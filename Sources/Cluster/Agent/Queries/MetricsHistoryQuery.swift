@@ -7,10 +7,10 @@ import JSON
 import Planner
 
 enum MetricsHistoryQuery: JSONCommandQuery {
-    typealias Order = PlotHistoryQuery
+    typealias Payload = PlotHistoryQuery
 
     static func facts(
-        _ order: PlotHistoryQuery, of cluster: String, _ caller: AuditCaller, _ agent: AgentService
+        _ payload: PlotHistoryQuery, of cluster: String, _ caller: AuditCaller, _ agent: AgentService
     ) async throws(GRPCStatus) -> JSONValue {
         try await agent.host(as: caller) { keeper in
             PlotHistoryQuery.facts(PlotHistoryFile(keeper.directories.records(cluster) + "/pace").read(now: keeper.now))

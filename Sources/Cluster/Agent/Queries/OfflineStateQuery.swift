@@ -9,10 +9,10 @@ import Operations
 import Planner
 
 enum OfflineStateQuery: JSONCommandQuery {
-    typealias Order = OfflineStateRequest
+    typealias Payload = OfflineStateRequest
 
     static func facts(
-        _ order: OfflineStateRequest, of cluster: String, _ caller: AuditCaller, _ agent: AgentService
+        _ payload: OfflineStateRequest, of cluster: String, _ caller: AuditCaller, _ agent: AgentService
     ) async throws(GRPCStatus) -> JSONValue {
         let places = try await agent.host(as: caller) { keeper throws(GRPCStatus) in try MemberDataPaths(cluster, keeper) }
         return try await runBlocking { places.inspect() }.get().json

@@ -6,15 +6,15 @@ import JSON
 import Planner
 
 enum OperationProgressHandler: JSONCommandQuery {
-    typealias Order = OperationStatus
+    typealias Payload = OperationStatus
     static var allowsAgentCallers: Bool { true }
 
     static func facts(
-        _ order: OperationStatus, of cluster: String, _ caller: AuditCaller, _ agent: AgentService
+        _ payload: OperationStatus, of cluster: String, _ caller: AuditCaller, _ agent: AgentService
     ) async throws(GRPCStatus) -> JSONValue {
         try await agent.host(as: caller) { keeper throws(GRPCStatus) in
             try keeper.checkName(cluster)
-            try keeper.cluster(cluster).updateProgress(order, from: caller.name)
+            try keeper.cluster(cluster).updateProgress(payload, from: caller.name)
             return .null
         }
     }

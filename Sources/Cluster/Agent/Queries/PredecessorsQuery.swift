@@ -8,11 +8,11 @@ import Operations
 import Planner
 
 enum PredecessorsQuery: JSONCommandQuery {
-    typealias Order = PredecessorsRequest
+    typealias Payload = PredecessorsRequest
     static let allowsAgentCallers = true
 
     static func facts(
-        _ order: PredecessorsRequest, of cluster: String, _ caller: AuditCaller, _ agent: AgentService
+        _ payload: PredecessorsRequest, of cluster: String, _ caller: AuditCaller, _ agent: AgentService
     ) async throws(GRPCStatus) -> JSONValue {
         try await agent.host(as: caller) { keeper throws(GRPCStatus) in
             .array(try keeper.ledger(cluster)?.replaced.map(\.json) ?? [])

@@ -44,8 +44,8 @@ final class AgentService: @unchecked Sendable {
 
     /// Runs on the host thread, in order.
     func onHost(_ body: @escaping @Sendable (HostState) -> Void) {
-        let keeper = UncheckedHostState(hostState)
-        work.push { body(keeper.value) }
+        let unchecked = UncheckedHostState(hostState)
+        work.push { body(unchecked.value) }
     }
 
     /// The same for callers that wait without blocking.

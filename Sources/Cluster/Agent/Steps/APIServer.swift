@@ -69,12 +69,12 @@ struct APIServerPaths: Sendable {
 }
 
 struct StopAPIServerStep: JSONCommandStep, HostStep {
-    typealias Order = StopAPIServerCommand
+    typealias Payload = StopAPIServerCommand
 
     private let host: HostState
     private let places: APIServerPaths
 
-    init(_ order: AuthorizedRequest<CommandRequest<StopAPIServerCommand>>, _ host: HostState) {
+    init(_ request: AuthorizedRequest<CommandRequest<StopAPIServerCommand>>, _ host: HostState) {
         (self.host, places) = (host, APIServerPaths(host.directories))
     }
 
@@ -91,12 +91,12 @@ struct StopAPIServerStep: JSONCommandStep, HostStep {
 }
 
 struct StartAPIServerStep: JSONCommandStep, HostStep {
-    typealias Order = StartAPIServerCommand
+    typealias Payload = StartAPIServerCommand
 
     private let host: HostState
     private let places: APIServerPaths
 
-    init(_ order: AuthorizedRequest<CommandRequest<StartAPIServerCommand>>, _ host: HostState) {
+    init(_ request: AuthorizedRequest<CommandRequest<StartAPIServerCommand>>, _ host: HostState) {
         (self.host, places) = (host, APIServerPaths(host.directories))
     }
 

@@ -14,24 +14,24 @@ import Protobuf
 import Recovery
 
 struct ActivateStagedDataStep: JSONCommandStep, HostStep {
-    typealias Order = ActivateStagedDataCommand
+    typealias Payload = ActivateStagedDataCommand
 
-    private let order: AuthorizedRequest<CommandRequest<ActivateStagedDataCommand>>
+    private let request: AuthorizedRequest<CommandRequest<ActivateStagedDataCommand>>
     private let host: HostState
-    private var founding: RebuildSpec { order.wanted().founding }
+    private var founding: RebuildSpec { request.payload().founding }
 
-    init(_ order: AuthorizedRequest<CommandRequest<ActivateStagedDataCommand>>, _ host: HostState) {
-        (self.order, self.host) = (order, host)
+    init(_ request: AuthorizedRequest<CommandRequest<ActivateStagedDataCommand>>, _ host: HostState) {
+        (self.request, self.host) = (request, host)
     }
 
     func alreadyDone() throws(GRPCStatus) -> String? {
-        let places = try MemberDataPaths(order.cluster, host)
+        let places = try MemberDataPaths(request.cluster, host)
         return try host.perform { try places.isActivated(founding) } ? "\(founding.identity)" : nil
     }
 
     func act() throws(GRPCStatus) -> String {
-        let places = try MemberDataPaths(order.cluster, host)
-        try host.requireServerStopped(order.cluster)
+        let places = try MemberDataPaths(request.cluster, host)
+        try host.requireServerStopped(request.cluster)
         if try !host.perform({ try places.isPartlyActivated(founding) }) {
             guard try host.perform({ try places.isStaged(founding) }) else {
                 throw GRPCStatus(.failedPrecondition, "\(host.host.name) has no staged data for \(founding.identity)")

@@ -14,12 +14,12 @@ struct ControlServerStep: HostStep {
     static let allowsCoordinators = true
     static func name(_ request: AgentPB.ControlRequest) -> String { request.actions.map(word).joined(separator: "+") }
 
-    private let order: AuthorizedRequest<AgentPB.ControlRequest>
+    private let request: AuthorizedRequest<AgentPB.ControlRequest>
     private let host: HostState
     private let hosted: HostedCluster
 
-    init(_ order: AuthorizedRequest<AgentPB.ControlRequest>, _ host: HostState) {
-        (self.order, self.host, hosted) = (order, host, host.cluster(order.cluster))
+    init(_ request: AuthorizedRequest<AgentPB.ControlRequest>, _ host: HostState) {
+        (self.request, self.host, hosted) = (request, host, host.cluster(request.cluster))
     }
 
     static func check(
@@ -36,24 +36,24 @@ struct ControlServerStep: HostStep {
 
     /// An operator's order to restart is always carried out.
     func alreadyDone() throws(GRPCStatus) -> String? {
-        guard order.isFromCoordinator, order.actions.contains(.restart) else { return nil }
+        guard request.isFromCoordinator, request.actions.contains(.restart) else { return nil }
         let unit = try state()
         let isNeeded = hosted.server.needsRestart(unit, try hosted.files.wantedFiles()) || hosted.memberRelease.needsRestartForRelease(unit)
         return isNeeded ? nil : "already running with the current settings"
     }
 
     func act() throws(GRPCStatus) -> String {
-        for verb in order.actions { try apply(verb) }
+        for verb in request.actions { try apply(verb) }
         let state = try state()
         return "\(state.active) (\(state.sub))"
     }
 
     private func state() throws(GRPCStatus) -> AgentPB.UnitState {
-        try host.perform { () throws(SupervisorError) in try host.backend.state(order.cluster) }
+        try host.perform { () throws(SupervisorError) in try host.backend.state(request.cluster) }
     }
 
     private func apply(_ verb: AgentPB.ControlRequest.Action) throws(GRPCStatus) {
-        let (cluster, backend) = (order.cluster, host.backend)
+        let (cluster, backend) = (request.cluster, host.backend)
         let pauseFile = host.directories.records(cluster) + "/paused"
         switch verb {
         case .start, .restart:
@@ -68,7 +68,7 @@ struct ControlServerStep: HostStep {
         case .enable, .disable: try host.perform { () throws(SupervisorError) in try backend.setEnabled(cluster, verb == .enable) }
         case .mask, .unmask: try host.perform { () throws(SupervisorError) in try backend.setMasked(cluster, verb == .mask) }
         case .pause:
-            let text = order.reason.isEmpty ? "no reason given" : order.reason
+            let text = request.reason.isEmpty ? "no reason given" : request.reason
             try host.perform { () throws(SystemError) in try FileSystem.write(Array(text.utf8), to: pauseFile, mode: 0o600) }
         case .resume: try host.perform { try FileSystem.remove(pauseFile) }
         default: throw GRPCStatus(.invalidArgument, "unknown service action: \(verb.rawValue)")

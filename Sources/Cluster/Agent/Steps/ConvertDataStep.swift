@@ -9,34 +9,36 @@ import Operations
 import Planner
 
 struct ConvertDataStep: JSONCommandStep, LongRunningStep {
-    typealias Order = ChangeEngineCommand
+    typealias Payload = ChangeEngineCommand
     struct Plan: Sendable {
         var places: MemberDataPaths
         var engine: String
     }
 
-    private let order: AuthorizedRequest<CommandRequest<ChangeEngineCommand>>
+    private let request: AuthorizedRequest<CommandRequest<ChangeEngineCommand>>
     private let host: HostState
-    private var engine: String { order.wanted().engine }
+    private var engine: String { request.payload().engine }
 
-    init(_ order: AuthorizedRequest<CommandRequest<ChangeEngineCommand>>, _ host: HostState) { (self.order, self.host) = (order, host) }
+    init(_ request: AuthorizedRequest<CommandRequest<ChangeEngineCommand>>, _ host: HostState) {
+        (self.request, self.host) = (request, host)
+    }
 
     func alreadyDone() throws(GRPCStatus) -> String? {
-        let places = try MemberDataPaths(order.cluster, host)
+        let places = try MemberDataPaths(request.cluster, host)
         let current = try host.perform { try places.engine }
         return current == engine && !places.isPartlyConverted ? "the data is in \(engine) format" : nil
     }
 
     func begin() throws(GRPCStatus) -> Plan {
-        let places = try MemberDataPaths(order.cluster, host)
-        try host.requireServerStopped(order.cluster)
+        let places = try MemberDataPaths(request.cluster, host)
+        try host.requireServerStopped(request.cluster)
         guard try !host.perform({ try places.engine }).isEmpty || places.isPartlyConverted else {
             throw GRPCStatus(
                 .failedPrecondition,
                 "there is no data in \(host.displayPath(places.data)) on \(host.host.name); to resync from the other members: "
                     + "covey member rebuild \(host.host.name)")
         }
-        try host.cluster(order.cluster).adoptedUnit.takeDataOwnership()
+        try host.cluster(request.cluster).adoptedUnit.takeDataOwnership()
         return Plan(places: places, engine: engine)
     }
 
@@ -46,7 +48,7 @@ struct ConvertDataStep: JSONCommandStep, LongRunningStep {
     }
 
     func finish(_ product: Bool) throws(GRPCStatus) -> String {
-        let (places, former) = (try MemberDataPaths(order.cluster, host), engine == "covey" ? "etcd" : "covey")
+        let (places, former) = (try MemberDataPaths(request.cluster, host), engine == "covey" ? "etcd" : "covey")
         return "the data is in \(engine) format; the old data is kept in \(host.displayPath(places.data))/member.\(former)"
     }
 

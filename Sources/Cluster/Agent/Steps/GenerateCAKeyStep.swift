@@ -18,22 +18,22 @@ struct GenerateCAKeyStep: HostStep {
     static let method = RPC.Agent.generateCAKey
     static func name(_ request: AgentPB.GenerateCAKeyRequest) -> String { "ca-key" }
 
-    private let order: AuthorizedRequest<AgentPB.GenerateCAKeyRequest>
+    private let request: AuthorizedRequest<AgentPB.GenerateCAKeyRequest>
     private let host: HostState
-    private var request = AgentPB.SigningRequestFile()
+    private var signingRequest = AgentPB.SigningRequestFile()
 
-    init(_ order: AuthorizedRequest<AgentPB.GenerateCAKeyRequest>, _ host: HostState) { (self.order, self.host) = (order, host) }
+    init(_ request: AuthorizedRequest<AgentPB.GenerateCAKeyRequest>, _ host: HostState) { (self.request, self.host) = (request, host) }
 
     mutating func act() throws(GRPCStatus) -> String {
-        let directory = host.directories.caSet(order.cluster)
-        request = try host.perform { () throws(PKIError) in
+        let directory = host.directories.caSet(request.cluster)
+        signingRequest = try host.perform { () throws(PKIError) in
             try PKIFile.makeDirectories(directory)
             let key = try PrivateKey.generate()
-            try PKIFile.write(key.pem, to: "\(directory)/\(order.role).key.pending", mode: 0o600)
-            return AgentPB.SigningRequestFile(name: order.role, pem: try SigningRequest.create(key: key, commonName: host.host.name).pem)
+            try PKIFile.write(key.pem, to: "\(directory)/\(request.role).key.pending", mode: 0o600)
+            return AgentPB.SigningRequestFile(name: request.role, pem: try SigningRequest.create(key: key, commonName: host.host.name).pem)
         }
-        return "generated a key for the intermediate \(order.role) CA"
+        return "generated a key for the intermediate \(request.role) CA"
     }
 
-    func makeResponse(isChanged: Bool, evidence: String) -> AgentPB.SigningRequestFile { request }
+    func makeResponse(isChanged: Bool, evidence: String) -> AgentPB.SigningRequestFile { signingRequest }
 }

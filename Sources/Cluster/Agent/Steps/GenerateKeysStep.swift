@@ -24,26 +24,28 @@ struct GenerateKeysStep: HostStep {
     static let method = RPC.Agent.requestCertificates
     static func name(_ request: AgentPB.RequestCertificatesRequest) -> String { request.isOfAgent ? "identity-key" : "keys" }
 
-    private let order: AuthorizedRequest<AgentPB.RequestCertificatesRequest>
+    private let request: AuthorizedRequest<AgentPB.RequestCertificatesRequest>
     private let host: HostState
     private var requests: [AgentPB.SigningRequestFile] = []
 
-    init(_ order: AuthorizedRequest<AgentPB.RequestCertificatesRequest>, _ host: HostState) { (self.order, self.host) = (order, host) }
+    init(_ request: AuthorizedRequest<AgentPB.RequestCertificatesRequest>, _ host: HostState) {
+        (self.request, self.host) = (request, host)
+    }
 
     mutating func act() throws(GRPCStatus) -> String {
-        if order.request.isOfAgent {
+        if request.request.isOfAgent {
             requests.append(try host.identity.createCSR())
             return "generated a key for the agent certificate"
         }
-        let hosted = host.cluster(order.cluster)
-        let directory = host.directories.nextTLS(order.cluster)
-        let given = try hosted.operationLock.externalCertificateKinds(order.header)
+        let hosted = host.cluster(request.cluster)
+        let directory = host.directories.nextTLS(request.cluster)
+        let given = try hosted.operationLock.externalCertificateKinds(request.header)
         try hosted.files.makeDirectory()
         try host.perform { () throws(SystemError) in try FileSystem.makeDirectories(directory, mode: 0o750) }
         if !given.isEmpty {
-            try hosted.certificates.importExternal(given, try hosted.operationLock.operationInventory(order.header), into: directory)
+            try hosted.certificates.importExternal(given, try hosted.operationLock.operationInventory(request.header), into: directory)
         }
-        for name in order.names where !given.contains(where: { $0.rawValue == name }) {
+        for name in request.names where !given.contains(where: { $0.rawValue == name }) {
             requests.append(
                 try host.perform { () throws(PKIError) in
                     let key = try PrivateKey.generate()

@@ -27,7 +27,7 @@ protocol AgentStep: SendableMetatype {
     static var allowsCoordinators: Bool { get }
     static func check(_ request: Request, coordinatedBy file: InventoryWatcher.Content, _ host: HostState) throws(GRPCStatus)
 
-    init(_ order: AuthorizedRequest<Request>, _ host: HostState)
+    init(_ authorized: AuthorizedRequest<Request>, _ host: HostState)
 
     /// False for pieces of something that another step processes as a whole; they are not recorded.
     static var isRecorded: Bool { get }
@@ -71,18 +71,18 @@ extension HostStep {
 extension HostState {
     /// `caller`: the name in the caller's certificate.
     func runStep<Step: HostStep>(_ type: Step.Type, _ request: Step.Request, by caller: String) throws(GRPCStatus) -> Step.Response {
-        let order = try authorize(type, request, by: caller)
-        var step = Step(order, self)
+        let authorized = try authorize(type, request, by: caller)
+        var step = Step(authorized, self)
         guard Step.isRecorded else {
             let (isChanged, evidence) = try step.run()
             return step.makeResponse(isChanged: isChanged, evidence: evidence)
         }
-        let (name, records) = (Step.name(request), cluster(order.cluster).steps)
-        try records.began(order.header, name)
+        let (name, records) = (Step.name(request), cluster(authorized.cluster).steps)
+        try records.began(authorized.header, name)
         do throws(GRPCStatus) {
             let (isChanged, evidence) = try step.run()
-            try records.done(order.header, name, evidence)
+            try records.done(authorized.header, name, evidence)
             return step.makeResponse(isChanged: isChanged, evidence: evidence)
-        } catch { throw try records.failed(order.header, name, error) }
+        } catch { throw try records.failed(authorized.header, name, error) }
     }
 }

@@ -18,17 +18,19 @@ struct InstallCertificatesStep: HostStep {
     static let method = RPC.Agent.installCertificates
     static func name(_ request: AgentPB.InstallCertificatesRequest) -> String { request.ofAgent == nil ? "certificates" : "identity" }
 
-    private let order: AuthorizedRequest<AgentPB.InstallCertificatesRequest>
+    private let request: AuthorizedRequest<AgentPB.InstallCertificatesRequest>
     private let host: HostState
 
-    init(_ order: AuthorizedRequest<AgentPB.InstallCertificatesRequest>, _ host: HostState) { (self.order, self.host) = (order, host) }
+    init(_ request: AuthorizedRequest<AgentPB.InstallCertificatesRequest>, _ host: HostState) {
+        (self.request, self.host) = (request, host)
+    }
 
     func act() throws(GRPCStatus) -> String {
-        if let own = order.request.ofAgent { return "now serving serial \(try host.identity.install(own.pem))" }
-        let hosted = host.cluster(order.cluster)
-        let next = host.directories.nextTLS(order.cluster)
-        let given = try hosted.operationLock.externalCertificateKinds(order.header)
-        let first = order.certificates.first?.name ?? given.first?.rawValue
+        if let own = request.request.ofAgent { return "now serving serial \(try host.identity.install(own.pem))" }
+        let hosted = host.cluster(request.cluster)
+        let next = host.directories.nextTLS(request.cluster)
+        let given = try hosted.operationLock.externalCertificateKinds(request.header)
+        let first = request.certificates.first?.name ?? given.first?.rawValue
         guard try host.exists(next), let first else {
             throw GRPCStatus(.failedPrecondition, "no keys were generated for these certificates")
         }
@@ -45,11 +47,11 @@ struct InstallCertificatesStep: HostStep {
 
     private func write(to next: String, without given: [CertificateKind]) throws(PKIError) {
         let issued = CARole.allCases.filter { role in !given.contains { $0.ca == role } }.map { "\($0.rawValue)-ca" }
-        for file in order.caBundles where issued.contains(file.name) {
+        for file in request.caBundles where issued.contains(file.name) {
             _ = try Certificate.chain(pem: file.pem, source: file.name)
             try PKIFile.write(file.pem, to: "\(next)/\(file.name).crt", mode: 0o644)
         }
-        for file in order.certificates where CertificateKind(rawValue: file.name).map({ !given.contains($0) }) == true {
+        for file in request.certificates where CertificateKind(rawValue: file.name).map({ !given.contains($0) }) == true {
             let chain = try Certificate.chain(pem: file.pem, source: file.name)
             let key = try PrivateKey.load("\(next)/\(file.name).key")
             guard chain[0].belongs(to: key) else {

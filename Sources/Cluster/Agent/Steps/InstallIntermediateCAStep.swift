@@ -18,34 +18,34 @@ struct InstallIntermediateCAStep: HostStep {
     static let method = RPC.Agent.installCA
     static func name(_ request: AgentPB.InstallCARequest) -> String { "install-ca" }
 
-    private let order: AuthorizedRequest<AgentPB.InstallCARequest>
+    private let request: AuthorizedRequest<AgentPB.InstallCARequest>
     private let host: HostState
-    private var path: String { "\(host.directories.caSet(order.cluster))/\(order.role)" }
+    private var path: String { "\(host.directories.caSet(request.cluster))/\(request.role)" }
 
-    init(_ order: AuthorizedRequest<AgentPB.InstallCARequest>, _ host: HostState) { (self.order, self.host) = (order, host) }
+    init(_ request: AuthorizedRequest<AgentPB.InstallCARequest>, _ host: HostState) { (self.request, self.host) = (request, host) }
 
     func alreadyDone() -> String? {
         let isHeld = FileSystem.mayExist(path + ".key") || FileSystem.mayExist(path + ".crt")
-        return order.pem.isEmpty && !isHeld ? "no intermediate CA to remove" : nil
+        return request.pem.isEmpty && !isHeld ? "no intermediate CA to remove" : nil
     }
 
     func act() throws(GRPCStatus) -> String {
         let path = path
-        if order.pem.isEmpty {
+        if request.pem.isEmpty {
             for end in [".key", ".crt", ".key.pending", ".bundle"] { try host.perform { try FileSystem.remove(path + end) } }
-            return "removed the intermediate \(order.role) CA"
+            return "removed the intermediate \(request.role) CA"
         }
         let serial = try host.perform { () throws(PKIError) in
-            let certificate = try Certificate.chain(pem: order.pem, source: order.role)[0]
+            let certificate = try Certificate.chain(pem: request.pem, source: request.role)[0]
             guard certificate.isCA, certificate.belongs(to: try PrivateKey.load(path + ".key.pending")) else {
                 throw PKIError.mismatch(certificate: certificate.subject, key: "the key generated on \(host.host.name)")
             }
-            try PKIFile.write(order.pem, to: path + ".crt", mode: 0o600)
-            if !order.bundle.isEmpty { try PKIFile.write(order.bundle, to: path + ".bundle", mode: 0o644) }
+            try PKIFile.write(request.pem, to: path + ".crt", mode: 0o600)
+            if !request.bundle.isEmpty { try PKIFile.write(request.bundle, to: path + ".bundle", mode: 0o644) }
             return Hexadecimal.encode(certificate.serial)
         }
         try host.perform { try FileSystem.rename(path + ".key.pending", to: path + ".key") }
         try host.perform { () throws(SystemError) in try FileSystem.syncParent(of: path) }
-        return "installed the intermediate \(order.role) CA, serial \(serial)"
+        return "installed the intermediate \(request.role) CA, serial \(serial)"
     }
 }

@@ -13,12 +13,12 @@ struct InstallReleaseStep: HostStep {
     static let allowsCoordinators = true
     static func name(_ request: AgentPB.InstallReleaseRequest) -> String { "install" }
 
-    private let order: AuthorizedRequest<AgentPB.InstallReleaseRequest>
+    private let request: AuthorizedRequest<AgentPB.InstallReleaseRequest>
     private let host: HostState
     private(set) var isChanged = false
-    private var slot = ""
+    private var release = ""
 
-    init(_ order: AuthorizedRequest<AgentPB.InstallReleaseRequest>, _ host: HostState) { (self.order, self.host) = (order, host) }
+    init(_ request: AuthorizedRequest<AgentPB.InstallReleaseRequest>, _ host: HostState) { (self.request, self.host) = (request, host) }
 
     static func check(
         _ request: AgentPB.InstallReleaseRequest, coordinatedBy file: InventoryWatcher.Content, _ host: HostState
@@ -27,20 +27,22 @@ struct InstallReleaseStep: HostStep {
     }
 
     mutating func act() throws(GRPCStatus) -> String {
-        let program = host.cluster(order.cluster).memberRelease
+        let memberRelease = host.cluster(request.cluster).memberRelease
         let before = Set(try host.perform { try host.releases.all() }.map(\.name))
-        let found = order.sha256.isEmpty ? try program.installPackage(order.header) : try program.installUpload(order.sha256, order.header)
+        let found =
+            request.sha256.isEmpty
+            ? try memberRelease.installPackage(request.header) : try memberRelease.installUpload(request.sha256, request.header)
         try host.perform { () throws(ReleaseError) in try host.releases.check(found) }
-        try program.checkConfiguration(found)
+        try memberRelease.checkConfiguration(found)
         isChanged = !before.contains(found.name)
-        slot = found.name
+        release = found.name
         let by = found.signer.isEmpty ? "UNSIGNED" : found.origin == "package" ? "from the package" : "signed by \(found.signer)"
         return "\(found.name), \(by), SHA-256 \(found.manifest.sha256)"
     }
 
     func makeResponse(isChanged: Bool, evidence: String) -> AgentPB.InstallReleaseResponse {
         var response = AgentPB.InstallReleaseResponse()
-        response.release = slot
+        response.release = release
         response.isChanged = isChanged
         response.evidence = evidence
         return response

@@ -6,25 +6,25 @@ import Primitives
 import Protobuf
 
 extension CommandRequest: StepRequest {
-    var validationError: String? { command == nil ? "this agent version cannot decode the command \"\(Order.name)\"" : nil }
+    var validationError: String? { command == nil ? "this agent version cannot decode the command \"\(Payload.name)\"" : nil }
 }
 
 extension AuthorizedRequest {
-    func wanted<Order>() -> Order where Request == CommandRequest<Order> {
+    func payload<Payload>() -> Payload where Request == CommandRequest<Payload> {
         guard let wanted = request.command else { unreachable("authorization rejects commands that cannot be decoded") }
         return wanted
     }
 }
 
-protocol JSONCommandStep: AgentStep where Request == CommandRequest<Order>, Response == CommandResponse {
-    associatedtype Order: AgentCommand
+protocol JSONCommandStep: AgentStep where Request == CommandRequest<Payload>, Response == CommandResponse {
+    associatedtype Payload: AgentCommand
     /// Facts for the caller; null when the evidence says everything.
     var facts: JSONValue { get }
 }
 
 extension JSONCommandStep {
     static var method: MethodDescriptor { Request.method }
-    static func name(_ request: Request) -> String { Order.name }
+    static func name(_ request: Request) -> String { Payload.name }
     var facts: JSONValue { .null }
     func makeResponse(isChanged: Bool, evidence: String) -> Response {
         CommandResponse(isChanged: isChanged, evidence: evidence, facts: facts)

@@ -43,11 +43,11 @@ private final class RunningStep<Step: LongRunningStep>: @unchecked Sendable {
     private let hosted: HostedCluster
     private var evidence = ""
 
-    init(_ type: Step.Type, _ order: AuthorizedRequest<Step.Request>, _ host: HostState) throws(GRPCStatus) {
-        header = order.header
-        name = Step.name(order.request)
-        hosted = host.cluster(order.cluster)
-        step = Step(order, host)
+    init(_ type: Step.Type, _ request: AuthorizedRequest<Step.Request>, _ host: HostState) throws(GRPCStatus) {
+        header = request.header
+        name = Step.name(request.request)
+        hosted = host.cluster(request.cluster)
+        step = Step(request, host)
         guard hosted.longSteps.insert(name).inserted else {
             // A caller who lost the connection may ask again until the step is done.
             throw GRPCStatus(.unavailable, "\(host.host.name): \(name) is already in progress")

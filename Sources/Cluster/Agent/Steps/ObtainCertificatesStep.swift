@@ -10,35 +10,35 @@ extension AgentPB.ObtainCertificatesRequest: StepRequest {}
 
 struct ObtainCertificatesStep: LongRunningStep {
     struct Plan: Sendable {
-        var order: RenewalRequest
+        var request: RenewalRequest
         var requests: [AgentPB.SigningRequestFile]
-        var holders: IssuerClient
+        var issuerClient: IssuerClient
     }
 
     static let method = RPC.Agent.obtainCertificates
     static let allowsCoordinators = true
     static func name(_ request: AgentPB.ObtainCertificatesRequest) -> String { "certificates" }
 
-    private let order: AuthorizedRequest<AgentPB.ObtainCertificatesRequest>
+    private let request: AuthorizedRequest<AgentPB.ObtainCertificatesRequest>
     private let host: HostState
     private let hosted: HostedCluster
     private var renewal: RenewalRequest?
 
-    init(_ order: AuthorizedRequest<AgentPB.ObtainCertificatesRequest>, _ host: HostState) {
-        (self.order, self.host, hosted) = (order, host, host.cluster(order.cluster))
+    init(_ request: AuthorizedRequest<AgentPB.ObtainCertificatesRequest>, _ host: HostState) {
+        (self.request, self.host, hosted) = (request, host, host.cluster(request.cluster))
     }
 
     /// Valid certificates are left alone.
     mutating func alreadyDone() throws(GRPCStatus) -> String? {
-        let inventory = try hosted.operationLock.operationInventory(order.header)
+        let inventory = try hosted.operationLock.operationInventory(request.header)
         let all = hosted.certificates.leaves(inventory)
         guard inventory.hosts.contains(where: { $0.name == host.host.name }) else {
             throw host.denied("this host is not in the inventory file")
         }
-        if !order.isForced && all.allSatisfy({ $0.problem == nil && $0.age == .fresh }) { return "already present" }
-        let names = all.flatMap(\.holders)
+        if !request.isForced && all.allSatisfy({ $0.problem == nil && $0.age == .fresh }) { return "already present" }
+        let names = all.flatMap(\.issuerHosts)
         renewal = RenewalRequest(
-            cluster: order.cluster, kinds: all.map(\.kind), holders: inventory.hosts.filter { names.contains($0.name) },
+            cluster: request.cluster, kinds: all.map(\.kind), issuerHosts: inventory.hosts.filter { names.contains($0.name) },
             inventory: inventory, retrySeconds: 0)
         return nil
     }
@@ -47,13 +47,13 @@ struct ObtainCertificatesStep: LongRunningStep {
         try hosted.files.makeDirectory()
         let renewal = try planned()
         return Plan(
-            order: renewal, requests: try hosted.certificates.beginRenewal(renewal),
-            holders: IssuerClient(directories: host.directories, host: host.host.name))
+            request: renewal, requests: try hosted.certificates.beginRenewal(renewal),
+            issuerClient: IssuerClient(directories: host.directories, host: host.host.name))
     }
 
     static func work(_ plan: Plan) async throws(GRPCStatus) -> AgentPB.IssueCertificatesResponse {
-        do throws(IssuerClient.Failure) { return try await plan.holders.requestCertificates(plan.order, plan.requests) } catch {
-            throw GRPCStatus(.unavailable, "\(plan.holders.host): cannot obtain certificates: \(error)")
+        do throws(IssuerClient.Failure) { return try await plan.issuerClient.requestCertificates(plan.request, plan.requests) } catch {
+            throw GRPCStatus(.unavailable, "\(plan.issuerClient.host): cannot obtain certificates: \(error)")
         }
     }
 

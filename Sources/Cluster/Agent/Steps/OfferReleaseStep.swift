@@ -12,17 +12,17 @@ struct OfferReleaseStep: HostStep {
     static let method = RPC.Agent.prepareUpload
     static func name(_ request: AgentPB.PrepareUploadRequest) -> String { "offer" }
 
-    private let order: AuthorizedRequest<AgentPB.PrepareUploadRequest>
+    private let request: AuthorizedRequest<AgentPB.PrepareUploadRequest>
     private let host: HostState
     private var admitted: (manifest: ArtifactManifest, signer: String)?
     private var response = AgentPB.PrepareUploadResponse()
 
-    init(_ order: AuthorizedRequest<AgentPB.PrepareUploadRequest>, _ host: HostState) { (self.order, self.host) = (order, host) }
+    init(_ request: AuthorizedRequest<AgentPB.PrepareUploadRequest>, _ host: HostState) { (self.request, self.host) = (request, host) }
 
     mutating func alreadyDone() throws(GRPCStatus) -> String? {
-        let found = try host.cluster(order.cluster).memberRelease.verifyManifest(order.manifest, order.signature, order.header)
+        let found = try host.cluster(request.cluster).memberRelease.verifyManifest(request.manifest, request.signature, request.header)
         admitted = found
-        guard let there = try host.perform({ try host.releases.slot(sha256: found.manifest.sha256) }), there.problem.isEmpty else {
+        guard let there = try host.perform({ try host.releases.release(sha256: found.manifest.sha256) }), there.problem.isEmpty else {
             return nil
         }
         response.release = there.name
@@ -31,9 +31,9 @@ struct OfferReleaseStep: HostStep {
 
     mutating func act() throws(GRPCStatus) -> String {
         guard let (manifest, signer) = admitted else { throw GRPCStatus(.failedPrecondition, "no binary was offered") }
-        response.received = try host.perform { () throws(ReleaseError) in try host.releases.begin(manifest, order.signature) }
+        response.received = try host.perform { () throws(ReleaseError) in try host.releases.begin(manifest, request.signature) }
         let by = signer.isEmpty ? "UNSIGNED, allowed by the inventory" : "signed by \(signer)"
-        return "\(manifest.slot), \(by), \(response.received) of \(manifest.size) bytes received"
+        return "\(manifest.directoryName), \(by), \(response.received) of \(manifest.size) bytes received"
     }
 
     func makeResponse(isChanged: Bool, evidence: String) -> AgentPB.PrepareUploadResponse { response }

@@ -14,31 +14,31 @@ struct QuarantineDataStep: HostStep {
     static let method = RPC.Agent.quarantine
     static func name(_ request: AgentPB.QuarantineRequest) -> String { "quarantine" }
 
-    private let order: AuthorizedRequest<AgentPB.QuarantineRequest>
+    private let request: AuthorizedRequest<AgentPB.QuarantineRequest>
     private let host: HostState
 
-    init(_ order: AuthorizedRequest<AgentPB.QuarantineRequest>, _ host: HostState) { (self.order, self.host) = (order, host) }
+    init(_ request: AuthorizedRequest<AgentPB.QuarantineRequest>, _ host: HostState) { (self.request, self.host) = (request, host) }
 
     private var directories: AgentPaths { host.directories }
 
     func alreadyDone() throws(GRPCStatus) -> String? {
-        let state = try host.perform { () throws(SupervisorError) in try host.backend.state(order.cluster) }
+        let state = try host.perform { () throws(SupervisorError) in try host.backend.state(request.cluster) }
         guard state.active == "inactive" || state.active == "failed" else {
             throw GRPCStatus(
                 .failedPrecondition,
                 "the server on \(host.host.name) is \(state.active); stop it before its data is quarantined")
         }
-        let inventory = host.storedInventory(order.cluster)
-        let paths = [directories.data(order.cluster, inventory) + "/member", host.identityFile(order.cluster, inventory)]
+        let inventory = host.storedInventory(request.cluster)
+        let paths = [directories.data(request.cluster, inventory) + "/member", host.identityFile(request.cluster, inventory)]
         let isThere = try host.perform { try paths.contains(where: FileSystem.exists) }
         return isThere ? nil : "there is no data"
     }
 
     func act() throws(GRPCStatus) -> String {
-        let cluster = order.cluster
+        let cluster = request.cluster
         let inventory = host.storedInventory(cluster)
         let data = directories.data(cluster, inventory)
-        let label = order.label.isEmpty ? "data" : order.label
+        let label = request.label.isEmpty ? "data" : request.label
         guard isPlainName(label) else { throw GRPCStatus(.invalidArgument, "\"\(label)\" is not a valid directory name") }
         let parent = data.lastIndex(of: "/").map { String(data[..<$0]) } ?? data
         func places(_ moment: Int64) -> [String] { [parent, data].map { "\($0)/quarantine/\(moment)-\(cluster)-\(label)" } }

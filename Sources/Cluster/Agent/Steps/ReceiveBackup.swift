@@ -13,20 +13,22 @@ import Primitives
 import Protobuf
 
 struct ReceiveBackupStep: JSONCommandStep, HostStep {
-    typealias Order = ReceiveBackupCommand
+    typealias Payload = ReceiveBackupCommand
 
-    private let order: AuthorizedRequest<CommandRequest<ReceiveBackupCommand>>
+    private let request: AuthorizedRequest<CommandRequest<ReceiveBackupCommand>>
     private let host: HostState
     private var received: UInt64 = 0
 
-    init(_ order: AuthorizedRequest<CommandRequest<ReceiveBackupCommand>>, _ host: HostState) { (self.order, self.host) = (order, host) }
+    init(_ request: AuthorizedRequest<CommandRequest<ReceiveBackupCommand>>, _ host: HostState) {
+        (self.request, self.host) = (request, host)
+    }
 
     /// How many bytes are here.
     var facts: JSONValue { .number(received) }
 
     mutating func alreadyDone() throws(GRPCStatus) -> String? {
-        let founding = order.wanted().founding
-        let places = try MemberDataPaths(order.cluster, host)
+        let founding = request.payload().founding
+        let places = try MemberDataPaths(request.cluster, host)
         guard let backup = founding.backup else { throw GRPCStatus(.invalidArgument, "the request names no backup") }
         guard try host.perform({ try places.isActivated(founding) || places.isStaged(founding) }) else { return nil }
         received = backup.bytes
@@ -34,8 +36,8 @@ struct ReceiveBackupStep: JSONCommandStep, HostStep {
     }
 
     mutating func act() throws(GRPCStatus) -> String {
-        guard let backup = order.wanted().founding.backup else { return "" }
-        let places = try MemberDataPaths(order.cluster, host)
+        guard let backup = request.payload().founding.backup else { return "" }
+        let places = try MemberDataPaths(request.cluster, host)
         try host.makeDataDirectory(places.data)
         let file = places.received(backup.sha256)
         received = try host.size(of: file) ?? 0

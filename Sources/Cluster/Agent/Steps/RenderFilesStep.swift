@@ -16,13 +16,13 @@ struct RenderFilesStep: HostStep {
     static let allowsCoordinators = true
     static func name(_ request: AgentPB.RenderRequest) -> String { "render" }
 
-    private let order: AuthorizedRequest<AgentPB.RenderRequest>
+    private let request: AuthorizedRequest<AgentPB.RenderRequest>
     private let host: HostState
     private let hosted: HostedCluster
     private(set) var isChanged = false
 
-    init(_ order: AuthorizedRequest<AgentPB.RenderRequest>, _ host: HostState) {
-        (self.order, self.host, hosted) = (order, host, host.cluster(order.cluster))
+    init(_ request: AuthorizedRequest<AgentPB.RenderRequest>, _ host: HostState) {
+        (self.request, self.host, hosted) = (request, host, host.cluster(request.cluster))
     }
 
     static func check(
@@ -36,7 +36,7 @@ struct RenderFilesStep: HostStep {
     mutating func act() throws(GRPCStatus) -> String {
         let (inventory, me) = try wanted()
         guard let ledger = try hosted.records.ledger() else {
-            throw GRPCStatus(.failedPrecondition, "\(host.host.name) has no membership ledger for \(order.cluster)")
+            throw GRPCStatus(.failedPrecondition, "\(host.host.name) has no membership ledger for \(request.cluster)")
         }
         try checkEngine(inventory)
         try hosted.adoptedUnit.change(to: isMember(ledger) ? inventory.adoptedUnit(of: me.name) : nil)
@@ -44,15 +44,15 @@ struct RenderFilesStep: HostStep {
         try hosted.revocations.write()
         let ofServer = try hosted.files.rendered(inventory, me, ledger, forNextStart: true)
         try hosted.files.checkSettings(inventory, ofServer)
-        let unit = try host.perform { () throws(SupervisorError) in try host.backend.state(order.cluster) }
+        let unit = try host.perform { () throws(SupervisorError) in try host.backend.state(request.cluster) }
         // Must come first: after a crash the files no longer say with which settings the server runs.
         hosted.server.recordRunningSettings(unit, ofServer)
         if ledger.state == .pending || ledger.isClosed { try hosted.admission.close(inventory) }
         var changed: [String] = []
-        for file in [RenderedFile(path: host.directories.inventory(order.cluster), text: order.inventory)] + ofServer
+        for file in [RenderedFile(path: host.directories.inventory(request.cluster), text: request.inventory)] + ofServer
         where try hosted.files.writeIfChanged(file) { changed.append(file.path) }
         if !ofServer.isEmpty { changed += try hosted.drift.moveOverridingUnitsAside() + hosted.permissions.repair(ofServer) }
-        if try host.exists(host.directories.tls(order.cluster)) { try hosted.generations.linkClientFiles() }
+        if try host.exists(host.directories.tls(request.cluster)) { try hosted.generations.linkClientFiles() }
         host.crashPoint("render/written")
         try hosted.files.createDataDirectories(inventory)
         try reload(changed)
@@ -63,10 +63,11 @@ struct RenderFilesStep: HostStep {
 
     private func wanted() throws(GRPCStatus) -> (Inventory, Inventory.Host) {
         let inventory: Inventory
-        do throws(InventoryFile.Failure) { inventory = try InventoryFile.parse(Array(order.inventory.utf8), "inventory").inventory } catch {
+        do throws(InventoryFile.Failure) { inventory = try InventoryFile.parse(Array(request.inventory.utf8), "inventory").inventory } catch
+        {
             throw GRPCStatus(.invalidArgument, error.description)
         }
-        guard inventory.name == order.cluster, order.host == host.host.name,
+        guard inventory.name == request.cluster, request.host == host.host.name,
             let me = inventory.hosts.first(where: { $0.name == host.host.name })
         else { throw GRPCStatus(.failedPrecondition, "this host (\(host.host.name)) is not in the inventory") }
         return (inventory, me)
@@ -76,8 +77,8 @@ struct RenderFilesStep: HostStep {
 
     private func checkEngine(_ inventory: Inventory) throws(GRPCStatus) {
         let isForeign = inventory.adoptedUnit(of: host.host.name) != nil
-        if !isForeign, hosted.memberRelease.activeRelease() == nil, let program = inventory.installedBinary {
-            try host.checks.checkEngine(program)
+        if !isForeign, hosted.memberRelease.activeRelease() == nil, let binary = inventory.installedBinary {
+            try host.checks.checkEngine(binary)
         }
         let made = try host.perform { try DataDirectoryFormat.engine(host.directories.data(inventory.name, inventory)) }
         guard made.isEmpty || made == inventory.engine.name else {
@@ -92,7 +93,7 @@ struct RenderFilesStep: HostStep {
     private func reload(_ changed: [String]) throws(GRPCStatus) {
         let isOfUnits = changed.contains { $0.hasPrefix(host.directories.root + "/etc/systemd/") }
         try host.perform { () throws(SupervisorError) in
-            let isStale = try host.backend.needsReload(order.cluster)
+            let isStale = try host.backend.needsReload(request.cluster)
             if isOfUnits || isStale { try host.backend.reload() }
         }
     }

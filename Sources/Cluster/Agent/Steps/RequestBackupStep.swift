@@ -9,25 +9,25 @@ import Linux
 import Planner
 
 struct RequestBackupStep: JSONCommandStep, HostStep {
-    typealias Order = BackupNowCommand
+    typealias Payload = BackupNowCommand
 
-    private let order: AuthorizedRequest<CommandRequest<BackupNowCommand>>
+    private let request: AuthorizedRequest<CommandRequest<BackupNowCommand>>
     private let host: HostState
 
-    init(_ order: AuthorizedRequest<CommandRequest<BackupNowCommand>>, _ host: HostState) { (self.order, self.host) = (order, host) }
+    init(_ request: AuthorizedRequest<CommandRequest<BackupNowCommand>>, _ host: HostState) { (self.request, self.host) = (request, host) }
 
     func alreadyDone() throws(GRPCStatus) -> String? {
-        guard host.storedInventory(order.cluster)?.backup != nil else {
+        guard host.storedInventory(request.cluster)?.backup != nil else {
             throw GRPCStatus(.failedPrecondition, "the active inventory has no backup target (spec.backup.targets)")
         }
-        guard try host.perform({ try host.backupReport(order.cluster) })?.isTaking == true else {
-            throw GRPCStatus(.failedPrecondition, "\(host.host.name) is not the current backup host of \(order.cluster)")
+        guard try host.perform({ try host.backupReport(request.cluster) })?.isTaking == true else {
+            throw GRPCStatus(.failedPrecondition, "\(host.host.name) is not the current backup host of \(request.cluster)")
         }
         return nil
     }
 
     func act() throws(GRPCStatus) -> String {
-        let path = host.directories.backups(order.cluster) + "/" + BackupRunner.requestFileName
+        let path = host.directories.backups(request.cluster) + "/" + BackupRunner.requestFileName
         try host.perform { () throws(SystemError) in try FileSystem.write([], to: path, mode: 0o644) }
         return "backup requested"
     }

@@ -9,17 +9,19 @@ import Operations
 import Planner
 
 struct SetRollbackTargetStep: JSONCommandStep, HostStep {
-    typealias Order = RollbackTargetCommand
+    typealias Payload = RollbackTargetCommand
 
-    private let order: AuthorizedRequest<CommandRequest<RollbackTargetCommand>>
+    private let request: AuthorizedRequest<CommandRequest<RollbackTargetCommand>>
     private let host: HostState
 
-    init(_ order: AuthorizedRequest<CommandRequest<RollbackTargetCommand>>, _ host: HostState) { (self.order, self.host) = (order, host) }
+    init(_ request: AuthorizedRequest<CommandRequest<RollbackTargetCommand>>, _ host: HostState) {
+        (self.request, self.host) = (request, host)
+    }
 
-    private var link: String { host.directories.previousBinaryLink(order.cluster) }
-    private var former: String { host.cluster(order.cluster).memberRelease.previousRelease() ?? "" }
+    private var link: String { host.directories.previousBinaryLink(request.cluster) }
+    private var former: String { host.cluster(request.cluster).memberRelease.previousRelease() ?? "" }
     /// If the slot has been deleted meanwhile, there is no way back either.
-    private func wanted() throws(GRPCStatus) -> InstalledRelease? { try host.perform { try host.releases.slot(order.wanted().slot) } }
+    private func wanted() throws(GRPCStatus) -> InstalledRelease? { try host.perform { try host.releases.release(request.payload().release) } }
 
     func alreadyDone() throws(GRPCStatus) -> String? {
         let name = try wanted()?.name ?? ""

@@ -14,32 +14,32 @@ import Protobuf
 import Recovery
 
 struct StageDataStep: JSONCommandStep, LongRunningStep {
-    typealias Order = StageDataCommand
+    typealias Payload = StageDataCommand
     struct Plan: Sendable {
         var places: MemberDataPaths
         var founding: RebuildSpec
     }
 
-    private let order: AuthorizedRequest<CommandRequest<StageDataCommand>>
+    private let request: AuthorizedRequest<CommandRequest<StageDataCommand>>
     private let host: HostState
-    private var founding: RebuildSpec { order.wanted().founding }
+    private var founding: RebuildSpec { request.payload().founding }
     private var isInPlace = false
 
-    init(_ order: AuthorizedRequest<CommandRequest<StageDataCommand>>, _ host: HostState) { (self.order, self.host) = (order, host) }
+    init(_ request: AuthorizedRequest<CommandRequest<StageDataCommand>>, _ host: HostState) { (self.request, self.host) = (request, host) }
 
     /// True when the new data is already in place, so that nothing needs to be set aside.
     var facts: JSONValue { .bool(isInPlace) }
 
     mutating func alreadyDone() throws(GRPCStatus) -> String? {
-        let places = try MemberDataPaths(order.cluster, host)
+        let places = try MemberDataPaths(request.cluster, host)
         isInPlace = try host.perform { try places.isActivated(founding) || places.isPartlyActivated(founding) }
         let isDone = try host.perform { try isInPlace || places.isStaged(founding) }
         return isDone ? "\(founding.identity)" : nil
     }
 
     func begin() throws(GRPCStatus) -> Plan {
-        let places = try MemberDataPaths(order.cluster, host)
-        try host.requireServerStopped(order.cluster)
+        let places = try MemberDataPaths(request.cluster, host)
+        try host.requireServerStopped(request.cluster)
         for directory in places.directories { try host.makeDataDirectory(directory) }
         // Data of an earlier attempt.
         _ = try host.discardStagedData(places)
@@ -52,7 +52,7 @@ struct StageDataStep: JSONCommandStep, LongRunningStep {
     }
 
     func finish(_ product: Bool) throws(GRPCStatus) -> String {
-        let places = try MemberDataPaths(order.cluster, host)
+        let places = try MemberDataPaths(request.cluster, host)
         // Moved out of the folder that is about to be set aside.
         if let new = places.newLog, let waiting = places.stagedLog { try host.move(new, to: waiting) }
         return "\(founding.identity)"
@@ -67,18 +67,18 @@ struct StageDataStep: JSONCommandStep, LongRunningStep {
 
 /// Gives up the new data before it is in use. The files stay beside the old ones but belong to no member.
 struct DiscardStagedDataStep: JSONCommandStep, HostStep {
-    typealias Order = DiscardStagedDataCommand
+    typealias Payload = DiscardStagedDataCommand
 
-    private let order: AuthorizedRequest<CommandRequest<DiscardStagedDataCommand>>
+    private let request: AuthorizedRequest<CommandRequest<DiscardStagedDataCommand>>
     private let host: HostState
 
-    init(_ order: AuthorizedRequest<CommandRequest<DiscardStagedDataCommand>>, _ host: HostState) {
-        (self.order, self.host) = (order, host)
+    init(_ request: AuthorizedRequest<CommandRequest<DiscardStagedDataCommand>>, _ host: HostState) {
+        (self.request, self.host) = (request, host)
     }
 
     func act() throws(GRPCStatus) -> String {
-        let founding = order.wanted().founding
-        let places = try MemberDataPaths(order.cluster, host)
+        let founding = request.payload().founding
+        let places = try MemberDataPaths(request.cluster, host)
         guard try !host.perform({ try places.isActivated(founding) || places.isPartlyActivated(founding) }) else {
             throw GRPCStatus(
                 .failedPrecondition, "the new data is already active on \(host.host.name); this cannot be undone automatically")

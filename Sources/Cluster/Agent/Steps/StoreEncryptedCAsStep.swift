@@ -9,16 +9,18 @@ import Linux
 import Planner
 
 struct StoreEncryptedCAsStep: JSONCommandStep, HostStep {
-    typealias Order = StoreCAArchiveCommand
+    typealias Payload = StoreCAArchiveCommand
 
-    private let order: AuthorizedRequest<CommandRequest<StoreCAArchiveCommand>>
+    private let request: AuthorizedRequest<CommandRequest<StoreCAArchiveCommand>>
     private let host: HostState
 
-    init(_ order: AuthorizedRequest<CommandRequest<StoreCAArchiveCommand>>, _ host: HostState) { (self.order, self.host) = (order, host) }
+    init(_ request: AuthorizedRequest<CommandRequest<StoreCAArchiveCommand>>, _ host: HostState) {
+        (self.request, self.host) = (request, host)
+    }
 
     func act() throws(GRPCStatus) -> String {
-        let wanted: StoreCAArchiveCommand = order.wanted()
-        let path = host.directories.encryptedCAs(order.cluster)
+        let wanted: StoreCAArchiveCommand = request.payload()
+        let path = host.directories.encryptedCAs(request.cluster)
         // Nobody on this host can open it.
         try host.perform { () throws(SystemError) in try FileSystem.write(wanted.encrypted, to: path, mode: 0o644) }
         return "\(wanted.encrypted.count) bytes, encrypted"

@@ -17,17 +17,17 @@ import Primitives
 import Protobuf
 
 struct UpdateTrustBundleStep: JSONCommandStep, HostStep {
-    typealias Order = TrustCAsCommand
+    typealias Payload = TrustCAsCommand
 
-    private let order: AuthorizedRequest<CommandRequest<TrustCAsCommand>>
+    private let request: AuthorizedRequest<CommandRequest<TrustCAsCommand>>
     private let host: HostState
-    private var wanted: TrustCAsCommand { order.wanted() }
+    private var wanted: TrustCAsCommand { request.payload() }
     private var pem: [UInt8] { Array(wanted.bundle.utf8) }
     private var caSet: [Certificate] = []
     /// Restores the old bundle.
     private var restorePreviousBundle: (() throws(GRPCStatus) -> Void)?
 
-    init(_ order: AuthorizedRequest<CommandRequest<TrustCAsCommand>>, _ host: HostState) { (self.order, self.host) = (order, host) }
+    init(_ request: AuthorizedRequest<CommandRequest<TrustCAsCommand>>, _ host: HostState) { (self.request, self.host) = (request, host) }
 
     mutating func alreadyDone() throws(GRPCStatus) -> String? {
         let pem = pem
@@ -36,14 +36,14 @@ struct UpdateTrustBundleStep: JSONCommandStep, HostStep {
             throw GRPCStatus(.invalidArgument, "the bundle contains a certificate that is not a CA certificate")
         }
         try checkOwnCertificatesStayValid()
-        guard let file = host.trustFile(wanted.role, order.cluster), try host.perform({ try FileSystem.readIfExists(file) }) == pem,
+        guard let file = host.trustFile(wanted.role, request.cluster), try host.perform({ try FileSystem.readIfExists(file) }) == pem,
             try verificationFailure() == nil
         else { return nil }
         return names
     }
 
     mutating func act() throws(GRPCStatus) -> String {
-        let (pem, role, cluster, host) = (pem, wanted.role, order.cluster, host)
+        let (pem, role, cluster, host) = (pem, wanted.role, request.cluster, host)
         // This bundle is passed on to the hosts for which this one issues certificates.
         let held = "\(host.directories.caSet(cluster))/\(role.rawValue).bundle"
         if try host.exists(held) { try host.perform { () throws(SystemError) in try FileSystem.write(pem, to: held, mode: 0o644) } }
@@ -67,7 +67,7 @@ struct UpdateTrustBundleStep: JSONCommandStep, HostStep {
 
     /// A server reads its files again before the next handshake, so one look is enough.
     func verify() throws(GRPCStatus) {
-        guard let failure = try verificationFailure() else { return host.cluster(order.cluster).generations.removeOld() }
+        guard let failure = try verificationFailure() else { return host.cluster(request.cluster).generations.removeOld() }
         try restorePreviousBundle?()
         throw GRPCStatus(.failedPrecondition, "\(host.host.name): \(failure); the previous CA bundle was restored")
     }
@@ -75,7 +75,7 @@ struct UpdateTrustBundleStep: JSONCommandStep, HostStep {
     private var names: String { "trusts " + caSet.map(\.commonName).joined(separator: ", ") }
 
     private func checkOwnCertificatesStayValid() throws(GRPCStatus) {
-        let (host, cluster, caSet) = (host, order.cluster, caSet)
+        let (host, cluster, caSet) = (host, request.cluster, caSet)
         guard let role = CARole(rawValue: wanted.role.rawValue) else {
             return try host.perform { () throws(PKIError) in
                 let chain = try Certificate.load(host.directories.certificate), key = try PrivateKey.load(host.directories.key)
@@ -101,8 +101,8 @@ struct UpdateTrustBundleStep: JSONCommandStep, HostStep {
     /// Why the port does not accept certificates of exactly these authorities; nil when it does, or when nothing runs there.
     private func verificationFailure() throws(GRPCStatus) -> String? {
         // Upstream's server reads the bundle at its next start, which the caller orders.
-        if wanted.role != .agent, host.storedInventory(order.cluster)?.installedBinary != nil { return nil }
-        guard let taken = try host.acceptedCAs(wanted.role, order.cluster) else { return nil }
+        if wanted.role != .agent, host.storedInventory(request.cluster)?.installedBinary != nil { return nil }
+        guard let taken = try host.acceptedCAs(wanted.role, request.cluster) else { return nil }
         return taken == Set(caSet.map(\.commonName))
             ? nil : "the port accepts certificates issued by \(taken.sorted().joined(separator: " and "))"
     }

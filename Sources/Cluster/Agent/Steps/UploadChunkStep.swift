@@ -13,19 +13,19 @@ struct UploadChunkStep: HostStep {
     static let isRecorded = false
     static func name(_ request: AgentPB.UploadReleaseRequest) -> String { "upload" }
 
-    private let order: AuthorizedRequest<AgentPB.UploadReleaseRequest>
+    private let request: AuthorizedRequest<AgentPB.UploadReleaseRequest>
     private let host: HostState
     private var received: UInt64 = 0
 
-    init(_ order: AuthorizedRequest<AgentPB.UploadReleaseRequest>, _ host: HostState) { (self.order, self.host) = (order, host) }
+    init(_ request: AuthorizedRequest<AgentPB.UploadReleaseRequest>, _ host: HostState) { (self.request, self.host) = (request, host) }
 
     mutating func act() throws(GRPCStatus) -> String {
-        if let size = try host.appendBackupChunk(order.request, order.cluster) {
+        if let size = try host.appendBackupChunk(request.request, request.cluster) {
             received = size
             return ""
         }
         received = try host.perform { () throws(ReleaseError) in
-            try host.releases.append(order.sha256, at: order.offset, order.data)
+            try host.releases.append(request.sha256, at: request.offset, request.data)
         }
         host.crashPoint("upload/acted")
         return ""

@@ -17,12 +17,12 @@ struct WriteLedgerStep: HostStep {
     static let allowsCoordinators = true
     static func name(_ request: AgentPB.WriteLedgerRequest) -> String { "ledger" }
 
-    private let order: AuthorizedRequest<AgentPB.WriteLedgerRequest>
+    private let request: AuthorizedRequest<AgentPB.WriteLedgerRequest>
     private let host: HostState
     private let hosted: HostedCluster
 
-    init(_ order: AuthorizedRequest<AgentPB.WriteLedgerRequest>, _ host: HostState) {
-        (self.order, self.host, hosted) = (order, host, host.cluster(order.cluster))
+    init(_ request: AuthorizedRequest<AgentPB.WriteLedgerRequest>, _ host: HostState) {
+        (self.request, self.host, hosted) = (request, host, host.cluster(request.cluster))
     }
 
     /// An agent may add members named in the file. It may neither remove anybody nor create a cluster where there was one before.
@@ -50,7 +50,7 @@ struct WriteLedgerStep: HostStep {
     func alreadyDone() throws(GRPCStatus) -> String? {
         let current = try hosted.records.ledger()
         guard let wanted = try wanted() else {
-            return try host.exists(host.directories.ledger(order.cluster)) ? nil : "no ledger to discard"
+            return try host.exists(host.directories.ledger(request.cluster)) ? nil : "no ledger to discard"
         }
         if let current, current != wanted { try check(wanted, after: current) }
         // An earlier attempt may have been interrupted between the ledger and its server.
@@ -70,9 +70,9 @@ struct WriteLedgerStep: HostStep {
 
     /// The ledger in the order; nil to delete the current one.
     private func wanted() throws(GRPCStatus) -> Ledger? {
-        if order.ledger.isEmpty { return nil }
-        guard let json = try? JSONValue(parsing: order.ledger), let wanted = Ledger(json), wanted.cluster == order.cluster else {
-            throw GRPCStatus(.invalidArgument, "the request does not contain a valid ledger for \(order.cluster)")
+        if request.ledger.isEmpty { return nil }
+        guard let json = try? JSONValue(parsing: request.ledger), let wanted = Ledger(json), wanted.cluster == request.cluster else {
+            throw GRPCStatus(.invalidArgument, "the request does not contain a valid ledger for \(request.cluster)")
         }
         return wanted
     }
@@ -92,9 +92,9 @@ struct WriteLedgerStep: HostStep {
     }
 
     private func archiveLedger() throws(GRPCStatus) -> String {
-        let path = host.directories.ledger(order.cluster)
+        let path = host.directories.ledger(request.cluster)
         // The copy is deleted first, because otherwise it would be used to restore the ledger.
-        try host.perform { try FileSystem.remove(host.directories.ledgerCopy(order.cluster)) }
+        try host.perform { try FileSystem.remove(host.directories.ledgerCopy(request.cluster)) }
         let aside = HostState.unusedPath(host.now) { "\(path).void-\($0)" }
         try host.perform { try FileSystem.rename(path, to: aside) }
         try host.perform { () throws(SystemError) in try FileSystem.syncParent(of: path) }
@@ -104,7 +104,7 @@ struct WriteLedgerStep: HostStep {
     /// The incarnation was replaced while the host was away, so its server must not be started again with its data.
     private func runsWithoutMembership(_ ledger: Ledger) throws(GRPCStatus) -> Bool {
         guard ledger.state == .active, !ledger.members.contains(where: { $0.name == host.host.name }) else { return false }
-        let unit = try host.perform { () throws(SupervisorError) in try host.backend.state(order.cluster) }
+        let unit = try host.perform { () throws(SupervisorError) in try host.backend.state(request.cluster) }
         return unit.isEnabled || unit.active == "active" || unit.active == "activating"
     }
 }

@@ -30,13 +30,14 @@ package final class BackupArchive {
 
         /// The backup and change segments needed for a restore, from one timeline (nil for the newest).
         package func chain(
-            _ wish: RestoreChain.RestorePoint, in history: BackupTimeline? = nil, acceptsUnverified: Bool = false
+            _ restorePoint: RestoreChain.RestorePoint, in history: BackupTimeline? = nil, acceptsUnverified: Bool = false
         ) throws(ArchiveError) -> RestoreChain {
-            let named: BackupTimeline? = if case .backup(let name) = wish { name.history } else { nil }
+            let named: BackupTimeline? = if case .backup(let name) = restorePoint { name.history } else { nil }
             guard let history = named ?? history ?? newestHistory else { throw .chain(.noBackup) }
             do throws(RestoreChain.Refusal) {
                 return try RestoreChain(
-                    wish, manifests: manifests.filter { $0.name.history == history }, segments: segments.filter { $0.history == history },
+                    restorePoint, manifests: manifests.filter { $0.name.history == history },
+                    segments: segments.filter { $0.history == history },
                     known: known[history], acceptsUnverified: acceptsUnverified)
             } catch { throw .chain(error) }
         }

@@ -28,16 +28,16 @@ extension BackupRunner {
         package var bytesFree: Int64 = 1 << 30
 
         package init(
-            cluster: String, order: BackupSettings, host: String, endpoints: [String], tls: ClientConfiguration.TLS?,
-            directory: String, program: String, programVersion: String, inventoryDigest: String, inventoryGeneration: Int64
+            cluster: String, backupSettings: BackupSettings, host: String, endpoints: [String], tls: ClientConfiguration.TLS?,
+            directory: String, binary: String, programVersion: String, inventoryDigest: String, inventoryGeneration: Int64
         ) {
             self.cluster = cluster
-            self.backup = order
+            self.backup = backupSettings
             self.host = host
             self.endpoints = endpoints
             self.tls = tls
             self.directory = directory
-            self.binary = program
+            self.binary = binary
             self.programVersion = programVersion
             self.inventoryDigest = inventoryDigest
             self.inventoryGeneration = inventoryGeneration

@@ -85,7 +85,7 @@ package final class BackupRunner: Sendable {
         for name in bestEffort({ try FileSystem.names(in: directory) }) ?? [] where name.hasPrefix(copies) {
             FileSystem.removeBestEffort(directory + "/" + name)
         }
-        TestRestore(program: "", directory: directory + "/trial").removeDirectory()
+        TestRestore(binary: "", directory: directory + "/trial").removeDirectory()
     }
 
     // MARK: The loop
@@ -199,11 +199,11 @@ package final class BackupRunner: Sendable {
             // Cancellation is checked above.
             try? await Task.sleep(nanoseconds: 500_000_000)
         }
-        let order = ChangeRecorder.Settings(
+        let recorderSettings = ChangeRecorder.Settings(
             history, host: settings.host, programVersion: settings.programVersion, recipients: recipients,
             everySeconds: settings.backup.changesSeconds, poller.clock, endpoint: poller.current.own)
         let known = reportFile.known(place.name)
-        let recorder = ChangeRecorder(client, place.changes, order, after: known.changesRevision, moment: known.changesMoment)
+        let recorder = ChangeRecorder(client, place.changes, recorderSettings, after: known.changesRevision, moment: known.changesMoment)
         place.recorder.withLock { $0 = recorder }
         await recorder.run()
     }
@@ -249,15 +249,15 @@ package final class BackupRunner: Sendable {
     private func backUp(_ due: [TargetState], _ group: inout DiscardingTaskGroup) async {
         let copy = LocalCopy(settings.directory)
         let staged: StagedSnapshot
-        let witnesses: BackupVerifier
-        do throws(ArchiveError) { (staged, witnesses) = try await stage(copy.path) } catch {
+        let verifier: BackupVerifier
+        do throws(ArchiveError) { (staged, verifier) = try await stage(copy.path) } catch {
             for place in due { failed(place, error) }
             return reportPhase()
         }
-        let verdict = Task { await testRestore(staged, witnesses) }
+        let verdict = Task { await testRestore(staged, verifier) }
         with(due, &group) { work, place in
             do throws(ArchiveError) {
-                let manifest = try await work.send(staged, witnesses, place)
+                let manifest = try await work.send(staged, verifier, place)
                 await work.finalize(place, manifest, await verdict.value)
             } catch { work.failed(place, error) }
             work.reportPhase(done: place)
@@ -279,11 +279,11 @@ package final class BackupRunner: Sendable {
             var staged = try await StagedSnapshot.take(
                 client, own, to: path, rateBytesMax: settings.backup.rateBytesMax, leavesFree: settings.bytesFree)
             do throws(BackupVerifier.Failure) {
-                let witnesses = try await BackupVerifier.collect(client, voters, revision: staged.facts.revision)
-                (staged.facts.hashKV, staged.facts.keys) = (witnesses.hash, witnesses.keys)
+                let verifier = try await BackupVerifier.collect(client, voters, revision: staged.facts.revision)
+                (staged.facts.hashKV, staged.facts.keys) = (verifier.hash, verifier.keys)
                 // Record the compaction revision too, because the hash depends on it.
-                staged.facts.compactRevision = witnesses.compactRevision
-                return (staged, witnesses)
+                staged.facts.compactRevision = verifier.compactRevision
+                return (staged, verifier)
             } catch {
                 // The revision was compacted during the copy. Retry with a fresh copy.
                 guard error == .compacted, !isLast else { throw .cluster("\(error)") }
@@ -293,7 +293,7 @@ package final class BackupRunner: Sendable {
     }
 
     private func send(
-        _ staged: StagedSnapshot, _ witnesses: BackupVerifier, _ place: TargetState
+        _ staged: StagedSnapshot, _ verifier: BackupVerifier, _ place: TargetState
     ) async throws(ArchiveError) -> BackupManifest {
         let backup = FullBackup(to: recipients, rateBytesMax: settings.backup.rateBytesMax)
         let (history, settings) = (history, settings)
@@ -302,7 +302,7 @@ package final class BackupRunner: Sendable {
         let manifest = try await place.thread.run { target throws(ArchiveError) in
             let manifest = try backup.take(staged, in: history, into: target, host: settings.host, operatorFiles: settings.operatorFiles())
             {
-                $0.witnesses = witnesses.endpoints
+                $0.verifier = verifier.endpoints
                 ($0.serverVersion, $0.programVersion) = (version, settings.programVersion)
                 ($0.inventoryDigest, $0.inventoryGeneration) = (settings.inventoryDigest, settings.inventoryGeneration)
             }
@@ -325,12 +325,12 @@ package final class BackupRunner: Sendable {
     }
 
     /// Runs a test restore of the copy. Returns how it differs from the cluster; nil if it matches.
-    private func testRestore(_ staged: StagedSnapshot, _ witnesses: BackupVerifier) async -> String? {
-        let trial = TestRestore(program: settings.binary, directory: settings.directory + "/trial")
+    private func testRestore(_ staged: StagedSnapshot, _ verifier: BackupVerifier) async -> String? {
+        let trial = TestRestore(binary: settings.binary, directory: settings.directory + "/trial")
         do throws(TestRestore.Failure) {
             let outcome = try await trial.run(
-                staged.path, revision: witnesses.revision, compactRevision: witnesses.compactRevision, usesAuth: staged.facts.usesAuth)
-            return witnesses.difference(outcome)
+                staged.path, revision: verifier.revision, compactRevision: verifier.compactRevision, usesAuth: staged.facts.usesAuth)
+            return verifier.difference(outcome)
         } catch { return "\(error)" }
     }
 

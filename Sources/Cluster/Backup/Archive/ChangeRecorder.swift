@@ -78,11 +78,11 @@ package final class ChangeRecorder: Sendable {
     private static let quietNanoseconds: UInt64 = 60_000_000_000
 
     /// `revision`: the target already has everything up to it. `moment`: the time up to which the target is complete.
-    package init(_ client: Client, _ target: TargetThread, _ order: Settings, after revision: Int64, moment: Moment?) {
+    package init(_ client: Client, _ target: TargetThread, _ recorderSettings: Settings, after revision: Int64, moment: Moment?) {
         self.client = client
         self.target = target
-        self.settings = order
-        state = Mutex(State(segment: Self.segment(order), progress: Progress(revision: revision, moment: moment)))
+        self.settings = recorderSettings
+        state = Mutex(State(segment: Self.segment(recorderSettings), progress: Progress(revision: revision, moment: moment)))
     }
 
     package var progress: Progress { state.withLock { $0.progress } }
@@ -94,8 +94,8 @@ package final class ChangeRecorder: Sendable {
         }
     }
 
-    private static func segment(_ order: Settings) -> SegmentWriter {
-        SegmentWriter(order.history, host: order.host, programVersion: order.programVersion)
+    private static func segment(_ recorderSettings: Settings) -> SegmentWriter {
+        SegmentWriter(recorderSettings.history, host: recorderSettings.host, programVersion: recorderSettings.programVersion)
     }
 
     /// Runs until the task is cancelled.

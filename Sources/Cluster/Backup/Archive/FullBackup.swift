@@ -31,7 +31,7 @@ package struct FullBackup: Sendable {
         let isEncrypted = !recipients.isEmpty
         let source = try DatabaseFile(staged.path)
         let stored = try send(name.snapshot(isEncrypted: isEncrypted), target) { writer throws(ArchiveError) in
-            var pace = ByteRateLimiter(bytesPerSecond: rateBytesMax)
+            var limiter = ByteRateLimiter(bytesPerSecond: rateBytesMax)
             var offset = 0
             while true {
                 let chunk: [UInt8]
@@ -39,7 +39,7 @@ package struct FullBackup: Sendable {
                 if chunk.isEmpty { return }
                 offset += chunk.count
                 try writer.append(chunk)
-                pace.block(after: chunk.count)
+                limiter.block(after: chunk.count)
             }
         }
         var manifest = BackupManifest(
@@ -71,12 +71,12 @@ package struct FullBackup: Sendable {
     package func readBack(_ manifest: BackupManifest, from target: any BackupTarget) throws(ArchiveError) {
         let reader = PackedReader(target, manifest.snapshotName, with: [ownKey])
         let digest = SHA256Digest()
-        var pace = ByteRateLimiter(bytesPerSecond: rateBytesMax)
+        var limiter = ByteRateLimiter(bytesPerSecond: rateBytesMax)
         var bytes: Int64 = 0
         while let chunk = try reader.next() {
             digest.update(chunk)
             bytes += Int64(chunk.count)
-            pace.block(after: chunk.count)
+            limiter.block(after: chunk.count)
         }
         guard reader.stored == manifest.stored else {
             throw .differs(name: manifest.snapshotName, what: "the \(reader.stored?.bytes ?? 0) bytes read back differ from those written")

@@ -22,9 +22,9 @@ final class ReplayedChanges {
     private(set) var isComplete = false
 
     /// Collects the changes after `revision`.
-    init(after revision: Int64, _ wish: RestoreChain.RestorePoint, near path: String) throws(ArchiveError) {
+    init(after revision: Int64, _ restorePoint: RestoreChain.RestorePoint, near path: String) throws(ArchiveError) {
         self.revision = revision
-        self.restorePoint = wish
+        self.restorePoint = restorePoint
         pairs = try SpooledPairs(near: path)
     }
 

@@ -30,7 +30,7 @@ package struct StagedSnapshot: Sendable {
         _ client: Client, _ endpoint: String, to path: String, rateBytesMax: Int64, leavesFree bytesFree: Int64
     ) async throws(ArchiveError) -> StagedSnapshot {
         let file = try DigestedFile(path)
-        var pace = ByteRateLimiter(bytesPerSecond: rateBytesMax)
+        var limiter = ByteRateLimiter(bytesPerSecond: rateBytesMax)
         var check = ImageCheck()
         var taken: Moment?
         let stream = client.maintenance.snapshot(SnapshotRequest(), CallOptions(endpoint: endpoint))
@@ -47,7 +47,7 @@ package struct StagedSnapshot: Sendable {
             }
             try file.append(chunk.blob)
             check.update(chunk.blob)
-            await pace.wait(after: chunk.blob.count)
+            await limiter.wait(after: chunk.blob.count)
         }
         if let damage = check.damage() { throw .cluster("the snapshot of \(endpoint) \(damage)") }
         let stored = try file.finish()

@@ -20,8 +20,8 @@ package struct TestRestore {
     /// How long the member may take to start on a large store.
     package var startSeconds: UInt64 = 900
 
-    package init(program: String, directory: String) {
-        self.binary = program
+    package init(binary: String, directory: String) {
+        self.binary = binary
         self.directory = directory
     }
 

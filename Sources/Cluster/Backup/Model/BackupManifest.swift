@@ -50,7 +50,7 @@ package struct BackupManifest: Equatable, Sendable {
     package var serverVersion: String
     package var programVersion: String
     /// The names of the voters that had the same hash at that revision.
-    package var witnesses: [String]
+    package var verifiedBy: [String]
     /// The digest of the inventory in effect.
     package var inventoryDigest: String
     package var inventoryGeneration: Int64
@@ -69,7 +69,7 @@ package struct BackupManifest: Equatable, Sendable {
         self.snapshot = snapshot
         self.recipients = recipients
         self.host = host
-        (serverVersion, programVersion, witnesses) = ("", "", [])
+        (serverVersion, programVersion, verifiedBy) = ("", "", [])
         (inventoryDigest, inventoryGeneration) = ("", 0)
         state = .taken
     }
@@ -121,7 +121,7 @@ extension BackupManifest {
             .init("compactRevision", .number(facts.compactRevision)), .init("hashKV", facts.hashKV.map { .number($0) } ?? .null),
             .init("keys", .number(facts.keys)), .init("records", .number(facts.records)), .init("leases", .number(facts.leases)),
             .init("auth", .bool(facts.usesAuth)), .init("authRevision", .number(facts.authRevision)),
-            .init("alarms", .array(facts.alarms.map { .string($0) })), .init("verifiedBy", .array(witnesses.map { .string($0) })),
+            .init("alarms", .array(facts.alarms.map { .string($0) })), .init("verifiedBy", .array(verifiedBy.map { .string($0) })),
             .init("recipients", .array(recipients.map { .string($0) })), .init("stored", stored.json), .init("snapshot", snapshot.json),
         ]
         if let operatorBundle { members.append(.init("operatorBundle", operatorBundle.json)) }
@@ -170,7 +170,7 @@ extension BackupManifest {
         operatorBundle = Stored(json["operatorBundle"])
         serverVersion = json["serverVersion"]?.string ?? ""
         programVersion = json["coveyVersion"]?.string ?? ""
-        witnesses = try texts("verifiedBy")
+        verifiedBy = try texts("verifiedBy")
         inventoryDigest = json["inventoryDigest"]?.string ?? ""
         inventoryGeneration = try number("inventoryGeneration")
         switch json["state"]?.string {

@@ -71,11 +71,11 @@ package struct RestoreChain: Equatable, Sendable {
 
     /// Unverified backups are used only when `acceptsUnverified` is set, and suspect ones only when asked for by name.
     package init(
-        _ wish: RestorePoint, manifests: [BackupManifest], segments: [ChangeSegmentName], known: ChangesHeartbeat? = nil,
+        _ restorePoint: RestorePoint, manifests: [BackupManifest], segments: [ChangeSegmentName], known: ChangesHeartbeat? = nil,
         acceptsUnverified: Bool = false
     ) throws(Refusal) {
-        self.restorePoint = wish
-        if case .backup(let name) = wish {
+        self.restorePoint = restorePoint
+        if case .backup(let name) = restorePoint {
             guard let manifest = manifests.first(where: { $0.name == name }) else { throw .noBackup }
             (base, self.segments, revision) = (manifest, [], manifest.facts.revision)
             return
@@ -83,7 +83,7 @@ package struct RestoreChain: Equatable, Sendable {
         let usable = manifests.filter { acceptsUnverified ? !$0.state.isSuspect : $0.state.isVerified }.sorted { $0.name < $1.name }
         guard let oldest = usable.first else { throw .noBackup }
         let before = usable.filter { manifest in
-            switch wish {
+            switch restorePoint {
             case .revision(let revision): manifest.facts.revision <= revision
             // Times in names are rounded down to a second.
             case .moment(let moment): manifest.name.taken.seconds < moment.seconds
@@ -94,10 +94,10 @@ package struct RestoreChain: Equatable, Sendable {
         self.base = base
         let (chain, end) = Self.chain(from: base.facts.revision, segments.filter { $0.history == base.name.history }.sorted())
         firstRevisionAfterGap = segments.filter { $0.history == base.name.history && $0.first > end + 1 }.map(\.first).min() ?? 0
-        switch wish {
+        switch restorePoint {
         case .newest, .backup: (self.segments, revision) = (chain, end)
         case .revision(let wanted):
-            guard wanted <= end else { throw .missing(after: end, wish) }
+            guard wanted <= end else { throw .missing(after: end, restorePoint) }
             (self.segments, revision) = (chain.filter { $0.first <= wanted }, wanted)
         case .moment(let moment):
             // The target must be known to be complete up to the requested time. A lack of changes could mean an idle cluster or missing
@@ -105,7 +105,7 @@ package struct RestoreChain: Equatable, Sendable {
             let words =
                 (chain.last.map { [$0.complete] } ?? []) + (known.map { $0.revision <= end ? [$0.moment] : [] } ?? [])
                 + usable.filter { $0.facts.revision <= end }.map(\.name.taken)
-            guard words.contains(where: { $0 >= moment }) else { throw .missing(after: end, wish) }
+            guard words.contains(where: { $0 >= moment }) else { throw .missing(after: end, restorePoint) }
             // The revision at that time is unknown until the segments are read.
             (self.segments, revision) = (chain, nil)
         }

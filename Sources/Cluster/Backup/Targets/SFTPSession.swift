@@ -308,8 +308,8 @@ final class SFTPSession {
     private func ended() -> SFTPFailure {
         _ = fcntl(standardError, F_SETFL, O_NONBLOCK)
         // ssh prints the reason and then ends; the pipe closes a moment later.
-        var wish = pollfd(fd: standardError, events: Int16(POLLIN), revents: 0)
-        _ = unsafe poll(&wish, 1, 1000)
+        var pollEntry = pollfd(fd: standardError, events: Int16(POLLIN), revents: 0)
+        _ = unsafe poll(&pollEntry, 1, 1000)
         var buffer = [UInt8](repeating: 0, count: 8192)
         let count = unsafe Glibc.read(standardError, &buffer, buffer.count)
         let lines = String(decoding: buffer.prefix(max(0, count)), as: UTF8.self).split(whereSeparator: \.isNewline)

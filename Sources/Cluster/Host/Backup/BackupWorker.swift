@@ -55,8 +55,8 @@ package struct BackupWorker: Sendable {
         let path = directories.inventory(cluster)
         do {
             let inventory = try InventoryFile.read(path).inventory
-            guard let order = inventory.backup else { return 0 }
-            let settings = try settings(inventory, order)
+            guard let backupSettings = inventory.backup else { return 0 }
+            let settings = try settings(inventory, backupSettings)
             try FileSystem.makeDirectories(settings.directory)
             let began = text(path)
             let task = Task { await runBackups(settings) }
@@ -94,21 +94,21 @@ package struct BackupWorker: Sendable {
 
     private struct ConfigurationError: Error, CustomStringConvertible { var description: String }
 
-    private func settings(_ inventory: Inventory, _ order: BackupSettings) throws -> BackupRunner.Settings {
+    private func settings(_ inventory: Inventory, _ backupSettings: BackupSettings) throws -> BackupRunner.Settings {
         let configuration = directories.configuration(cluster)
         var host = String(decoding: text(directories.hostNameFile(cluster)), as: UTF8.self)
         // Agents of earlier releases leave no name. The member has the same one.
         if host.isEmpty, case .text(let member)? = (try? YAMLNode.parse(text(configuration + "/server.yaml")))?["name"]?.scalar {
             host = member
         }
-        guard !host.isEmpty, let program = MemberProcess.installedBinary() else {
+        guard !host.isEmpty, let binary = MemberProcess.installedBinary() else {
             throw ConfigurationError(
                 description: "\(directories.hostNameFile(cluster)) does not contain this host's name; restart the agent")
         }
         var settings = BackupRunner.Settings(
-            cluster: cluster, order: order, host: host, endpoints: inventory.voters.map(\.clientURL),
+            cluster: cluster, backupSettings: backupSettings, host: host, endpoints: inventory.voters.map(\.clientURL),
             tls: TLSCredentials(toMembersOf: inventory, in: configuration + "/client").tls,
-            directory: directories.backups(cluster), program: program, programVersion: ReleaseVersion.covey,
+            directory: directories.backups(cluster), binary: binary, programVersion: ReleaseVersion.covey,
             inventoryDigest: inventory.digest.hex, inventoryGeneration: inventory.generation)
         settings.login = try login()
         settings.operatorFiles = { operatorFiles }

@@ -16,14 +16,15 @@ enum BackupHealthCheck: HostHealthCheck {
 
     static func evaluate(_ member: HealthCheckContext, _ host: HostState) throws(SystemError) -> HealthFinding? {
         // Before the first report there is nothing to say.
-        guard let order = member.inventory?.backup, let report = try host.backupReport(member.cluster) else { return nil }
+        guard let backupSettings = member.inventory?.backup, let report = try host.backupReport(member.cluster) else { return nil }
         let now = Moment(seconds: host.now)
         let journal = "journalctl -u covey-backup@\(member.cluster)"
         let reportAge = now.seconds - report.written.seconds
         let isStale = reportAge > staleReportSeconds
         guard isStale || report.isTaking else { return nil }
         let level =
-            report.isTaking ? BackupHealth(order.schedule, verified: report.verified?.taken, since: report.since, now: now).level : .good
+            report.isTaking
+            ? BackupHealth(backupSettings.schedule, verified: report.verified?.taken, since: report.since, now: now).level : .good
         let last = report.verified.map { "the last verified backup was taken at \($0.taken)" } ?? "no backup has been verified yet"
         let trouble =
             isStale
@@ -36,7 +37,7 @@ enum BackupHealthCheck: HostHealthCheck {
         }
         if isStale { return HealthFinding(trouble: .backup, evidence: trouble ?? last, remedy: "on \(host.host.name): \(journal)") }
         if let trouble { return HealthFinding(trouble: .backupTarget, evidence: trouble, remedy: "") }
-        if order.changesSeconds > 0, let late = laggingTarget(report, now) {
+        if backupSettings.changesSeconds > 0, let late = laggingTarget(report, now) {
             return HealthFinding(trouble: .backupTarget, evidence: late, remedy: journal)
         }
         return HealthFinding(trouble: .backupsAreGood, evidence: healthySummary(report, last), remedy: "")
@@ -79,8 +80,8 @@ package struct BackupAge: Sendable, Equatable {
 extension HostState {
     /// Nil when no backups are configured.
     package func backupAge(_ cluster: String, _ inventory: Inventory) -> BackupAge? {
-        guard let order = inventory.backup, let report = fileErrors.reporting(else: nil, { try backupReport(cluster) }) else { return nil }
-        return BackupAge(report, order.schedule, now: now)
+        guard let backupSettings = inventory.backup, let report = fileErrors.reporting(else: nil, { try backupReport(cluster) }) else { return nil }
+        return BackupAge(report, backupSettings.schedule, now: now)
     }
 
     package func backupReport(_ cluster: String) throws(SystemError) -> BackupReport? {

@@ -44,7 +44,7 @@ package struct ReleaseStore: Sendable {
         self.sandbox = trial
     }
 
-    package func path(_ slot: InstalledRelease) -> String { "\(directory)/\(slot.name)/\(slot.manifest.engine)" }
+    package func path(_ release: InstalledRelease) -> String { "\(directory)/\(release.name)/\(release.manifest.engine)" }
 
     private func incoming(_ sha256: String) -> String { "\(directory)/.incoming-\(sha256)" }
 
@@ -52,42 +52,42 @@ package struct ReleaseStore: Sendable {
 
     /// The newest first.
     package func all() throws(ReleaseError) -> [InstalledRelease] {
-        try onDisk { try FileSystem.namesIfExists(in: directory).compactMap { try slot($0) } }.sorted {
+        try onDisk { try FileSystem.namesIfExists(in: directory).compactMap { try release($0) } }.sorted {
             ($1.installed, $1.name) < ($0.installed, $0.name)
         }
     }
 
     /// Nil when there is no such slot. Only sizes are compared here; `check` compares the contents.
-    package func slot(_ name: String) throws(ReleaseError) -> InstalledRelease? {
+    package func release(_ name: String) throws(ReleaseError) -> InstalledRelease? {
         guard !name.isEmpty, !name.hasPrefix("."), !name.contains("/"),
             try onDisk({ try FileSystem.isDirectory("\(directory)/\(name)") }), let manifest = try manifest(in: "\(directory)/\(name)")
         else { return nil }
         // This file was written before the slot got its name.
         let json = try onDisk { try FileSystem.readIfExists("\(directory)/\(name)/origin") }.flatMap { try? JSONValue(parsing: $0) }
-        var slot = InstalledRelease(
+        var release = InstalledRelease(
             name: name, manifest: manifest, signer: json?["signer"]?.string ?? "", origin: json?["origin"]?.string ?? "",
             installed: json?["installed"]?.int64 ?? 0)
-        if let status = try onDisk({ try FileSystem.statusIfExists(path(slot)) }) {
+        if let status = try onDisk({ try FileSystem.statusIfExists(path(release)) }) {
             if UInt64(status.size) != manifest.size {
-                slot.problem = "its binary has \(status.size) bytes instead of \(manifest.size)"
+                release.problem = "its binary has \(status.size) bytes instead of \(manifest.size)"
             }
         } else {
-            slot.problem = "its binary is missing"
+            release.problem = "its binary is missing"
         }
-        return slot
+        return release
     }
 
-    package func slot(sha256: String) throws(ReleaseError) -> InstalledRelease? { try all().first { $0.manifest.sha256 == sha256 } }
+    package func release(sha256: String) throws(ReleaseError) -> InstalledRelease? { try all().first { $0.manifest.sha256 == sha256 } }
 
     /// Reads the whole program, because before a start nothing is taken on trust.
-    package func check(_ slot: InstalledRelease) throws(ReleaseError) {
-        guard slot.problem.isEmpty else { throw ReleaseError("release \(slot.name): \(slot.problem)") }
+    package func check(_ release: InstalledRelease) throws(ReleaseError) {
+        guard release.problem.isEmpty else { throw ReleaseError("release \(release.name): \(release.problem)") }
         let facts: FileDigest.Summary
-        do throws(PKIError) { facts = try FileDigest.of(path(slot)) } catch { throw ReleaseError("release \(slot.name): \(error)") }
-        guard facts.sha256 == slot.manifest.sha256 else {
+        do throws(PKIError) { facts = try FileDigest.of(path(release)) } catch { throw ReleaseError("release \(release.name): \(error)") }
+        guard facts.sha256 == release.manifest.sha256 else {
             throw ReleaseError(
-                "release \(slot.name) was modified: its binary has SHA-256 \(facts.sha256.prefix(12)), but its manifest "
-                    + "specifies \(slot.manifest.sha256.prefix(12)). It will not be used; investigate who changed it")
+                "release \(release.name) was modified: its binary has SHA-256 \(facts.sha256.prefix(12)), but its manifest "
+                    + "specifies \(release.manifest.sha256.prefix(12)). It will not be used; investigate who changed it")
         }
     }
 
@@ -140,7 +140,7 @@ package struct ReleaseStore: Sendable {
 
     /// Turns the received data into a slot if it matches its manifest. `reach`: the place where a drill may end the process.
     func install(_ sha256: String, signer: String, now: Int64, reach: (String) -> Void) throws(ReleaseError) -> InstalledRelease {
-        if let there = try slot(sha256: sha256) { return there }
+        if let there = try release(sha256: sha256) { return there }
         let directory = incoming(sha256)
         guard let manifest = try manifest(in: directory), manifest.sha256 == sha256
         else { throw ReleaseError("no binary with SHA-256 \(sha256.prefix(12)) was uploaded") }
@@ -172,7 +172,7 @@ package struct ReleaseStore: Sendable {
     func install(package path: String, now: Int64, reach: (String) -> Void) throws(ReleaseError) -> InstalledRelease {
         let facts: FileDigest.Summary
         do throws(PKIError) { facts = try FileDigest.of(path) } catch { throw ReleaseError("\(error)") }
-        if let there = try slot(sha256: facts.sha256) { return there }
+        if let there = try release(sha256: facts.sha256) { return there }
         guard let info = BinaryInfo.of(path, sandbox) else { throw ReleaseError("\(path) does not report its version (--version)") }
         let manifest = ArtifactManifest(
             engine: info.engine, version: info.version, platform: BinaryInfo.platform, size: facts.size, sha256: facts.sha256)
@@ -200,16 +200,16 @@ package struct ReleaseStore: Sendable {
             .init("signer", .string(signer)), .init("origin", .string(origin)), .init("installed", .number(now)),
         ])
         try onDisk { () throws(SystemError) in try FileSystem.write(Array(json.text().utf8), to: place + "/origin", mode: 0o444) }
-        let program = "\(place)/\(manifest.engine)"
-        try onDisk { try FileSystem.syncFile(program) }
-        try onDisk { () throws(SystemError) in try FileSystem.syncParent(of: program) }
+        let binary = "\(place)/\(manifest.engine)"
+        try onDisk { try FileSystem.syncFile(binary) }
+        try onDisk { () throws(SystemError) in try FileSystem.syncParent(of: binary) }
         reach("release/written")
-        let name = "\(directory)/\(manifest.slot)"
+        let name = "\(directory)/\(manifest.directoryName)"
         try onDisk { try FileSystem.rename(place, to: name) }
         try onDisk { () throws(SystemError) in try FileSystem.syncParent(of: name) }
         reach("release/placed")
-        guard let slot = try slot(manifest.slot) else { throw ReleaseError("\(name) cannot be read") }
-        return slot
+        guard let release = try release(manifest.directoryName) else { throw ReleaseError("\(name) cannot be read") }
+        return release
     }
 
     // MARK: Cleaning

@@ -18,7 +18,7 @@ import Protobuf
 package struct AgentRenewalRequest: Sendable {
     package var cluster: String
     /// In the order they are asked.
-    package var holders: [Inventory.Host]
+    package var issuerHosts: [Inventory.Host]
     package var retrySeconds: Int64
 }
 
@@ -34,7 +34,7 @@ struct AgentCertificateState: Sendable {
     var begins: Int64
     /// The cluster whose operator enrolled this host, and the hosts that can issue for it.
     var cluster: String
-    var holders: [Inventory.Host]
+    var issuerHosts: [Inventory.Host]
 }
 
 extension AgentPaths {
@@ -77,14 +77,14 @@ package struct AgentCertificateManager: HostComponent {
         let inventory = isPlainName(cluster) ? keeper.storedInventory(cluster) : nil
         let rules = AgentIdentity.rules(inventory, host.name)
         let (first, last) = (chain.first?.notBefore ?? 0, chain.first?.notAfter ?? 0)
-        let holders = inventory.map { IntermediateCAKind.agent.holders($0) } ?? []
+        let issuerHosts = inventory.map { IntermediateCAKind.agent.issuerHosts($0) } ?? []
         return AgentCertificateState(
             certificate: chain.first,
             problem: AgentIdentity.problem(
                 chain, try? PrivateKey.load(directories.key), trusted: (try? Certificate.load(directories.ca)) ?? [], host, now: now),
             age: rules.age(first, last, now: now), left: last - now, due: rules.due(first, last),
             begins: rules.begins(first, last, serial: chain.first?.serial ?? []), cluster: cluster,
-            holders: holders.compactMap { name in inventory?.hosts.first { $0.name == name } })
+            issuerHosts: issuerHosts.compactMap { name in inventory?.hosts.first { $0.name == name } })
     }
 
     func describe(_ seen: inout AgentPB.ObserveResponse) {
@@ -98,7 +98,7 @@ package struct AgentCertificateManager: HostComponent {
         if let failure = keeper.identityRenewal.failure {
             seen.agentRenewal = "failed: \(failure)"
             seen.isAgentRenewalFailing = true
-        } else if own.holders.isEmpty {
+        } else if own.issuerHosts.isEmpty {
             seen.agentRenewal = "with covey apply"
         } else {
             seen.agentRenewal =
@@ -122,13 +122,13 @@ package struct AgentCertificateManager: HostComponent {
     package func dueRenewal() -> AgentRenewalRequest? {
         guard now >= keeper.identityRenewal.nextTry else { return nil }
         let own = state()
-        guard !own.holders.isEmpty, own.problem == nil, now >= own.begins else { return nil }
+        guard !own.issuerHosts.isEmpty, own.problem == nil, now >= own.begins else { return nil }
         let isBusy = keeper.cluster(own.cluster).records.isBusy
         guard AgentIdentity.rules(keeper.storedInventory(own.cluster), host.name).mayBegin(own.age, isBusy: isBusy),
             let leaf = own.certificate
         else { return nil }
         return AgentRenewalRequest(
-            cluster: own.cluster, holders: own.holders, retrySeconds: max(20, min(600, (leaf.notAfter - leaf.notBefore) / 50)))
+            cluster: own.cluster, issuerHosts: own.issuerHosts, retrySeconds: max(20, min(600, (leaf.notAfter - leaf.notBefore) / 50)))
     }
 
     /// Makes a new key beside the one in use.
@@ -231,7 +231,7 @@ extension CertificateExpiryWarning {
         case .fresh: return
         case .due:
             // It will be renewed automatically soon.
-            if !own.holders.isEmpty && failure == nil { return }
+            if !own.issuerHosts.isEmpty && failure == nil { return }
             level = .warn
         case .ending, .expired: level = .fail
         }

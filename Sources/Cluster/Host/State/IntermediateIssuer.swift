@@ -146,7 +146,7 @@ package struct IntermediateIssuer: ClusterComponent {
         guard let asking = inventory.hosts.first(where: { $0.name == request.host }) else {
             throw GRPCStatus(.permissionDenied, "\(request.host) is not a host of \(request.cluster)")
         }
-        guard IntermediateCAKind.agent.holders(inventory).contains(host.name) else {
+        guard IntermediateCAKind.agent.issuerHosts(inventory).contains(host.name) else {
             throw GRPCStatus(.failedPrecondition, "\(host.name) is not configured to hold an intermediate agent CA")
         }
         if let other = hosted.renewalQueue.begin(request.host, now: now) {

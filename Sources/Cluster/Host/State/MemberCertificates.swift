@@ -23,7 +23,7 @@ package struct MemberCertificateState: Sendable {
     var due: Int64
     var begins: Int64
     /// The agents that can issue a new one.
-    package var holders: [String]
+    package var issuerHosts: [String]
     /// The folder into which others put the certificate; nil when the cluster issues it.
     var directory: String?
     /// There is a new, valid certificate besides the one in use.
@@ -37,15 +37,15 @@ package struct RenewalRequest: Sendable {
     package var cluster: String
     package var kinds: [CertificateKind]
     /// In the order they are asked.
-    package var holders: [Inventory.Host]
+    package var issuerHosts: [Inventory.Host]
     package var inventory: Inventory
     /// Seconds until another attempt, when this one fails.
     package var retrySeconds: Int64
 
-    package init(cluster: String, kinds: [CertificateKind], holders: [Inventory.Host], inventory: Inventory, retrySeconds: Int64) {
+    package init(cluster: String, kinds: [CertificateKind], issuerHosts: [Inventory.Host], inventory: Inventory, retrySeconds: Int64) {
         self.cluster = cluster
         self.kinds = kinds
-        self.holders = holders
+        self.issuerHosts = issuerHosts
         self.inventory = inventory
         self.retrySeconds = retrySeconds
     }
@@ -103,7 +103,7 @@ package struct MemberCertificates: ClusterComponent {
             return MemberCertificateState(
                 kind: kind, certificate: chain.first, problem: problem, age: rules.age(first, last, now: now),
                 due: rules.due(first, last), begins: rules.begins(first, last, serial: chain.first?.serial ?? []),
-                holders: kind.ca.settings(inventory).issuers)
+                issuerHosts: kind.ca.settings(inventory).issuers)
         }
         for index in all.indices {
             let kind = all[index].kind
@@ -154,7 +154,7 @@ package struct MemberCertificates: ClusterComponent {
         }
         let state = hosted.renewal
         var warning = CertificateExpiryWarning(
-            ages, renewsItself: leaves.allSatisfy { !$0.holders.isEmpty }, failure: state.failure, host.name,
+            ages, renewsItself: leaves.allSatisfy { !$0.issuerHosts.isEmpty }, failure: state.failure, host.name,
             given: Dictionary(uniqueKeysWithValues: leaves.compactMap { leaf in leaf.directory.map { (leaf.kind.rawValue, $0) } }))
         if warning.level == .good, let refusal = leaves.compactMap(\.refusal).first {
             (warning.level, warning.text) = (.warn, "externally issued certificates were rejected: \(refusal)")
@@ -178,7 +178,7 @@ package struct MemberCertificates: ClusterComponent {
     /// Says when the certificates will be renewed, for people.
     private func renewalSchedule(_ leaves: [MemberCertificateState]) -> String {
         if leaves.allSatisfy({ $0.directory != nil }) { return "external" }
-        guard leaves.allSatisfy({ !$0.holders.isEmpty || $0.directory != nil }) else { return "manual: covey certs renew \(host.name)" }
+        guard leaves.allSatisfy({ !$0.issuerHosts.isEmpty || $0.directory != nil }) else { return "manual: covey certs renew \(host.name)" }
         let next = leaves.filter { $0.directory == nil }.map(\.begins).min() ?? now
         return next > now ? "automatically in \(CertificateExpiryWarning.span(next - now))" : "automatically, now"
     }
@@ -187,7 +187,7 @@ package struct MemberCertificates: ClusterComponent {
     package func dueRenewal() -> RenewalRequest? {
         guard let inventory = memberInventory(), now >= hosted.renewal.nextTry else { return nil }
         let leaves = leaves(inventory)
-        let all = leaves.filter { !$0.holders.isEmpty }
+        let all = leaves.filter { !$0.issuerHosts.isEmpty }
         let isBusy = hosted.records.isBusy
         let rules = RenewalRules(inventory, host.name)
         let due = all.filter { leaf in
@@ -195,25 +195,25 @@ package struct MemberCertificates: ClusterComponent {
         }
         let arrived = leaves.filter { $0.hasExternalUpdate && rules.mayBegin($0.age, isBusy: isBusy) }.map(\.kind)
         guard !due.isEmpty || !arrived.isEmpty else { return nil }
-        let names = Set(all.flatMap(\.holders))
-        let first = all.first?.holders ?? []
+        let names = Set(all.flatMap(\.issuerHosts))
+        let first = all.first?.issuerHosts ?? []
         return RenewalRequest(
             cluster: cluster, kinds: (due.isEmpty ? [] : all.map(\.kind)) + arrived,
-            holders: first.compactMap { name in inventory.hosts.first { $0.name == name } }
+            issuerHosts: first.compactMap { name in inventory.hosts.first { $0.name == name } }
                 + inventory.hosts.filter { names.contains($0.name) && !first.contains($0.name) },
             inventory: inventory, retrySeconds: max(20, min(300, rules.lifetime / 50)))
     }
 
     /// Makes new keys in a folder of their own.
-    package func beginRenewal(_ order: RenewalRequest) throws(GRPCStatus) -> [AgentPB.SigningRequestFile] {
-        let directory = directories.renewedTLS(order.cluster)
-        try recordRenewal(.intent, order.kinds.map(\.rawValue).joined(separator: ", "))
+    package func beginRenewal(_ request: RenewalRequest) throws(GRPCStatus) -> [AgentPB.SigningRequestFile] {
+        let directory = directories.renewedTLS(request.cluster)
+        try recordRenewal(.intent, request.kinds.map(\.rawValue).joined(separator: ", "))
         try hosted.generations.remove(directory)
         try perform { () throws(SystemError) in try FileSystem.makeDirectories(directory, mode: 0o750) }
-        try importExternal(order.kinds, order.inventory, into: directory)
+        try importExternal(request.kinds, request.inventory, into: directory)
         return try perform { () throws(PKIError) in
             var requests: [AgentPB.SigningRequestFile] = []
-            for kind in order.kinds where ExternalCertificate.directory(kind, order.inventory) == nil {
+            for kind in request.kinds where ExternalCertificate.directory(kind, request.inventory) == nil {
                 let key = try PrivateKey.generate()
                 try PKIFile.write(key.pem, to: "\(directory)/\(kind.rawValue).key", mode: 0o600)
                 let csr = try SigningRequest.create(key: key, commonName: host.name)
@@ -226,38 +226,38 @@ package struct MemberCertificates: ClusterComponent {
     /// Checks the received certificates and switches to them. They must be valid under the bundle that is trusted now. `trusted`:
     /// the bundle, for a host that has none yet.
     package func activateCertificates(
-        _ order: RenewalRequest, _ issued: [AgentPB.CertificateFile], trusted: [AgentPB.CertificateFile] = []
+        _ request: RenewalRequest, _ issued: [AgentPB.CertificateFile], trusted: [AgentPB.CertificateFile] = []
     ) throws(GRPCStatus) -> PendingRenewal {
-        guard let me = order.inventory.hosts.first(where: { $0.name == host.name }) else {
+        guard let me = request.inventory.hosts.first(where: { $0.name == host.name }) else {
             throw GRPCStatus(.failedPrecondition, "\(host.name) is not in the inventory")
         }
-        let (current, next) = (directories.tls(order.cluster), directories.renewedTLS(order.cluster))
+        let (current, next) = (directories.tls(request.cluster), directories.renewedTLS(request.cluster))
         var serials: [String: String] = [:]
         try perform { () throws(PKIError) in
-            for role in CARole.inUse(order.inventory) {
+            for role in CARole.inUse(request.inventory) {
                 // These came together with certificates that others have made.
-                let isGiven = order.kinds.contains { $0.ca == role && ExternalCertificate.directory($0, order.inventory) != nil }
+                let isGiven = request.kinds.contains { $0.ca == role && ExternalCertificate.directory($0, request.inventory) != nil }
                 if isGiven { continue }
                 var bundle = trusted.first { "\($0.name).crt" == role.bundle }?.pem ?? []
                 if bundle.isEmpty { bundle = try PKIFile.read("\(current)/\(role.bundle)") }
                 try PKIFile.write(bundle, to: "\(next)/\(role.bundle)", mode: 0o644)
             }
-            for kind in CertificateKind.inUse(order.inventory) {
+            for kind in CertificateKind.inUse(request.inventory) {
                 let name = kind.rawValue
-                guard order.kinds.contains(kind) else {
+                guard request.kinds.contains(kind) else {
                     try PKIFile.write(
                         try PKIFile.read("\(current)/\(name).crt"), to: "\(next)/\(name).crt", mode: 0o644)
                     try PKIFile.write(
                         try PKIFile.read("\(current)/\(name).key"), to: "\(next)/\(name).key", mode: 0o600)
                     continue
                 }
-                let isGiven = ExternalCertificate.directory(kind, order.inventory) != nil
+                let isGiven = ExternalCertificate.directory(kind, request.inventory) != nil
                 guard let pem = isGiven ? try PKIFile.read("\(next)/\(name).crt") : issued.first(where: { $0.name == name })?.pem
                 else { throw PKIError.library(what: name, reason: "was not issued") }
                 let chain = try Certificate.chain(pem: pem, source: name)
                 let trusted = try Certificate.load("\(next)/\(kind.ca.bundle)")
                 let key = try PrivateKey.load("\(next)/\(name).key")
-                if let problem = kind.problem(chain, key, trusted: trusted, me, order.inventory, now: now) {
+                if let problem = kind.problem(chain, key, trusted: trusted, me, request.inventory, now: now) {
                     throw PKIError.library(what: "the new certificate \(name)", reason: problem)
                 }
                 try PKIFile.write(pem, to: "\(next)/\(name).crt", mode: 0o644)
@@ -267,12 +267,12 @@ package struct MemberCertificates: ClusterComponent {
         try hosted.generations.chownAllToServer(next)
         let old = try perform { try FileSystem.linkTarget(current) }
         let new = hosted.generations.newGenerationName(serials.values.sorted().first ?? "")
-        let proof = PendingRenewal(cluster: order.cluster, old: old, new: new, serials: serials)
+        let proof = PendingRenewal(cluster: request.cluster, old: old, new: new, serials: serials)
         try perform { () throws(SystemError) in
             try FileSystem.write(
-                Array(proof.json.text().utf8), to: directories.pendingRenewalFile(order.cluster), mode: 0o600)
+                Array(proof.json.text().utf8), to: directories.pendingRenewalFile(request.cluster), mode: 0o600)
         }
-        try perform { () throws(SystemError) in try FileSystem.syncParent(of: directories.pendingRenewalFile(order.cluster)) }
+        try perform { () throws(SystemError) in try FileSystem.syncParent(of: directories.pendingRenewalFile(request.cluster)) }
         try hosted.generations.activate(new, from: next)
         keeper.crashPoint("renewal/switched")
         return proof

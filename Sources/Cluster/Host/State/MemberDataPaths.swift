@@ -31,7 +31,7 @@ package struct MemberDataPaths: Sendable {
 
     package init(_ cluster: String, _ host: HostState) throws(GRPCStatus) {
         try host.checkName(cluster)
-        guard let program = MemberProcess.installedBinary() else {
+        guard let binary = MemberProcess.installedBinary() else {
             throw GRPCStatus(.failedPrecondition, "\(host.host.name): the agent cannot find its own binary")
         }
         let (directories, inventory) = (host.directories, host.storedInventory(cluster))
@@ -42,7 +42,7 @@ package struct MemberDataPaths: Sendable {
         isEtcdFormat = inventory?.engine.binary != nil
         ackWatermarkFile =
             isUnit ? directories.root + HostFiles.ackWatermarkFile(cluster) : directories.ackWatermarkDirectory(cluster) + "/watermark"
-        tool = DataToolRunner(program: program, isUnit: isUnit)
+        tool = DataToolRunner(binary: binary, isUnit: isUnit)
     }
 
     package var member: String { data + "/member" }
@@ -64,16 +64,16 @@ package struct MemberDataPaths: Sendable {
         let words = ["inspect", data, "-w", "json", "--ack-watermark-file", ackWatermarkFile] + (wal.map { ["--wal-dir", $0] } ?? [])
         let response = tool.run(words, writing: directories)
         guard response.succeeded else { return .failure(GRPCStatus(.dataLoss, response.errorMessage)) }
-        guard let json = try? JSONValue(parsing: response.output), let remains = OfflineMemberState(json) else {
+        guard let json = try? JSONValue(parsing: response.output), let offlineState = OfflineMemberState(json) else {
             return .failure(GRPCStatus(.dataLoss, "data directory is unreadable"))
         }
-        return .success(remains)
+        return .success(offlineState)
     }
 
     /// Creates the new data. Returns the error, or nil when it worked.
-    package func stage(_ order: RebuildSpec) -> String? {
+    package func stage(_ spec: RebuildSpec) -> String? {
         var source = data
-        if let backup = order.backup {
+        if let backup = spec.backup {
             source = received(backup.sha256)
             do throws(PKIError) {
                 guard try FileDigest.of(source).sha256 == backup.sha256 else {
@@ -82,15 +82,15 @@ package struct MemberDataPaths: Sendable {
             } catch { return "\(error)" }
         }
         var words = [
-            "snapshot", "restore", source, "--data-dir", staging, "--name", order.host, "--initial-cluster",
-            "\(order.host)=\(order.peerURL)",
-            "--initial-advertise-peer-urls", order.peerURL, "--initial-cluster-token", order.token,
+            "snapshot", "restore", source, "--data-dir", staging, "--name", spec.host, "--initial-cluster",
+            "\(spec.host)=\(spec.peerURL)",
+            "--initial-advertise-peer-urls", spec.peerURL, "--initial-cluster-token", spec.token,
         ]
         if let wal, let newLog {
             words += ["--wal-dir", newLog]
-            if order.backup == nil { words += ["--source-wal-dir", wal] }
+            if spec.backup == nil { words += ["--source-wal-dir", wal] }
         }
-        if order.bump > 0 { words += ["--bump-revision", String(order.bump), "--mark-compacted"] }
+        if spec.bump > 0 { words += ["--bump-revision", String(spec.bump), "--mark-compacted"] }
         if isEtcdFormat { words.append("--for-etcd") }
         let response = tool.run(words, writing: directories)
         return response.succeeded ? nil : response.errorMessage
@@ -131,21 +131,21 @@ extension RebuildSpec {
 
 extension MemberDataPaths {
     /// The new data is the member's.
-    package func isActivated(_ order: RebuildSpec) throws(SystemError) -> Bool {
+    package func isActivated(_ spec: RebuildSpec) throws(SystemError) -> Bool {
         guard try FileSystem.exists(member) else { return false }
-        return try LogIdentity(log: log) == order.identity
+        return try LogIdentity(log: log) == spec.identity
     }
 
     /// The new data has been made, and waits.
-    package func isStaged(_ order: RebuildSpec) throws(SystemError) -> Bool {
+    package func isStaged(_ spec: RebuildSpec) throws(SystemError) -> Bool {
         guard try FileSystem.exists(stagedMember) else { return false }
-        return try LogIdentity(log: stagedLog ?? stagedMember + "/wal") == order.identity
+        return try LogIdentity(log: stagedLog ?? stagedMember + "/wal") == spec.identity
     }
 
     /// The new data is in place, but its log, which is elsewhere, still waits: a crash came between the two.
-    package func isPartlyActivated(_ order: RebuildSpec) throws(SystemError) -> Bool {
+    package func isPartlyActivated(_ spec: RebuildSpec) throws(SystemError) -> Bool {
         guard let stagedLog, try !FileSystem.exists(stagedMember), try FileSystem.exists(member) else { return false }
-        return try LogIdentity(log: stagedLog) == order.identity
+        return try LogIdentity(log: stagedLog) == spec.identity
     }
 }
 

@@ -35,7 +35,7 @@ package struct MemberFiles: ClusterComponent {
         let names = try upstreamNames(inventory, forNextStart: forNextStart)
         if backend.name == "systemd" {
             return HostFiles.all(
-                inventory, me, identity(ledger), program: unitBinaryPath(),
+                inventory, me, identity(ledger), binary: unitBinaryPath(),
                 admission: hosted.admission.file(inventory, directories.admission),
                 hasRevocations: true, own: own, names: names
             ).map { RenderedFile(path: directories.root + $0.path, text: $0.text) }
@@ -65,8 +65,8 @@ package struct MemberFiles: ClusterComponent {
 
     /// Empty when the program does not say it.
     private func nextVersion(_ inventory: Inventory) throws(GRPCStatus) -> String {
-        let slot = try perform { try hosted.memberRelease.activeRelease().flatMap { try keeper.releases.slot($0)?.manifest } }
-        if let slot, slot.engine == "etcd" { return slot.version }
+        let release = try perform { try hosted.memberRelease.activeRelease().flatMap { try keeper.releases.release($0)?.manifest } }
+        if let release, release.engine == "etcd" { return release.version }
         return inventory.installedBinary.map(keeper.checks.engineVersion) ?? ""
     }
 
@@ -160,7 +160,7 @@ package struct MemberFiles: ClusterComponent {
             for file in files where file.path.hasSuffix("/server.yaml") && FileSystem.mayExist(file.path) { _ = try writeIfChanged(file) }
         }
         guard backend.name == "systemd", let inventory = hosted.inventory else { return }
-        let file = HostFiles.dropIn(inventory, program: unitBinaryPath())
+        let file = HostFiles.dropIn(inventory, binary: unitBinaryPath())
         guard try keeper.exists(directories.root + file.path) else { return }
         if try writeIfChanged(RenderedFile(path: directories.root + file.path, text: file.text)) {
             try perform { () throws(SupervisorError) in try backend.reload() }

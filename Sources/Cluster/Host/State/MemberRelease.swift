@@ -22,8 +22,8 @@ package struct MemberRelease: ClusterComponent {
     /// The running program, according to the kernel where it tells, and otherwise according to the last start.
     func runningRelease(_ unit: AgentPB.UnitState) -> String? {
         guard unit.mainProcess > 0 else { return nil }
-        let program = bestEffort { try FileSystem.linkTarget("/proc/\(unit.mainProcess)/exe") } ?? ""
-        if !program.isEmpty { return releaseName(program.hasSuffix(" (deleted)") ? String(program.dropLast(10)) : program) }
+        let binary = bestEffort { try FileSystem.linkTarget("/proc/\(unit.mainProcess)/exe") } ?? ""
+        if !binary.isEmpty { return releaseName(binary.hasSuffix(" (deleted)") ? String(binary.dropLast(10)) : binary) }
         // For hosts that hide the processes of other users from the agent.
         let name = keeper.fileErrors.reporting(else: "") { try OptionalFile.text(directories.startedReleaseFile(cluster)) }
         return name.isEmpty ? nil : name
@@ -36,29 +36,29 @@ package struct MemberRelease: ClusterComponent {
 
     /// Called after an order to start: records the program that will run.
     package func recordStartedRelease() throws(GRPCStatus) {
-        let slot = activeRelease() ?? ""
-        guard slot != "" || FileSystem.mayExist(directories.startedReleaseFile(cluster)) else { return }
+        let release = activeRelease() ?? ""
+        guard release != "" || FileSystem.mayExist(directories.startedReleaseFile(cluster)) else { return }
         try perform { () throws(SystemError) in
-            try FileSystem.write(Array(slot.utf8), to: directories.startedReleaseFile(cluster), mode: 0o600)
+            try FileSystem.write(Array(release.utf8), to: directories.startedReleaseFile(cluster), mode: 0o600)
         }
     }
 
     /// The slot before that, until somebody gives it up.
     package func previousRelease() -> String? { releaseName(keeper.linkTarget(directories.previousBinaryLink(cluster))) }
 
-    package func releaseName(_ program: String) -> String? {
-        guard program.hasPrefix(directories.versions + "/") else { return nil }
-        return program.dropFirst(directories.versions.utf8.count + 1).split(separator: "/").first.map(String.init)
+    package func releaseName(_ binary: String) -> String? {
+        guard binary.hasPrefix(directories.versions + "/") else { return nil }
+        return binary.dropFirst(directories.versions.utf8.count + 1).split(separator: "/").first.map(String.init)
     }
 
     func describe(_ seen: inout AgentPB.ObserveResponse) {
         seen.activeRelease = activeRelease() ?? ""
         seen.runningRelease = runningRelease(seen.unit ?? AgentPB.UnitState()) ?? ""
         let used = keeper.fileErrors.reporting(else: []) { try releasesInUse() }
-        seen.releases = keeper.fileErrors.reporting(else: []) { try keeper.releases.all() }.map { slot in
+        seen.releases = keeper.fileErrors.reporting(else: []) { try keeper.releases.all() }.map { release in
             AgentPB.ReleaseState(
-                name: slot.name, version: slot.manifest.version, sha256: slot.manifest.sha256, signer: slot.signer,
-                size: slot.manifest.size, problem: slot.problem, isUsed: used.contains(slot.name))
+                name: release.name, version: release.manifest.version, sha256: release.manifest.sha256, signer: release.signer,
+                size: release.manifest.size, problem: release.problem, isUsed: used.contains(release.name))
         }
     }
 
@@ -69,16 +69,16 @@ package struct MemberRelease: ClusterComponent {
         for name in Set(keeper.clusters + [cluster]) {
             let other = keeper.cluster(name).memberRelease
             for link in [directories.binaryLink(name), directories.previousBinaryLink(name)] {
-                if let slot = releaseName(try FileSystem.linkTarget(link)) { used.insert(slot) }
+                if let release = releaseName(try FileSystem.linkTarget(link)) { used.insert(release) }
             }
             // If the supervisor cannot be asked, the links say what could be running.
-            if let unit = try? backend.state(name), let slot = other.runningRelease(unit) { used.insert(slot) }
+            if let unit = try? backend.state(name), let release = other.runningRelease(unit) { used.insert(release) }
         }
         return used
     }
 
-    private func refused(_ slot: String, _ why: String) -> GRPCStatus {
-        GRPCStatus(AgentStatusCode.releaseRejected, "ARTIFACT: \(slot) is not installed on \(host.name): \(why)")
+    private func refused(_ release: String, _ why: String) -> GRPCStatus {
+        GRPCStatus(AgentStatusCode.releaseRejected, "ARTIFACT: \(release) is not installed on \(host.name): \(why)")
     }
 
     /// Checks, before anything is sent, who signed the program and whether the inventory wants it.
@@ -91,25 +91,27 @@ package struct MemberRelease: ClusterComponent {
         let inventory = try hosted.operationLock.operationInventory(header)
         if let wanted = inventory.artifact.sha256, wanted != manifest.sha256 {
             throw refused(
-                manifest.slot, "spec.server.artifact.sha256 is \(wanted.prefix(12)), but the binary has \(manifest.sha256.prefix(12))")
+                manifest.directoryName,
+                "spec.server.artifact.sha256 is \(wanted.prefix(12)), but the binary has \(manifest.sha256.prefix(12))")
         }
         if let wanted = inventory.version, wanted != manifest.version {
-            throw refused(manifest.slot, "spec.server.version is \(wanted), but the binary is \(manifest.version)")
+            throw refused(manifest.directoryName, "spec.server.version is \(wanted), but the binary is \(manifest.version)")
         }
         guard manifest.engine == inventory.engine.name else {
-            throw refused(manifest.slot, "the binary is engine \(manifest.engine), but the inventory specifies \(inventory.engine.name)")
+            throw refused(
+                manifest.directoryName, "the binary is engine \(manifest.engine), but the inventory specifies \(inventory.engine.name)")
         }
         guard manifest.platform == BinaryInfo.platform else {
-            throw refused(manifest.slot, "the binary is for \(manifest.platform), but this host is \(BinaryInfo.platform)")
+            throw refused(manifest.directoryName, "the binary is for \(manifest.platform), but this host is \(BinaryInfo.platform)")
         }
         let keys = ReleaseKeys(inventory.artifact, directory: directories.releaseKeys)
         do throws(ReleaseKeys.Refusal) {
             return (manifest, try keys.verifySignature(bytes, signature, inventory.artifact))
-        } catch { throw refused(manifest.slot, error.text) }
+        } catch { throw refused(manifest.directoryName, error.text) }
     }
 
     package func installUpload(_ sha256: String, _ header: AgentPB.StepHeader) throws(GRPCStatus) -> InstalledRelease {
-        if let there = try perform({ try keeper.releases.slot(sha256: sha256) }) { return there }
+        if let there = try perform({ try keeper.releases.release(sha256: sha256) }) { return there }
         let place = "\(directories.versions)/.incoming-\(sha256)"
         guard sha256.utf8.count == 64, Hexadecimal.decode(sha256) != nil,
             let manifest = try perform({ try FileSystem.readIfExists(place + "/manifest") })
@@ -131,41 +133,43 @@ package struct MemberRelease: ClusterComponent {
                 throw refused(path, "the binary is not owned by root, or is writable by other users; install the package")
             }
         }
-        let slot = try perform { () throws(ReleaseError) in
+        let release = try perform { () throws(ReleaseError) in
             try keeper.releases.install(package: path, now: now) { keeper.crashPoint($0) }
         }
-        if let wanted = inventory.artifact.sha256, wanted != slot.manifest.sha256 {
-            throw refused(slot.name, "spec.server.artifact.sha256 is \(wanted.prefix(12)), but the installed package has a different hash")
+        if let wanted = inventory.artifact.sha256, wanted != release.manifest.sha256 {
+            throw refused(
+                release.name, "spec.server.artifact.sha256 is \(wanted.prefix(12)), but the installed package has a different hash")
         }
-        if let wanted = inventory.version, wanted != slot.manifest.version {
-            throw refused(slot.name, "spec.server.version is \(wanted), but the installed package is \(slot.manifest.version)")
+        if let wanted = inventory.version, wanted != release.manifest.version {
+            throw refused(release.name, "spec.server.version is \(wanted), but the installed package is \(release.manifest.version)")
         }
-        return slot
+        return release
     }
 
     /// Lets the program check the existing configuration, so that settings it no longer has are found before anything is restarted.
-    package func checkConfiguration(_ slot: InstalledRelease) throws(GRPCStatus) {
-        guard slot.manifest.engine == "covey",
+    package func checkConfiguration(_ release: InstalledRelease) throws(GRPCStatus) {
+        guard release.manifest.engine == "covey",
             let bytes = try perform({ try FileSystem.readIfExists(directories.configuration(cluster) + "/server.yaml") })
         else { return }
         let reason = try perform { () throws(PKIError) in
-            try BinarySandbox(backend).configurationError(keeper.releases.path(slot), configuration: bytes, copiedTo: directories.versions)
+            try BinarySandbox(backend).configurationError(
+                keeper.releases.path(release), configuration: bytes, copiedTo: directories.versions)
         }
-        if let reason { throw refused(slot.name, "the binary does not start with the existing configuration: \(reason)") }
+        if let reason { throw refused(release.name, "the binary does not start with the existing configuration: \(reason)") }
     }
 
     /// Called before a start: refuses a program that was changed or was not installed here.
     package func verifyActiveBinary() throws(GRPCStatus) {
         let target = try perform { try FileSystem.linkTarget(directories.binaryLink(cluster)) }
         guard !target.isEmpty else { return }
-        guard let name = releaseName(target), let slot = try perform({ try keeper.releases.slot(name) }),
-            keeper.releases.path(slot) == target
+        guard let name = releaseName(target), let release = try perform({ try keeper.releases.release(name) }),
+            keeper.releases.path(release) == target
         else {
             throw GRPCStatus(
                 .failedPrecondition,
                 "\(directories.binaryLink(cluster)) on \(host.name) points to \(target), which is not an installed release")
         }
-        try perform { () throws(ReleaseError) in try keeper.releases.check(slot) }
+        try perform { () throws(ReleaseError) in try keeper.releases.check(release) }
     }
 }
 

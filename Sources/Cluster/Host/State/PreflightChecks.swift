@@ -223,16 +223,16 @@ package struct PreflightChecks: HostComponent {
 
     private func firstLine(_ path: String) -> String { lines(path).first.map(String.init) ?? "" }
 
-    package func checkEngine(_ program: String) throws(GRPCStatus) {
-        guard engineVersion(program).isEmpty else { return }
+    package func checkEngine(_ binary: String) throws(GRPCStatus) {
+        guard engineVersion(binary).isEmpty else { return }
         throw GRPCStatus(
             .failedPrecondition,
-            "\(program) on \(host.name) is not a working \(EtcdUpgradeCheck.known); install it (apt install etcd-server), or set "
+            "\(binary) on \(host.name) is not a working \(EtcdUpgradeCheck.known); install it (apt install etcd-server), or set "
                 + "spec.server.binary to another binary")
     }
 
     /// For example `3.5.1`; empty when the program does not run or is not an etcd of these versions.
-    func engineVersion(_ program: String) -> String {
-        EtcdUpgradeCheck.version(saying: BinarySandbox(backend).firstLine(program) ?? "")
+    func engineVersion(_ binary: String) -> String {
+        EtcdUpgradeCheck.version(saying: BinarySandbox(backend).firstLine(binary) ?? "")
     }
 }

@@ -30,14 +30,14 @@ package final class ProcessBackend: ServiceBackend {
 
     package let name = "processes"
     private let directories: AgentPaths
-    private let program: String
+    private let binary: String
     private var services: [String: Service] = [:]
     private var backups: [String: SupervisedProcess] = [:]
     private static let stopLimit: UInt64 = 90_000_000_000
 
-    package init(_ directories: AgentPaths, program: String) throws(SystemError) {
+    package init(_ directories: AgentPaths, binary: String) throws(SystemError) {
         self.directories = directories
-        self.program = program
+        self.binary = binary
         // Without the file, no server was ever enabled here. An unreadable one is an error, because it may record a masked server.
         guard let bytes = try FileSystem.readIfExists(file), let json = try? JSONValue(parsing: bytes) else { return }
         for member in json.members ?? [] {
@@ -145,7 +145,7 @@ package final class ProcessBackend: ServiceBackend {
         }
         let words = ["covey", BackupWorker.subcommandName, cluster, "--root=\(directories.root)", "--parent=\(getpid())"]
         do throws(SystemError) {
-            backups[cluster] = try SupervisedProcess.start(program, words, log: directories.records(cluster) + "/backup.log")
+            backups[cluster] = try SupervisedProcess.start(binary, words, log: directories.records(cluster) + "/backup.log")
         } catch { throw SupervisorError(description: "\(error)") }
     }
 
@@ -185,18 +185,18 @@ package final class ProcessBackend: ServiceBackend {
         let inventory = (try? InventoryFile.read(directories.inventory(cluster)))?.inventory
         let flags = ["--config-file=\(configuration)"]
         // The program of a version slot, upstream's as installed, or our own.
-        let slot: String
-        do throws(SystemError) { slot = try FileSystem.linkTarget(directories.binaryLink(cluster)) } catch {
+        let release: String
+        do throws(SystemError) { release = try FileSystem.linkTarget(directories.binaryLink(cluster)) } catch {
             // Starting the packaged binary instead could be a downgrade.
             services[cluster]?.startAt = Clock.monotonic() + 10_000_000_000
             return Output.error("covey agent: cannot start the server of \(cluster): \(error)\n")
         }
         let isOurs = inventory?.engine.binary == nil
         let words = MemberProcess.commandLine(
-            (slot.isEmpty || !isOurs ? [] : ["server"]) + flags, program: slot.isEmpty ? inventory?.engine.binary : slot)
+            (release.isEmpty || !isOurs ? [] : ["server"]) + flags, binary: release.isEmpty ? inventory?.engine.binary : release)
         services[cluster]?.logStart = LogTail.size(log(cluster))
         do throws(SystemError) {
-            let process = try SupervisedProcess.start(program, words, log: log(cluster))
+            let process = try SupervisedProcess.start(binary, words, log: log(cluster))
             services[cluster]?.process = process
             services[cluster]?.startedAt = Clock.monotonic()
         } catch {

@@ -28,10 +28,10 @@ package enum HostFiles {
     /// The ack watermark file. It is outside the data directory, so that restoring an old copy of the data does not roll it back.
     package static func ackWatermarkFile(_ cluster: String) -> String { "/var/lib/covey-watermarks/\(cluster)/watermark" }
 
-    /// Renders all files of one host. `program`: the symlink to the binary, on hosts with releases installed by Covey. `admission`: the
+    /// Renders all files of one host. `binary`: the symlink to the binary, on hosts with releases installed by Covey. `admission`: the
     /// file that lists the clients admitted during bootstrap. `own`: this host's local overrides.
     package static func all(
-        _ inventory: Inventory, _ host: Inventory.Host, _ identity: MemberIdentity, program: String? = nil, admission: String? = nil,
+        _ inventory: Inventory, _ host: Inventory.Host, _ identity: MemberIdentity, binary: String? = nil, admission: String? = nil,
         hasRevocations: Bool = false, own: [LocalOverride] = [], names: EtcdFlagNaming = .experimental
     ) -> [RenderedFile] {
         var places = directories(inventory, admission: admission)
@@ -42,7 +42,7 @@ package enum HostFiles {
             RenderedFile(
                 path: configurationDirectory(inventory.name) + "/server.yaml",
                 text: note(inventory) + settings.configurationFile),
-            dropIn(inventory, program: program),
+            dropIn(inventory, binary: binary),
         ]
         if !ownDirectories(inventory).isEmpty {
             let lines = ownDirectories(inventory).map { "d \($0) 0700 covey covey -\n" }.joined()
@@ -65,13 +65,13 @@ package enum HostFiles {
         "# Rendered from the inventory of cluster \(inventory.name), digest \(inventory.digest.short). Changes here are lost.\n"
     }
 
-    package static func dropIn(_ inventory: Inventory, program: String?) -> RenderedFile {
+    package static func dropIn(_ inventory: Inventory, binary: String?) -> RenderedFile {
         RenderedFile(
             path: "/etc/systemd/system/covey-server@\(inventory.name).service.d/50-inventory.conf",
-            text: note(inventory) + dropInText(inventory, program: program))
+            text: note(inventory) + dropInText(inventory, binary: binary))
     }
 
-    private static func dropInText(_ inventory: Inventory, program: String?) -> String {
+    private static func dropInText(_ inventory: Inventory, binary: String?) -> String {
         var out = "[Unit]\n"
         let places = places(inventory)
         // If the disk were not mounted, the member would begin with an empty directory on another disk.
@@ -82,9 +82,9 @@ package enum HostFiles {
         out += "MemoryMin=\(inventory.memoryMinBytes)\n"
         if let upstream = inventory.engine.binary {
             // The empty `ExecStart=` clears the unit's default command. etcd notifies systemd of readiness, but sends no watchdog pings.
-            out += "ExecStart=\nExecStart=\(program ?? upstream) --config-file=/etc/covey/%i/server.yaml\nWatchdogSec=0\n"
-        } else if let program {
-            out += "ExecStart=\nExecStart=\(program) server --config-file=/etc/covey/%i/server.yaml\n"
+            out += "ExecStart=\nExecStart=\(binary ?? upstream) --config-file=/etc/covey/%i/server.yaml\nWatchdogSec=0\n"
+        } else if let binary {
+            out += "ExecStart=\nExecStart=\(binary) server --config-file=/etc/covey/%i/server.yaml\n"
         }
         if let most = inventory.memoryMaxBytes { out += "MemoryMax=\(most)\n" }
         return out + "LimitNOFILE=\(inventory.openFilesMax)\n"

@@ -92,12 +92,12 @@ package struct ClusterBootstrapper: FleetComponent {
             clocks.append((name, clock))
             versions[name] = facts.version
             digests[name] = facts.binaryDigest
-            guard let program = inventory.installedBinary else { continue }
+            guard let binary = inventory.installedBinary else { continue }
             guard !facts.engineVersion.isEmpty else {
                 throw OperationError(
                     code: 3,
                     text:
-                        "ENGINE: \(program) on \(name) is not a working \(EtcdUpgradeCheck.known).\nInstall it there, or set "
+                        "ENGINE: \(binary) on \(name) is not a working \(EtcdUpgradeCheck.known).\nInstall it there, or set "
                         + "spec.server.binary to another binary.")
             }
             versions[name] = "\(facts.version), etcd \(facts.engineVersion)"

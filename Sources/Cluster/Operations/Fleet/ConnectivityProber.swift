@@ -116,13 +116,13 @@ package struct ConnectivityProber: FleetComponent {
 
     /// Refuses to create a cluster of hosts that cannot all reach each other.
     package func requireConnectivity(_ ways: SafetyFacts.Connectivity, _ held: LockToken, code: Int32) throws(OperationError) {
-        let gate = SafetyCheck.certificates.rawValue
-        guard !ways.failures.isEmpty, !SafetyCheckOverrides(recorded: held.operation.arguments).checks.contains(gate) else { return }
+        let check = SafetyCheck.certificates.rawValue
+        guard !ways.failures.isEmpty, !SafetyCheckOverrides(recorded: held.operation.arguments).checks.contains(check) else { return }
         throw OperationError(
             code: code,
             text:
-                "\(gate): \(ways.complaints.joined(separator: "; "))\n\(SafetyFacts.Connectivity.remedy) covey preflight\nTo override this "
-                + "check at your own risk: --override \(gate) --reason TEXT")
+                "\(check): \(ways.complaints.joined(separator: "; "))\n\(SafetyFacts.Connectivity.remedy) covey preflight\nTo override this "
+                + "check at your own risk: --override \(check) --reason TEXT")
     }
 
     /// One check for each host and kind of connection.
@@ -194,20 +194,20 @@ package struct ConnectivityProber: FleetComponent {
         let seen = await agents.observe(inventory.hosts.map(\.name), cluster)
         let members = Observation(agents: seen, members: [:]).ledger?.members.map(\.name) ?? []
         // A member with bad certificates cannot be a witness. It will be repaired next.
-        let witness = inventory.hosts.first { other in
+        let observer = inventory.hosts.first { other in
             guard let agent = seen[other.name], other.name != host.name, members.contains(other.name) else { return false }
             return agent.unit?.active == "active" && agent.certificates.allSatisfy(\.problem.isEmpty)
         }
-        guard let witness else { return }
-        let there = try await probeTLS(from: witness.name, ports(of: host))
-        let back = try await probeTLS(from: host.name, ports(of: witness))
-        for (from, to, handshakes) in [(witness, host, there), (host, witness, back)] {
+        guard let observer else { return }
+        let there = try await probeTLS(from: observer.name, ports(of: host))
+        let back = try await probeTLS(from: host.name, ports(of: observer))
+        for (from, to, handshakes) in [(observer, host, there), (host, observer, back)] {
             guard let failure = handshakes.first(where: { !$0.failure.isEmpty })?.failure else { continue }
             throw OperationError(code: 4, text: "\(from.name) and \(to.name) do not accept each other's certificates: \(failure)")
         }
         guard there.map(\.serial) == wanted else {
             throw OperationError(
-                code: 4, text: "the certificates that \(host.name) presents to \(witness.name) differ from those on its disk")
+                code: 4, text: "the certificates that \(host.name) presents to \(observer.name) differ from those on its disk")
         }
     }
 }

@@ -47,7 +47,7 @@ package struct EngineMigrator: FleetComponent {
         let behind = Self.pendingMembers(ledger, view, inventory).filter { among?.contains($0) ?? true }
         guard !behind.isEmpty else { return events.log("all members already run \(engine)") }
         // Every host gets the program before the first member is touched.
-        let slots = try await fleet.releaseDistribution.stage(held, names)
+        let releases = try await fleet.releaseDistribution.stage(held, names)
         let leader = names.first { view.members[$0]?.facts?.isLeader == true }
         let order = try fleet.restarts.order(names, leader, view, only: nil, among: behind, except: [])
         let progress = StepProgress(fleet, held.operation.id, order.count)
@@ -56,17 +56,17 @@ package struct EngineMigrator: FleetComponent {
             let what =
                 isAlone ? "serves" : name == leader ? "leader, after transferring leadership" : "healthy, data matches the other members"
             try await progress.run("\(name) from \(former) to \(engine)", what) { () async throws(OperationError) in
-                try await change(held, name, names, into: slots[name])
+                try await change(held, name, names, into: releases[name])
             }
             if name != order.last { try await fleet.sleep(soak, before: "the next member") }
         }
     }
 
     /// A member that does not serve with the other engine, or then has different data, gets its old engine back.
-    private func change(_ held: LockToken, _ name: String, _ names: [String], into slot: String?) async throws(OperationError) {
+    private func change(_ held: LockToken, _ name: String, _ names: [String], into release: String?) async throws(OperationError) {
         let slotBefore = await agents.observe([name], cluster)[name].flatMap { $0.activeRelease.isEmpty ? nil : $0.activeRelease }
         do throws(OperationError) {
-            try await switchEngine(held, name, names, into: slot)
+            try await switchEngine(held, name, names, into: release)
             try await compare(names)
         } catch {
             guard error.isCrashLooping || error.isRefusal else {
@@ -89,13 +89,13 @@ package struct EngineMigrator: FleetComponent {
         }
     }
 
-    private func switchEngine(_ held: LockToken, _ name: String, _ names: [String], into slot: String?) async throws(OperationError) {
+    private func switchEngine(_ held: LockToken, _ name: String, _ names: [String], into release: String?) async throws(OperationError) {
         try await fleet.restarts.prepareToStop(name, names)
         try await fleet.control(held, [name], [.stop, .mask], reason: "engine migration", seconds: Self.controlSeconds)
         try await fleet.waitUntilDown(name)
         events.log(name, try await convertData(held, name))
         try await fleet.render(held, [name])
-        try await fleet.releaseDistribution.activate(held, name, slot)
+        try await fleet.releaseDistribution.activate(held, name, release)
         // The previous program belongs to the other engine, and `covey rollback` must not start it on this data.
         try await fleet.execute(RollbackTargetCommand(), held, on: name)
         try await fleet.control(held, [name], [.unmask, .enable, .start], seconds: Self.controlSeconds)
@@ -126,7 +126,7 @@ package struct EngineMigrator: FleetComponent {
         while true {
             let view = await fleet.observe()
             // On a busy machine an agent may briefly not answer. That says nothing about the data.
-            let context = view.ledger.map { SafetyCheckContext(inventory: inventory, ledger: $0, gates: [.hash]) }
+            let context = view.ledger.map { SafetyCheckContext(inventory: inventory, ledger: $0, checks: [.hash]) }
             if let context, case let facts = await fleet.safetyFacts.facts(context, view, isRecheck: true),
                 case let hashes = names.compactMap({ facts.voters[$0]?.hash }), hashes.count == names.count
             {

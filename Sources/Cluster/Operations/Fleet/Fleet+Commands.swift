@@ -8,20 +8,21 @@ import Protobuf
 extension Fleet {
     /// Gives the host an order. The host looks, acts and proves the result. `seconds`: how long a slow step may take.
     @discardableResult
-    package func execute<Order: AgentCommand>(
-        _ order: Order, _ held: LockToken, on host: String, seconds: Int = 15
+    package func execute<Payload: AgentCommand>(
+        _ payload: Payload, _ held: LockToken, on host: String, seconds: Int = 15
     ) async throws(OperationError) -> CommandResponse {
         try await agents.call(
-            host, CommandRequest<Order>.method, CommandRequest(order, header: held.header(cluster, Order.name)), seconds: seconds,
+            host, CommandRequest<Payload>.method, CommandRequest(payload, header: held.header(cluster, Payload.name)), seconds: seconds,
             isStep: true)
     }
 
     /// Asks the host a question, which needs no claim and changes nothing.
-    package func query<Order: AgentCommand>(_ request: Order, of host: String, seconds: Int = 15) async throws(OperationError) -> JSONValue
+    package func query<Payload: AgentCommand>(_ request: Payload, of host: String, seconds: Int = 15) async throws(OperationError)
+        -> JSONValue
     {
-        let header = AgentPB.StepHeader(cluster: cluster, step: Order.name)
+        let header = AgentPB.StepHeader(cluster: cluster, step: Payload.name)
         let response: CommandResponse = try await agents.call(
-            host, CommandRequest<Order>.method, CommandRequest(request, header: header), seconds: seconds, isStep: false)
+            host, CommandRequest<Payload>.method, CommandRequest(request, header: header), seconds: seconds, isStep: false)
         return response.facts
     }
 }

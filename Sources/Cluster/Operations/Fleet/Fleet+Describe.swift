@@ -23,12 +23,12 @@ extension Fleet {
         return (facts, ClockReading(offset: offset, uncertainty: shortest / 2))
     }
 
-    private func query(_ name: String, _ program: String) async throws(OperationError)
+    private func query(_ name: String, _ binary: String) async throws(OperationError)
         -> (facts: AgentPB.DescribeResponse, offset: Int64, took: Int64)
     {
         let before = Int64(Clock.wall())
         let facts: AgentPB.DescribeResponse = try await agents.call(
-            name, RPC.Agent.describe, AgentPB.DescribeRequest(binary: program))
+            name, RPC.Agent.describe, AgentPB.DescribeRequest(binary: binary))
         let after = Int64(Clock.wall())
         return (facts, facts.wallClock - (before + after) / 2, after - before)
     }

@@ -22,7 +22,7 @@ package struct IntermediateCADistributor: FleetComponent {
         var missing = await fleet.agentCertificates.renew(held, inventory.hosts.map(\.name), onlyDue: true)
         for host in inventory.hosts {
             for role in IntermediateCAKind.allCases {
-                let isHolder = role.holders(inventory).contains(host.name)
+                let isHolder = role.issuerHosts(inventory).contains(host.name)
                 guard let agent = seen[host.name], held.hosts.contains(host.name) else {
                     if isHolder { missing[host.name] = "agent unreachable" }
                     continue

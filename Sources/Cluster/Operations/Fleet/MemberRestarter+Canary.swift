@@ -12,7 +12,7 @@ import Protobuf
 /// What to restore if a member does badly with its new program.
 struct RollbackTarget: Sendable, Equatable {
     /// The version slot with the old program.
-    var slot: String
+    var release: String
     /// The slot to which `covey rollback` led before the change, and will lead again; empty when there was none.
     var before = ""
 }
@@ -26,7 +26,7 @@ extension MemberRestarter {
 
     /// Nil when no trial is needed, because the member keeps its program or gets one that has proven itself before.
     func rollbackTarget(
-        of name: String, _ agent: AgentPB.ObserveResponse?, from slot: String?, _ destination: TargetRelease
+        of name: String, _ agent: AgentPB.ObserveResponse?, from release: String?, _ destination: TargetRelease
     ) async throws(OperationError) -> RollbackTarget? {
         let isUpgrade: Bool
         switch destination {
@@ -34,20 +34,20 @@ extension MemberRestarter {
         case .staged: isUpgrade = true
         case .inventory: isUpgrade = false
         }
-        guard let agent, let slot, agent.runningRelease != slot else { return nil }
+        guard let agent, let release, agent.runningRelease != release else { return nil }
         // A member that was down and starts with its old program is not an upgrade, unless an upgrade was interrupted halfway.
-        if agent.activeRelease == slot && agent.runningRelease.isEmpty && !isUpgrade { return nil }
+        if agent.activeRelease == release && agent.runningRelease.isEmpty && !isUpgrade { return nil }
         let before = try await fleet.query(RollbackTargetQuery(), of: name).string ?? ""
         // An interrupted operation may have switched the member already. The way back then leads to the program before that.
-        let isSwitched = agent.activeRelease == slot
+        let isSwitched = agent.activeRelease == release
         let former = !agent.runningRelease.isEmpty ? agent.runningRelease : isSwitched ? before : agent.activeRelease
-        return former.isEmpty ? nil : RollbackTarget(slot: former, before: isSwitched ? "" : before)
+        return former.isEmpty ? nil : RollbackTarget(release: former, before: isSwitched ? "" : before)
     }
 
     /// A member that already runs another program, but whose trial was interrupted.
     package func resumeCanary(_ held: LockToken, _ name: String, _ names: [String], for soak: Duration) async throws(OperationError) {
         let former = try await fleet.query(RollbackTargetQuery(), of: name).string ?? ""
-        if !former.isEmpty { try await observeCanary(held, name, names, for: soak, RollbackTarget(slot: former)) }
+        if !former.isEmpty { try await observeCanary(held, name, names, for: soak, RollbackTarget(release: former)) }
     }
 
     /// Watches the member until it has done as well as its neighbours for this long.
@@ -90,15 +90,15 @@ extension MemberRestarter {
     func rollBack(
         _ held: LockToken, _ name: String, _ names: [String], _ wayBack: RollbackTarget, _ reason: String, dataDiffers: Bool = false
     ) async throws(OperationError) {
-        let former = ArtifactManifest.version(ofSlot: wayBack.slot)
+        let former = ArtifactManifest.version(ofSlot: wayBack.release)
         if inventory.engine.binary != nil, case let level = await fleet.engines.clusterVersion(),
             let obstacle = EtcdUpgradeCheck(from: [name: level], to: [name: former], cluster: level).obstacle
         {
             throw OperationError(code: 4, text: "\(reason). The member cannot be rolled back: \(obstacle)")
         }
-        events.log(name, "\(reason); rolling back to \(wayBack.slot)")
+        events.log(name, "\(reason); rolling back to \(wayBack.release)")
         var isDown = false
-        do throws(OperationError) { try await restart(held, name, names, into: wayBack.slot) } catch {
+        do throws(OperationError) { try await restart(held, name, names, into: wayBack.release) } catch {
             // No program serves data that differs from that of the others, so this one does not come back before it is replaced.
             isDown = error.isCrashLooping && error.text.contains(Self.inconsistencyMessage)
             guard isDown else {
@@ -107,11 +107,12 @@ extension MemberRestarter {
         }
         do throws(OperationError) { try await fleet.execute(RollbackTargetCommand(to: wayBack.before), held, on: name) } catch {
             throw OperationError(
-                code: 4, text: "\(reason). The member runs \(wayBack.slot) again, but its rollback target could not be reset: \(error.text)"
+                code: 4,
+                text: "\(reason). The member runs \(wayBack.release) again, but its rollback target could not be reset: \(error.text)"
             )
         }
         let seen = await agents.observe(names, cluster)
-        let changed = names.filter { other in other != name && seen[other].map { $0.runningRelease != wayBack.slot } == true }
+        let changed = names.filter { other in other != name && seen[other].map { $0.runningRelease != wayBack.release } == true }
         let rest = changed.isEmpty ? "" : "; \(changed.joined(separator: ", ")) still run the new release (to revert them: covey rollback)"
         let still = dataDiffers ? ". Its data still differs" : ""
         let data = isDown ? ", but refuses to start because its data differs from the other members'" : still
@@ -155,7 +156,7 @@ extension MemberRestarter {
         let view = await fleet.observe()
         guard let ledger = view.ledger else { return [:] }
         let facts = await fleet.safetyFacts.facts(
-            SafetyCheckContext(inventory: inventory, ledger: ledger, gates: [.hash]), view, isRecheck: true)
+            SafetyCheckContext(inventory: inventory, ledger: ledger, checks: [.hash]), view, isRecheck: true)
         let hashes = facts.voters.compactMapValues(\.hash)
         // A member that has compacted further hashes less, which says nothing about its data.
         return Set(hashes.values.map(\.compacted)).count == 1 ? hashes.mapValues(\.value) : [:]

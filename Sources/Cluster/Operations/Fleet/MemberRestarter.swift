@@ -15,7 +15,7 @@ package struct MemberRestarter: FleetComponent {
         let view = await fleet.observe()
         let changed = ledger.members.map(\.name).filter { view.agents[$0]?.needsRestart == true }
         guard !changed.isEmpty else { return events.log("no changed setting requires a restart") }
-        let context = SafetyCheckContext(inventory: inventory, ledger: ledger, gates: SafetyCheck.rolling)
+        let context = SafetyCheckContext(inventory: inventory, ledger: ledger, checks: SafetyCheck.rolling)
         do throws(OperationError) {
             try await fleet.runSafetyChecks(context, SafetyCheckOverrides(recorded: held.operation.arguments), view)
             try await roll(held, only: nil, among: Set(changed))
@@ -46,21 +46,21 @@ package struct MemberRestarter: FleetComponent {
         let leader = names.first { view.members[$0]?.facts?.isLeader == true }
         let order = try order(names, leader, view, only: only, among: among, except: except)
         let progress = StepProgress(fleet, held.operation.id, order.count)
-        var (slots, canary): ([String: String], Duration?) = ([:], nil)
+        var (releases, canary): ([String: String], Duration?) = ([:], nil)
         switch destination {
-        case .inventory: slots = try await fleet.releaseDistribution.stage(held, order)
-        case .staged(let there, let first): (slots, canary) = (there, first)
-        case .former(let there): slots = there
+        case .inventory: releases = try await fleet.releaseDistribution.stage(held, order)
+        case .staged(let there, let first): (releases, canary) = (there, first)
+        case .former(let there): releases = there
         }
-        try await checkUpgradePath(order, slots, view)
+        try await checkUpgradePath(order, releases, view)
         for name in order {
-            let slot = slots[name]
-            let wayBack = try await rollbackTarget(of: name, view.agents[name], from: slot, destination)
-            let what = (name == leader ? "leader, after transferring leadership" : "follower") + (slot.map { ", \($0)" } ?? "")
+            let release = releases[name]
+            let wayBack = try await rollbackTarget(of: name, view.agents[name], from: release, destination)
+            let what = (name == leader ? "leader, after transferring leadership" : "follower") + (release.map { ", \($0)" } ?? "")
             let proof = canary ?? soak
             try await progress.run("restart \(name)", what) { () async throws(OperationError) in
-                guard let wayBack else { return try await self.restart(held, name, names, into: slot) }
-                do throws(OperationError) { try await self.restart(held, name, names, into: slot) } catch {
+                guard let wayBack else { return try await self.restart(held, name, names, into: release) }
+                do throws(OperationError) { try await self.restart(held, name, names, into: release) } catch {
                     // A member that keeps crashing with a new program has had its chance.
                     guard error.isCrashLooping else { throw error }
                     try await self.rollBack(held, name, names, wayBack, error.text)
@@ -76,9 +76,9 @@ package struct MemberRestarter: FleetComponent {
     }
 
     /// Upstream's releases do not follow each other at will.
-    private func checkUpgradePath(_ names: [String], _ slots: [String: String], _ view: Observation) async throws(OperationError) {
+    private func checkUpgradePath(_ names: [String], _ releases: [String: String], _ view: Observation) async throws(OperationError) {
         guard inventory.engine.binary != nil else { return }
-        var wanted = slots.mapValues(ArtifactManifest.version(ofSlot:))
+        var wanted = releases.mapValues(ArtifactManifest.version(ofSlot:))
         if inventory.installedBinary != nil {
             for name in names { wanted[name] = try await fleet.describe(name).facts.engineVersion }
         }
@@ -139,10 +139,10 @@ package struct MemberRestarter: FleetComponent {
         return found.sorted { ($0.time, $0.host) < ($1.time, $1.host) }.map(\.host)
     }
 
-    func restart(_ held: LockToken, _ name: String, _ names: [String], into slot: String?) async throws(OperationError) {
+    func restart(_ held: LockToken, _ name: String, _ names: [String], into release: String?) async throws(OperationError) {
         try await prepareToStop(name, names)
         let before = await agents.observe([name], cluster)[name]?.unit?.mainProcess ?? 0
-        try await fleet.releaseDistribution.activate(held, name, slot)
+        try await fleet.releaseDistribution.activate(held, name, release)
         try await fleet.control(held, [name], [.restart])
         try await waitUntilRejoined(name, names, after: before)
     }

@@ -15,38 +15,38 @@ package struct RecoveryProbe: FleetComponent {
     package func offlineState(_ host: String) async -> Result<OfflineMemberState, OperationError> {
         do throws(OperationError) {
             // The agent has to read the whole log, which may be long.
-            guard let remains = OfflineMemberState(try await fleet.query(OfflineStateRequest(), of: host, seconds: 300)) else {
+            guard let state = OfflineMemberState(try await fleet.query(OfflineStateRequest(), of: host, seconds: 300)) else {
                 return .failure(OperationError(text: "cannot decode the agent's response; it may run a different version"))
             }
-            return .success(remains)
+            return .success(state)
         } catch { return .failure(error) }
     }
 
     /// Surveys all hosts that had a voter.
     package func assess(_ view: Observation) async -> RecoveryAssessment {
         let members = view.ledger?.members.filter(\.wasStarted).map(\.name) ?? inventory.voters.map(\.name)
-        let witnesses = await members.concurrentMap { [self] name -> VoterReport in
+        let reports = await members.concurrentMap { [self] name -> VoterReport in
             let agent = view.agents[name]
             let unit = agent?.unit
-            var witness = VoterReport(
+            var voter = VoterReport(
                 name: name, hasAgent: agent != nil, isRunning: (unit?.mainProcess ?? 0) > 0 || view.members[name]?.facts != nil)
-            guard let agent else { return witness }
+            guard let agent else { return voter }
             if agent.hasData {
                 switch await offlineState(name) {
-                case .success(let remains): witness.offlineState = remains
-                case .failure(let error): witness.problem = error.text.replacing("agent on \(name): ", with: "")
+                case .success(let state): voter.offlineState = state
+                case .failure(let error): voter.problem = error.text.replacing("agent on \(name): ", with: "")
                 }
             } else {
                 // A server that runs without its files has no data either.
-                witness.isRunning = false
-                witness.problem = "data directory is missing"
+                voter.isRunning = false
+                voter.problem = "data directory is missing"
             }
-            if let unit, !witness.isRunning, witness.problem.isEmpty {
-                witness.problem = "the server is \(unit.isMasked ? "masked" : unit.summary)\(unit.lastLogSuffix)"
+            if let unit, !voter.isRunning, voter.problem.isEmpty {
+                voter.problem = "the server is \(unit.isMasked ? "masked" : unit.summary)\(unit.lastLogSuffix)"
             }
-            return witness
+            return voter
         }
-        return RecoveryAssessment(witnesses, cluster: view.ledger.flatMap { UInt64($0.clusterID, radix: 16) }.map { ClusterID($0) })
+        return RecoveryAssessment(reports, cluster: view.ledger.flatMap { UInt64($0.clusterID, radix: 16) }.map { ClusterID($0) })
     }
 
     /// Sends the backup in pieces, continuing where an earlier attempt stopped.

@@ -18,15 +18,15 @@ package struct ReleaseDistribution: FleetComponent {
         guard inventory.installedBinary == nil else { return [:] }
         let artifact = try ReleaseArtifact(inventory)
         if let artifact, artifact.signature.isEmpty {
-            events.log("! \(artifact.manifest.slot) is not signed; the inventory allows this")
+            events.log("! \(artifact.manifest.directoryName) is not signed; the inventory allows this")
         }
-        let slots = HostResults()
+        let releases = HostResults()
         do throws(OperationError) {
             try await agents.runOnAll(hosts) { [self] host throws(OperationError) in
                 if let artifact {
-                    slots.add(host, try await send(held, artifact, host))
+                    releases.add(host, try await send(held, artifact, host))
                 } else {
-                    slots.add(host, try await install(held, host, ""))
+                    releases.add(host, try await install(held, host, ""))
                 }
             }
         } catch {
@@ -34,7 +34,7 @@ package struct ReleaseDistribution: FleetComponent {
             guard error.code == 3 else { throw error }
             throw OperationError(code: 3, text: "\(error.text)\nNothing was changed.")
         }
-        return slots.all
+        return releases.all
     }
 
     private func install(_ held: LockToken, _ host: String, _ sha256: String) async throws(OperationError) -> String {
@@ -56,7 +56,7 @@ package struct ReleaseDistribution: FleetComponent {
         var rounds = 4 * (artifact.manifest.size / UInt64(Self.chunkBytes) + 2)
         while offset < artifact.manifest.size {
             guard rounds > 0 else {
-                throw OperationError(text: "the upload of \(artifact.manifest.slot) to \(host) is not making progress")
+                throw OperationError(text: "the upload of \(artifact.manifest.directoryName) to \(host) is not making progress")
             }
             rounds -= 1
             let response: AgentPB.UploadReleaseResponse = try await agents.call(
@@ -69,17 +69,17 @@ package struct ReleaseDistribution: FleetComponent {
         return try await install(held, host, sha256)
     }
 
-    /// The member runs the program in this slot from its next start on. `slot`: nil for an installed upstream program.
-    package func activate(_ held: LockToken, _ host: String, _ slot: String?) async throws(OperationError) {
+    /// The member runs the program in this slot from its next start on. `release`: nil for an installed upstream program.
+    package func activate(_ held: LockToken, _ host: String, _ release: String?) async throws(OperationError) {
         let _: AgentPB.StepResponse = try await agents.call(
             host, RPC.Agent.activateRelease,
-            AgentPB.ActivateReleaseRequest(header: held.header(cluster, "activate"), release: slot ?? ""))
+            AgentPB.ActivateReleaseRequest(header: held.header(cluster, "activate"), release: release ?? ""))
     }
 
     /// For members that have never been started.
     package func stageAndActivate(_ held: LockToken, _ hosts: [String]) async throws(OperationError) {
-        let slots = try await stage(held, hosts)
-        try await agents.runOnAll(hosts) { [self] host throws(OperationError) in try await activate(held, host, slots[host]) }
+        let releases = try await stage(held, hosts)
+        try await agents.runOnAll(hosts) { [self] host throws(OperationError) in try await activate(held, host, releases[host]) }
     }
 }
 

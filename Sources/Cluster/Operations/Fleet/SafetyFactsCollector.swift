@@ -73,14 +73,14 @@ package struct SafetyFactsCollector: FleetComponent {
 
     /// The state of backups as the host that takes them reports it.
     private func backups(_ hosts: [String]) async -> SafetyFacts.Backups? {
-        guard let order = inventory.backup else { return nil }
+        guard let backupSettings = inventory.backup else { return nil }
         let now = Moment(nanoseconds: Int64(Clock.wall()))
         let reports = await hosts.concurrentMap { [self] host -> BackupReport? in
             // A host that does not answer does not take the backups now.
             (try? await fleet.query(BackupStatusQuery(), of: host, seconds: 4)).flatMap { BackupReport($0) }
         }
         let all = reports.compactMap { $0 }
-        return (all.first(where: \.isTaking) ?? all.first).map { SafetyFacts.Backups($0, order.schedule, now: now) }
+        return (all.first(where: \.isTaking) ?? all.first).map { SafetyFacts.Backups($0, backupSettings.schedule, now: now) }
     }
 
     /// `known`: the sync times that members have measured themselves. Where these exist nothing is measured, because a hundred more

@@ -72,8 +72,8 @@ package enum PortProbe {
             guard let address = try SocketAddress.resolve(host: host, port: String(port)).first else { return "no such host" }
             let descriptor = try Socket.connect(address)
             defer { close(descriptor) }
-            var wish = pollfd(fd: descriptor, events: Int16(POLLOUT), revents: 0)
-            guard unsafe poll(&wish, 1, Int32(seconds * 1_000)) == 1 else { return "no response within \(seconds) s" }
+            var pollEntry = pollfd(fd: descriptor, events: Int16(POLLOUT), revents: 0)
+            guard unsafe poll(&pollEntry, 1, Int32(seconds * 1_000)) == 1 else { return "no response within \(seconds) s" }
             let code = Socket.pendingError(descriptor)
             return code == 0 || code == ECONNREFUSED ? nil : SystemError("connect", host, code: code).reason
         } catch { return error.code == ECONNREFUSED ? nil : error.reason }

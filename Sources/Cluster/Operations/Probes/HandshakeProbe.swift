@@ -146,8 +146,8 @@ package struct HandshakeProbe: Sendable {
 
         func wait(_ events: Int32) throws(Failure) {
             let now = Clock.monotonic()
-            var wish = pollfd(fd: descriptor, events: Int16(events), revents: 0)
-            guard now < end, unsafe poll(&wish, 1, Int32((end - now) / 1_000_000) + 1) == 1 else {
+            var pollEntry = pollfd(fd: descriptor, events: Int16(events), revents: 0)
+            guard now < end, unsafe poll(&pollEntry, 1, Int32((end - now) / 1_000_000) + 1) == 1 else {
                 throw Failure(description: "handshake timed out")
             }
         }

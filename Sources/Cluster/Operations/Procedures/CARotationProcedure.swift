@@ -33,7 +33,7 @@ package struct CARotationProcedure: Procedure {
     private let parameters: Parameters
     private let remainingClients = RemainingClients()
 
-    package init(_ wish: Parameters) { self.parameters = wish }
+    package init(_ parameters: Parameters) { self.parameters = parameters }
 
     package var arguments: [String] {
         [parameters.role.rawValue, "--from=\(parameters.from)", "--quiet=\(parameters.quietPeriod)"]
@@ -69,7 +69,7 @@ package struct CARotationProcedure: Procedure {
                     + "CA. Nothing was changed. Start the agents, or remove retired hosts from \(fleet.file.path)")
         }
         let context = SafetyCheckContext(
-            inventory: fleet.inventory, ledger: ledger, isResuming: isResuming, gates: [.quorum, .members, .certificates, .clock])
+            inventory: fleet.inventory, ledger: ledger, isResuming: isResuming, checks: [.quorum, .members, .certificates, .clock])
         // Certificates can be renewed without a quorum, and with a compromised key nobody should wait for one.
         if !parameters.isCompromised { try await fleet.runSafetyChecks(context, SafetyCheckOverrides(), view) }
     }
@@ -82,14 +82,14 @@ package struct CARotationProcedure: Procedure {
         var fleet = first
         var done: CARotation.Step?
         while true {
-            var shelf = try fleet.caStore(parameters.role)
+            var store = try fleet.caStore(parameters.role)
             let hosts = try await fleet.trust(parameters.role)
-            let mayBegin = shelf.names.current == parameters.from
-            var step = CARotation.next(shelf.names, hosts, mayBegin: mayBegin)
+            let mayBegin = store.names.current == parameters.from
+            var step = CARotation.next(store.names, hosts, mayBegin: mayBegin)
             // Members are asked for their clients only when somebody could be cut off.
-            if case .trust(_, let caSet) = step, caSet == [shelf.names.current], let former = shelf.names.former {
+            if case .trust(_, let caSet) = step, caSet == [store.names.current], let former = store.names.former {
                 let clients = parameters.isCompromised ? [] : try await fleet.clients(needing: former, parameters)
-                step = CARotation.next(shelf.names, hosts, waiting: clients, mayBegin: mayBegin)
+                step = CARotation.next(store.names, hosts, waiting: clients, mayBegin: mayBegin)
             }
             guard step != done else { throw OperationError(code: 4, text: "this step had no visible effect on the hosts: \(step)") }
             done = step
@@ -98,18 +98,18 @@ package struct CARotationProcedure: Procedure {
             switch step {
             case .make:
                 try fleet.updateCAStore { () throws(PKIError) in
-                    try shelf.createNext(now: fleet.caSet.now, seconds: parameters.role.lifetimeSeconds(fleet.inventory))
+                    try store.createNext(now: fleet.caSet.now, seconds: parameters.role.lifetimeSeconds(fleet.inventory))
                 }
-                fleet.events.log("created \(shelf.names.next ?? ""); it does not issue certificates yet")
+                fleet.events.log("created \(store.names.next ?? ""); it does not issue certificates yet")
             case .trust(let names, let caSet):
-                try await fleet.trust(held, names, TrustCAsCommand(role: parameters.role, bundle: shelf.bundle(of: caSet)))
+                try await fleet.trust(held, names, TrustCAsCommand(role: parameters.role, bundle: store.bundle(of: caSet)))
                 continue
             case .activate:
                 try fleet.updateCAStore { () throws(PKIError) in
-                    try shelf.promoteNext(
+                    try store.promoteNext(
                         isBridged: !parameters.isCompromised, operators: fleet.operatorSerials(parameters.role), now: fleet.caSet.now)
                 }
-                fleet.events.log("every host trusts both CAs; \(shelf.names.current) now issues the certificates")
+                fleet.events.log("every host trusts both CAs; \(store.names.current) now issues the certificates")
             case .reissue(let names):
                 try await fleet.reissue(held, names, parameters.role)
                 continue
@@ -117,7 +117,7 @@ package struct CARotationProcedure: Procedure {
                 remainingClients.clients.withLock { $0 = clients }
                 return
             case .retire:
-                try fleet.updateCAStore { () throws(PKIError) in try shelf.retireFormer() }
+                try fleet.updateCAStore { () throws(PKIError) in try store.retireFormer() }
                 fleet.events.log("\(parameters.role == .agent ? "no agent" : "no member") accepts certificates from the old CA any more")
             case .done: return
             }
@@ -170,20 +170,23 @@ extension Fleet {
     }
 
     /// The clients outside the cluster that would be refused without the authority. A member that cannot say counts as one.
-    fileprivate func clients(needing former: String, _ wish: CARotationProcedure.Parameters) async throws(OperationError) -> [CARotation
+    fileprivate func clients(needing former: String, _ parameters: CARotationProcedure.Parameters) async throws(OperationError)
+        -> [CARotation
         .Client]
     {
-        switch wish.role {
+        switch parameters.role {
         case .peer: return []
         case .agent:
-            return try operatorsOnOldCA().filter { !wish.waived.contains($0) }.map { CARotation.Client(name: $0, address: "", age: 0) }
+            return try operatorsOnOldCA().filter { !parameters.waived.contains($0) }.map {
+                CARotation.Client(name: $0, address: "", age: 0)
+            }
         case .client: break
         }
         var all: [CARotation.Client] = []
         for (member, usage) in await clientCertificateUsage().sorted(by: { $0.key < $1.key }) {
             if let usage {
-                all += usage.clientsDependingOn(former, of: member, quiet: wish.quietPeriod, waived: wish.waived)
-            } else if !wish.waived.contains(member) {
+                all += usage.clientsDependingOn(former, of: member, quiet: parameters.quietPeriod, waived: parameters.waived)
+            } else if !parameters.waived.contains(member) {
                 all.append(CARotation.Client(name: "(\(member) does not report its clients)", address: member, age: 0))
             }
         }

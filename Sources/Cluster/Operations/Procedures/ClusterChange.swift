@@ -26,8 +26,8 @@ package struct ClusterChange: Sendable {
 
     package static let kinds = ["apply", "members", ReconcileOperation.kind]
 
-    package init(_ wish: ChangePlan.DesiredState, _ kind: String, _ arguments: [String] = [], resuming: AgentPB.Operation? = nil) {
-        self.desired = wish
+    package init(_ desired: ChangePlan.DesiredState, _ kind: String, _ arguments: [String] = [], resuming: AgentPB.Operation? = nil) {
+        self.desired = desired
         self.kind = kind
         self.arguments = arguments
         self.resuming = resuming
@@ -35,31 +35,31 @@ package struct ClusterChange: Sendable {
 
     /// Returns the exit code.
     package func run(_ fleet: Fleet) async throws(OperationError) -> Int32 {
-        var wish = desired
+        var desired = desired
         // Agents cannot deliver programs, so members keep the ones they run.
-        wish.release = kind == ReconcileOperation.kind ? nil : try ReleaseArtifact(fleet.inventory)?.desiredRelease
+        desired.release = kind == ReconcileOperation.kind ? nil : try ReleaseArtifact(fleet.inventory)?.desiredRelease
         let view = await fleet.observe()
-        fleet.agents.skippedHosts.add(wish.attestedDead.filter { view.agents[$0] == nil && view.members[$0]?.isHealthy != true })
+        fleet.agents.skippedHosts.add(desired.attestedDead.filter { view.agents[$0] == nil && view.members[$0]?.isHealthy != true })
         if kind == "apply" && resuming == nil {
-            wish.rebuilds.merge(agreedRebuilds(wish, fleet.observedState(view))) { recorded, _ in recorded }
+            desired.rebuilds.merge(agreedRebuilds(desired, fleet.observedState(view))) { recorded, _ in recorded }
         }
-        let first = try await waitForStartingMembers(try decide(wish, fleet, view), wish, fleet)
-        show(first, wish, fleet)
+        let first = try await waitForStartingMembers(try decide(desired, fleet, view), desired, fleet)
+        show(first, desired, fleet)
         // What is wrong and cannot be mended here is not said to be well.
         if first.kind == .nothing && resuming == nil { return first.isUpToDate ? 0 : 3 }
-        var gates = first.safetyCheckContext(fleet.inventory, isResuming: resuming != nil)
-        if let context = gates {
+        var checkContext = first.safetyCheckContext(fleet.inventory, isResuming: resuming != nil)
+        if let context = checkContext {
             try fleet.inventory.refuseToStop(context.leaving)
-            let term = try await fleet.runSafetyChecks(context, wish.overrides, view).term
+            let term = try await fleet.runSafetyChecks(context, desired.overrides, view).term
             // Only a new operation compares the term. A resumed one must not fail because its own members have come back since.
-            if resuming == nil { gates?.termBefore = term }
+            if resuming == nil { checkContext?.termBefore = term }
         }
         if isDryRun { return usesDetailedExitCode ? 10 : 0 }
         // The plan is made again under the claim and must have the same hash, so the confirmation covers what is carried out.
-        if let refusal = first.missingConfirmation(wish) {
+        if let refusal = first.missingConfirmation(desired) {
             throw OperationError(code: 3, text: "refused, nothing was changed.\n\(refusal)")
         }
-        let (wanted, context) = (wish, gates)
+        let (wanted, context) = (desired, checkContext)
         try await fleet.withLock(
             kind, arguments + recorded(wanted), resuming: resuming, requiresAllAgents: first.makesCluster, plan: first.hash
         ) {
@@ -69,7 +69,7 @@ package struct ClusterChange: Sendable {
     }
 
     /// A member that has just been started serves a moment later: that is waited for before anybody is told that it does not.
-    private func waitForStartingMembers(_ plan: ChangePlan, _ wish: ChangePlan.DesiredState, _ fleet: Fleet) async throws(OperationError)
+    private func waitForStartingMembers(_ plan: ChangePlan, _ desired: ChangePlan.DesiredState, _ fleet: Fleet) async throws(OperationError)
         -> ChangePlan
     {
         guard plan.kind == .nothing, resuming == nil, plan.differences.isEmpty, plan.unhealthyMembers.contains(where: \.mayBeStarting),
@@ -82,48 +82,50 @@ package struct ClusterChange: Sendable {
                 await fleet.members(members).values.allSatisfy(\.isHealthy)
             }
         } catch { return plan }
-        return try decide(wish, fleet, await fleet.observe())
+        return try decide(desired, fleet, await fleet.observe())
     }
 
     /// Seconds.
     private static let timeout = 15
 
-    private func decide(_ wish: ChangePlan.DesiredState, _ fleet: Fleet, _ view: Fleet.Observation) throws(OperationError) -> ChangePlan {
-        do throws(ChangePlan.Refusal) { return try ChangePlan.decide(wish, fleet.observedState(view)) } catch {
+    private func decide(_ desired: ChangePlan.DesiredState, _ fleet: Fleet, _ view: Fleet.Observation) throws(OperationError) -> ChangePlan
+    {
+        do throws(ChangePlan.Refusal) { return try ChangePlan.decide(desired, fleet.observedState(view)) } catch {
             throw OperationError(code: 3, text: "refused, nothing was changed.\n\(error)")
         }
     }
 
-    private func show(_ plan: ChangePlan, _ wish: ChangePlan.DesiredState, _ fleet: Fleet) {
+    private func show(_ plan: ChangePlan, _ desired: ChangePlan.DesiredState, _ fleet: Fleet) {
         if Output.isJSONMode.isSet {
             Output.document(plan.json(fleet.inventory))
         } else {
             Output.data(plan.text(fleet.inventory))
         }
-        if let program = wish.release, program.isUnsigned, plan.kind != .nothing {
-            Output.data("! \(program.slot) IS NOT SIGNED; it will run because spec.server.artifact.allowUnsigned is set\n")
+        if let release = desired.release, release.isUnsigned, plan.kind != .nothing {
+            Output.data("! \(release.name) IS NOT SIGNED; it will run because spec.server.artifact.allowUnsigned is set\n")
         }
     }
 
     /// The arguments to record for whoever resumes the operation.
-    private func recorded(_ wish: ChangePlan.DesiredState) -> [String] {
-        wish.attestedDead.sorted().map { "--attest-dead=\($0)" } + (wish.acceptsAnyCount ? ["--accept-even"] : [])
-            + wish.rebuildArguments + wish.overrides.arguments
+    private func recorded(_ desired: ChangePlan.DesiredState) -> [String] {
+        desired.attestedDead.sorted().map { "--attest-dead=\($0)" } + (desired.acceptsAnyCount ? ["--accept-even"] : [])
+            + desired.rebuildArguments + desired.overrides.arguments
     }
 
     private func execute(
-        _ first: ChangePlan, _ wish: ChangePlan.DesiredState, _ gates: SafetyCheckContext?, _ fleet: Fleet, _ held: Fleet.LockToken
+        _ first: ChangePlan, _ desired: ChangePlan.DesiredState, _ checkContext: SafetyCheckContext?, _ fleet: Fleet,
+        _ held: Fleet.LockToken
     ) async throws(OperationError) {
         let view = await fleet.observe()
-        let plan = try decide(wish, fleet, view)
+        let plan = try decide(desired, fleet, view)
         guard plan.hash == first.hash else {
             throw OperationError(code: 3, text: "the cluster has changed since the plan was computed; run the command again")
         }
-        if let gates { try await fleet.runSafetyChecks(gates, wish.overrides, view, isRecheck: true) }
+        if let checkContext { try await fleet.runSafetyChecks(checkContext, desired.overrides, view, isRecheck: true) }
         if plan.kind != .nothing { try await fleet.bootstrapper.clearDiscardedClusters(held, view) }
         switch plan.kind {
         case .bootstrap: try await fleet.bootstrapper.bootstrap(held, plan.ledger, startedAt: startedAt)
-        case .change, .refresh, .roll: try await fleet.membership.perform(plan, held, attestedDead: wish.attestedDead)
+        case .change, .refresh, .roll: try await fleet.membership.perform(plan, held, attestedDead: desired.attestedDead)
         case .nothing: break
         }
     }

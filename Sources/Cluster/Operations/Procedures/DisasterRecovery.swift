@@ -96,7 +96,7 @@ private struct DisasterRecovery: Sendable {
     var arguments: [String] { founding.map { [Self.argumentPrefix + $0.json.text()] } ?? [] }
     var absent: Set<String> { Set(founding?.lost ?? []) }
 
-    private func order() throws(OperationError) -> RebuildSpec {
+    private func spec() throws(OperationError) -> RebuildSpec {
         guard let founding else {
             throw OperationError(code: 3, text: "the operation's record is incomplete; abort it: covey op abort")
         }
@@ -104,19 +104,19 @@ private struct DisasterRecovery: Sendable {
     }
 
     func steps(_ fleet: Fleet, _ held: Fleet.LockToken) async throws(OperationError) -> [ProcedureStep] {
-        let order = try order()
+        let spec = try spec()
         // Nobody waits for hosts that are declared off. They are looked for once, before the point of no return.
         fleet.agents.skippedHosts.add(absent.filter { !held.hosts.contains($0) })
         let view = await fleet.observe()
-        let host = order.host
+        let host = spec.host
         // Once a host has the new ledger, the new incarnation exists, and its members must not be stopped.
-        let isFounded = Self.ledger(order, view) != nil
+        let isFounded = Self.ledger(spec, view) != nil
         let old = isFounded ? nil : view.ledger
         let olds = held.hosts.filter { name in
             name == host || view.agents[name]?.hasData == true || old?.members.contains { $0.name == name } == true
         }
         let shown = olds.joined(separator: ", ")
-        let source = order.backup == nil ? "the data of \(host)" : "the backup"
+        let source = spec.backup == nil ? "the data of \(host)" : "the backup"
         // Only hosts that never had a member: on others, the old one may have to be started again as it was.
         let bare = fleet.inventory.voters.map(\.name).filter { name in
             guard held.hosts.contains(name), !isFounded, let agent = view.agents[name] else { return false }
@@ -124,7 +124,7 @@ private struct DisasterRecovery: Sendable {
                 && old?.members.contains { $0.name == name } != true
         }
         let ready = PreparedHosts()
-        let apiServers = order.apiServers.filter(held.hosts.contains)
+        let apiServers = spec.apiServers.filter(held.hosts.contains)
         let kubernetes = apiServers.joined(separator: ", ")
         let stop = ProcedureStep.step("api servers", "stopped on \(kubernetes)") { fleet, held throws(OperationError) in
             if !isFounded { try await fleet.apiServers.stop(apiServers, held) }
@@ -138,28 +138,28 @@ private struct DisasterRecovery: Sendable {
                 try await fleet.control(held, olds, [.stop, .disable, .mask])
                 for name in olds { try await fleet.waitUntilDown(name) }
             },
-            .step("data", "\(host) created member \(order.member) of cluster \(order.cluster) from \(source)") {
+            .step("data", "\(host) created member \(spec.member) of cluster \(spec.cluster) from \(source)") {
                 fleet, held throws(OperationError) in
                 if isFounded { return }
                 async let others: Void = ready.prepare(bare, fleet, held)
-                let made = await Self.stageData(order, fleet, held)
+                let made = await Self.stageData(spec, fleet, held)
                 await others
                 try made.get()
                 // This is the last moment before the point of no return.
-                try await Self.checkLostHostsStayOffline(order, fleet, held)
+                try await Self.checkLostHostsStayOffline(spec, fleet, held)
             },
             .step("place", "old data quarantined on \(shown), new data activated on \(host)") { fleet, held throws(OperationError) in
-                if !isFounded { try await Self.replaceData(olds, order, fleet, held) }
-                try await Self.distributeLedger(order, old, fleet, held)
+                if !isFounded { try await Self.replaceData(olds, spec, fleet, held) }
+                try await Self.distributeLedger(spec, old, fleet, held)
             },
             .step("start", "\(host) is running, still closed to clients") { fleet, held throws(OperationError) in
-                try await Self.start(order, fleet, held)
+                try await Self.start(spec, fleet, held)
             },
             .step("members", "reachable members have rejoined") { fleet, held throws(OperationError) in
-                await Self.addOthers(order, ready.names, fleet, held)
+                await Self.addOthers(spec, ready.names, fleet, held)
             },
             .step("open", "open to clients") { fleet, held throws(OperationError) in
-                var ledger = try Self.requireLedger(order, await fleet.observe())
+                var ledger = try Self.requireLedger(spec, await fleet.observe())
                 ledger.isClosed = false
                 ledger.generation += 1
                 try await fleet.publish(ledger, held)
@@ -168,10 +168,10 @@ private struct DisasterRecovery: Sendable {
         ] + (apiServers.isEmpty ? [] : [start])
     }
 
-    private static func stageData(_ order: RebuildSpec, _ fleet: Fleet, _ held: Fleet.LockToken) async -> Result<Void, OperationError> {
+    private static func stageData(_ spec: RebuildSpec, _ fleet: Fleet, _ held: Fleet.LockToken) async -> Result<Void, OperationError> {
         do throws(OperationError) {
-            try await fleet.recoveryProbe.uploadBackup(order, held)
-            try await fleet.execute(StageDataCommand(order), held, on: order.host, seconds: timeout)
+            try await fleet.recoveryProbe.uploadBackup(spec, held)
+            try await fleet.execute(StageDataCommand(spec), held, on: spec.host, seconds: timeout)
             return .success(())
         } catch { return .failure(error) }
     }
@@ -180,20 +180,20 @@ private struct DisasterRecovery: Sendable {
     private static let timeout = 6 * 3600
 
     /// The ledger of the new incarnation, once a host has it.
-    private static func ledger(_ order: RebuildSpec, _ view: Fleet.Observation) -> Ledger? {
-        Ledger.newest(view.agents.values.compactMap { Ledger(text: $0.ledger) }.filter { $0.token == order.token })
+    private static func ledger(_ spec: RebuildSpec, _ view: Fleet.Observation) -> Ledger? {
+        Ledger.newest(view.agents.values.compactMap { Ledger(text: $0.ledger) }.filter { $0.token == spec.token })
     }
 
-    private static func requireLedger(_ order: RebuildSpec, _ view: Fleet.Observation) throws(OperationError) -> Ledger {
-        guard let ledger = ledger(order, view) else { throw OperationError(code: 4, text: "no reachable host has the new ledger") }
+    private static func requireLedger(_ spec: RebuildSpec, _ view: Fleet.Observation) throws(OperationError) -> Ledger {
+        guard let ledger = ledger(spec, view) else { throw OperationError(code: 4, text: "no reachable host has the new ledger") }
         return ledger
     }
 
     /// A host that was thought lost may have data that nobody else has.
-    private static func checkLostHostsStayOffline(_ order: RebuildSpec, _ fleet: Fleet, _ held: Fleet.LockToken)
+    private static func checkLostHostsStayOffline(_ spec: RebuildSpec, _ fleet: Fleet, _ held: Fleet.LockToken)
         async throws(OperationError)
     {
-        let names = order.lost.filter { !held.hosts.contains($0) }
+        let names = spec.lost.filter { !held.hosts.contains($0) }
         guard !names.isEmpty else { return }
         let hosts = fleet.inventory.hosts.filter { names.contains($0.name) }
         async let members = [String: MemberView].observe(hosts, fleet.gateway)
@@ -213,50 +213,50 @@ private struct DisasterRecovery: Sendable {
     }
 
     private static func replaceData(
-        _ hosts: [String], _ order: RebuildSpec, _ fleet: Fleet, _ held: Fleet.LockToken
+        _ hosts: [String], _ spec: RebuildSpec, _ fleet: Fleet, _ held: Fleet.LockToken
     ) async throws(OperationError) {
         // An earlier attempt may already have put the new data in place, and then it must not be set aside.
-        let isInPlace = try await fleet.execute(StageDataCommand(order), held, on: order.host, seconds: timeout).facts.bool == true
-        for name in hosts where name != order.host || !isInPlace {
+        let isInPlace = try await fleet.execute(StageDataCommand(spec), held, on: spec.host, seconds: timeout).facts.bool == true
+        for name in hosts where name != spec.host || !isInPlace {
             fleet.events.log(
-                name, "data quarantined: \(try await fleet.quarantineData(held, name, order.backup == nil ? "recovered" : "restored"))")
+                name, "data quarantined: \(try await fleet.quarantineData(held, name, spec.backup == nil ? "recovered" : "restored"))")
         }
-        try await fleet.execute(ActivateStagedDataCommand(order), held, on: order.host)
+        try await fleet.execute(ActivateStagedDataCommand(spec), held, on: spec.host)
     }
 
     // MARK: The ledger
 
     private static func distributeLedger(
-        _ order: RebuildSpec, _ old: Ledger?, _ fleet: Fleet, _ held: Fleet.LockToken
+        _ spec: RebuildSpec, _ old: Ledger?, _ fleet: Fleet, _ held: Fleet.LockToken
     ) async throws(OperationError) {
         let view = await fleet.observe()
         for name in held.hosts {
-            guard let there = view.agents[name].flatMap({ Ledger(text: $0.ledger) }), there.token != order.token else { continue }
+            guard let there = view.agents[name].flatMap({ Ledger(text: $0.ledger) }), there.token != spec.token else { continue }
             let _: AgentPB.StepResponse = try await fleet.agents.call(
                 name, RPC.Agent.writeLedger, AgentPB.WriteLedgerRequest(header: held.header(fleet.cluster, "discard")), isSafe: false)
         }
         let ledger: Ledger
-        if let there = Self.ledger(order, view) { ledger = there } else { ledger = try first(order, old, fleet) }
+        if let there = Self.ledger(spec, view) { ledger = there } else { ledger = try first(spec, old, fleet) }
         // Written first to the host that begins. From then on the operation is continued, never started anew.
-        try await fleet.writeLedger(held, ledger, to: [order.host])
-        try await fleet.writeLedger(held, ledger, to: held.hosts.filter { $0 != order.host })
+        try await fleet.writeLedger(held, ledger, to: [spec.host])
+        try await fleet.writeLedger(held, ledger, to: held.hosts.filter { $0 != spec.host })
     }
 
-    private static func first(_ order: RebuildSpec, _ old: Ledger?, _ fleet: Fleet) throws(OperationError) -> Ledger {
+    private static func first(_ spec: RebuildSpec, _ old: Ledger?, _ fleet: Fleet) throws(OperationError) -> Ledger {
         let member = Ledger.Member(
-            name: order.host, peerURL: order.peerURL, wasStarted: true, id: hex16(order.member.rawValue))
+            name: spec.host, peerURL: spec.peerURL, wasStarted: true, id: hex16(spec.member.rawValue))
         let now = Int64(Clock.wall() / 1_000_000_000)
         var ledger = Ledger(
-            cluster: fleet.cluster, state: .active, token: order.token, clusterID: hex16(order.cluster.rawValue),
+            cluster: fleet.cluster, state: .active, token: spec.token, clusterID: hex16(spec.cluster.rawValue),
             bootstrapped: now, generation: (old?.generation ?? 0) + 1, digest: fleet.inventory.digest,
             members: [member])
         ledger.isClosed = true
         ledger.replaced = old?.replaced ?? []
-        if !order.ended.isEmpty {
+        if !spec.ended.isEmpty {
             do throws(PKIError) {
                 ledger.replaced.append(
                     try IncarnationRecord.signReplacement(
-                        order.ended, by: order.token, cluster: fleet.cluster, at: now, fleet.identity.toAgents))
+                        spec.ended, by: spec.token, cluster: fleet.cluster, at: now, fleet.identity.toAgents))
             } catch { throw OperationError(code: 4, text: "cannot sign the record that retires the old cluster: \(error)") }
         }
         ledger.adopt(fleet.inventory)
@@ -265,12 +265,12 @@ private struct DisasterRecovery: Sendable {
 
     // MARK: Members
 
-    private static func start(_ order: RebuildSpec, _ fleet: Fleet, _ held: Fleet.LockToken) async throws(OperationError) {
+    private static func start(_ spec: RebuildSpec, _ fleet: Fleet, _ held: Fleet.LockToken) async throws(OperationError) {
         let view = await fleet.observe()
-        let ledger = try requireLedger(order, view)
+        let ledger = try requireLedger(spec, view)
         // The other members have joined by now, so this one was started before.
         guard ledger.members.count == 1 else { return }
-        let (name, agent) = (order.host, view.agents[order.host])
+        let (name, agent) = (spec.host, view.agents[spec.host])
         // The host may not have had a member before, and then it has no certificates.
         if agent?.certificates.isEmpty != false || agent?.certificates.contains(where: { !$0.problem.isEmpty }) == true {
             try await fleet.issueCertificates(held, [name])
@@ -283,15 +283,15 @@ private struct DisasterRecovery: Sendable {
             await fleet.members([host])[name]?.isHealthy == true
         }
         let proven = try await fleet.bootstrapper.verify(ledger, [name])
-        guard proven.memberIDs == [name: hex16(order.member.rawValue)] else {
+        guard proven.memberIDs == [name: hex16(spec.member.rawValue)] else {
             throw OperationError(code: 4, text: "\(name) is not the only member, or has an unexpected member ID: \(proven.memberIDs)")
         }
     }
 
     /// Adds the other members one by one. If one of them fails, the others still join, and clients are served.
-    private static func addOthers(_ order: RebuildSpec, _ ready: Set<String>, _ fleet: Fleet, _ held: Fleet.LockToken) async {
-        for name in fleet.inventory.voters.map(\.name) where name != order.host && held.hosts.contains(name) {
-            do throws(OperationError) { try await add(name, isReady: ready.contains(name), order, fleet, held) } catch {
+    private static func addOthers(_ spec: RebuildSpec, _ ready: Set<String>, _ fleet: Fleet, _ held: Fleet.LockToken) async {
+        for name in fleet.inventory.voters.map(\.name) where name != spec.host && held.hosts.contains(name) {
+            do throws(OperationError) { try await add(name, isReady: ready.contains(name), spec, fleet, held) } catch {
                 fleet.events.log(name, "did not rejoin: \(error.text)")
                 // A learner that never arrives would block the next one.
                 do throws(OperationError) { try await fleet.membership.removeLearners(held) } catch { fleet.events.log(name, error.text) }
@@ -301,15 +301,15 @@ private struct DisasterRecovery: Sendable {
     }
 
     private static func add(
-        _ name: String, isReady: Bool, _ order: RebuildSpec, _ fleet: Fleet, _ held: Fleet.LockToken
+        _ name: String, isReady: Bool, _ spec: RebuildSpec, _ fleet: Fleet, _ held: Fleet.LockToken
     ) async throws(OperationError) {
         let view = await fleet.observe()
-        let members = try requireLedger(order, view).members.filter(\.wasStarted).map(\.name)
+        let members = try requireLedger(spec, view).members.filter(\.wasStarted).map(\.name)
         if members.contains(name) { return }
-        var wish = ChangePlan.DesiredState(inventory: fleet.inventory, voters: (members + [name]).sorted())
-        wish.acceptsAnyCount = true
+        var desired = ChangePlan.DesiredState(inventory: fleet.inventory, voters: (members + [name]).sorted())
+        desired.acceptsAnyCount = true
         let plan: ChangePlan
-        do throws(ChangePlan.Refusal) { plan = try ChangePlan.decide(wish, fleet.observedState(view)) } catch {
+        do throws(ChangePlan.Refusal) { plan = try ChangePlan.decide(desired, fleet.observedState(view)) } catch {
             throw OperationError(code: 4, text: "\(error)")
         }
         try await fleet.membership.perform(plan, held, attestedDead: [], ready: isReady ? [name] : [], isLast: false)

@@ -35,9 +35,9 @@ package struct EngineMigration: Procedure {
         try Self.former(fleet).inventory.refuseToStop(ledger.members.map(\.name))
         // With both engines in the cluster, versions differ by intent.
         let isMixed = Set(ledger.members.compactMap { view.agents[$0.name]?.engine }).count > 1
-        var gates: [SafetyCheck] = [.quorum, .members, .hash, .caughtUp, .alarm, .disk, .certificates, .clock, .version, .backup]
-        if isResuming || isMixed { gates.removeAll { $0 == .version } }
-        let context = SafetyCheckContext(inventory: fleet.inventory, ledger: ledger, isResuming: isResuming, gates: gates)
+        var checks: [SafetyCheck] = [.quorum, .members, .hash, .caughtUp, .alarm, .disk, .certificates, .clock, .version, .backup]
+        if isResuming || isMixed { checks.removeAll { $0 == .version } }
+        let context = SafetyCheckContext(inventory: fleet.inventory, ledger: ledger, isResuming: isResuming, checks: checks)
         try await fleet.runSafetyChecks(context, overrides, view)
     }
 

@@ -21,7 +21,7 @@ package struct LeaderTransfer: Procedure {
     package func check(_ fleet: Fleet, isResuming: Bool) async throws(OperationError) {
         if isResuming { return }
         let view = await fleet.observe()
-        let context = SafetyCheckContext(inventory: fleet.inventory, ledger: try view.activeLedger(), gates: SafetyCheck.rolling)
+        let context = SafetyCheckContext(inventory: fleet.inventory, ledger: try view.activeLedger(), checks: SafetyCheck.rolling)
         try await fleet.runSafetyChecks(context, overrides, view)
     }
 

@@ -44,22 +44,22 @@ package struct ProcedureStep: Sendable {
     /// What is true when the step is done.
     let outcome: String
     /// The gates that are judged right before the step.
-    let gates: [SafetyCheck]
+    let checks: [SafetyCheck]
     let act: Act
 
     /// A step that gets its own line, with the time it took.
     package static func step(_ name: String, _ outcome: String, _ act: @escaping Act) -> ProcedureStep {
-        ProcedureStep(name: name, outcome: outcome, gates: [], act: act)
+        ProcedureStep(name: name, outcome: outcome, checks: [], act: act)
     }
 
     /// A step that cannot be undone. Its conditions are checked right before it, whatever was found when the operation began.
-    package static func irreversible(_ name: String, _ outcome: String, gates: [SafetyCheck], _ act: @escaping Act) -> ProcedureStep {
-        ProcedureStep(name: name, outcome: outcome, gates: gates, act: act)
+    package static func irreversible(_ name: String, _ outcome: String, checks: [SafetyCheck], _ act: @escaping Act) -> ProcedureStep {
+        ProcedureStep(name: name, outcome: outcome, checks: checks, act: act)
     }
 
     /// A step that reports its own progress.
     package static func selfReporting(_ act: @escaping Act) -> ProcedureStep {
-        ProcedureStep(name: "", outcome: "", gates: [], act: act)
+        ProcedureStep(name: "", outcome: "", checks: [], act: act)
     }
 }
 
@@ -76,7 +76,7 @@ extension Fleet {
             let steps = try await procedure.steps(self, held, isResuming: isResuming)
             let progress = StepProgress(self, held.operation.id, steps.count { !$0.name.isEmpty })
             for step in steps {
-                if !step.gates.isEmpty { try await runSafetyChecks(step.gates, before: step.name, held) }
+                if !step.checks.isEmpty { try await runSafetyChecks(step.checks, before: step.name, held) }
                 if step.name.isEmpty {
                     try await step.act(self, held)
                 } else {
@@ -87,12 +87,12 @@ extension Fleet {
     }
 
     /// Judges gates in the middle of an operation. A gate that refuses stops the operation there.
-    private func runSafetyChecks(_ gates: [SafetyCheck], before step: String, _ held: LockToken) async throws(OperationError) {
+    private func runSafetyChecks(_ checks: [SafetyCheck], before step: String, _ held: LockToken) async throws(OperationError) {
         let view = await observe()
         guard let ledger = view.ledger else {
             throw OperationError(code: 4, text: "stopped before step \(step): no agent has a record of the cluster")
         }
-        let context = SafetyCheckContext(inventory: inventory, ledger: ledger, isResuming: true, gates: gates)
+        let context = SafetyCheckContext(inventory: inventory, ledger: ledger, isResuming: true, checks: checks)
         let report = SafetyCheckReport(
             verdicts: context.verdicts(await safetyFacts.facts(context, view, isRecheck: true)),
             overrides: SafetyCheckOverrides(recorded: held.operation.arguments))

@@ -24,7 +24,7 @@ package struct RollingRestart: Procedure {
         let view = await fleet.observe()
         let context = SafetyCheckContext(
             inventory: fleet.inventory, ledger: try view.activeLedger(), restarting: only, isResuming: isResuming,
-            gates: SafetyCheck.rolling)
+            checks: SafetyCheck.rolling)
         try await fleet.runSafetyChecks(context, overrides, view)
     }
 

@@ -35,11 +35,11 @@ package struct Upgrade: Procedure {
         let view = await fleet.observe()
         let ledger = try view.activeLedger()
         try fleet.refuseOldInventory(view)
-        var gates = SafetyCheck.change
+        var checks = SafetyCheck.change
         // Some members run the new program already, so the upgrade is continued.
         let isBegun = Set(ledger.members.compactMap { view.agents[$0.name]?.runningRelease }).count > 1
-        if isResuming || isBegun { gates.removeAll { $0 == .version } }
-        let context = SafetyCheckContext(inventory: fleet.inventory, ledger: ledger, isResuming: isResuming, gates: gates)
+        if isResuming || isBegun { checks.removeAll { $0 == .version } }
+        let context = SafetyCheckContext(inventory: fleet.inventory, ledger: ledger, isResuming: isResuming, checks: checks)
         try await fleet.runSafetyChecks(context, overrides, view)
     }
 
@@ -47,17 +47,17 @@ package struct Upgrade: Procedure {
         [
             .selfReporting { [canary] fleet, held throws(OperationError) in
                 let members = try await fleet.observe().activeLedger().members.map(\.name)
-                let slots = try await fleet.releaseDistribution.stage(held, members)
+                let releases = try await fleet.releaseDistribution.stage(held, members)
                 let seen = await fleet.agents.observe(members, fleet.cluster)
-                let behind = Set(members.filter { seen[$0]?.runningRelease != slots[$0] ?? "" })
+                let behind = Set(members.filter { seen[$0]?.runningRelease != releases[$0] ?? "" })
                 let changed = isResuming ? await fleet.restarts.completedHosts(held).filter { !behind.contains($0) } : []
                 let first = changed.count > 1 ? fleet.soak : .seconds(canary)
                 // A member whose trial was interrupted completes it now, before the next one is touched.
                 if let last = changed.last { try await fleet.restarts.resumeCanary(held, last, members, for: first) }
                 if behind.isEmpty {
-                    fleet.events.log("every member already runs \(Set(slots.values).sorted().joined(separator: ", "))")
+                    fleet.events.log("every member already runs \(Set(releases.values).sorted().joined(separator: ", "))")
                 } else {
-                    let destination = MemberRestarter.TargetRelease.staged(slots, canary: changed.isEmpty ? first : fleet.soak)
+                    let destination = MemberRestarter.TargetRelease.staged(releases, canary: changed.isEmpty ? first : fleet.soak)
                     try await fleet.restarts.roll(held, only: nil, among: behind, into: destination)
                     fleet.events.log("to revert: covey rollback. To make the upgrade permanent: covey finalize")
                 }
@@ -131,7 +131,7 @@ extension ReleaseDistribution {
     package func previousReleases(_ members: [String]) async throws(OperationError) -> [String: String] {
         var all: [String: String] = [:]
         for name in members {
-            if let slot = try await fleet.query(RollbackTargetQuery(), of: name).string, !slot.isEmpty { all[name] = slot }
+            if let release = try await fleet.query(RollbackTargetQuery(), of: name).string, !release.isEmpty { all[name] = release }
         }
         return all
     }
@@ -143,9 +143,9 @@ extension ReleaseDistribution {
         // Judged by the running program and not by the link, because after a rollback the link leads forward again.
         let behind = Set(former.filter { seen[$0.key]?.runningRelease != $0.value }.keys)
         if !behind.isEmpty { try await fleet.restarts.roll(held, only: nil, among: behind, into: .former(former)) }
-        for (name, slot) in former.sorted(by: { $0.key < $1.key }) {
+        for (name, release) in former.sorted(by: { $0.key < $1.key }) {
             // The member was switched to the other slot, but not restarted yet.
-            if !behind.contains(name) { try await activate(held, name, slot) }
+            if !behind.contains(name) { try await activate(held, name, release) }
             try await fleet.execute(RollbackTargetCommand(), held, on: name)
         }
     }
@@ -178,8 +178,8 @@ extension ReleaseDistribution {
 
     fileprivate func raiseStorageFormat(_ host: Inventory.Host, to format: Int64) async throws(OperationError) {
         agents.hasMadeChanges.set()
-        let wish = JSONValue.object([.init("format", .number(format))])
-        switch await gateway.send(host.address, host.clientPort, "/covey/storage-format", wish, timeoutSeconds: 15) {
+        let downgrade = JSONValue.object([.init("format", .number(format))])
+        switch await gateway.send(host.address, host.clientPort, "/covey/storage-format", downgrade, timeoutSeconds: 15) {
         case .failure(let error): throw OperationError(code: 4, text: "\(host.name): \(error)")
         case .success(let response):
             guard response.storageFormat?.current == format else {

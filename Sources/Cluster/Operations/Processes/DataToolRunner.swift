@@ -27,18 +27,18 @@ package struct DataToolRunner: Sendable {
     }
 
     /// The path of covey itself.
-    private let program: String
+    private let binary: String
     private let isUnit: Bool
 
-    package init(program: String, isUnit: Bool) {
-        self.program = program
+    package init(binary: String, isUnit: Bool) {
+        self.binary = binary
         self.isUnit = isUnit
     }
 
     /// Blocks until the command has ended.
     package func run(_ words: [String], writing directories: [String] = []) -> Response {
         // One stream for both, because error messages are part of the answer.
-        let command = ["/bin/sh", "-c", "exec \"$@\" 2>&1", "sh", program, "util"] + words
+        let command = ["/bin/sh", "-c", "exec \"$@\" 2>&1", "sh", binary, "util"] + words
         do throws(SystemError) {
             let result = try PipedProcess.run(isUnit ? Self.transientUnitArguments(writing: directories) + command : command, input: [])
             return Response(isGood: result.outcome == .exited(0), output: String(decoding: result.output, as: UTF8.self))

@@ -9,9 +9,9 @@ import Linux
 package enum MemberProcess {
     package static let subcommandName = "run-member"
 
-    /// `program`: upstream's server; nil for Covey's own.
-    package static func commandLine(_ flags: [String], program: String? = nil) -> [String] {
-        ["covey", subcommandName, String(getpid())] + (program.map { ["--binary", $0] } ?? []) + flags
+    /// `binary`: upstream's server; nil for Covey's own.
+    package static func commandLine(_ flags: [String], binary: String? = nil) -> [String] {
+        ["covey", subcommandName, String(getpid())] + (binary.map { ["--binary", $0] } ?? []) + flags
     }
 
     /// Called in the child process. Returns only on failure.
@@ -30,8 +30,8 @@ package enum MemberProcess {
             Output.error("\(SupervisedProcess.exec(words[2], [words[2]] + words.dropFirst(3)))\n")
             return 1
         }
-        guard let program = ownBinary() else { return 1 }
-        Output.error("\(SupervisedProcess.exec(program, ["covey", "server"] + words.dropFirst()))\n")
+        guard let binary = ownBinary() else { return 1 }
+        Output.error("\(SupervisedProcess.exec(binary, ["covey", "server"] + words.dropFirst()))\n")
         return 1
     }
 

@@ -20,8 +20,8 @@ package struct ReleaseArtifact: Sendable {
     /// Empty when nobody has signed the program.
     package let signature: [UInt8]
 
-    package static func manifestPath(_ program: String) -> String { program + ".manifest" }
-    package static func signaturePath(_ program: String) -> String { program + ".manifest.sig" }
+    package static func manifestPath(_ binary: String) -> String { binary + ".manifest" }
+    package static func signaturePath(_ binary: String) -> String { binary + ".manifest.sig" }
 
     /// Nil when the inventory names no program.
     package init?(_ inventory: Inventory) throws(OperationError) {
@@ -104,7 +104,7 @@ package struct ReleaseArtifact: Sendable {
     }
 
     package var desiredRelease: ChangePlan.Release {
-        ChangePlan.Release(slot: manifest.slot, sha256: manifest.sha256, isUnsigned: signature.isEmpty)
+        ChangePlan.Release(name: manifest.directoryName, sha256: manifest.sha256, isUnsigned: signature.isEmpty)
     }
 
     /// Reads a piece of the program; empty at the end of the file.

@@ -203,8 +203,8 @@ package struct AdoptionDraft: Sendable, Equatable {
             spec:
 
             """
-        let programs = Set(members.compactMap { $0.process?.program }).sorted()
-        out += "  server: {engine: etcd\(programs.first.map { ", binary: \(quoted($0))" } ?? "")}\n"
+        let binaries = Set(members.compactMap { $0.process?.binary }).sorted()
+        out += "  server: {engine: etcd\(binaries.first.map { ", binary: \(quoted($0))" } ?? "")}\n"
         out += storage() + tuning()
         if listensOnOtherAddresses { out += "  network: {listen: 0.0.0.0}\n" }
         let leaves = "{mode: external, directory: \(Self.directory(cluster))}"

@@ -17,7 +17,7 @@ package struct EtcdProcess: Sendable, Equatable {
         case other(String)
     }
 
-    package var program: String
+    package var binary: String
     /// The arguments, without the executable's name.
     package var arguments: [String]
     /// Only the `ETCD_*` variables: `ETCD_NAME=kv1`.
@@ -32,10 +32,10 @@ package struct EtcdProcess: Sendable, Equatable {
     package var problem = ""
 
     package init(
-        program: String, arguments: [String], environment: [String] = [], file: [String: String]? = nil, controlGroups: [String] = [],
+        binary: String, arguments: [String], environment: [String] = [], file: [String: String]? = nil, controlGroups: [String] = [],
         isMain: Bool = true, problem: String = ""
     ) {
-        self.program = program
+        self.binary = binary
         self.arguments = arguments
         self.environment = environment
         self.file = file
@@ -113,7 +113,7 @@ package struct EtcdProcess: Sendable, Equatable {
 
     package var json: JSONValue {
         var members: [JSONValue.Member] = [
-            .init("binary", .string(program)), .init("arguments", .array(arguments.map { .string($0) })),
+            .init("binary", .string(binary)), .init("arguments", .array(arguments.map { .string($0) })),
             .init("environment", .array(environment.map { .string($0) })),
             .init("controlGroups", .array(controlGroups.map { .string($0) })), .init("isMain", .bool(isMain)),
             .init("problem", .string(problem)),
@@ -126,14 +126,14 @@ package struct EtcdProcess: Sendable, Equatable {
 
     package init?(_ json: JSONValue) {
         func texts(_ name: String) -> [String]? { json[name]?.array?.compactMap(\.string) }
-        guard let program = json["binary"]?.string, let arguments = texts("arguments"), let environment = texts("environment"),
+        guard let binary = json["binary"]?.string, let arguments = texts("arguments"), let environment = texts("environment"),
             let controlGroups = texts("controlGroups"), let isMain = json["isMain"]?.bool
         else { return nil }
         let file = json["file"]?.members.map { members in
             Dictionary(members.map { ($0.name, $0.value.string ?? "") }, uniquingKeysWith: { first, _ in first })
         }
         self.init(
-            program: program, arguments: arguments, environment: environment, file: file, controlGroups: controlGroups, isMain: isMain,
+            binary: binary, arguments: arguments, environment: environment, file: file, controlGroups: controlGroups, isMain: isMain,
             problem: json["problem"]?.string ?? "")
     }
 }

@@ -30,7 +30,7 @@ package enum IntermediateCAKind: String, Sendable, CaseIterable {
     package static let unconfined = "may certify any name"
 
     /// The hosts that hold this intermediate CA, in the order in which they are tried.
-    package func holders(_ inventory: Inventory) -> [String] {
+    package func issuerHosts(_ inventory: Inventory) -> [String] {
         switch self {
         case .client: return inventory.clientCA.issuers
         case .peer: return inventory.peerCA.issuers

@@ -74,33 +74,33 @@ package struct CARotation: Sendable, Equatable {
 
     /// Returns the next step. `mayBegin`: start a rotation if none is under way. `waiting`: the clients that still need the old CA, except
     /// those that the caller has waived. The old CA is not removed while there are any.
-    package static func next(_ shelf: LocalCAs, _ hosts: [String: Host], waiting: [Client] = [], mayBegin: Bool) -> Step {
-        let wanted = Set(shelf.trusted)
+    package static func next(_ localCAs: LocalCAs, _ hosts: [String: Host], waiting: [Client] = [], mayBegin: Bool) -> Step {
+        let wanted = Set(localCAs.trusted)
         func behind(_ wanted: Set<String>) -> [String] { hosts.filter { !$0.value.agrees(with: wanted) }.keys.sorted() }
-        if shelf.next != nil {
+        if localCAs.next != nil {
             // A CA left from an earlier rotation stays trusted for now, so that this rotation locks no client out.
             let late = behind(wanted)
-            return late.isEmpty ? .activate : .trust(late, caSet: shelf.trusted)
+            return late.isEmpty ? .activate : .trust(late, caSet: localCAs.trusted)
         }
-        guard let former = shelf.former else { return mayBegin ? .make : .done }
-        let late = hosts.filter { host in host.value.issuers.contains { !isIssuedBy(shelf.current, $0) } }.keys.sorted()
+        guard let former = localCAs.former else { return mayBegin ? .make : .done }
+        let late = hosts.filter { host in host.value.issuers.contains { !isIssuedBy(localCAs.current, $0) } }.keys.sorted()
         if !late.isEmpty {
             // A host must trust the new CA before it can be given a certificate from that CA.
-            let outsiders = hosts.filter { $0.value.trusts?.contains(shelf.current) == false }.keys.sorted()
-            return outsiders.isEmpty ? .reissue(late) : .trust(outsiders, caSet: [shelf.current, former])
+            let outsiders = hosts.filter { $0.value.trusts?.contains(localCAs.current) == false }.keys.sorted()
+            return outsiders.isEmpty ? .reissue(late) : .trust(outsiders, caSet: [localCAs.current, former])
         }
-        let trusting = behind([shelf.current])
+        let trusting = behind([localCAs.current])
         if trusting.isEmpty { return .retire }
-        return waiting.isEmpty ? .trust(trusting, caSet: [shelf.current]) : .wait(for: waiting)
+        return waiting.isEmpty ? .trust(trusting, caSet: [localCAs.current]) : .wait(for: waiting)
     }
 
     /// The current stage of the rotation; nil when none is under way.
-    package static func stage(_ shelf: LocalCAs, _ hosts: [String: Host]) -> Stage? {
-        switch next(shelf, hosts, mayBegin: false) {
+    package static func stage(_ localCAs: LocalCAs, _ hosts: [String: Host]) -> Stage? {
+        switch next(localCAs, hosts, mayBegin: false) {
         case .done, .make: nil
         case .activate: .trust
         case .reissue: .issue
-        case .trust(_, let caSet): caSet.count == 1 ? .distrust : shelf.next == nil ? .issue : .trust
+        case .trust(_, let caSet): caSet.count == 1 ? .distrust : localCAs.next == nil ? .issue : .trust
         case .wait, .retire: .distrust
         }
     }

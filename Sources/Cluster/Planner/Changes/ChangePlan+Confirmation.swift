@@ -28,11 +28,11 @@ extension ChangePlan {
         guard let state = seen[host.name], let own = state.ledger, state.hasData || state.isRunning || state.isHealthy else { return nil }
         if state.isVoid { return state.isSignedAsReplaced ? nil : dataWarning(host.name, state) }
         guard own.state == .pending ? own.has(host) : own.hasStarted(host), !newest.hasStarted(host) else { return nil }
-        let witnesses = seen.filter { name, other in
+        let corroborating = seen.filter { name, other in
             guard name != host.name, !other.isVoid, let ledger = other.ledger else { return false }
             return ledger.state == .active && ledger.generation > own.generation && !ledger.hasStarted(host)
         }
-        guard witnesses.count < 2 else { return nil }
+        guard corroborating.count < 2 else { return nil }
         return "\(host.name) is a member by its own ledger, and only one host has recorded its removal; its server will be stopped, and "
             + "its data quarantined if it is added again"
     }
@@ -41,10 +41,10 @@ extension ChangePlan {
     var risk: String { if case .bootstrap = kind { "creates a NEW, EMPTY cluster" } else { "STOPS servers or QUARANTINES data" } }
 
     /// The refusal for a plan that needs confirmation and lacks it; nil if the plan may be carried out.
-    package func missingConfirmation(_ wish: DesiredState) -> Refusal? {
-        guard !dataWarnings.isEmpty, wish.confirmedPlan != hash else { return nil }
+    package func missingConfirmation(_ desired: DesiredState) -> Refusal? {
+        guard !dataWarnings.isEmpty, desired.confirmedPlan != hash else { return nil }
         return Refusal(
-            gate: "DATA", what: "the plan \(risk): " + dataWarnings.joined(separator: ", and "),
+            check: "DATA", what: "the plan \(risk): " + dataWarnings.joined(separator: ", and "),
             next: "Check the hosts first: covey status. To proceed anyway, run the command again with --confirm-plan \(hash)")
     }
 }

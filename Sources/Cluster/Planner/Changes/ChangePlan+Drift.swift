@@ -36,11 +36,11 @@ extension ChangePlan {
         for member in ledger.members where member.wasStarted && !leaving.contains(member.name) {
             guard let host = seen[member.name], host.hasAgent else { continue }
             if let wrong = host.differences.first(where: { $0.kind == .file && !$0.remedy.isEmpty }) {
-                throw Refusal(gate: "SETTINGS", what: wrong.what, next: "Nothing was changed: \(wrong.remedy).")
+                throw Refusal(check: "SETTINGS", what: wrong.what, next: "Nothing was changed: \(wrong.remedy).")
             }
             guard host.hasData else {
                 throw Refusal(
-                    gate: "DATA", what: "\(member.name) (member \(member.id)) has lost its data",
+                    check: "DATA", what: "\(member.name) (member \(member.id)) has lost its data",
                     next: "Rebuild it from the other members: covey member rebuild \(member.name)")
             }
         }

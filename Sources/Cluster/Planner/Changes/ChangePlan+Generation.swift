@@ -14,8 +14,8 @@ extension ChangePlan {
         init?(_ seen: [String: ObservedState]) {
             let known = seen.filter { $0.value.hasAgent && !$0.value.isVoid && $0.value.ledger?.state == .active }
             guard let ledger = Ledger.newest(known.values.compactMap(\.ledger)) else { return nil }
-            let holders = known.filter { $0.value.inventoryDigest == ledger.digest.hex }
-            guard let newest = holders.max(by: { ($0.value.inventoryGeneration, $1.key) < ($1.value.inventoryGeneration, $0.key) })
+            let matching = known.filter { $0.value.inventoryDigest == ledger.digest.hex }
+            guard let newest = matching.max(by: { ($0.value.inventoryGeneration, $1.key) < ($1.value.inventoryGeneration, $0.key) })
             else { return nil }
             (generation, digest, host) = (newest.value.inventoryGeneration, ledger.digest.hex, newest.key)
         }
@@ -36,7 +36,7 @@ extension ChangePlan {
             return
         }
         throw Refusal(
-            gate: "GENERATION", what: "\(what) is in effect: applying this file would revert newer changes",
+            check: "GENERATION", what: "\(what) is in effect: applying this file would revert newer changes",
             next: "Nothing was changed. Fetch the newer file; \(current.host) has it as /etc/covey/\(inventory.name)/cluster.yaml. "
                 + "To apply your file anyway, set metadata.generation: \(current.generation + 1)")
     }

@@ -27,8 +27,8 @@ package struct ChangePlan: Sendable, Equatable {
         case render
         /// Restarts the members whose settings have changed, one by one.
         case restart
-        /// Restarts a member with the installed release that `slot` names.
-        case roll(String, slot: String)
+        /// Restarts a member with the installed release that `release` names.
+        case roll(String, release: String)
         /// Repairs drift on a host, other than its files.
         case repair(String, HostRepair)
 
@@ -55,8 +55,8 @@ package struct ChangePlan: Sendable, Equatable {
         package var what: String
         package var next: String
 
-        package init(gate: String, what: String, next: String) {
-            self.check = gate
+        package init(check: String, what: String, next: String) {
+            self.check = check
             self.what = what
             self.next = next
         }
@@ -125,12 +125,12 @@ package struct ChangePlan: Sendable, Equatable {
 
     /// The release that the inventory specifies.
     package struct Release: Sendable, Equatable {
-        package var slot: String
+        package var name: String
         package var sha256: String
         package var isUnsigned: Bool
 
-        package init(slot: String, sha256: String, isUnsigned: Bool) {
-            self.slot = slot
+        package init(name: String, sha256: String, isUnsigned: Bool) {
+            self.name = name
             self.sha256 = sha256
             self.isUnsigned = isUnsigned
         }
@@ -155,11 +155,11 @@ package struct ChangePlan: Sendable, Equatable {
         package var confirmedPlan: String?
 
         package init(
-            inventory: Inventory, program: Release? = nil, voters: [String]? = nil, attestedDead: Set<String> = [],
+            inventory: Inventory, release: Release? = nil, voters: [String]? = nil, attestedDead: Set<String> = [],
             overrides: SafetyCheckOverrides = SafetyCheckOverrides(), rebuilds: [String: String] = [:], acceptsAnyCount: Bool = false
         ) {
             self.inventory = inventory
-            self.release = program
+            self.release = release
             self.voters = voters
             self.attestedDead = attestedDead
             self.overrides = overrides
@@ -180,10 +180,10 @@ package struct ChangePlan: Sendable, Equatable {
     /// Hosts whose member data the plan may quarantine or supersede without sufficient evidence. Such a plan needs confirmation.
     package var dataWarnings: [String] = []
 
-    package static func decide(_ wish: DesiredState, _ seen: [String: ObservedState]) throws(Refusal) -> ChangePlan {
+    package static func decide(_ desired: DesiredState, _ seen: [String: ObservedState]) throws(Refusal) -> ChangePlan {
         let observed = seen
-        try checkNames(wish.inventory, seen)
-        let wanted = wish.voters ?? wish.inventory.voters.map(\.name)
+        try checkNames(desired.inventory, seen)
+        let wanted = desired.voters ?? desired.inventory.voters.map(\.name)
         // Data of aborted or decommissioned clusters is quarantined first (see `clearDiscardedClusters`), so the plan ignores it.
         let seen = seen.mapValues { host in
             guard host.isVoid else { return host }
@@ -194,15 +194,15 @@ package struct ChangePlan: Sendable, Equatable {
             return host
         }
         let ledger = try newestLedger(seen)
-        try checkCount(wanted.count, wish)
+        try checkCount(wanted.count, desired)
         guard let ledger, ledger.state == .active else {
-            var plan = try bootstrap(wish, wanted, ledger, seen)
-            plan.dataWarnings = wish.inventory.hosts.compactMap { dataWarning($0.name, observed[$0.name]) }
+            var plan = try bootstrap(desired, wanted, ledger, seen)
+            plan.dataWarnings = desired.inventory.hosts.compactMap { dataWarning($0.name, observed[$0.name]) }
             return plan
         }
-        try checkGeneration(wish.inventory, seen)
-        var plan = try change(wish, wanted, ledger, seen)
-        if plan.kind != .nothing { plan.dataWarnings = wish.inventory.hosts.compactMap { evictionWarning($0, ledger, observed) } }
+        try checkGeneration(desired.inventory, seen)
+        var plan = try change(desired, wanted, ledger, seen)
+        if plan.kind != .nothing { plan.dataWarnings = desired.inventory.hosts.compactMap { evictionWarning($0, ledger, observed) } }
         return plan
     }
 
@@ -214,7 +214,7 @@ package struct ChangePlan: Sendable, Equatable {
         for host in inventory.hosts {
             guard let name = seen[host.name]?.enrolledAs, !name.isEmpty, name != host.name else { continue }
             throw Refusal(
-                gate: "HOSTS", what: "the host at \(host.address) was enrolled as \(name), but the inventory calls it \(host.name)",
+                check: "HOSTS", what: "the host at \(host.address) was enrolled as \(name), but the inventory calls it \(host.name)",
                 next: "Nothing was changed. Hosts cannot be renamed: use \(name) in the inventory.")
         }
     }
@@ -224,7 +224,7 @@ package struct ChangePlan: Sendable, Equatable {
         guard let first = all.first else { return nil }
         for (name, ledger) in all where ledger.token != first.1.token {
             throw Refusal(
-                gate: "LEDGER",
+                check: "LEDGER",
                 what: "\(first.0) and \(name) have ledgers of different clusters (\(first.1.token), \(ledger.token))",
                 next:
                     "Hosts with the ledger of \(name): \(all.filter { $0.1.token == ledger.token }.map(\.0).joined(separator: ", ")). "
@@ -238,32 +238,32 @@ package struct ChangePlan: Sendable, Equatable {
 
     private static func rank(_ ledger: Ledger) -> (Int, Int64) { (ledger.state == .active ? 1 : 0, ledger.generation) }
 
-    private static func checkCount(_ count: Int, _ wish: DesiredState) throws(Refusal) {
+    private static func checkCount(_ count: Int, _ desired: DesiredState) throws(Refusal) {
         guard count > 0 else {
-            throw Refusal(gate: "COUNT", what: "the change would leave no voters", next: "To delete the cluster: covey decommission")
+            throw Refusal(check: "COUNT", what: "the change would leave no voters", next: "To delete the cluster: covey decommission")
         }
-        guard count % 2 == 0, !wish.acceptsAnyCount else { return }
+        guard count % 2 == 0, !desired.acceptsAnyCount else { return }
         throw Refusal(
-            gate: "COUNT", what: "\(count) voters tolerate no more failures than \(count - 1)",
+            check: "COUNT", what: "\(count) voters tolerate no more failures than \(count - 1)",
             next: "Use an odd number of voters, or pass --accept-even.")
     }
 
     // MARK: Bootstrap
 
     private static func bootstrap(
-        _ wish: DesiredState, _ wanted: [String], _ ledger: Ledger?, _ seen: [String: ObservedState]
+        _ desired: DesiredState, _ wanted: [String], _ ledger: Ledger?, _ seen: [String: ObservedState]
     ) throws(Refusal) -> ChangePlan {
         guard seen.values.contains(where: \.hasAgent) else {
             let isServing = seen.values.contains { $0.isRunning || $0.isHealthy }
             throw Refusal(
-                gate: "AGENTS", what: "no agent is reachable" + (isServing ? ", but members are running: the cluster already exists" : ""),
+                check: "AGENTS", what: "no agent is reachable" + (isServing ? ", but members are running: the cluster already exists" : ""),
                 next: "Check this machine's connectivity: covey doctor. If the hosts were never enrolled: covey enroll")
         }
         for name in wanted {
             let host = seen[name] ?? ObservedState(hasAgent: false)
             guard host.hasAgent else {
                 throw Refusal(
-                    gate: "AGENTS", what: "the agent on \(name) is unreachable; a bootstrap needs all agents",
+                    check: "AGENTS", what: "the agent on \(name) is unreachable; a bootstrap needs all agents",
                     next: "Enroll the host: covey enroll \(name); or check the agent there: systemctl status covey-agent")
             }
             guard host.ledger != nil || !host.hasData else { throw unknownData(name, host) }
@@ -272,7 +272,7 @@ package struct ChangePlan: Sendable, Equatable {
             let names = Set(ledger.members.map(\.name))
             guard names == Set(wanted) else {
                 throw Refusal(
-                    gate: "LEDGER",
+                    check: "LEDGER",
                     what: "a bootstrap of \(names.sorted().joined(separator: ", ")) was started but not completed",
                     next: "Resume it with the same inventory, or abort it: covey op abort")
             }
@@ -286,7 +286,7 @@ package struct ChangePlan: Sendable, Equatable {
 
     private static func unknownData(_ name: String, _ host: ObservedState) -> Refusal {
         Refusal(
-            gate: "DATA", what: "\(name) has data that belongs to no known cluster" + (host.isRunning ? ", and a server is using it" : ""),
+            check: "DATA", what: "\(name) has data that belongs to no known cluster" + (host.isRunning ? ", and a server is using it" : ""),
             next: host.isRunning
                 ? "Do not remove that data. covey apply does not take over manually created members; give this cluster another data "
                     + "directory (storage.dataDir), or other hosts."
@@ -296,55 +296,56 @@ package struct ChangePlan: Sendable, Equatable {
     // MARK: Membership changes
 
     private static func change(
-        _ wish: DesiredState, _ wanted: [String], _ ledger: Ledger, _ seen: [String: ObservedState]
+        _ desired: DesiredState, _ wanted: [String], _ ledger: Ledger, _ seen: [String: ObservedState]
     ) throws(Refusal) -> ChangePlan {
         // An interrupted addition can leave a member that was never started. It still has to be added.
         var ledger = ledger
         ledger.members.removeAll { !$0.wasStarted }
         let current = ledger.members
         // Hosts are compared by address, because a renamed host is still the same member.
-        let wantedHosts = wish.inventory.hosts.filter { wanted.contains($0.name) }
+        let wantedHosts = desired.inventory.hosts.filter { wanted.contains($0.name) }
         let wantedURLs = Set(wantedHosts.map(\.peerURL))
         let currentURLs = Set(current.map(\.peerURL))
         for host in wantedHosts {
             if let member = current.first(where: { $0.name == host.name }), member.peerURL != host.peerURL {
                 throw Refusal(
-                    gate: "MEMBERS", what: "\(host.name) has the peer URL \(member.peerURL), but the inventory specifies \(host.peerURL)",
+                    check: "MEMBERS", what: "\(host.name) has the peer URL \(member.peerURL), but the inventory specifies \(host.peerURL)",
                     next:
                         "A member's address cannot change. Give the new address a new host name; Covey then replaces the member."
                 )
             }
         }
         for host in wantedHosts where seen[host.name]?.engine.isEmpty == false {
-            guard let made = seen[host.name]?.engine, made != wish.inventory.engine.name else { continue }
+            guard let made = seen[host.name]?.engine, made != desired.inventory.engine.name else { continue }
             throw Refusal(
-                gate: "ENGINE",
+                check: "ENGINE",
                 what:
-                    "the data on \(host.name) was written by engine \(made), but the inventory specifies \(wish.inventory.engine.name)",
-                next: "To change the engine: covey migrate --to \(wish.inventory.engine.name). To keep it, set engine: \(made).")
+                    "the data on \(host.name) was written by engine \(made), but the inventory specifies \(desired.inventory.engine.name)",
+                next: "To change the engine: covey migrate --to \(desired.inventory.engine.name). To keep it, set engine: \(made).")
         }
-        let rebuilt = current.filter { wish.rebuilds[$0.name] == $0.id }.map(\.name)
+        let rebuilt = current.filter { desired.rebuilds[$0.name] == $0.id }.map(\.name)
         let leaving = current.filter { !wantedURLs.contains($0.peerURL) || rebuilt.contains($0.name) }
         let coming = wantedHosts.filter { !currentURLs.contains($0.peerURL) || rebuilt.contains($0.name) }
         let isSame = leaving.isEmpty && coming.isEmpty
-        if isSame, let lost = membersWithoutData(wish, seen).first {
+        if isSame, let lost = membersWithoutData(desired, seen).first {
             throw Refusal(
-                gate: "DATA", what: "\(lost.name) was member \(lost.id) but has no data: the host was reinstalled or its disk was replaced",
+                check: "DATA",
+                what: "\(lost.name) was member \(lost.id) but has no data: the host was reinstalled or its disk was replaced",
                 next: "Rebuild it from the other members: covey member rebuild \(lost.name)")
         }
         try checkHosts(ledger, except: Set(leaving.map(\.name)), seen)
-        if isSame { return try refresh(wish, ledger, seen) }
-        let stale = current.filter { member in !leaving.contains(member) && !runs(wish.release, seen[member.name]) }
-        if let program = wish.release, let first = stale.first, !coming.isEmpty {
+        if isSame { return try refresh(desired, ledger, seen) }
+        let stale = current.filter { member in !leaving.contains(member) && !runs(desired.release, seen[member.name]) }
+        if let release = desired.release, let first = stale.first, !coming.isEmpty {
             throw Refusal(
-                gate: "ARTIFACT", what: "the plan changes the membership, but \(first.name) does not run \(program.slot) yet",
+                check: "ARTIFACT", what: "the plan changes the membership, but \(first.name) does not run \(release.name) yet",
                 next: "Upgrade and change the membership in two separate runs of covey apply.")
         }
-        return try members(wish, ledger, leaving.map(\.name), coming.map(\.name), seen)
+        return try members(desired, ledger, leaving.map(\.name), coming.map(\.name), seen)
     }
 
     /// Members in the ledger whose agents are reachable but find no member data.
-    package static func membersWithoutData(_ wish: DesiredState, _ seen: [String: ObservedState]) -> [Ledger.Member] {
+    package static func membersWithoutData(_ desired: DesiredState, _ seen: [String: ObservedState]) -> [Ledger.Member] {
         guard let ledger = Ledger.newest(seen.values.compactMap { $0.isVoid ? nil : $0.ledger }), ledger.state == .active else { return [] }
         return ledger.members.filter { member in
             guard member.wasStarted, let host = seen[member.name], host.hasAgent else { return false }
@@ -352,20 +353,20 @@ package struct ChangePlan: Sendable, Equatable {
         }
     }
 
-    private static func runs(_ program: Release?, _ seen: ObservedState?) -> Bool {
-        guard let program else { return true }
-        return seen?.runs == program.sha256 && seen?.startsWith == program.sha256
+    private static func runs(_ release: Release?, _ seen: ObservedState?) -> Bool {
+        guard let release else { return true }
+        return seen?.runs == release.sha256 && seen?.startsWith == release.sha256
     }
 
     private static func refresh(
-        _ wish: DesiredState, _ ledger: Ledger, _ seen: [String: ObservedState]
+        _ desired: DesiredState, _ ledger: Ledger, _ seen: [String: ObservedState]
     ) throws(Refusal) -> ChangePlan {
         let recorded = ledger
-        let ledger = ledger.named(as: wish.inventory)
+        let ledger = ledger.named(as: desired.inventory)
         let members = Set(ledger.members.map(\.name))
         let stale = seen.contains { name, host in
             guard host.hasAgent else { return false }
-            if members.contains(name) { return host.inventoryDigest != wish.inventory.digest.hex || host.ledger != recorded }
+            if members.contains(name) { return host.inventoryDigest != desired.inventory.digest.hex || host.ledger != recorded }
             // This host's member was replaced while it was offline. Once its agent gets the new ledger, it masks the server's unit.
             guard let known = host.ledger else { return false }
             return known.generation < ledger.generation
@@ -381,21 +382,21 @@ package struct ChangePlan: Sendable, Equatable {
             plan.steps.append(Step(action: .render, votersAfter: count, toleranceAfter: tolerance, checks: ["NOOP"]))
         }
         plan.repair()
-        try roll(&plan, wish, ledger, seen)
+        try roll(&plan, desired, ledger, seen)
         if mayRestart { plan.steps.append(restart(count, tolerance)) }
         return plan
     }
 
     /// Adds a step for each member that does not run the inventory's release, the leader last. Each is checked again before its restart.
     private static func roll(
-        _ plan: inout ChangePlan, _ wish: DesiredState, _ ledger: Ledger, _ seen: [String: ObservedState]
+        _ plan: inout ChangePlan, _ desired: DesiredState, _ ledger: Ledger, _ seen: [String: ObservedState]
     ) throws(Refusal) {
-        guard let program = wish.release else { return }
+        guard let release = desired.release else { return }
         let (count, tolerance) = (ledger.members.count, tolerance(ledger, seen))
-        let behind = ledger.members.map(\.name).filter { !runs(program, seen[$0]) }
+        let behind = ledger.members.map(\.name).filter { !runs(release, seen[$0]) }
         for name in behind where seen[name]?.hasAgent != true {
             throw Refusal(
-                gate: "AGENTS", what: "the agent on \(name) is unreachable, so its member cannot be upgraded to \(program.slot)",
+                check: "AGENTS", what: "the agent on \(name) is unreachable, so its member cannot be upgraded to \(release.name)",
                 next: "Check the agent on that host: systemctl status covey-agent")
         }
         for name in behind.sorted(by: {
@@ -404,7 +405,7 @@ package struct ChangePlan: Sendable, Equatable {
             plan.kind = .roll
             plan.steps.append(
                 Step(
-                    action: .roll(name, slot: program.slot), votersAfter: count, toleranceAfter: tolerance,
+                    action: .roll(name, release: release.name), votersAfter: count, toleranceAfter: tolerance,
                     checks: ["QUORUM", "CAUGHTUP", "ARTIFACT"]))
         }
     }
@@ -419,7 +420,7 @@ package struct ChangePlan: Sendable, Equatable {
     }
 
     private static func members(
-        _ wish: DesiredState, _ ledger: Ledger, _ leaving: [String], _ coming: [String], _ seen: [String: ObservedState]
+        _ desired: DesiredState, _ ledger: Ledger, _ leaving: [String], _ coming: [String], _ seen: [String: ObservedState]
     ) throws(Refusal) -> ChangePlan {
         func isHealthy(_ name: String) -> Bool { seen[name]?.isHealthy == true }
         // A learner left by an interrupted operation does not count as a healthy voter, but does not block the change.
@@ -427,47 +428,47 @@ package struct ChangePlan: Sendable, Equatable {
         let dead = leaving.filter { !isHealthy($0) }
         let living = leaving.filter { isHealthy($0) }
         var healthy = voters.filter(isHealthy).count
-        let overridden = wish.overrides.checks
+        let overridden = desired.overrides.checks
         guard healthy >= voters.count / 2 + 1 else {
             throw Refusal(
-                gate: "QUORUM", what: "\(healthy) of \(voters.count) voters are healthy: membership cannot be changed",
+                check: "QUORUM", what: "\(healthy) of \(voters.count) voters are healthy: membership cannot be changed",
                 next: "Bring back one of: " + voters.filter { !isHealthy($0) }.joined(separator: ", "))
         }
         for name in voters where !isHealthy(name) && !leaving.contains(name) && !overridden.contains("QUORUM") {
             throw Refusal(
-                gate: "QUORUM", what: "\(name) is not healthy, but should stay a member", next: "Repair it, or replace it first.")
+                check: "QUORUM", what: "\(name) is not healthy, but should stay a member", next: "Repair it, or replace it first.")
         }
         guard dead.count <= 1 else {
             throw Refusal(
-                gate: "QUORUM",
+                check: "QUORUM",
                 what: "\(dead.joined(separator: " and ")) are unhealthy, but only one can be replaced at a time",
                 next: "Wait for one of them, or bring it back.")
         }
         for name in voters
         where isHealthy(name) && (seen[name]?.lag ?? 0) > MemberView.lagMax && !overridden.contains("CAUGHTUP") {
             throw Refusal(
-                gate: "CAUGHTUP", what: "\(name) is \(seen[name]?.lag ?? 0) entries behind",
+                check: "CAUGHTUP", what: "\(name) is \(seen[name]?.lag ?? 0) entries behind",
                 next: "Wait until it has caught up.")
         }
-        for name in dead where seen[name]?.hasAgent != true && !wish.attestedDead.contains(name) {
+        for name in dead where seen[name]?.hasAgent != true && !desired.attestedDead.contains(name) {
             throw Refusal(
-                gate: "FENCE", what: "\(name) is unreachable and may still be running",
+                check: "FENCE", what: "\(name) is unreachable and may still be running",
                 next: "Make sure that the host is powered off, then add --attest-dead \(name)")
         }
         for name in coming {
             guard let host = seen[name], host.hasAgent else {
                 throw Refusal(
-                    gate: "AGENTS", what: "the agent on \(name) is unreachable", next: "covey enroll \(name)")
+                    check: "AGENTS", what: "the agent on \(name) is unreachable", next: "covey enroll \(name)")
             }
             // The old data of a rebuilt member is quarantined, so it is no obstacle.
             guard !host.hasData || host.ledger != nil || leaving.contains(name) else { throw unknownData(name, host) }
         }
         var plan = ChangePlan(kind: .change, ledger: ledger)
         var count = voters.count
-        func step(_ action: Action, oneWay: Bool = false, _ gates: [String]) {
+        func step(_ action: Action, oneWay: Bool = false, _ checks: [String]) {
             let tolerance = max(0, healthy - (count / 2 + 1))
             plan.steps.append(
-                Step(action: action, votersAfter: count, toleranceAfter: tolerance, isIrreversible: oneWay, checks: gates))
+                Step(action: action, votersAfter: count, toleranceAfter: tolerance, isIrreversible: oneWay, checks: checks))
         }
         for name in coming { step(.prepare(name), ["CLOCK", "VERSION", "DISK"]) }
         for name in dead {
@@ -478,7 +479,7 @@ package struct ChangePlan: Sendable, Equatable {
             count -= 1
             healthy -= 1
             guard healthy >= count / 2 + 1 else {
-                throw Refusal(gate: "MARGIN", what: "removing \(name) would lose quorum", next: next)
+                throw Refusal(check: "MARGIN", what: "removing \(name) would lose quorum", next: next)
             }
             step(.remove(name, isDead: false), oneWay: true, ["QUORUM", "MEMBERS", "CAUGHTUP"])
         }
@@ -535,7 +536,7 @@ extension ChangePlan {
         case .makeCluster(let names): "bootstrap the cluster on \(names.joined(separator: ", "))"
         case .render: "update the inventory and membership record on every host"
         case .restart: "rolling restart of members whose settings have changed"
-        case .roll(let name, let slot): "restart \(name) into \(slot)"
+        case .roll(let name, let release): "restart \(name) into \(release)"
         case .repair(let name, let repairing): "repair \(name): \(repairing.summary)"
         }
     }
@@ -589,7 +590,7 @@ extension ChangePlan {
             let isBegun = isResuming || rolls < ledger.members.count
             return SafetyCheckContext(
                 inventory: inventory, ledger: ledger, isResuming: isResuming,
-                gates: SafetyCheck.rolling.filter { !isBegun || $0 != .version })
+                checks: SafetyCheck.rolling.filter { !isBegun || $0 != .version })
         }
         guard kind == .change else { return nil }
         var context = SafetyCheckContext(inventory: inventory, ledger: ledger, isResuming: isResuming)

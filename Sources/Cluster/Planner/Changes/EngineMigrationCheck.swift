@@ -12,9 +12,9 @@ package struct EngineMigrationCheck: Sendable, Equatable {
 
     package init(obstacle: String? = nil, notes: [String] = []) { (self.obstacle, self.notes) = (obstacle, notes) }
 
-    /// `cluster`: the cluster version that members report. `programs`: the installed etcd version by host; empty if none works.
-    package static func toEtcd(_ cluster: String, _ programs: [String: String], path: String) -> EngineMigrationCheck {
-        let missing = programs.filter(\.value.isEmpty).keys.sorted()
+    /// `cluster`: the cluster version that members report. `etcdVersions`: the installed etcd version by host; empty if none works.
+    package static func toEtcd(_ cluster: String, _ etcdVersions: [String: String], path: String) -> EngineMigrationCheck {
+        let missing = etcdVersions.filter(\.value.isEmpty).keys.sorted()
         guard missing.isEmpty else {
             return EngineMigrationCheck(
                 obstacle: "\(path) on \(missing.joined(separator: ", ")) is not a working \(EtcdUpgradeCheck.known).\n"
@@ -23,7 +23,7 @@ package struct EngineMigrationCheck: Sendable, Equatable {
         guard let level = release(cluster) else {
             return EngineMigrationCheck(obstacle: "the members do not report the cluster's version.\nWait until they do: covey status")
         }
-        let older = programs.sorted { $0.key < $1.key }.first { release($0.value).map { $0 < level } ?? true }
+        let older = etcdVersions.sorted { $0.key < $1.key }.first { release($0.value).map { $0 < level } ?? true }
         guard let older else { return EngineMigrationCheck() }
         let what = "the cluster version is 3.\(level.minor), which is too new for etcd \(older.value) on \(older.key)"
         guard let wanted = release(older.value), wanted.minor >= 5 else {

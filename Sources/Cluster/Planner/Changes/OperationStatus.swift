@@ -44,9 +44,9 @@ package struct OperationStatus: AgentCommand {
         self.number = number
         step = text(json["step"])
         waiting = text(json["waiting"])
-        checks = (json["checks"]?.array ?? []).prefix(Self.checksMax).compactMap { gate in
-            guard let state = gate["state"]?.string.flatMap(Check.State.init) else { return nil }
-            return Check(text(gate["name"]), state, text(gate["details"]))
+        checks = (json["checks"]?.array ?? []).prefix(Self.checksMax).compactMap { check in
+            guard let state = check["state"]?.string.flatMap(Check.State.init) else { return nil }
+            return Check(text(check["name"]), state, text(check["details"]))
         }
     }
 
@@ -57,18 +57,18 @@ package struct OperationStatus: AgentCommand {
             .init(
                 "checks",
                 .array(
-                    checks.map { gate in
+                    checks.map { check in
                         .object([
-                            .init("name", .string(gate.name)), .init("state", .string(gate.state.rawValue)),
-                            .init("details", .string(gate.details)),
+                            .init("name", .string(check.name)), .init("state", .string(check.state.rawValue)),
+                            .init("details", .string(check.details)),
                         ])
                     })),
         ])
     }
 
     /// A check may be evaluated more than once; the latest result replaces earlier ones.
-    package mutating func record(_ gate: Check) {
-        if let place = checks.firstIndex(where: { $0.name == gate.name }) { checks[place] = gate } else { checks.append(gate) }
+    package mutating func record(_ check: Check) {
+        if let place = checks.firstIndex(where: { $0.name == check.name }) { checks[place] = check } else { checks.append(check) }
     }
 
     package mutating func record(_ report: SafetyCheckReport) {

@@ -12,12 +12,12 @@ package struct RollbackTargetQuery: ParameterlessCommand {
 package struct RollbackTargetCommand: AgentCommand {
     package static let name = "set-rollback-target"
 
-    package var slot: String
+    package var release: String
 
-    package init(to slot: String = "") { self.slot = slot }
+    package init(to release: String = "") { self.release = release }
     package init?(_ json: JSONValue) {
-        guard let slot = json["release"]?.string else { return nil }
-        self.slot = slot
+        guard let release = json["release"]?.string else { return nil }
+        self.release = release
     }
-    package var json: JSONValue { .object([.init("release", .string(slot))]) }
+    package var json: JSONValue { .object([.init("release", .string(release))]) }
 }

@@ -21,7 +21,7 @@ extension ClusterReport {
     package var text: String {
         // Ages are shown only when some of the information is not current.
         let showsAges = rows.contains { $0.age != nil }
-        let showsSlots = rows.contains { $0.slot?.isEmpty == false }
+        let showsSlots = rows.contains { $0.release?.isEmpty == false }
         let showsSyncs = rows.contains { $0.syncTime != nil }
         var titles = ["HOST", "ROLE", "STATE", "VER"] + (showsSlots ? ["RELEASE"] : []) + ["TERM", "LAG", "DB/IN-USE"]
         titles += (showsSyncs ? ["FSYNC99"] : []) + ["LEAF"]
@@ -35,7 +35,7 @@ extension ClusterReport {
     private func cells(_ row: Row, showsAge: Bool, showsSlot: Bool, showsSync: Bool) -> [String] {
         let facts = row.view?.facts
         var cells = [row.host.name, row.role, row.state, facts?.version ?? "-"]
-        if showsSlot { cells.append(row.slot.flatMap { $0.isEmpty ? nil : $0 } ?? "-") }
+        if showsSlot { cells.append(row.release.flatMap { $0.isEmpty ? nil : $0 } ?? "-") }
         cells.append(facts.map { String($0.term) } ?? "-")
         cells.append(facts?.isLeader == true ? "-" : row.lag.map { String($0) } ?? "-")
         cells.append(facts.map { "\(size($0.storeBytes))/\(size($0.storeBytesInUse))" } ?? "-")
@@ -119,7 +119,7 @@ extension ClusterReport {
                 .init("errors", .array(facts.errors.map { .string($0) })),
             ]
         }
-        if let slot = row.slot, !slot.isEmpty { members.append(.init("release", .string(slot))) }
+        if let release = row.release, !release.isEmpty { members.append(.init("release", .string(release))) }
         if let time = row.syncTime { members.append(.init("fsyncP99Microseconds", .number(time / 1_000))) }
         if let disk = row.disk {
             members += [.init("diskFree", .number(disk.freeBytes)), .init("diskSize", .number(disk.sizeBytes))]

@@ -49,7 +49,7 @@ package struct ClusterReport: Sendable, Equatable {
         /// The state of the unit when it is not running, as its agent reports it: `failed (exit 1)`.
         package var unit: String?
         /// The directory name of the installed release that the member runs; nil when unknown.
-        package var slot: String?
+        package var release: String?
         /// The 99th percentile of its log syncs in the last minute, in nanoseconds; nil when unknown.
         package var syncTime: UInt64?
         /// The age of the member's last response in seconds; nil if it has just responded.
@@ -121,7 +121,7 @@ package struct ClusterReport: Sendable, Equatable {
         /// The state of each unit that is not running, by host.
         package var units: [String: String] = [:]
         /// By host, for releases that Covey installed: the release that is running, and the one used at the next start.
-        package var slots: [String: Slots] = [:]
+        package var releases: [String: Slots] = [:]
         /// Each member's p99 fsync latency in nanoseconds, by host.
         package var syncTimes: [String: UInt64] = [:]
         /// For members that are now unreachable: the age of their last response, in seconds.
@@ -146,7 +146,8 @@ package struct ClusterReport: Sendable, Equatable {
 
         package init(
             ledger: Ledger? = nil, source: String = "ledger", certificates: [String: Int64]? = nil, identities: [String: Int64] = [:],
-            silentAgents: Set<String> = [], units: [String: String] = [:], slots: [String: Slots] = [:], syncTimes: [String: UInt64] = [:],
+            silentAgents: Set<String> = [], units: [String: String] = [:], releases: [String: Slots] = [:],
+            syncTimes: [String: UInt64] = [:],
             ages: [String: Int64] = [:], isBlind: Bool = false, applyCommand: String = "covey up", notes: [String] = [],
             troubles: [String: [String]] = [:], warnings: [String: [String]] = [:], differences: [String: [String]] = [:],
             ownSettings: [String: [String]] = [:],
@@ -158,7 +159,7 @@ package struct ClusterReport: Sendable, Equatable {
             self.identities = identities
             self.unreachableAgents = silentAgents
             self.units = units
-            self.slots = slots
+            self.releases = releases
             self.syncTimes = syncTimes
             self.ages = ages
             self.allAgentsUnreachable = isBlind
@@ -192,7 +193,7 @@ package struct ClusterReport: Sendable, Equatable {
                 certificateSecondsLeft: evidence.certificates?[host.name] ?? evidence.publishedCertificates[host.name],
                 identitySecondsLeft: evidence.identities[host.name],
                 lag: views.lag(of: host.name), unit: evidence.units[host.name],
-                slot: evidence.slots[host.name]?.runs, syncTime: evidence.syncTimes[host.name],
+                release: evidence.releases[host.name]?.runs, syncTime: evidence.syncTimes[host.name],
                 age: evidence.ages[host.name], disk: evidence.disks[host.name])
         }
         name = inventory.name
@@ -218,14 +219,14 @@ package struct ClusterReport: Sendable, Equatable {
         }
         if let open = inventory.unencryptedTrafficWarning { notes.append(open) }
         notes += evidence.notes
-        for (host, slots) in evidence.slots.sorted(by: { $0.key < $1.key }) where slots.runs != slots.next {
-            let runs = slots.runs.isEmpty ? "the packaged binary" : slots.runs
-            notes.append("\(host) runs \(runs) and will run \(slots.next) after its next restart: \(evidence.applyCommand)")
+        for (host, releases) in evidence.releases.sorted(by: { $0.key < $1.key }) where releases.runs != releases.next {
+            let runs = releases.runs.isEmpty ? "the packaged binary" : releases.runs
+            notes.append("\(host) runs \(runs) and will run \(releases.next) after its next restart: \(evidence.applyCommand)")
         }
-        let running = evidence.slots.filter { !$0.value.runs.isEmpty }.sorted { $0.key < $1.key }
-        let programs = Dictionary(grouping: running, by: \.value.runs).sorted { $0.key < $1.key }
-        if programs.count > 1 {
-            let list = programs.map { "\($0.value.map(\.key).joined(separator: ", ")) \($0.key)" }.joined(separator: "; ")
+        let running = evidence.releases.filter { !$0.value.runs.isEmpty }.sorted { $0.key < $1.key }
+        let binaries = Dictionary(grouping: running, by: \.value.runs).sorted { $0.key < $1.key }
+        if binaries.count > 1 {
+            let list = binaries.map { "\($0.value.map(\.key).joined(separator: ", ")) \($0.key)" }.joined(separator: "; ")
             drift.append("members run different releases (\(list)): finish with covey upgrade, or revert with covey rollback")
         }
         assessUnreachableAgents(evidence.unreachableAgents)

@@ -46,16 +46,16 @@ package struct RateTracker: Sendable {
 
     /// Each member's rates since its previous reading; the first reading gives none. `now`: monotonic nanoseconds.
     package mutating func record(_ counts: [String: MemberCounters], at now: UInt64) -> [String: MemberRates] {
-        var paces: [String: MemberRates] = [:]
+        var rates: [String: MemberRates] = [:]
         for (member, counts) in counts {
             if let before = last[member] {
-                paces[member] = MemberRates(before.counts, counts, seconds: Double(now &- before.at) / 1e9)
+                rates[member] = MemberRates(before.counts, counts, seconds: Double(now &- before.at) / 1e9)
             }
             last[member] = (counts, now)
         }
         // Members that are gone are forgotten after a while.
         last = last.filter { now &- $0.value.at < 600_000_000_000 }
-        return paces
+        return rates
     }
 }
 

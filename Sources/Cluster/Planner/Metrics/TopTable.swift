@@ -18,12 +18,12 @@ package struct TopTable: Sendable {
     package var clients: [BusyClients.Client]
 
     package init(
-        report: ClusterReport, paces: [String: MemberRates], prefixes: [(prefix: String, rate: Double)]? = nil,
+        report: ClusterReport, rates: [String: MemberRates], prefixes: [(prefix: String, rate: Double)]? = nil,
         clients: [BusyClients.Client] = []
     ) {
         self.clients = clients
         self.report = report
-        self.rates = paces
+        self.rates = rates
         self.prefixes = prefixes
     }
 
@@ -36,10 +36,16 @@ package struct TopTable: Sendable {
         ]
         for row in report.rows where row.isMember {
             var cells = [row.host.name, row.role, row.state]
-            if let pace = rates[row.host.name] {
-                cells += [Self.rate(pace.writes), Self.rate(pace.reads), Self.time(pace.writeTime), Self.time(pace.syncTime)]
-                cells += [Self.rate(pace.slowRequests), "\(Int((pace.processorShare * 100).rounded()))%", Self.size(pace.memoryBytes)]
-                cells += [Self.size(pace.storeBytes), String(Int64(pace.keys)), String(Int64(pace.watchers))]
+            if let memberRates = rates[row.host.name] {
+                cells += [
+                    Self.rate(memberRates.writes), Self.rate(memberRates.reads), Self.time(memberRates.writeTime),
+                    Self.time(memberRates.syncTime),
+                ]
+                cells += [
+                    Self.rate(memberRates.slowRequests), "\(Int((memberRates.processorShare * 100).rounded()))%",
+                    Self.size(memberRates.memoryBytes),
+                ]
+                cells += [Self.size(memberRates.storeBytes), String(Int64(memberRates.keys)), String(Int64(memberRates.watchers))]
             } else {
                 cells += [String](repeating: "-", count: 10)
             }
@@ -76,15 +82,16 @@ package struct TopTable: Sendable {
                 "members",
                 .array(
                     report.rows.filter(\.isMember).map { row in
-                        let pace = rates[row.host.name]
+                        let memberRates = rates[row.host.name]
                         return .object([
                             .init("name", .string(row.host.name)), .init("role", .string(row.role)), .init("state", .string(row.state)),
-                            .init("writesPerSecond", number(pace?.writes)), .init("readsPerSecond", number(pace?.reads)),
-                            .init("writeP99Seconds", number(pace?.writeTime)), .init("fsyncP99Seconds", number(pace?.syncTime)),
-                            .init("slowRequestsPerSecond", number(pace?.slowRequests)),
-                            .init("processorShare", number(pace?.processorShare)),
-                            .init("memoryBytes", number(pace?.memoryBytes)), .init("storeBytes", number(pace?.storeBytes)),
-                            .init("keys", number(pace?.keys)), .init("watchers", number(pace?.watchers)),
+                            .init("writesPerSecond", number(memberRates?.writes)), .init("readsPerSecond", number(memberRates?.reads)),
+                            .init("writeP99Seconds", number(memberRates?.writeTime)),
+                            .init("fsyncP99Seconds", number(memberRates?.syncTime)),
+                            .init("slowRequestsPerSecond", number(memberRates?.slowRequests)),
+                            .init("processorShare", number(memberRates?.processorShare)),
+                            .init("memoryBytes", number(memberRates?.memoryBytes)), .init("storeBytes", number(memberRates?.storeBytes)),
+                            .init("keys", number(memberRates?.keys)), .init("watchers", number(memberRates?.watchers)),
                             .init("lag", row.lag.map { .number($0) } ?? .null),
                         ])
                     })),

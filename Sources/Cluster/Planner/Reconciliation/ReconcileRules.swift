@@ -182,8 +182,8 @@ package struct ReconcileRules: Sendable {
     /// Checks what adding members without an operator requires: their certificates must come from issuer hosts, and no new release can be
     /// sent.
     private func missingPrerequisite() -> Decision? {
-        if let program = inventory.artifact.file {
-            return .needsOperator("new members should run \(program), which only an operator can deliver: covey apply -f \(path)")
+        if let binary = inventory.artifact.file {
+            return .needsOperator("new members should run \(binary), which only an operator can deliver: covey apply -f \(path)")
         }
         for role in CARole.inUse(inventory) where role.settings(inventory).externalDirectory == nil {
             let named = role.settings(inventory).issuers
@@ -226,10 +226,10 @@ package struct ReconcileRules: Sendable {
             return .needsOperator(
                 "the inventory removes \(leaving.joined(separator: ", ")), which cannot be undone: covey apply -f \(path)")
         }
-        if !isInEffect, let program = inventory.artifact.file {
+        if !isInEffect, let binary = inventory.artifact.file {
             // Upgrades are left to the operator: they may be irreversible, which only the release file on the operator's machine shows.
             return .needsOperator(
-                "the inventory specifies the release \(program), and only an operator can change releases: covey apply -f \(path)")
+                "the inventory specifies the release \(binary), and only an operator can change releases: covey apply -f \(path)")
         }
         if !coming.isEmpty, let missing = missingPrerequisite() { return missing }
         let isStale = members.contains { name in

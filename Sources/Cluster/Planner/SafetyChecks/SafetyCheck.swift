@@ -42,15 +42,15 @@ package struct SafetyCheckOverrides: Sendable, Equatable {
         self.reason = reason
         for name in names {
             let plain = name.uppercased().hasPrefix("G-") ? String(name.uppercased().dropFirst(2)) : name.uppercased()
-            guard let gate = SafetyCheck(rawValue: plain) else {
+            guard let check = SafetyCheck(rawValue: plain) else {
                 let allowed = SafetyCheck.allCases.filter(\.canBeOverridden).map(\.rawValue).joined(separator: ", ")
                 throw UsageError(text: "--override \(name): unknown safety check; these can be overridden: \(allowed)")
             }
-            guard gate.canBeOverridden else {
+            guard check.canBeOverridden else {
                 throw UsageError(
                     text: "--override \(name): this safety check cannot be overridden: it prevents mixing data from different clusters")
             }
-            checks.insert(gate.rawValue)
+            checks.insert(check.rawValue)
         }
         guard checks.isEmpty || !reason.isEmpty else {
             throw UsageError(text: "--override needs --reason TEXT, which is recorded with the operation")

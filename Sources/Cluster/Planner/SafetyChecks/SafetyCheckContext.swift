@@ -22,7 +22,7 @@ package struct SafetyCheckContext: Sendable, Equatable {
 
     package init(
         inventory: Inventory, ledger: Ledger, coming: [String] = [], leaving: [String] = [], restarting: String? = nil,
-        isResuming: Bool = false, gates: [SafetyCheck] = SafetyCheck.change, termBefore: UInt64? = nil
+        isResuming: Bool = false, checks: [SafetyCheck] = SafetyCheck.change, termBefore: UInt64? = nil
     ) {
         self.inventory = inventory
         self.ledger = ledger
@@ -30,13 +30,13 @@ package struct SafetyCheckContext: Sendable, Equatable {
         self.leaving = leaving
         self.restarting = restarting
         self.isResuming = isResuming
-        self.checks = gates
+        self.checks = checks
         self.termBefore = termBefore
     }
 
     package func verdicts(_ facts: SafetyFacts) -> [SafetyCheckResult] {
-        checks.map { gate in
-            switch gate {
+        checks.map { check in
+            switch check {
             case .quorum: quorum(facts)
             case .members: members(facts)
             case .hash: hash(facts)
@@ -67,10 +67,10 @@ package struct SafetyCheckContext: Sendable, Equatable {
             "Find out why backups fail: covey backup now")
     }
 
-    private func verdict(_ gate: SafetyCheck, _ complaints: [String], good: String, _ next: String) -> SafetyCheckResult {
+    private func verdict(_ check: SafetyCheck, _ complaints: [String], good: String, _ next: String) -> SafetyCheckResult {
         complaints.isEmpty
-            ? SafetyCheckResult(check: gate, passes: true, evidence: good)
-            : SafetyCheckResult(check: gate, passes: false, evidence: complaints.joined(separator: "; "), next: next)
+            ? SafetyCheckResult(check: check, passes: true, evidence: good)
+            : SafetyCheckResult(check: check, passes: false, evidence: complaints.joined(separator: "; "), next: next)
     }
 
     private func sorted(_ facts: SafetyFacts) -> [(name: String, seen: SafetyFacts.Voter)] {

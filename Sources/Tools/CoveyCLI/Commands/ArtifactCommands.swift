@@ -141,21 +141,25 @@ private enum ArtifactCommands {
                 list.add([host.name, "-", "-", "-", "-", "unreachable"], nil)
                 continue
             }
-            for slot in agent.releases {
+            for release in agent.releases {
                 var state: [String] = []
-                if slot.name == agent.runningRelease { state.append("runs") }
-                if slot.name == agent.activeRelease && slot.name != agent.runningRelease { state.append("active after the next restart") }
-                if state.isEmpty { state.append(slot.isUsed ? "rollback target, or used by another cluster" : "kept") }
-                if !slot.problem.isEmpty { state.append(slot.problem) }
+                if release.name == agent.runningRelease { state.append("runs") }
+                if release.name == agent.activeRelease && release.name != agent.runningRelease {
+                    state.append("active after the next restart")
+                }
+                if state.isEmpty { state.append(release.isUsed ? "rollback target, or used by another cluster" : "kept") }
+                if !release.problem.isEmpty { state.append(release.problem) }
                 list.add(
                     [
-                        host.name, slot.name, slot.version, String(slot.sha256.prefix(12)), slot.signer.isEmpty ? "NOBODY" : slot.signer,
+                        host.name, release.name, release.version, String(release.sha256.prefix(12)),
+                        release.signer.isEmpty ? "NOBODY" : release.signer,
                         state.joined(separator: ", "),
                     ],
                     [
-                        "host": .string(host.name), "release": .string(slot.name), "version": .string(slot.version),
-                        "sha256": .string(slot.sha256), "signer": .string(slot.signer), "runs": .bool(slot.name == agent.runningRelease),
-                        "isNext": .bool(slot.name == agent.activeRelease), "problem": .string(slot.problem),
+                        "host": .string(host.name), "release": .string(release.name), "version": .string(release.version),
+                        "sha256": .string(release.sha256), "signer": .string(release.signer),
+                        "runs": .bool(release.name == agent.runningRelease),
+                        "isNext": .bool(release.name == agent.activeRelease), "problem": .string(release.problem),
                     ])
             }
             if agent.releases.isEmpty { list.add([host.name, "-", "-", "-", "-", "no releases installed"], nil) }

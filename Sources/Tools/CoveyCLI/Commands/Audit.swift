@@ -136,8 +136,8 @@ private struct AuditCommand {
     }
 
     private func reason(_ json: JSONValue) -> String {
-        let gates = (json["overrides"]?.array ?? []).compactMap(\.string)
-        return gates.isEmpty ? "" : "; overridden: \(gates.joined(separator: ", ")), because: \(json["reason"]?.string ?? "")"
+        let checks = (json["overrides"]?.array ?? []).compactMap(\.string)
+        return checks.isEmpty ? "" : "; overridden: \(checks.joined(separator: ", ")), because: \(json["reason"]?.string ?? "")"
     }
 
     // MARK: Chains

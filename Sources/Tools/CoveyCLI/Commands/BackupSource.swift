@@ -76,12 +76,12 @@ struct BackupSource {
         _ contents: BackupArchive.Contents, _ word: String?, usually: (BackupArchive.Contents) throws -> RestoreChain
     ) throws -> RestoreChain {
         let acceptsUnverified = values.bool("accept-unverified")
-        guard let wish = try restorePoint() else {
+        guard let restorePoint = try restorePoint() else {
             guard let word else { return try usually(contents) }
             return try contents.chain(.backup(try contents.find(word).name))
         }
         if let word { throw UsageError(description: "--at and --revision select the backup automatically; omit \(word)") }
-        return try contents.chain(wish, acceptsUnverified: acceptsUnverified)
+        return try contents.chain(restorePoint, acceptsUnverified: acceptsUnverified)
     }
 
     private func restorePoint() throws -> RestoreChain.RestorePoint? {

@@ -205,12 +205,12 @@ private struct BackupCommand {
         let (archive, contents) = try source.open()
         let manifest = try contents.find(command.arguments.first ?? "latest")
         let identities = try source.identities()
-        guard let program = MemberProcess.ownBinary() else {
+        guard let binary = MemberProcess.ownBinary() else {
             throw BackupUsageError(description: "cannot find the covey binary through /proc/self/exe")
         }
         return try withScratchFile { path in
             let restored = try archive.restore(try contents.chain(.backup(manifest.name)), with: identities, to: path)
-            let trial = TestRestore(program: program, directory: path + ".trial")
+            let trial = TestRestore(binary: binary, directory: path + ".trial")
             let outcome = try blockOn { () async throws(TestRestore.Failure) in
                 try await trial.run(
                     restored.path, revision: manifest.facts.revision, compactRevision: manifest.facts.compactRevision,
@@ -238,7 +238,7 @@ private struct BackupCommand {
 
     func prune() throws -> Int32 {
         let dryRun = command.values.bool("dry-run")
-        guard let order = inventory?.backup else {
+        guard let backupSettings = inventory?.backup else {
             throw BackupUsageError(description: "pruning needs the inventory's retention policy; specify -f FILE")
         }
         var facts: [JSONValue] = []
@@ -246,7 +246,7 @@ private struct BackupCommand {
             let target = try Targets.open(settings)
             guard let history = try BackupArchive(target).contents(of: cluster).newestHistory else { continue }
             let now = Moment(nanoseconds: Int64(Clock.wall()))
-            let result = try Pruning.run(target, history, order.retention, now: now, reallyRemoves: !dryRun)
+            let result = try Pruning.run(target, history, backupSettings.retention, now: now, reallyRemoves: !dryRun)
             facts.append(
                 .object([
                     .init("target", .string(settings.name)), .init("backups", .array(result.backups.map { .string($0.short) })),

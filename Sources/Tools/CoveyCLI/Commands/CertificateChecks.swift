@@ -33,7 +33,7 @@ extension FleetCommand {
                     : externalDirectory(leaf).map { CertificateExpiryWarning.remedy(leaf.name, $0, host) }
                         ?? "covey certs \(isRepair ? "repair" : "renew") \(host)")
         }
-        for role in IntermediateCAKind.allCases where role.holders(inventory).contains(host) {
+        for role in IntermediateCAKind.allCases where role.issuerHosts(inventory).contains(host) {
             let held = agent.intermediates.first { $0.name == role.rawValue }
             let isGood = fleet.intermediateCAs.isCurrent(held, role)
             let lack = held.map {
@@ -53,7 +53,7 @@ extension FleetCommand {
         guard let own = agent.agentCertificate else { return nil }
         let age = AgentIdentity.rules(inventory, host).age(own.notBefore, own.notAfter, now: now)
         let failed = agent.isAgentRenewalFailing
-        let renewsItself = !IntermediateCAKind.agent.holders(inventory).isEmpty
+        let renewsItself = !IntermediateCAKind.agent.issuerHosts(inventory).isEmpty
         let verdict: AgentPB.Check.Verdict =
             !own.problem.isEmpty || age == .ending || age == .expired
             ? .fail : age == .due && (!renewsItself || failed) ? .warn : .pass

@@ -56,8 +56,10 @@ extension FleetCommand {
                     host, "operation", false, "\(operation.id) is still open", "covey op resume \(operation.id)",
                     warn: true)
             }
-            for slot in agent.releases where slot.isUsed {
-                add(host, "release \(slot.name)", slot.problem.isEmpty, slot.problem, "covey restart \(host), with the correct binary")
+            for release in agent.releases where release.isUsed {
+                add(
+                    host, "release \(release.name)", release.problem.isEmpty, release.problem,
+                    "covey restart \(host), with the correct binary")
             }
             add(
                 host, "release.running",

@@ -120,9 +120,9 @@ struct BackupDownloader {
         let outsiders = command.inventory.hosts.filter { !isEnrolled($0) }
         guard !outsiders.isEmpty else { return }
         let names = outsiders.map(\.name)
-        let order = EnrollCommand(
+        let enrollment = EnrollCommand(
             file: command.file, directory: directory, hosts: names, remoteShell: command.values.text("remote-shell"), release: "")
-        do throws(OperationError) { _ = try order.run() } catch {
+        do throws(OperationError) { _ = try enrollment.run() } catch {
             throw OperationError(
                 code: error.code,
                 text: "\(error.text)\nnot all of \(names.joined(separator: ", ")) could be enrolled; remove unreachable hosts from "

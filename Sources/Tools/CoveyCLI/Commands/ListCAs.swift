@@ -62,7 +62,7 @@ extension FleetCommand {
             }
             for host in inventory.hosts {
                 let held = seen[host.name]?.intermediates.first { $0.name == role.rawValue }
-                let isHolder = role.holders(inventory).contains(host.name)
+                let isHolder = role.issuerHosts(inventory).contains(host.name)
                 if let held {
                     add(
                         host.name, role.rawValue, held.notAfter,

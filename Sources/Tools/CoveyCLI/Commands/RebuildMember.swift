@@ -27,9 +27,9 @@ extension Subcommand {
                 code: 3, text: "\(name) is not a member, so it cannot be rebuilt; to add it: covey member add \(name)")
         }
         let voters = ledger.members.map(\.name).sorted()
-        var wish = try command.desiredState(voters)
-        wish.acceptsAnyCount = true
-        wish.rebuilds = [name: member.id]
-        return try await command.applyChange(ClusterChange(wish, "members", voters), fleet)
+        var desired = try command.desiredState(voters)
+        desired.acceptsAnyCount = true
+        desired.rebuilds = [name: member.id]
+        return try await command.applyChange(ClusterChange(desired, "members", voters), fleet)
     }
 }

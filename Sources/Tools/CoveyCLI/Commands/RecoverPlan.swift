@@ -49,12 +49,12 @@ private struct RecoverPlanCommand {
                 Output.data("\(cluster) has quorum: no recovery is needed. See: covey status\n")
                 return 0
             }
-            let survey = await fleet.recoveryProbe.assess(view)
+            let assessment = await fleet.recoveryProbe.assess(view)
             let now = Clock.monotonic()
-            let isWhole = survey.verdict == .hasQuorum(start: [])
-            if now - began >= timeout, !isWhole || wasWhole { return try printAssessment(survey, ledger, view) }
+            let isWhole = assessment.verdict == .hasQuorum(start: [])
+            if now - began >= timeout, !isWhole || wasWhole { return try printAssessment(assessment, ledger, view) }
             wasWhole = isWhole
-            if let line = waiting.line("\(cluster) has no quorum; \(summary(survey))", at: now) { fleet.events.log(line) }
+            if let line = waiting.line("\(cluster) has no quorum; \(summary(assessment))", at: now) { fleet.events.log(line) }
             try? await Task.sleep(for: .seconds(2))  // tasks are not cancelled
         }
     }
@@ -64,8 +64,8 @@ private struct RecoverPlanCommand {
         return voters.filter { view.members[$0.name]?.isHealthy == true }.count >= voters.count / 2 + 1
     }
 
-    private func summary(_ survey: RecoveryAssessment) -> String {
-        switch survey.verdict {
+    private func summary(_ assessment: RecoveryAssessment) -> String {
+        switch assessment.verdict {
         case .hasQuorum(let start):
             start.isEmpty ? "enough members are running, but they cannot reach each other" : "start \(start.joined(separator: ", "))"
         case .lacks(let count, let names):
@@ -76,51 +76,52 @@ private struct RecoverPlanCommand {
 
     // MARK: What is so
 
-    private func printAssessment(_ survey: RecoveryAssessment, _ ledger: Ledger, _ view: Fleet.Observation) throws(OperationError) -> Int32
+    private func printAssessment(_ assessment: RecoveryAssessment, _ ledger: Ledger, _ view: Fleet.Observation) throws(OperationError)
+        -> Int32
     {
-        let present = survey.voters.filter { $0.offlineState != nil }.count
+        let present = assessment.voters.filter { $0.offlineState != nil }.count
         Output.data(
-            "\(cluster)  NO QUORUM  \(present) of \(survey.voters.count) voters \(present == 1 ? "has" : "have") data, "
-                + "\(survey.needed) are needed\n\n\(table(survey))\n")
-        switch survey.verdict {
+            "\(cluster)  NO QUORUM  \(present) of \(assessment.voters.count) voters \(present == 1 ? "has" : "have") data, "
+                + "\(assessment.needed) are needed\n\n\(table(assessment))\n")
+        switch assessment.verdict {
         case .hasQuorum(let start):
             let advice =
                 start.isEmpty
                 ? "Find out which members cannot reach each other: covey certs verify \(fileArgument)"
                 : "On each: systemctl unmask covey-server@\(cluster); systemctl start covey-server@\(cluster)"
-            throw OperationError(code: 3, text: "no data is lost, so no recovery is needed: \(summary(survey)).\n\(advice)")
+            throw OperationError(code: 3, text: "no data is lost, so no recovery is needed: \(summary(assessment)).\n\(advice)")
         case .noData:
             throw OperationError(
                 code: 3, text: "no host has data of \(cluster).\nRestore from a backup: covey restore BACKUP \(fileArgument)")
         case .lacks(let count, let names):
-            guard let best = survey.best, let remains = best.offlineState else {
+            guard let best = assessment.best, let offlineState = best.offlineState else {
                 throw OperationError(
                     code: 3,
                     text:
                         "no reachable host has data of \(cluster). Wait for \(names.joined(separator: ", ")), or restore "
                         + "from a backup: covey restore BACKUP \(fileArgument)")
             }
-            let plan = try plan(survey, best.name, remains, ledger, view)
+            let plan = try plan(assessment, best.name, offlineState, ledger, view)
             return try show(plan, waitingFor: names, count)
         }
     }
 
-    private func table(_ survey: RecoveryAssessment) -> String {
+    private func table(_ assessment: RecoveryAssessment) -> String {
         var list = TableOutput(["HOST", "SERVER", "LOG ENDS AT", "COMMITTED", "REVISION", "WRITTEN LAST", ""])
-        let ranked = survey.ranked.map(\.name)
-        for witness in survey.ranked + survey.voters.filter({ !ranked.contains($0.name) }) {
-            let server = witness.isRunning ? "runs" : witness.hasAgent ? "off" : "unreachable"
-            guard let remains = witness.offlineState else {
-                list.add([witness.name, server, "-", "-", "-", "-", witness.problem], nil)
+        let ranked = assessment.ranked.map(\.name)
+        for voter in assessment.ranked + assessment.voters.filter({ !ranked.contains($0.name) }) {
+            let server = voter.isRunning ? "runs" : voter.hasAgent ? "off" : "unreachable"
+            guard let offlineState = voter.offlineState else {
+                list.add([voter.name, server, "-", "-", "-", "-", voter.problem], nil)
                 continue
             }
-            var note = witness.name == ranked.first ? "most up to date" : witness.problem
-            if remains.isFenced { note = "fenced: lost acknowledged writes" }
-            if remains.isDamaged { note = "store is corrupted" }
+            var note = voter.name == ranked.first ? "most up to date" : voter.problem
+            if offlineState.isFenced { note = "fenced: lost acknowledged writes" }
+            if offlineState.isDamaged { note = "store is corrupted" }
             list.add(
                 [
-                    witness.name, server, "\(remains.end)", "\(remains.commit)", remains.revision.map { "\($0)" } ?? "-",
-                    UTCTime.stamp(remains.changed), note,
+                    voter.name, server, "\(offlineState.end)", "\(offlineState.commit)", offlineState.revision.map { "\($0)" } ?? "-",
+                    UTCTime.stamp(offlineState.changed), note,
                 ], nil)
         }
         return list.text
@@ -129,18 +130,18 @@ private struct RecoverPlanCommand {
     // MARK: The plan
 
     private func plan(
-        _ survey: RecoveryAssessment, _ name: String, _ remains: OfflineMemberState, _ ledger: Ledger, _ view: Fleet.Observation
+        _ assessment: RecoveryAssessment, _ name: String, _ offlineState: OfflineMemberState, _ ledger: Ledger, _ view: Fleet.Observation
     ) throws(OperationError) -> RecoveryPlan {
-        let lost = survey.voters.filter { $0.offlineState == nil }.map(\.name)
-        let losses = DataLossEstimate(of: remains, among: survey.ranked.compactMap(\.offlineState))
-        let restored = remains.revisionMax ?? view.members[name]?.facts?.revision ?? 1
-        let seen = survey.ranked.compactMap { $0.offlineState?.revisionMax }.max() ?? restored
+        let lost = assessment.voters.filter { $0.offlineState == nil }.map(\.name)
+        let losses = DataLossEstimate(of: offlineState, among: assessment.ranked.compactMap(\.offlineState))
+        let restored = offlineState.revisionMax ?? view.members[name]?.facts?.revision ?? 1
+        let seen = assessment.ranked.compactMap { $0.offlineState?.revisionMax }.max() ?? restored
         guard let bump = RevisionBump.bump(restored: restored, seen: seen) else { throw .noRevisionsLeft(seen) }
         return RecoveryPlan(
             cluster: cluster, token: ledger.token, made: Int64(Clock.wall() / 1_000_000_000),
-            survivors: survey.ranked.compactMap { witness in witness.offlineState.map { .init(name: witness.name, end: $0.end) } },
+            survivors: assessment.ranked.compactMap { voter in voter.offlineState.map { .init(name: voter.name, end: $0.end) } },
             lost: lost,
-            bump: bump, losses: losses.messages(name, lost: lost, changed: UTCTime.stamp(remains.changed) + " UTC"))
+            bump: bump, losses: losses.messages(name, lost: lost, changed: UTCTime.stamp(offlineState.changed) + " UTC"))
     }
 
     private func show(_ plan: RecoveryPlan, waitingFor names: [String], _ count: Int) throws(OperationError) -> Int32 {

@@ -173,10 +173,10 @@ private struct RestoreBackupCommand {
 
     /// Writes the keys into the running cluster.
     private func restoreKeys(_ key: String, isPrefix: Bool, from path: String) async throws(OperationError) -> Int32 {
-        guard let program = MemberProcess.ownBinary() else {
+        guard let binary = MemberProcess.ownBinary() else {
             throw OperationError(text: "cannot find the covey binary through /proc/self/exe")
         }
-        let response = DataToolRunner(program: program, isUnit: false).run(
+        let response = DataToolRunner(binary: binary, isUnit: false).run(
             ["get", path, key, "-w", "json"] + (isPrefix ? ["--prefix"] : []))
         // The output is not JSON when the command failed.
         guard response.succeeded, let json = try? JSONValue(parsing: response.output), let keys = KeyRestore(json) else {
@@ -216,9 +216,9 @@ private struct RestoreBackupCommand {
     }
 
     /// The highest revision that any remaining host knows.
-    private func lastRevision(_ view: Fleet.Observation, _ survey: RecoveryAssessment?) async -> Int64? {
+    private func lastRevision(_ view: Fleet.Observation, _ assessment: RecoveryAssessment?) async -> Int64? {
         let revisions = view.members.values.compactMap(\.facts?.revision)
-        return (revisions + (survey?.ranked.compactMap { $0.offlineState?.revisionMax } ?? [])).max()
+        return (revisions + (assessment?.ranked.compactMap { $0.offlineState?.revisionMax } ?? [])).max()
     }
 
     private func lossSummary(_ backup: SnapshotFileInfo, _ path: String, _ seen: Int64?, _ view: Fleet.Observation, _ host: String)
@@ -266,11 +266,11 @@ struct SnapshotFileInfo {
                 code: 2,
                 text: "\(path) is not a complete snapshot: the trailing SHA-256 is missing. It is truncated, or is not an etcd snapshot")
         }
-        guard let program = MemberProcess.ownBinary() else {
+        guard let binary = MemberProcess.ownBinary() else {
             throw OperationError(text: "cannot find the covey binary through /proc/self/exe")
         }
         // Runs in a process of its own, as everywhere, because the file may come from anybody.
-        let response = DataToolRunner(program: program, isUnit: false).run(["snapshot", "status", path, "-w", "json"])
+        let response = DataToolRunner(binary: binary, isUnit: false).run(["snapshot", "status", path, "-w", "json"])
         // The output is not JSON when the command failed.
         guard response.succeeded, let json = try? JSONValue(parsing: response.output), let revision = json["revision"]?.int64,
             let records = json["totalKey"]?.int64

@@ -63,15 +63,16 @@ extension FleetCommand {
     /// and resuming or undoing it can stop the servers of the others and quarantine their data.
     private func confirmIfUncorroborated(_ operation: AgentPB.Operation, _ fleet: Fleet) async throws(OperationError) {
         let seen = await fleet.agents.observe(inventory.hosts.map(\.name), fleet.cluster)
-        let witnesses = seen.filter { _, agent in
+        let corroborating = seen.filter { _, agent in
             guard let other = agent.operation else { return false }
             return other.state == "open" && other.id == operation.id && other.kind == operation.kind
                 && other.arguments == operation.arguments && other.inventory == operation.inventory
         }
-        let atRisk = seen.filter { witnesses[$0.key] == nil && ($0.value.hasData || ($0.value.unit?.mainProcess ?? 0) > 0) }.keys.sorted()
-        guard witnesses.count < 2, !atRisk.isEmpty else { return }
+        let atRisk = seen.filter { corroborating[$0.key] == nil && ($0.value.hasData || ($0.value.unit?.mainProcess ?? 0) > 0) }.keys
+            .sorted()
+        guard corroborating.count < 2, !atRisk.isEmpty else { return }
         try confirm(
-            "Only \(witnesses.keys.first ?? "one host") has a record of the open operation \(operation.id): "
+            "Only \(corroborating.keys.first ?? "one host") has a record of the open operation \(operation.id): "
                 + ([operation.kind] + operation.arguments).joined(separator: " ")
                 + "\nActing on it may stop the servers and quarantine the data of \(atRisk.joined(separator: ", ")). Continue "
                 + "only if you know who started it.\n")
@@ -91,12 +92,12 @@ extension FleetCommand {
             try await fleet.run(procedure, resuming: operation)
             return 0
         }
-        var wish = try desiredState(operation.kind == "members" ? recorded.words : nil)
-        if wish.overrides.checks.isEmpty { wish.overrides = SafetyCheckOverrides(recorded: recorded) }
-        wish.attestedDead.formUnion(recorded.compactMap { $0.hasPrefix("--attest-dead=") ? String($0.dropFirst(14)) : nil })
-        wish.rebuilds = ChangePlan.DesiredState.rebuilds(recorded: recorded)
-        wish.acceptsAnyCount = wish.acceptsAnyCount || recorded.contains("--accept-even")
-        return try await applyChange(ClusterChange(wish, operation.kind, recorded.words, resuming: operation), fleet)
+        var desired = try desiredState(operation.kind == "members" ? recorded.words : nil)
+        if desired.overrides.checks.isEmpty { desired.overrides = SafetyCheckOverrides(recorded: recorded) }
+        desired.attestedDead.formUnion(recorded.compactMap { $0.hasPrefix("--attest-dead=") ? String($0.dropFirst(14)) : nil })
+        desired.rebuilds = ChangePlan.DesiredState.rebuilds(recorded: recorded)
+        desired.acceptsAnyCount = desired.acceptsAnyCount || recorded.contains("--accept-even")
+        return try await applyChange(ClusterChange(desired, operation.kind, recorded.words, resuming: operation), fleet)
     }
 }
 

@@ -65,10 +65,10 @@ extension FleetCommand {
         let names = try fleet.caStore(role).names
         // A rotation that is under way is continued, and no other one begins after it.
         let from = names.former ?? names.current
-        let wish = CARotationProcedure.Parameters(
+        let parameters = CARotationProcedure.Parameters(
             role: role, from: from, quiet: values.duration("quiet-period") / GoDuration.second, waived: Set(values.list("waive")),
             isCompromised: values.bool("compromised"))
-        let rotation = CARotationProcedure(wish)
+        let rotation = CARotationProcedure(parameters)
         try await fleet.run(rotation)
         let waiting = rotation.waiting
         guard !waiting.isEmpty else {

@@ -238,7 +238,7 @@ struct UpCommand {
             loop = try EventLoop()
             gateway = try MemberHTTPClient(loop, TLSCredentials(toMembersOf: inventory, in: directory.client))
         } catch { throw CommandFailure(code: 1, text: "\(error)") }
-        let program = try ownProgram()
+        let binary = try ownProgram()
         let feed = try statusPage(loop, gateway)
         let isNew = ledger.state == .pending
         var identity = MemberIdentity(
@@ -252,12 +252,12 @@ struct UpCommand {
             identity.memberID = ledger.members.first { $0.name == host.name }?.id ?? ""
             let flags = ServerSettings(inventory, host, identity, directories).commandLine
             return LocalMember(
-                host, words: MemberProcess.commandLine(flags, program: inventory.engine.binary), log: directory.log(host.name))
+                host, words: MemberProcess.commandLine(flags, binary: inventory.engine.binary), log: directory.log(host.name))
         }
         let proof = BootstrapVerifier(gateway: gateway, hosts: hosts, ledger: ledger)
         var record = ledger
         let cluster = LocalCluster(
-            loop: loop, gateway: gateway, program: program, members: members, events: events, isNew: isNew,
+            loop: loop, gateway: gateway, binary: binary, members: members, events: events, isNew: isNew,
             quorum: inventory.quorum,
             readyLimit: readyLimit,
             prove: { () async -> Result<BootstrapVerifier.VerifiedCluster, BootstrapVerifier.Failure> in

@@ -61,12 +61,12 @@ extension Subcommand {
         let view = await fleet.observe()
         let ledger = try view.activeLedger()
         let members = fleet.inventory.hosts.filter(ledger.has)
-        let programs = Set(members.compactMap { view.agents[$0.name]?.runningRelease })
-        guard programs.count == 1, members.allSatisfy({ view.members[$0.name]?.isHealthy == true }) else {
+        let binaries = Set(members.compactMap { view.agents[$0.name]?.runningRelease })
+        guard binaries.count == 1, members.allSatisfy({ view.members[$0.name]?.isHealthy == true }) else {
             throw OperationError(
                 code: 3,
                 text: "all members must be healthy and run the same release, but they run "
-                    + "\(programs.sorted().joined(separator: ", ")). Nothing was changed. See: covey status")
+                    + "\(binaries.sorted().joined(separator: ", ")). Nothing was changed. See: covey status")
         }
         let formats = await fleet.releaseDistribution.storageFormats(members)
         let newest = formats.values.compactMap { $0?.newest }.min()

@@ -75,18 +75,18 @@ private struct WhoCommand: Sendable {
             let pair = try await Client(configuration).kv.range(RangeRequest(key: key)).kvs.first
             current = pair.map { .init(revision: $0.modRevision, created: $0.createRevision, version: $0.version, lease: $0.lease) }
         } catch { readFailure = "\(error)" }
-        let order = LastChangeQuery(revision: current?.revision ?? 0, key: key)
+        let payload = LastChangeQuery(revision: current?.revision ?? 0, key: key)
         let hosts = observer.file.inventory.hosts.map(\.name)
         let findings = await hosts.concurrentMap { host in
-            if let agents { await queryAgent(agents, order, host) } else { await runBlocking { readLocalLog(order, host) } }
+            if let agents { await queryAgent(agents, payload, host) } else { await runBlocking { readLocalLog(payload, host) } }
         }
         return LastChangeReport(
             name: String(decoding: key, as: UTF8.self), current: current, silence: readFailure,
             findings: zip(hosts, findings).map { (host: $0, finding: $1) })
     }
 
-    private func queryAgent(_ agents: AgentClient, _ order: LastChangeQuery, _ host: String) async -> AccessLogResult {
-        let request = CommandRequest(order, header: AgentPB.StepHeader(cluster: observer.file.inventory.name, step: LastChangeQuery.name))
+    private func queryAgent(_ agents: AgentClient, _ payload: LastChangeQuery, _ host: String) async -> AccessLogResult {
+        let request = CommandRequest(payload, header: AgentPB.StepHeader(cluster: observer.file.inventory.name, step: LastChangeQuery.name))
         do throws(OperationError) {
             let response: CommandResponse = try await agents.call(
                 host, CommandRequest<LastChangeQuery>.method, request, seconds: 30, isStep: false)
@@ -95,7 +95,7 @@ private struct WhoCommand: Sendable {
     }
 
     /// Without agents: the member of a local cluster, or this host's own.
-    private func readLocalLog(_ order: LastChangeQuery, _ host: String) -> AccessLogResult {
+    private func readLocalLog(_ payload: LastChangeQuery, _ host: String) -> AccessLogResult {
         let inventory = observer.file.inventory
         guard let log = inventory.accessLog else { return AccessLogResult() }
         let isLocal = inventory.supervisor == .processes
@@ -108,7 +108,7 @@ private struct WhoCommand: Sendable {
         }
         let place = isLocal ? observer.directory.accessLog(host) : HostFiles.accessLog(inventory.name)
         do throws(SystemError) {
-            let found = try AccessLogSearch(revision: order.revision, key: order.key).run(in: place)
+            let found = try AccessLogSearch(revision: payload.revision, key: payload.key).run(in: place)
             return AccessLogResult(place: place, line: found.line, since: found.since)
         } catch { return AccessLogResult(trouble: "cannot read the access log: \(error)") }
     }

@@ -50,8 +50,8 @@ extension Subcommand {
             }
             enroll.token = .init(listen: values.text("listen"), advertise: values.text("advertise"), seconds: Int64(seconds))
         }
-        let order = enroll
-        return command.reportingFailureSync { () throws(OperationError) in try order.run() }
+        let enrollment = enroll
+        return command.reportingFailureSync { () throws(OperationError) in try enrollment.run() }
     }
 }
 

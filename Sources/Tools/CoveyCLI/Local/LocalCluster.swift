@@ -21,7 +21,7 @@ final class LocalCluster {
 
     private let loop: EventLoop
     private let gateway: MemberHTTPClient
-    private let program: String
+    private let binary: String
     private let members: [LocalMember]
     private let events: ProgressLog
     private let readyLimit: UInt64
@@ -44,7 +44,7 @@ final class LocalCluster {
     private var lastLeader = ""
 
     init(
-        loop: EventLoop, gateway: MemberHTTPClient, program: String, members: [LocalMember], events: ProgressLog, isNew: Bool,
+        loop: EventLoop, gateway: MemberHTTPClient, binary: String, members: [LocalMember], events: ProgressLog, isNew: Bool,
         quorum: Int,
         readyLimit: UInt64,
         prove: @escaping @Sendable () async -> Result<BootstrapVerifier.VerifiedCluster, BootstrapVerifier.Failure>,
@@ -52,7 +52,7 @@ final class LocalCluster {
     ) {
         self.loop = loop
         self.gateway = gateway
-        self.program = program
+        self.binary = binary
         self.members = members
         self.events = events
         self.isNew = isNew
@@ -88,7 +88,7 @@ final class LocalCluster {
         member.startedAt = Clock.monotonic()
         member.view = nil
         do throws(SystemError) {
-            let process = try SupervisedProcess.start(program, member.words, log: member.log)
+            let process = try SupervisedProcess.start(binary, member.words, log: member.log)
             member.phase = .running(process)
             events.log(member.host.name, "started (pid \(process.id))")
         } catch {

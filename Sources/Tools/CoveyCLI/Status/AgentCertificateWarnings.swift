@@ -9,7 +9,7 @@ enum AgentCertificateWarnings {
     static func lines(
         _ inventory: Inventory, _ seen: [String: AgentPB.ObserveResponse], now: Int64 = Int64(Clock.wall() / 1_000_000_000)
     ) -> [String] {
-        let renewsItself = !IntermediateCAKind.agent.holders(inventory).isEmpty
+        let renewsItself = !IntermediateCAKind.agent.issuerHosts(inventory).isEmpty
         return seen.sorted { $0.key < $1.key }.compactMap { host, agent in
             guard let own = agent.agentCertificate else { return nil }
             if !own.problem.isEmpty {

@@ -227,7 +227,7 @@ struct ClusterObserver: Sendable {
             certificates[host] = agent.certificates.map { $0.notAfter - now }.min()
             if let own = agent.agentCertificate { evidence.identities[host] = own.notAfter - now }
             if !agent.activeRelease.isEmpty, agent.unit?.active == "active" {
-                evidence.slots[host] = .init(runs: agent.runningRelease, next: agent.activeRelease)
+                evidence.releases[host] = .init(runs: agent.runningRelease, next: agent.activeRelease)
             }
             if agent.syncTime > 0 { evidence.syncTimes[host] = agent.syncTime }
             evidence.add(host, agent)

@@ -96,8 +96,8 @@ private struct TopCommand {
             async let clients = Self.clients(observer.file.inventory.hosts, gateway)
             let report = try await observer.observe(gateway, agents, &memory)
             let counters = await counts
-            let paces = watch.record(counters, at: Clock.monotonic())
-            var table = TopTable(report: report, paces: paces, prefixes: changes?.takeRates(at: Clock.monotonic()), clients: await clients)
+            let rates = watch.record(counters, at: Clock.monotonic())
+            var table = TopTable(report: report, rates: rates, prefixes: changes?.takeRates(at: Clock.monotonic()), clients: await clients)
             table.busy = BusyPrefix.busiest(counters)
             table.busyNotice = BusyPrefix.notice(counters)
             if asJSON {

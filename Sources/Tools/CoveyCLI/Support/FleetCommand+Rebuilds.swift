@@ -7,8 +7,8 @@ import Planner
 
 extension FleetCommand {
     /// The members without data that may be rebuilt, because the user named them in --rebuild or agreed when asked.
-    func confirmedRebuilds(_ wish: ChangePlan.DesiredState, _ seen: [String: ChangePlan.ObservedState]) -> [String: String] {
-        let lost = ChangePlan.membersWithoutData(wish, seen)
+    func confirmedRebuilds(_ desired: ChangePlan.DesiredState, _ seen: [String: ChangePlan.ObservedState]) -> [String: String] {
+        let lost = ChangePlan.membersWithoutData(desired, seen)
         let named = values.option("rebuild") == nil ? [] : values.list("rebuild")
         var agreed = lost.filter { named.contains($0.name) }
         if agreed.isEmpty, let first = lost.first, StandardStreams.isTerminal(0), values.option("rebuild") != nil {

@@ -28,12 +28,12 @@ struct FleetCommand: Sendable {
     }
 
     func desiredState(_ voters: [String]? = nil) throws(OperationError) -> ChangePlan.DesiredState {
-        var wish = ChangePlan.DesiredState(
+        var desired = ChangePlan.DesiredState(
             inventory: inventory, voters: voters, attestedDead: Set(values.list("attest-dead")), acceptsAnyCount: values.bool("accept-even")
         )
-        wish.overrides = try overrides()
-        if values.option(CommonOptions.confirmPlan.name) != nil { wish.confirmedPlan = values.text(CommonOptions.confirmPlan.name) }
-        return wish
+        desired.overrides = try overrides()
+        if values.option(CommonOptions.confirmPlan.name) != nil { desired.confirmedPlan = values.text(CommonOptions.confirmPlan.name) }
+        return desired
     }
 
     /// Uses the options about how the plan is shown and how far the command goes.

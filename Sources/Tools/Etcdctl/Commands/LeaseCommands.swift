@@ -59,8 +59,8 @@ enum LeaseCommands {
         let id = try NumberArguments.leaseID(word)
         let session = try await CtlSession(invocation)
         if invocation.values.bool("once") { return try await keepAliveOnce(id, session) }
-        let keeper = LeaseKeeper(session.client, id: id)
-        while let response = await keeper.renewed() { try await session.show(.leaseKeepAlive(response)) }
+        let renewer = LeaseKeeper(session.client, id: id)
+        while let response = await renewer.renewed() { try await session.show(.leaseKeepAlive(response)) }
         session.console.line("lease \(id.fullHex) expired or revoked.")
     }
 

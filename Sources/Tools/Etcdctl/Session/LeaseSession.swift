@@ -14,8 +14,8 @@ struct LeaseSession: Sendable {
         let lease = try await client.leases.grant(LeaseGrantRequest(ttl: ttl), CallOptions(requireLeader: true))
         self.client = client
         id = lease.id
-        let keeper = LeaseKeeper(client, id: lease.id)
-        keeping = Task { while await keeper.renewed() != nil {} }
+        let renewer = LeaseKeeper(client, id: lease.id)
+        keeping = Task { while await renewer.renewed() != nil {} }
     }
 
     /// Returns when the lease is lost.
