@@ -32,7 +32,8 @@ package struct StatusPageModel: Sendable, Equatable {
         self.source = source
     }
 
-    /// A page that needs no credentials shows no key prefixes while authentication is on, even if its server may read them.
+    /// Sets the per-prefix statistics. If etcd authentication is on, they are hidden from an anonymous page, even if its server can read
+    /// them.
     package mutating func setPrefixes(from counts: [String: MemberCounters], isAnonymous: Bool) {
         var counts = counts
         if isAnonymous, counts.values.contains(where: \.isAuthEnabled) {
@@ -42,7 +43,7 @@ package struct StatusPageModel: Sendable, Equatable {
         prefixesNotice = BusyPrefix.notice(counts)
     }
 
-    /// The records in the last lines of an audit log. `covey audit --verify` reports records that do not match their hash.
+    /// Parses the last lines of an audit log without verifying the hash chain; `covey audit --verify` does that.
     package static func records(_ lines: [UInt8]) -> [JSONValue] { lines.split(separator: 0x0a).compactMap { AuditChain.read($0)?.json } }
 
     /// Merges the records of several hosts by time.
@@ -93,7 +94,7 @@ package struct StatusPageModel: Sendable, Equatable {
         ])
     }
 
-    /// A record without its hashes and numbers.
+    /// Returns only the fields of an audit record that the page shows.
     private static func record(_ json: JSONValue) -> JSONValue {
         .object(["time", "host", "who", "from", "step", "phase", "result"].compactMap { name in json[name].map { .init(name, $0) } })
     }

@@ -15,7 +15,7 @@ import Transport
 
 // Used on the loop's thread only.
 package final class StatusPageServer {
-    /// Additional browsers have to wait for a free connection.
+    /// The maximum number of open connections. Further clients wait until one closes.
     private static let connectionsMax = 64
     /// Above this many queued bytes, a slow browser skips updates until it catches up.
     private static let waitingMax = 1 << 20

@@ -1,5 +1,5 @@
-// Changes the engine in the text of an inventory, and nothing else. People write these files with comments and in an order of their
-// own, so the file is edited in that one place instead of being written anew.
+// Changes the engine setting in the text of an inventory. The text is edited in place, not regenerated, to preserve the user's comments and
+// key order.
 
 extension Inventory {
     /// Returns `text`, the source of this inventory, with the engine set to `wanted`. The caller must parse the result to check it, because

@@ -80,7 +80,7 @@ package enum Schema {
             .record([
                 Setting(
                     "file", .text(.path), follows: "the packaged binary on each host",
-                    becomes: "a version slot on every host, and /etc/covey/NAME/program",
+                    becomes: "an installed release on every host, and the symlink /etc/covey/NAME/program",
                     """
                     The release binary on the operator's machine, next to the FILE.manifest and FILE.manifest.sig from `covey \
                     artifact sign`. It is uploaded to the hosts and activated with a rolling restart.

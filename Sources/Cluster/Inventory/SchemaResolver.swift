@@ -104,7 +104,7 @@ struct SchemaResolver {
     ) -> ResolvedValue {
         guard let node, !node.isNull else { return ResolvedValue(.list([]), .defaults) }
         guard case .sequence(let items) = node.content else {
-            complain(node.place, path, "\(node.kind) is not a list", "write [a, b] or one value a line after a dash")
+            complain(node.place, path, "\(node.kind) is not a list", "write [a, b], or one `- value` per line")
             return ResolvedValue(.list([]), .file(node.place))
         }
         if items.count > countMax {

@@ -48,7 +48,7 @@ package struct SettingExplanation: Sendable, Equatable {
     private static func explain(
         _ path: String, _ setting: Setting, _ value: ResolvedValue, _ inventory: Inventory, _ file: String
     ) -> SettingExplanation {
-        var lines: [(label: String, text: String)] = [("does", setting.summary), ("allowed", setting.shape.allowed)]
+        var lines: [(label: String, text: String)] = [("purpose", setting.summary), ("allowed", setting.shape.allowed)]
         if let text = setting.defaultText { lines.append(("default", text)) }
         if let follows = setting.follows { lines.append(("default", "follows \(follows)")) }
         var shown = value.shown
@@ -63,7 +63,7 @@ package struct SettingExplanation: Sendable, Equatable {
                 lines.append(("set by", setting.isRequired ? "not set" : "default"))
             }
         }
-        if !setting.becomes.isEmpty { lines.append(("becomes", setting.becomes)) }
+        if !setting.becomes.isEmpty { lines.append(("affects", setting.becomes)) }
         if setting.isPending { lines.append(("note", "validated, but has no effect in this version")) }
         return SettingExplanation(path: path, value: shown, lines: lines)
     }

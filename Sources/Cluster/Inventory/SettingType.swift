@@ -183,7 +183,7 @@ package enum AddressText {
     static func isDNSName(_ text: String) -> Bool {
         let labels = text.split(separator: ".", omittingEmptySubsequences: false)
         guard !text.isEmpty, text.utf8.count <= 253 else { return false }
-        // Digits and dots alone are an invalid address, not a name.
+        // Text made only of digits and dots is a malformed IP address, not a host name.
         if text.utf8.allSatisfy({ (0x30...0x39).contains($0) || $0 == 0x2e }) { return false }
         return labels.allSatisfy { label in
             (1...63).contains(label.utf8.count) && label.first != "-" && label.last != "-"

@@ -8,8 +8,7 @@ package enum DurationText {
 
     static let pattern = "^([0-9]+(y|w|d))*([0-9]+(\\.[0-9]+)?(h|m|s|ms|us))*$"
 
-    /// The duration in nanoseconds; nil when the text is not a duration. Go's notation, preceded by years (365 days), weeks and
-    /// days.
+    /// Parses a duration into nanoseconds, or returns nil. Accepts Go's notation, optionally preceded by years (365 days), weeks and days.
     package static func parse(_ text: String) -> Int64? {
         var rest = text[...]
         var total: Int64 = 0

@@ -1,5 +1,5 @@
-// A command that an operation sends to an agent as JSON, in addition to the messages of agent.proto. A new step needs only such a type and
-// its file in `Agent/Steps`; the protocol does not change.
+// A command that an operation sends to an agent as JSON, without a message of its own in agent.proto. To add a step, declare a conforming
+// type and implement the step in `Agent/Steps`; agent.proto does not change.
 //
 //     struct TakeBackup: AgentCommand {
 //         static let name = "backup"

@@ -4,7 +4,7 @@
 //
 //     5f0c...e1 {"n":12,"time":1760000000,"host":"kv1","cluster":"main",...,"previous":"91ab...07"}
 //
-// Each record names its host and its cluster. The log of one host, copied onto another, is therefore not taken for that host's own.
+// Each record names its host and its cluster, so a log that was copied from another host is detected.
 
 import Digest
 import Formats

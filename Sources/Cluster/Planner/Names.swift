@@ -1,4 +1,4 @@
-// The name and address of a host, names that are safe in paths, and the hash that identifies a text.
+// Small shared helpers: a host's name and address, validation of names used in paths, and the hash of an inventory's text.
 
 import Digest
 import Formats

@@ -44,8 +44,8 @@ package struct DataLossEstimate: Sendable, Equatable {
         uncommitted = best.end.index - min(best.end.index, max(best.commit, best.applied))
     }
 
-    /// Explains the loss to the person who decides. `name`: the member whose data is used; `lost`: the others; `changed`: when its
-    /// store was last written.
+    /// Describes the possible data loss to the operator. `name`: the member whose data is used; `lost`: the other members; `changed`: when
+    /// the store of `name` was last written.
     package func messages(_ name: String, lost: [String], changed: String) -> [String] {
         let others = lost.isEmpty ? "the others" : lost.joined(separator: " and ")
         var all: [String] = []

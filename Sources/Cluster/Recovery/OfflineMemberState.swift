@@ -1,7 +1,7 @@
 // The state of a member as read from its files, without starting it: the end of its log, its commit index, its store's revision, and the
 // ack watermarks it has recorded for the other members. Disaster recovery is based on these numbers.
 //
-//     covey util inspect /var/lib/covey/main -w json       makes the document that `init(_:)` reads
+//     covey util inspect /var/lib/covey/main -w json       prints the JSON that `init(_:)` parses
 
 import JSON
 import Primitives

@@ -43,7 +43,7 @@ package struct RecoveryAssessment: Sendable, Equatable {
     /// The members with data of this cluster, the best first.
     package let ranked: [VoterReport]
 
-    /// `reports`: the reports of all voters. `cluster`: the ID of the cluster to recover; nil for the one that most voters have data of.
+    /// `reports` has one entry for each voter. `cluster` is the ID of the cluster to recover; nil selects the ID that most voters have.
     package init(_ reports: [VoterReport], cluster: ClusterID? = nil) {
         let wanted = cluster ?? Self.commonCluster(reports)
         self.voters = reports.map { voter in

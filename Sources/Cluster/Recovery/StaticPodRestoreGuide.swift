@@ -13,7 +13,7 @@ package struct StaticPodRestoreGuide: Sendable {
         }
     }
 
-    /// The members named in the pod's flags: those that existed when this pod was made.
+    /// The members listed in the pod's flags, which are those that existed when the pod was created.
     package static func members(of pod: StaticPod) -> [Member] {
         (pod.flags["initial-cluster"] ?? "").split(separator: ",").compactMap { entry in
             let parts = entry.split(separator: "=", maxSplits: 1).map(String.init)
@@ -52,7 +52,7 @@ package struct StaticPodRestoreGuide: Sendable {
         return "sport = :\(apiServer.flags["secure-port"] ?? "6443") or sport = :\(clients)"
     }
 
-    /// The shell commands, in parts, each with the place where it must be typed.
+    /// The shell commands, grouped by the machine on which to run them.
     package var text: String {
         let quoted = ShellQuoting.quoted
         let cluster = members.map { "\($0.name)=\($0.peerURL)" }.joined(separator: ",")

@@ -300,11 +300,11 @@ import Testing
         #expect(
             try explained("network.client", "network: {client: 4001}") == """
                 spec.network.client = 4001
-                  does     Port for clients.
+                  purpose  Port for clients.
                   allowed  1 to 65535
                   default  2379
                   set by   c.yaml:7:21
-                  becomes  --listen-client-urls, --advertise-client-urls
+                  affects  --listen-client-urls, --advertise-client-urls
 
                 """)
         #expect(try explained("quota").contains("spec.storage.quota = 8GiB\n"))

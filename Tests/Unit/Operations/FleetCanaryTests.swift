@@ -85,7 +85,8 @@ extension FleetTests {
         try change("hello", to: "jello", inStoreAt: directory + "/n1/var/lib/covey/main/member/store")
         // A member refuses to start on such data with any release.
         #expect(
-            upgrade.waitForOutput("n1 has its previous release again, but refuses to start because its data differs"), "\(upgrade.events)")
+            upgrade.waitForOutput("n1 was rolled back to its previous release, but refuses to start because its data differs"),
+            "\(upgrade.events)")
         // The process has already exited. This only collects its exit code.
         #expect(upgrade.end("0") == 1)
         #expect(upgrade.events.contains("data hash mismatch: n1 has "), "\(upgrade.events)")

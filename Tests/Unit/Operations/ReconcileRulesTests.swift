@@ -167,7 +167,9 @@ import Testing
         var byHand = ledger(three)
         byHand.members[2] = Ledger.Member(name: "kv4", peerURL: three.hosts[3].peerURL, wasStarted: true)
         for name in seen.keys { seen[name]?.ledger = byHand }
-        #expect(text(decide("kv1", three, seen)) == "settled: in effect; members were changed by hand since: without kv3, with kv4")
+        #expect(
+            text(decide("kv1", three, seen))
+                == "settled: in effect, but the membership has since been changed manually: without kv3, with kv4")
     }
 
     @Test func `a paused or operator-locked cluster is not reconciled`() throws {

@@ -37,7 +37,7 @@ struct JoinCommand {
     private var pendingHost: String { directories.identity + "/host.json.pending" }
 
     private func request(_ input: JSONValue) throws -> JSONValue {
-        guard let host = HostRecord(input) else { throw Refused(description: "the request names no host") }
+        guard let host = HostRecord(input) else { throw Refused(description: "the request has no valid host record") }
         // A refusal is reported before anything is made, here or on the operator's machine. The check that counts is repeated when
         // the identity arrives.
         try TrustAnchorPin(directories).check(pin: input["pin"]?.string ?? "", release: input["release"]?.string ?? "")

@@ -30,7 +30,7 @@ struct OfferReleaseStep: HostStep {
     }
 
     mutating func act() throws(GRPCStatus) -> String {
-        guard let (manifest, signer) = admitted else { throw GRPCStatus(.failedPrecondition, "no binary was offered") }
+        guard let (manifest, signer) = admitted else { throw GRPCStatus(.failedPrecondition, "no release manifest has been accepted") }
         response.received = try host.perform { () throws(ReleaseError) in try host.releases.begin(manifest, request.signature) }
         let by = signer.isEmpty ? "UNSIGNED, allowed by the inventory" : "signed by \(signer)"
         return "\(manifest.directoryName), \(by), \(response.received) of \(manifest.size) bytes received"

@@ -47,7 +47,7 @@ package final class BackupArchive {
             let ascending = manifests.sorted { $0.name.taken < $1.name.taken }
             if text == "latest" {
                 guard let last = ascending.last(where: \.state.isVerified) ?? ascending.last else { throw .chain(.noBackup) }
-                // Within one history, the revision orders backups reliably even if the hosts' clocks differ.
+                // Within one timeline, the revision orders backups reliably even if the hosts' clocks differ.
                 return manifests.filter { $0.name.history == last.name.history && $0.state.isVerified == last.state.isVerified }
                     .max { $0.name < $1.name } ?? last
             }

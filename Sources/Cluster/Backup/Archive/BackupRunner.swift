@@ -54,7 +54,7 @@ package final class BackupRunner: Sendable {
     /// A target that failed is tried again after this long, or when the next backup is due.
     private static let retrySeconds: Int64 = 300
 
-    /// Creates the runner. The closure writes a line to the journal.
+    /// Creates the runner. `tell` writes a line to the system journal.
     package static func start(_ settings: Settings, tell: @escaping @Sendable (String) -> Void) async throws(ArchiveError) -> BackupRunner {
         var configuration = ClientConfiguration(endpoints: settings.endpoints)
         (configuration.tls, configuration.credentials) = (settings.tls, settings.login)
@@ -122,7 +122,7 @@ package final class BackupRunner: Sendable {
     /// The number of polls between two listings of the targets while another host takes the backups.
     private static let standbyPolls = 30
 
-    /// Runs `act` for each target in parallel. A target is free again when it is done.
+    /// Runs `act` for each target in parallel. Each target becomes available for other work as soon as its own call returns.
     private func with(
         _ places: [TargetState], _ group: inout DiscardingTaskGroup, _ act: @escaping @Sendable (BackupRunner, TargetState) async -> Void
     ) {

@@ -45,20 +45,19 @@ package final class ChangeRecorder: Sendable {
         package var moment: Moment?
         /// Revisions that were compacted before they were read. A full backup is needed after them.
         package var gap: ClosedRange<Int64>?
-        /// Why changes are not being sent; nil when they are.
+        /// The error that currently prevents uploading changes, or nil.
         package var failure: String?
     }
 
     private struct State: Sendable {
         /// The number of the current reader. The results of earlier readers are ignored.
         var reader = 0
-        /// The time up to which all changes have been read. Nil when they arrive through a watch as they happen, or when it is not known
-        /// yet.
+        /// All changes made before this time have been read. Nil if that is not known yet, or if changes are streamed by a watch.
         var readUntil: Moment?
         var segment: SegmentWriter
         /// The collected changes are being sent.
         var isSending = false
-        /// Leases of the changed keys whose lifetimes are not known yet.
+        /// The leases of changed keys whose TTLs have not been fetched yet.
         var leases: Set<Int64> = []
         /// When the first change of the segment arrived.
         var begun: UInt64 = 0

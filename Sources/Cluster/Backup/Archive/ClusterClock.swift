@@ -15,12 +15,12 @@ package final class ClusterClock: Sendable {
         clock.withLock { $0.record(revision, at: now) }
     }
 
-    /// The time by which a revision existed, and the last revision with the same time.
+    /// Returns a time at which `revision` is known to have existed, and the last revision that maps to the same time.
     func moment(of revision: Int64) -> (moment: Moment, through: Int64) {
         let now = Self.now
         return clock.withLock { ($0.moment(of: revision, now: now), $0.through(revision)) }
     }
 
-    /// The time up to which there was nothing newer than this revision; nil when that is not known.
+    /// Returns the latest time at which `revision` is known to have been the newest one, or nil if there is no such observation.
     func end(of revision: Int64, now: Moment) -> Moment? { clock.withLock { $0.end(of: revision, now: now) } }
 }

@@ -25,7 +25,7 @@ package enum Pruning {
             contents.manifests.filter { $0.name.history == history }, contents.segments.filter { $0.history == history }, now: now)
         if let refusal = verdict.refusal { return Result(refusal: refusal) }
         guard contents.unreadable.isEmpty else {
-            return Result(refusal: "\(contents.unreadable[0]); all are kept until that is corrected")
+            return Result(refusal: "\(contents.unreadable[0]); no backups are pruned until this is fixed")
         }
         let result = Result(backups: verdict.backups, segments: verdict.segments.count)
         guard reallyRemoves else { return result }

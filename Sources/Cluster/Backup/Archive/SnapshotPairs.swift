@@ -14,7 +14,7 @@ package enum SnapshotPairs {
             guard let bucket = try image.bucket("key") else { throw BoltDamage("not an etcd database: the key bucket is missing") }
             try image.forEach(bucket) { (key, value) throws(BoltDamage) in
                 guard let (_, isTombstone) = RevisionKey.decode(key), let parts = StoredKeyValue(value) else {
-                    throw BoltDamage("a record of its history cannot be decoded")
+                    throw BoltDamage("a record in the key bucket cannot be decoded")
                 }
                 let name = value.extracting(parts.key)
                 if name.byteCount == 0 || name.compare(start.rawSpan) < 0 { return }

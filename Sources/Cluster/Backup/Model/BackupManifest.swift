@@ -102,7 +102,7 @@ package struct SnapshotFacts: Equatable, Sendable {
 
 extension BackupManifest {
     package static let schemaVersion: Int64 = 1
-    /// No manifest is longer than this.
+    /// The maximum size of a manifest.
     package static let bytesMax = 1 << 20
 
     /// Why a manifest cannot be used.
@@ -132,7 +132,7 @@ extension BackupManifest {
         return .object(members)
     }
 
-    /// One line for each value, so that people can read it as well.
+    /// The manifest as JSON with one value per line, for readability.
     package var text: String {
         let lines = (json.members ?? []).map { "  " + JSONValue.string($0.name).text() + ": " + $0.value.text() }
         return "{\n" + lines.joined(separator: ",\n") + "\n}\n"

@@ -6,8 +6,8 @@
 //     main/4f1c9a0b7d2e6c35/changes/0000000000000918205-0000000000000918777-20261218T140005Z.zst.age
 //     main/4f1c9a0b7d2e6c35/changes/known.json                                              heartbeat of an idle cluster
 //
-// The second part is the cluster's id. Each bootstrap and each restore gives the cluster a new one, so revisions of different
-// histories are never mixed.
+// The second path component is the cluster ID. Each bootstrap and each restore generates a new ID, so revisions of different timelines are
+// never mixed.
 
 import Primitives
 
@@ -100,7 +100,7 @@ enum RevisionText {
     }
 }
 
-/// What kind of file a name in a target stands for.
+/// The kind of file in a backup target, parsed from its name.
 package enum StoredName: Equatable, Sendable {
     case manifest(BackupName)
     case snapshot(BackupName, isEncrypted: Bool)

@@ -18,7 +18,7 @@ package struct BundledFile: Equatable, Sendable {
 
     /// A nested archive with the CAs, encrypted separately so that the cluster's hosts cannot read it.
     package static let encryptedCAs = "ca-keys.tar.age"
-    /// The directory for the files of that archive. Below it they have the same names as on the operator's machine.
+    /// The directory inside the encrypted CA archive. File names below it match those on the operator's machine.
     package static let caSet = "ca/"
     package static let inventory = "cluster.yaml"
     package static let ledger = "ledger.json"
@@ -43,7 +43,7 @@ package struct BundledFile: Equatable, Sendable {
         return archive + [UInt8](repeating: 0, count: 1024)
     }
 
-    /// Nil when the archive has anything but plain files with harmless names.
+    /// Parses a tar archive. Returns nil if it contains anything but regular files with safe names.
     package static func read(_ archive: [UInt8]) -> [BundledFile]? {
         var files: [BundledFile] = []
         var at = 0

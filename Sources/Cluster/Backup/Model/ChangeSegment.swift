@@ -1,8 +1,8 @@
-// A file with the changes of a few seconds, for the time between two full backups. It holds every key that was put or deleted, in
-// the order in which a watch reported it, with the time of the report and the time to live of the leases that the keys refer to.
+// A change segment: a file with a few seconds of changes, for point-in-time restore between full backups. It holds every put and delete in
+// watch order, with the time at which each was observed and the TTLs of the leases that the keys use.
 //
 //     covey-changes 1\n                                                     then records: kind, length (varint), payload
-//     'H' JSON: cluster, clusterID, host, programVersion                    the first record
+//     'H' JSON: cluster, clusterID, host, coveyVersion                       the first record
 //     'T' nanoseconds since 1970 (8 bytes, big endian)                      the time of the following records
 //     'L' lease id, seconds it was granted for (8 bytes each)               of leases that keys refer to
 //     'P' mvccpb.KeyValue                                                   a put, as it is stored
@@ -43,7 +43,7 @@ package struct LeaseRecord: Hashable, Sendable {
 
 enum SegmentFormat {
     static let magic = Array("covey-changes 1\n".utf8)
-    /// No request is this large, so longer records are damaged.
+    /// No client request can be this large, so a longer record indicates corruption.
     static let recordBytesMax = 256 << 20
 
     /// Decodes the varint length at `at`, and returns the range of the payload that follows, which may extend beyond `bytes`. Nil if the

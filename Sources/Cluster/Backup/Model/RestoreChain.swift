@@ -111,7 +111,7 @@ package struct RestoreChain: Equatable, Sendable {
         }
     }
 
-    /// The segments that continue one another without a gap, and the revision to which they lead.
+    /// Returns the contiguous run of segments that follows `revision`, and the last revision that it covers.
     private static func chain(from revision: Int64, _ segments: [ChangeSegmentName]) -> ([ChangeSegmentName], Int64) {
         var found: [ChangeSegmentName] = []
         var end = revision

@@ -49,8 +49,8 @@ package struct Retention: Equatable, Sendable {
             segments: segments.sorted().filter { segment in base.map { segment.last <= $0.facts.revision } ?? false })
     }
 
-    /// Keeps the newest backup of each of the last `count` periods, preferring verified ones. `form`: the length of the prefix of a
-    /// time that identifies its hour, day or month.
+    /// Keeps the newest backup of each of the last `count` periods, preferring verified ones. Two backups are in the same period (hour, day
+    /// or month) if the first `form` characters of their timestamps match.
     private func keep(_ count: Int, of manifests: [BackupManifest], by form: Int, in kept: inout Set<BackupName>) {
         var chosen: [Substring: BackupManifest] = [:]
         for manifest in manifests {

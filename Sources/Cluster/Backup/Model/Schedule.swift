@@ -6,7 +6,7 @@
 import Primitives
 
 package struct Schedule: Equatable, Sendable {
-    /// Why a text is not a schedule.
+    /// An error from parsing a schedule.
     package struct Refusal: Error, Equatable, CustomStringConvertible {
         package var description: String
         init(_ description: String) { self.description = description }

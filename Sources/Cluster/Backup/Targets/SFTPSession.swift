@@ -56,7 +56,7 @@ final class SFTPSession {
     /// The size of one read or write request, which every SFTP server accepts.
     private static let chunkBytes = 32 << 10
     private static let chunksAtOnce = 32
-    /// No valid response is longer.
+    /// The maximum size of a response packet.
     private static let packetBytesMax = 1 << 20
 
     init(_ words: [String]) throws(SFTPFailure) {

@@ -20,7 +20,7 @@ package enum TargetCredentials {
         return (directory.map { ["\($0)/backup-\(settings.name)"] } ?? []) + ["/etc/covey/backup/\(settings.name)"]
     }
 
-    /// Nil when there are none.
+    /// Returns the path of the target's credentials file, or nil if it has none.
     static func path(_ settings: TargetSettings) -> String? { candidates(settings).first { FileSystem.isAccessible($0) } }
 
     static func read(_ settings: TargetSettings, _ title: String) throws(TargetError) -> File {

@@ -1,5 +1,5 @@
 "use strict";
-// Draws the data from /events. Everything that comes from the cluster becomes text and never markup, because `node` only makes text.
+// Renders the data from /events. `node` inserts strings only as text nodes, so data from the cluster cannot inject markup.
 
 const node = (name, attributes, ...content) => {
   const element = document.createElement(name);
@@ -14,7 +14,7 @@ const drawn = (name, attributes, ...content) => {
   return element;
 };
 
-// Numbers in the form that people use.
+// Human-readable number formats.
 const digits = value => value < 0.1 ? "0" : value >= 100 ? Math.round(value).toLocaleString("en") : String(Number(value.toPrecision(2)));
 const bytes = value => {
   for (const unit of ["bytes", "kB", "MB", "GB", "TB"]) {
@@ -33,8 +33,8 @@ const moment = seconds => {
     : then.toLocaleDateString("en-GB", { day: "numeric", month: "short" }) + " " + clock(seconds);
 };
 
-// Commands get an element of their own, so that one click selects them. After a colon a command reaches to the end; in a sentence it is only
-// the command's own words.
+// Wraps shell commands in their own element, so that one click selects them. After a colon the match includes the arguments; inside a
+// sentence it covers only the command name.
 const command = new RegExp("((?<=: )(?:covey|journalctl) [^;,]+|covey (?:(?:certs|member|op|backup|ca|recover|artifact|operator) )?[a-z-]+"
   + "(?: -f [^ ;,]+)?)");
 const sentence = text => text.split(command).map((part, index) => index % 2 ? node("code", {}, part) : part).filter(part => part !== "");
@@ -81,7 +81,7 @@ const member = (one, pace, hasLag) => {
 const members = ({ status, rates }) => [node("h2", {}, "Members"),
   node("ul", { class: "cards plain-list" }, status.members.map(one => member(one, rates[one.name])))];
 
-// Draws the points of some hours as a line, with gaps where there was no data.
+// Plots the last few hours of each metric as a line, with gaps where there was no data.
 const curves = [
   ["writes", "Writes per second", digits], ["reads", "Reads per second", digits],
   ["writeTime", "Write latency, p99", span], ["syncTime", "Disk sync latency, p99", span],
@@ -164,7 +164,7 @@ const operation = ({ operation: one }) => {
         item(check.state, (checks[check.name] || check.name) + (check.state === "overridden" ? " (overridden)" : "") + ":", check.details)))) : null))];
 };
 
-// What was written and what grew in the last hour, as the members estimate it.
+// Bytes written and growth per key prefix in the last hour, as estimated by the members.
 const signed = value => value ? (value < 0 ? "−" : "+") + bytes(Math.abs(value)) : "—";
 const growth = ({ prefixes: all, prefixesNotice: notice }) => all && all.length ? [node("h2", {}, "Key prefix growth, last hour"),
   node("div", { class: "card wide", tabindex: "0", role: "region", "aria-label": "Key prefix growth, last hour" },

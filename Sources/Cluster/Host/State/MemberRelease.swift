@@ -86,7 +86,7 @@ package struct MemberRelease: ClusterComponent {
         manifest: ArtifactManifest, signer: String
     ) {
         guard let manifest = ArtifactManifest(bytes) else {
-            throw refused("the offered binary", "its manifest is not valid (\(ArtifactManifest.first))")
+            throw refused("the release to upload", "its manifest is not valid (\(ArtifactManifest.first))")
         }
         let inventory = try hosted.operationLock.operationInventory(header)
         if let wanted = inventory.artifact.sha256, wanted != manifest.sha256 {

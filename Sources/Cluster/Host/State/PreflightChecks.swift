@@ -90,7 +90,7 @@ package struct PreflightChecks: HostComponent {
     private var clock: AgentPB.Check {
         check(
             "clock.synchronized", isClockSynchronized ? .pass : .warn,
-            isClockSynchronized ? "synchronised" : "clock is not NTP-synchronized",
+            isClockSynchronized ? "synchronized" : "clock is not NTP-synchronized",
             "run an NTP service (systemd-timesyncd, chrony)")
     }
 

@@ -1,5 +1,5 @@
-// Renders the files that one host needs for one cluster: the server's configuration, and the drop-ins for the shared units. It
-// renders no secrets; certificates and keys are written by whoever issues them.
+// Renders the files that one host needs for one cluster: the server's configuration, and the drop-ins for the shared units. It renders no
+// secrets; certificates and keys are installed separately.
 
 package struct RenderedFile: Sendable, Equatable {
     /// The absolute path on the host.

@@ -117,8 +117,8 @@ extension MemberRestarter {
         let still = dataDiffers ? ". Its data still differs" : ""
         let data = isDown ? ", but refuses to start because its data differs from the other members'" : still
         let advice = data.isEmpty ? "" : ". Replace it: covey member replace \(name) ANOTHER-HOST"
-        let state = isDown ? "has" : "runs"
-        throw OperationError(text: "\(reason). \(name) \(state) its previous release again\(data)\(rest)\(advice)", wasRolledBack: true)
+        let state = isDown ? "was rolled back to its previous release" : "runs its previous release again"
+        throw OperationError(text: "\(reason). \(name) \(state)\(data)\(rest)\(advice)", wasRolledBack: true)
     }
 
     // MARK: Looking

@@ -91,7 +91,10 @@ package struct CARotationProcedure: Procedure {
                 let clients = parameters.isCompromised ? [] : try await fleet.clients(needing: former, parameters)
                 step = CARotation.next(store.names, hosts, waiting: clients, mayBegin: mayBegin)
             }
-            guard step != done else { throw OperationError(code: 4, text: "this step had no visible effect on the hosts: \(step)") }
+            guard step != done else {
+                throw OperationError(
+                    code: 4, text: "the CA rotation is stuck: step \(step) ran, but the hosts report no change. Run `covey doctor`")
+            }
             done = step
             try fleet.checkInterruption(before: "the next step of the rotation")
             first.agents.hasMadeChanges.set()

@@ -27,7 +27,7 @@ package enum IntermediateCAKind: String, Sendable, CaseIterable {
     package init(_ role: CARole) { self = role == .client ? .client : .peer }
 
     /// The text shown for an intermediate CA without name constraints, as earlier versions created. Its key can impersonate etcd users.
-    package static let unconfined = "may certify any name"
+    package static let unconfined = "has no name constraints"
 
     /// The hosts that hold this intermediate CA, in the order in which they are tried.
     package func issuerHosts(_ inventory: Inventory) -> [String] {

@@ -2,7 +2,7 @@
 //
 //     trust      a new CA is created, and every host trusts both; it issues nothing yet
 //     issue      the new CA issues certificates, and every existing certificate is replaced
-//     distrust   nobody depends on the old CA any more, so it is removed from every bundle
+//     distrust   nothing uses the old CA any more, so it is removed from every bundle
 //
 // The current stage is not stored. It is derived from the CAs on the operator's machine and from what hosts have on disk and present on
 // their ports, so an interrupted rotation can resume. The caller performs the step that `next` returns, observes the hosts, and repeats.

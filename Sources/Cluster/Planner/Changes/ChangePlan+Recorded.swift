@@ -1,5 +1,4 @@
-// Converts the requested rebuilds to the arguments that are recorded with an operation, and back, for whoever resumes the
-// operation.
+// Converts the requested rebuilds to and from the arguments that are recorded with an operation, so that it can be resumed.
 
 extension ChangePlan.DesiredState {
     /// The form in which an operation records the rebuilds.

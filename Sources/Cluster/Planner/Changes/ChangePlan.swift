@@ -172,7 +172,7 @@ package struct ChangePlan: Sendable, Equatable {
     package var steps: [Step] = []
     /// The newest ledger that any host has.
     package var ledger: Ledger?
-    /// The differences between members and the inventory, according to what their hosts really have.
+    /// The drift between the inventory and the actual state of the members' hosts.
     package var differences: [Difference] = []
     /// Remaining members that are unhealthy or whose state is unknown.
     package var unhealthyMembers: [UnhealthyMember] = []
@@ -516,7 +516,7 @@ extension ChangePlan {
         return String(InventoryHash.of(text).prefix(12))
     }
 
-    /// How permanent a member is: 2 for one that is being added, 1 for one that stays, 0 for one that will be removed.
+    /// Ranks a member by how long it will stay in the cluster: 2 if it is being added, 1 if it is unaffected, 0 if it will be removed.
     package func permanence(_ name: String) -> Int {
         for step in steps {
             switch step.action {

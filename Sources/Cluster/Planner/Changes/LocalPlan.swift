@@ -34,7 +34,7 @@ package struct LocalPlan: Sendable, Equatable {
         }
     }
 
-    /// What the disk holds of one member.
+    /// The state of one member's data on disk.
     package struct MemberData: Sendable, Equatable {
         package var hasData: Bool
         /// The token in the member's identity file; nil without such a file.
@@ -126,7 +126,7 @@ package struct LocalPlan: Sendable, Equatable {
                 what: "only \(plan.members.count) of \(names.count) members can start: "
                     + plan.leftOut.map { "\($0.name): \($0.reason)" }.joined(separator: "; "),
                 next:
-                    "put back the data of one of these members (check the quarantine directory), or restore a backup"
+                    "restore the data directory of one of these members (check the quarantine directory), or restore a backup"
             )
         }
         return plan

@@ -8,7 +8,8 @@ package struct RollbackTargetQuery: ParameterlessCommand {
     package init() {}
 }
 
-/// Step `set-rollback-target`: sets the installed release to roll back to. An empty name disables rollback, so the old release may be deleted.
+/// Step `set-rollback-target`: sets the installed release to roll back to. An empty name disables rollback, so the old release may be
+/// deleted.
 package struct RollbackTargetCommand: AgentCommand {
     package static let name = "set-rollback-target"
 

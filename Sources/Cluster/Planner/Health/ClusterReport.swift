@@ -81,7 +81,7 @@ package struct ClusterReport: Sendable, Equatable {
     package var reasons: [String] = []
     /// How the cluster differs from its inventory.
     package var drift: [String] = []
-    /// Things worth knowing that do not affect the verdict.
+    /// Informational messages that do not affect the health level.
     package var notes: [String] = []
     package var rows: [Row]
     package var votersHealthy: Int

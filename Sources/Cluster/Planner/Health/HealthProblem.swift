@@ -52,7 +52,7 @@ package enum HealthProblem: String, Sendable, CaseIterable {
         case .restarts: "its server keeps crashing"
         case .backups: "there is no verified backup"
         case .backup: "a backup was missed"
-        case .backupTarget: "backups do not reach their target"
+        case .backupTarget: "backups cannot be uploaded to their target"
         case .backupsAreGood: "backups are verified"
         }
     }

@@ -4,7 +4,7 @@ import Primitives
 
 package struct FsyncLatencyMonitor: Sendable {
     package static let family = "etcd_disk_wal_fsync_duration_seconds_bucket{le=\""
-    /// The minimum number of syncs for a meaningful p99. Fewer are accepted only if their slowness is the reason that there are so few.
+    /// The minimum number of fsyncs for a meaningful p99. Fewer are accepted only if the fsyncs were too slow to reach this count.
     package static let syncsMin: UInt64 = 100
     /// A disk is slow if the member spends more than 1/`waitingShare` of its time waiting for it.
     private static let waitingShare: UInt64 = 4
@@ -15,7 +15,7 @@ package struct FsyncLatencyMonitor: Sendable {
         var buckets: LatencyBuckets
     }
 
-    /// The oldest first.
+    /// Ordered from oldest to newest.
     private var samples: [Sample] = []
 
     package init() {}

@@ -32,9 +32,10 @@ package struct WaitReporter: Sendable {
 
 /// A server that is starting, observed repeatedly through its supervisor.
 package struct StartupMonitor: Sendable {
-    /// How often the server may exit before the wait is abandoned, and in how many consecutive polls it must be down. At the first poll, a
-    /// requested start may not have begun yet.
+    /// The wait is abandoned after this many server exits.
     package static let exitsMax: UInt32 = 3
+    /// The wait is also abandoned if the server is down in this many consecutive polls. One poll is not enough, because a requested start
+    /// may not have begun yet.
     private static let pollsDownMax = 5
 
     private let exitsMax: UInt32

@@ -183,7 +183,7 @@ package struct ReconcileRules: Sendable {
     /// sent.
     private func missingPrerequisite() -> Decision? {
         if let binary = inventory.artifact.file {
-            return .needsOperator("new members should run \(binary), which only an operator can deliver: covey apply -f \(path)")
+            return .needsOperator("new members need \(binary), which an operator must upload: covey apply -f \(path)")
         }
         for role in CARole.inUse(inventory) where role.settings(inventory).externalDirectory == nil {
             let named = role.settings(inventory).issuers
@@ -220,7 +220,7 @@ package struct ReconcileRules: Sendable {
         let byHand = coming.map { "without \($0)" } + leaving.map { "with \($0)" }
         if open == nil && isInEffect && (!leaving.isEmpty || !coming.isEmpty) {
             return .settled(
-                "in effect; members were changed by hand since: \(byHand.joined(separator: ", "))")
+                "in effect, but the membership has since been changed manually: \(byHand.joined(separator: ", "))")
         }
         guard leaving.isEmpty else {
             return .needsOperator(

@@ -90,7 +90,7 @@ package struct SafetyFacts: Sendable, Equatable {
         }
     }
 
-    /// The members that stay, and those that are removed while alive.
+    /// The voters to check: those that stay, and those that will be removed but are still running.
     package var voters: [String: Voter]
     /// The hosts whose agents responded, for both voters and future members.
     package var hosts: [String: Host]

@@ -167,7 +167,7 @@ private struct AdoptCommand {
                 ? [host.name, host.clientURL, "-", "enroll an agent (spare host, no member)"]
                 : [host.name, host.clientURL, host.unit ?? "?", "enroll an agent; the member is not touched"]
         }
-        Output.data(TextTable.text([["HOST", "ENDPOINT", "RUN BY", "WHAT IS DONE"]] + rows))
+        Output.data(TextTable.text([["HOST", "ENDPOINT", "RUN BY", "ACTION"]] + rows))
         for (mark, lines) in [("!", draft.refusals), ("?", draft.unknown), ("-", draft.remarks)] {
             Output.data(lines.map { "\(mark) \($0)\n" }.joined())
         }

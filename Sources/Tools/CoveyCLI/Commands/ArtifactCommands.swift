@@ -152,7 +152,7 @@ private enum ArtifactCommands {
                 list.add(
                     [
                         host.name, release.name, release.version, String(release.sha256.prefix(12)),
-                        release.signer.isEmpty ? "NOBODY" : release.signer,
+                        release.signer.isEmpty ? "UNSIGNED" : release.signer,
                         state.joined(separator: ", "),
                     ],
                     [

@@ -13,7 +13,7 @@ import Primitives
 extension Subcommand {
     static let backUpNow = Subcommand.onFleet(
         Command(
-            "now", CommonOptions.inventory, "take a full backup, and wait until a trial restore has verified it",
+            "now", CommonOptions.inventory, "take a full backup, and wait until a test restore has verified it",
             options: CommonOptions.standard + [
                 Option("timeout", .duration, default: "1h0m0s", "How long to wait. The backup continues after the timeout.")
             ]

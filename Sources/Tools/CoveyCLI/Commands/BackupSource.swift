@@ -110,6 +110,6 @@ extension CommonOptions {
     static let backupPointInTime = [
         Option("at", .text, "Recover the data as of this point in time, for example 2026-12-18T14:03:20Z."),
         Option("revision", .integer(bits: 64), "Recover the data as of this revision."),
-        Option("accept-unverified", .bool, "Accept a backup that has not been verified by a trial restore."),
+        Option("accept-unverified", .bool, "Accept a backup that has not been verified by a test restore."),
     ]
 }

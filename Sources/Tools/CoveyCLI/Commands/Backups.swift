@@ -103,7 +103,8 @@ private struct BackupCommand {
                     [
                         manifest.name.short, "\(manifest.name.taken)", "\(manifest.facts.keys)",
                         ByteSize.format(UInt64(clamping: manifest.stored.bytes)),
-                        manifest.state.word, manifest.isEncrypted ? "\(manifest.recipients.count) keys" : "everybody", settings.name,
+                        manifest.state.word, manifest.isEncrypted ? "\(manifest.recipients.count) keys" : "anyone (not encrypted)",
+                        settings.name,
                     ],
                     ["target": .string(settings.name), "manifest": manifest.json])
                 if case .suspect(let why) = manifest.state { lines.append("\(manifest.name.short) is suspect: \(why)") }

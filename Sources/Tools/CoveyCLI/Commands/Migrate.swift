@@ -58,7 +58,7 @@ private struct MigrationPlan {
         try Self.requireNoOtherChange(fleet, ledger, view)
         let fit = try await Self.fit(fleet, ledger)
         if let obstacle = fit.obstacle { throw OperationError(code: 3, text: "ENGINE: \(obstacle)\nNothing was changed.") }
-        var list = TableOutput(["HOST", "NOW", "THEN", "WHAT IS DONE"])
+        var list = TableOutput(["HOST", "NOW", "THEN", "ACTION"])
         let hosts = fleet.inventory.hosts.filter(ledger.has)
         let leader = hosts.first { view.members[$0.name]?.facts?.isLeader == true }?.name
         for host in hosts.filter({ $0.name != leader }) + hosts.filter({ $0.name == leader }) {

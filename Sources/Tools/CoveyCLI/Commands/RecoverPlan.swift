@@ -107,7 +107,7 @@ private struct RecoverPlanCommand {
     }
 
     private func table(_ assessment: RecoveryAssessment) -> String {
-        var list = TableOutput(["HOST", "SERVER", "LOG ENDS AT", "COMMITTED", "REVISION", "WRITTEN LAST", ""])
+        var list = TableOutput(["HOST", "SERVER", "LOG ENDS AT", "COMMITTED", "REVISION", "LAST WRITE", ""])
         let ranked = assessment.ranked.map(\.name)
         for voter in assessment.ranked + assessment.voters.filter({ !ranked.contains($0.name) }) {
             let server = voter.isRunning ? "runs" : voter.hasAgent ? "off" : "unreachable"

@@ -9,7 +9,7 @@ struct StarterInventory {
     let addresses: [String]
 
     var text: String {
-        var out = "# covey schema prints all keys; covey plan FILE --explain KEY says what one does.\n"
+        var out = "# covey schema prints all keys; covey plan FILE --explain KEY describes one.\n"
         out += "metadata: {name: \(Self.quoted(name))}\nspec:\n"
         if addresses.isEmpty {
             out += "  supervisor: processes\n  hosts:\n"

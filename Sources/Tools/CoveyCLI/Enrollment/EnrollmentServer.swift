@@ -134,7 +134,7 @@ final class EnrollmentServer {
             }
             do throws(GRPCStatus) { reply(context.call, try join(request)) } catch {
                 // Anybody can connect, and this text appears beside the line to copy, so it must be harmless.
-                let name = isPlainName(request.host) ? request.host : "somebody"
+                let name = isPlainName(request.host) ? request.host : "(invalid name)"
                 events.log(name, "refused: \(PrintableText.line(String(error.message.prefix(300))))")
                 server.finish(context.call, error)
             }
