@@ -21,16 +21,16 @@ enum BackupOverheadBench {
                 guard let header = try await client.kv.range(RangeRequest(key: [0], rangeEnd: [0], limit: 1, countOnly: true)).header else {
                     fail("send-changes: no header")
                 }
-                let history = BackupTimeline(cluster: "bench", id: header.clusterId)
+                let timeline = BackupTimeline(cluster: "bench", id: header.clusterId)
                 let order = ChangeRecorder.Settings(
-                    history, host: "bench", programVersion: "", recipients: [AgeIdentity.generate().recipient], everySeconds: 1,
+                    timeline, host: "bench", programVersion: "", recipients: [AgeIdentity.generate().recipient], everySeconds: 1,
                     ClusterClock(),
                     endpoint: endpoint)
                 let target = TargetThread(TargetSettings(name: "bench", place: .directory(directory)))
                 let recorder = ChangeRecorder(client, target, order, after: header.revision, moment: nil)
                 Task { await recorder.run() }
                 while true {
-                    if let trouble = recorder.progress.failure { fail("send-changes: \(trouble)") }
+                    if let problem = recorder.progress.failure { fail("send-changes: \(problem)") }
                     print(recorder.progress.revision)
                     fflush(nil)
                     try await Task.sleep(nanoseconds: 100_000_000)

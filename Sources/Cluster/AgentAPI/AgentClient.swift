@@ -90,7 +90,7 @@ package struct AgentClient: Sendable {
             throw OperationError(
                 code: error.code.number == AgentStatusCode.releaseRejected.rawValue ? 3 : 1,
                 text: "agent on \(host): \(message)\(detail)\(remedy)",
-                isLate: error.code == .deadlineExceeded && error.detail.isEmpty, isRefusal: error.code == .failedPrecondition)
+                isTimeout: error.code == .deadlineExceeded && error.detail.isEmpty, isRefusal: error.code == .failedPrecondition)
         }
     }
 

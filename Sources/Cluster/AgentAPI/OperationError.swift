@@ -16,7 +16,7 @@ package struct OperationError: Error, Equatable, CustomStringConvertible {
     package var isRefusal = false
 
     package init(
-        code: Int32 = 1, text: String, isCatchUpFailure: Bool = false, wasRolledBack: Bool = false, isLate: Bool = false,
+        code: Int32 = 1, text: String, isCatchUpFailure: Bool = false, wasRolledBack: Bool = false, isTimeout: Bool = false,
         isCrashLooping: Bool = false, isRefusal: Bool = false
     ) {
         self.isRefusal = isRefusal
@@ -24,7 +24,7 @@ package struct OperationError: Error, Equatable, CustomStringConvertible {
         self.text = text
         self.isCatchUpFailure = isCatchUpFailure
         self.wasRolledBack = wasRolledBack
-        self.isTimeout = isLate
+        self.isTimeout = isTimeout
         self.isCrashLooping = isCrashLooping
     }
     package var description: String { text }

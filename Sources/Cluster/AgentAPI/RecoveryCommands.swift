@@ -6,45 +6,45 @@ import Recovery
 
 /// The steps of one `RebuildSpec`.
 package protocol RecoveryCommand: AgentCommand {
-    var founding: RebuildSpec { get }
-    init(_ founding: RebuildSpec)
+    var newCluster: RebuildSpec { get }
+    init(_ newCluster: RebuildSpec)
 }
 
 extension RecoveryCommand {
     package init?(_ json: JSONValue) {
-        guard let founding = RebuildSpec(json) else { return nil }
-        self.init(founding)
+        guard let newCluster = RebuildSpec(json) else { return nil }
+        self.init(newCluster)
     }
 
-    package var json: JSONValue { founding.json }
+    package var json: JSONValue { newCluster.json }
 }
 
 /// Expect a backup. The answer says how many bytes of it are already there.
 package struct ReceiveBackupCommand: RecoveryCommand {
     package static let name = "receive-backup"
-    package let founding: RebuildSpec
-    package init(_ founding: RebuildSpec) { self.founding = founding }
+    package let newCluster: RebuildSpec
+    package init(_ newCluster: RebuildSpec) { self.newCluster = newCluster }
 }
 
 /// Make the data of the new incarnation, beside the old data.
 package struct StageDataCommand: RecoveryCommand {
     package static let name = "stage-data"
-    package let founding: RebuildSpec
-    package init(_ founding: RebuildSpec) { self.founding = founding }
+    package let newCluster: RebuildSpec
+    package init(_ newCluster: RebuildSpec) { self.newCluster = newCluster }
 }
 
 /// Set the old data aside, and put the new data in its place.
 package struct ActivateStagedDataCommand: RecoveryCommand {
     package static let name = "activate-staged-data"
-    package let founding: RebuildSpec
-    package init(_ founding: RebuildSpec) { self.founding = founding }
+    package let newCluster: RebuildSpec
+    package init(_ newCluster: RebuildSpec) { self.newCluster = newCluster }
 }
 
 /// Give up the new data before it is in place.
 package struct DiscardStagedDataCommand: RecoveryCommand {
     package static let name = "discard-staged-data"
-    package let founding: RebuildSpec
-    package init(_ founding: RebuildSpec) { self.founding = founding }
+    package let newCluster: RebuildSpec
+    package init(_ newCluster: RebuildSpec) { self.newCluster = newCluster }
 }
 
 /// A question: what is left of a host's member?

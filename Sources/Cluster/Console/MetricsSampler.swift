@@ -15,9 +15,9 @@ package struct MetricsSampler: Sendable {
     package init(_ file: PlotHistoryFile?) { self.file = file }
 
     /// Unreachable members are missing from the result.
-    package static func scrape(_ hosts: [Inventory.Host], _ gateway: MemberHTTPClient) async -> [String: MemberCounters] {
+    package static func scrape(_ hosts: [Inventory.Host], _ memberHTTP: MemberHTTPClient) async -> [String: MemberCounters] {
         let counts = await hosts.concurrentMap { host -> (String, MemberCounters?) in
-            guard case .success(let page) = await gateway.send(host.address, host.clientPort, "/metrics"), page.status == 200 else {
+            guard case .success(let page) = await memberHTTP.send(host.address, host.clientPort, "/metrics"), page.status == 200 else {
                 return (host.name, nil)
             }
             return (host.name, MemberCounters(page.body))

@@ -36,11 +36,11 @@ package struct AccessLogResult: Sendable, Equatable {
     /// Why the log could not be searched.
     package var failure: String?
 
-    package init(place: String = "", line: JSONValue? = nil, since: String? = nil, trouble: String? = nil) {
+    package init(place: String = "", line: JSONValue? = nil, since: String? = nil, problem: String? = nil) {
         self.location = place
         self.line = line
         self.since = since
-        self.failure = trouble
+        self.failure = problem
     }
 
     package init(_ json: JSONValue) {
@@ -88,10 +88,10 @@ package struct LastChangeReport: Sendable {
     /// The result from each host, in inventory order.
     package var findings: [(host: String, finding: AccessLogResult)]
 
-    package init(name: String, current: Current?, silence: String?, findings: [(host: String, finding: AccessLogResult)]) {
+    package init(name: String, current: Current?, readFailure: String?, findings: [(host: String, finding: AccessLogResult)]) {
         self.name = name
         self.current = current
-        self.readFailure = silence
+        self.readFailure = readFailure
         self.findings = findings
     }
 

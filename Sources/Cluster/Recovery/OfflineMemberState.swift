@@ -82,7 +82,7 @@ package struct OfflineMemberState: Sendable, Equatable {
     package init(
         engine: String, member: MemberID, cluster: ClusterID, term: Term, vote: MemberID, commit: LogIndex, end: LogPosition,
         applied: LogIndex,
-        revision: Int64?, members: [Member], acknowledged: [Acknowledged] = [], led: Term = 0, isSilent: Bool = false,
+        revision: Int64?, members: [Member], acknowledged: [Acknowledged] = [], lastLeaderTerm: Term = 0, isFenced: Bool = false,
         changed: Int64 = 0, bytes: UInt64 = 0
     ) {
         self.engine = engine
@@ -96,8 +96,8 @@ package struct OfflineMemberState: Sendable, Equatable {
         self.revision = revision
         self.members = members
         self.acknowledged = acknowledged
-        self.lastLeaderTerm = led
-        self.isFenced = isSilent
+        self.lastLeaderTerm = lastLeaderTerm
+        self.isFenced = isFenced
         self.changed = changed
         self.bytes = bytes
     }
@@ -153,7 +153,7 @@ extension OfflineMemberState {
         guard let engine = json["engine"]?.string, let member = id(json, "member"), let cluster = id(json, "cluster"),
             let term = json["term"]?.uint64, let vote = id(json, "vote"), let commit = json["commit"]?.uint64, let end = LogPosition(json),
             let applied = json["applied"]?.uint64, let list = json["members"]?.array, let watermarks = json["acknowledged"]?.array,
-            let isSilent = json["isFenced"]?.bool, let changed = json["changed"]?.int64, let bytes = json["bytes"]?.uint64
+            let isFenced = json["isFenced"]?.bool, let changed = json["changed"]?.int64, let bytes = json["bytes"]?.uint64
         else { return nil }
         var members: [Member] = []
         for one in list {
@@ -173,7 +173,7 @@ extension OfflineMemberState {
         self.init(
             engine: engine, member: MemberID(member), cluster: ClusterID(cluster), term: term, vote: MemberID(vote), commit: commit,
             end: end, applied: applied, revision: json["revision"]?.int64, members: members, acknowledged: acknowledged,
-            led: json["lastLeaderTerm"]?.uint64 ?? 0, isSilent: isSilent, changed: changed, bytes: bytes)
+            lastLeaderTerm: json["lastLeaderTerm"]?.uint64 ?? 0, isFenced: isFenced, changed: changed, bytes: bytes)
         isDamaged = json["isDamaged"]?.bool ?? false
     }
 }

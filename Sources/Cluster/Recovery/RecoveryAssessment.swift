@@ -20,13 +20,13 @@ package struct VoterReport: Sendable, Equatable {
     package var problem: String
 
     package init(
-        name: String, hasAgent: Bool = true, isRunning: Bool = false, offlineState: OfflineMemberState? = nil, trouble: String = ""
+        name: String, hasAgent: Bool = true, isRunning: Bool = false, offlineState: OfflineMemberState? = nil, problem: String = ""
     ) {
         self.name = name
         self.hasAgent = hasAgent
         self.isRunning = isRunning
         self.offlineState = offlineState
-        self.problem = trouble
+        self.problem = problem
     }
 }
 

@@ -106,7 +106,7 @@ private func bucket(_ name: String, _ path: String) throws -> [[UInt8]: [UInt8]]
 }
 
 @Suite struct ArchiveTests {
-    private let history = BackupTimeline(cluster: "main", id: 7)
+    private let timeline = BackupTimeline(cluster: "main", id: 7)
     private let story = KeyHistory(2...120)
     private let owner = AgeIdentity.generate()
     private let start = Moment.parse("2026-12-18T14:00:00Z")!
@@ -122,20 +122,20 @@ private func bucket(_ name: String, _ path: String) throws -> [[UInt8]: [UInt8]]
             path: directory("taken.db"), file: .init(bytes: Int64(facts.size), sha256: facts.sha256), facts: try file.facts(), taken: start)
         let backup = FullBackup(to: encrypted ? [owner.recipient] : [], rateBytesMax: 1 << 30)
         var manifest = try backup.take(
-            staged, in: history, into: target, host: "kv1", operatorFiles: [BundledFile("inventory.yaml", [65])]
+            staged, in: timeline, into: target, host: "kv1", operatorFiles: [BundledFile("inventory.yaml", [65])]
         ) { _ in }
         try backup.readBack(manifest, from: target)
         manifest.state = .verified(start)
         try FullBackup.write(manifest, target)
         // The segments overlap, as they do after the backup host changes.
         for revisions in [39...70, 66...100, 101...120] as [ClosedRange<Int64>] {
-            var writer = SegmentWriter(history, host: "kv1", programVersion: "1")
+            var writer = SegmentWriter(timeline, host: "kv1", programVersion: "1")
             for revision in revisions {
                 writer.add(story.changes.filter { $0.revision == revision }, timestamp: Moment(seconds: start.seconds + revision))
             }
             writer.add(LeaseRecord(id: 49, grantedSeconds: 300))
             let name = ChangeSegmentName(
-                history, revisions, complete: Moment(seconds: start.seconds + revisions.upperBound), isEncrypted: encrypted)
+                timeline, revisions, complete: Moment(seconds: start.seconds + revisions.upperBound), isEncrypted: encrypted)
             let packed = try PackedWriter(target, "\(name)", to: encrypted ? [owner.recipient] : [])
             try packed.append(writer.finish())
             _ = try packed.finish()
@@ -215,17 +215,17 @@ private func bucket(_ name: String, _ path: String) throws -> [[UInt8]: [UInt8]]
             path: directory("taken.db"), file: .init(bytes: Int64(file.size), sha256: file.sha256),
             facts: try DatabaseFile(directory("taken.db")).facts(), taken: start)
         let backup = FullBackup(to: [owner.recipient], rateBytesMax: 1 << 30)
-        let manifest = try backup.take(staged, in: history, into: target, host: "kv1", operatorFiles: []) { _ in }
+        let manifest = try backup.take(staged, in: timeline, into: target, host: "kv1", operatorFiles: []) { _ in }
         try backup.readBack(manifest, from: target)
         target.kept = Int(manifest.stored.bytes) - 1
         #expect(throws: ArchiveError.self) { try backup.readBack(manifest, from: target) }
     }
 
     @Test func `truncated or mismatched segments are rejected`() throws {
-        var writer = SegmentWriter(history, host: "kv1", programVersion: "1")
+        var writer = SegmentWriter(timeline, host: "kv1", programVersion: "1")
         for revision in 5...9 as ClosedRange<Int64> { writer.add(story.changes.filter { $0.revision == revision }, timestamp: start) }
         let bytes = writer.finish()
-        let name = ChangeSegmentName(history, 5...9, complete: start, isEncrypted: true)
+        let name = ChangeSegmentName(timeline, 5...9, complete: start, isEncrypted: true)
         func read(_ bytes: [UInt8], _ name: ChangeSegmentName) throws -> Int {
             var reader = SegmentReader(name)
             var count = 0
@@ -239,7 +239,7 @@ private func bucket(_ name: String, _ path: String) throws -> [[UInt8]: [UInt8]]
         }
         #expect(try read(bytes, name) == story.changes.filter { (5...9).contains($0.revision) }.count)
         #expect(throws: SegmentDamage.self) { try read(Array(bytes.dropLast()), name) }
-        #expect(throws: SegmentDamage.self) { try read(bytes, ChangeSegmentName(history, 5...10, complete: start, isEncrypted: true)) }
+        #expect(throws: SegmentDamage.self) { try read(bytes, ChangeSegmentName(timeline, 5...10, complete: start, isEncrypted: true)) }
         #expect(throws: SegmentDamage.self) {
             try read(bytes, ChangeSegmentName(BackupTimeline(cluster: "other", id: 7), 5...9, complete: start, isEncrypted: true))
         }
@@ -252,11 +252,11 @@ private func bucket(_ name: String, _ path: String) throws -> [[UInt8]: [UInt8]]
             let end = ([20, 30, 44] as [Int64]).first { revision <= $0 } ?? .max
             return (Moment(seconds: start.seconds + min(end, 99)), end)
         }
-        var watched = SegmentWriter(history, host: "kv1", programVersion: "1")
+        var watched = SegmentWriter(timeline, host: "kv1", programVersion: "1")
         for revision in 5...60 as ClosedRange<Int64> {
             watched.add(changes.filter { $0.revision == revision }, timestamp: moment(revision).moment)
         }
-        var (imported, leases) = (SegmentWriter(history, host: "kv1", programVersion: "1"), Set<Int64>())
+        var (imported, leases) = (SegmentWriter(timeline, host: "kv1", programVersion: "1"), Set<Int64>())
         for part in [5...17, 18...18, 19...60] as [ClosedRange<Int64>] {
             var records: [UInt8] = []
             for change in changes where part.contains(change.revision) {
@@ -270,7 +270,7 @@ private func bucket(_ name: String, _ path: String) throws -> [[UInt8]: [UInt8]]
         #expect(leases == [7, 14, 21, 28, 42, 49, 56])
         let damaged: [[UInt8]] = [[0x50], [0x50, 5, 0x0a], [0x51, 0], [0x50, 2, 0x18, 9], [0x50, 0xff, 0xff, 0xff, 0xff, 0xff]]
         for damaged in damaged {
-            var writer = SegmentWriter(history, host: "kv1", programVersion: "1")
+            var writer = SegmentWriter(timeline, host: "kv1", programVersion: "1")
             #expect(throws: SegmentDamage.self) { try writer.add(records: damaged, leases: &leases, timestamp: moment) }
         }
     }
@@ -285,12 +285,12 @@ private func bucket(_ name: String, _ path: String) throws -> [[UInt8]: [UInt8]]
         let directory = ArchiveTestDirectory()
         let target = try filled(directory)
         try target.writeAll(
-            BackupName(history, revision: 3, taken: Moment(seconds: start.seconds - 200_000)).snapshot(isEncrypted: true), [1])
+            BackupName(timeline, revision: 3, taken: Moment(seconds: start.seconds - 200_000)).snapshot(isEncrypted: true), [1])
         let retention = Retention(hourly: 1, daily: 1, monthly: 1, pointInTimeSeconds: 60)
         let now = Moment(seconds: start.seconds + 500)
-        #expect(try Pruning.run(target, history, retention, now: now, reallyRemoves: false).backups == [])
+        #expect(try Pruning.run(target, timeline, retention, now: now, reallyRemoves: false).backups == [])
         #expect(try BackupArchive(target).contents().incomplete.count == 1)
-        _ = try Pruning.run(target, history, retention, now: now)
+        _ = try Pruning.run(target, timeline, retention, now: now)
         let left = try BackupArchive(target).contents()
         #expect(left.incomplete.isEmpty && left.manifests.count == 1 && left.segments.count == 3)
     }

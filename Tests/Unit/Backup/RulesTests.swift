@@ -71,32 +71,32 @@ private func at(_ text: String) -> Moment { Moment.parse(text)! }
     func `invalid times and times without a zone are rejected`(_ text: String) { #expect(Moment.parse(text) == nil) }
 }
 
-private let history = BackupTimeline(cluster: "main", id: 0x4f1c_9a0b_7d2e_6c35)
+private let timeline = BackupTimeline(cluster: "main", id: 0x4f1c_9a0b_7d2e_6c35)
 
 private func manifest(_ revision: Int64, _ taken: String, _ state: BackupManifest.State? = nil) -> BackupManifest {
     let stored = BackupManifest.Stored(bytes: 10, sha256: String(repeating: "ab", count: 32))
     var manifest = BackupManifest(
-        BackupName(history, revision: revision, taken: at(taken)), SnapshotFacts(revision: revision, compactRevision: 1), stored: stored,
+        BackupName(timeline, revision: revision, taken: at(taken)), SnapshotFacts(revision: revision, compactRevision: 1), stored: stored,
         snapshot: stored, recipients: ["age1x"], host: "kv1")
     manifest.state = state ?? .verified(at(taken))
     return manifest
 }
 
 private func segment(_ revisions: ClosedRange<Int64>, _ written: String) -> ChangeSegmentName {
-    ChangeSegmentName(history, revisions, complete: at(written), isEncrypted: true)
+    ChangeSegmentName(timeline, revisions, complete: at(written), isEncrypted: true)
 }
 
 @Suite struct NamesTests {
     @Test func `file names round-trip and sort by revision`() {
-        let backup = BackupName(history, revision: 918_204, taken: at("2026-12-18T14:00:00.7Z"))
+        let backup = BackupName(timeline, revision: 918_204, taken: at("2026-12-18T14:00:00.7Z"))
         #expect(backup.manifest == "main/4f1c9a0b7d2e6c35/full/0000000000000918204-20261218T140000Z.json")
         #expect(StoredName(backup.manifest) == .manifest(backup))
         #expect(StoredName(backup.snapshot(isEncrypted: true)) == .snapshot(backup, isEncrypted: true))
         #expect(StoredName(backup.operatorBundle(isEncrypted: false)) == .operatorBundle(backup, isEncrypted: false))
         let changes = segment(918_205...918_777, "2026-12-18T14:00:05Z")
         #expect(StoredName("\(changes)") == .changes(changes))
-        #expect(StoredName(history.changesKnown) == .changesKnown(history))
-        #expect(backup.manifest < BackupName(history, revision: 1_000_000, taken: at("2026-12-18T13:00:00Z")).manifest)
+        #expect(StoredName(timeline.changesKnown) == .changesKnown(timeline))
+        #expect(backup.manifest < BackupName(timeline, revision: 1_000_000, taken: at("2026-12-18T13:00:00Z")).manifest)
     }
 
     @Test(
@@ -113,7 +113,7 @@ private func segment(_ revisions: ClosedRange<Int64>, _ written: String) -> Chan
         written.operatorBundle = written.stored
         written.verifiedBy = ["https://kv1:2379"]
         #expect(try BackupManifest(Array(written.text.utf8), of: written.name) == written)
-        let other = BackupName(history, revision: 918_205, taken: written.name.taken)
+        let other = BackupName(timeline, revision: 918_205, taken: written.name.taken)
         #expect(throws: BackupManifest.Unreadable.self) { try BackupManifest(Array(written.text.utf8), of: other) }
     }
 
@@ -259,7 +259,7 @@ private func segment(_ revisions: ClosedRange<Int64>, _ written: String) -> Chan
         var report = BackupReport(cluster: "main", since: at("2026-12-18T14:00:00Z"), written: at("2026-12-18T14:05:00.5Z"))
         (report.isTaking, report.isEncrypted, report.phase) = (true, false, "idle")
         var target = BackupReport.Target(name: "near")
-        target.verified = BackupName(history, revision: 7, taken: at("2026-12-18T14:00:00Z"))
+        target.verified = BackupName(timeline, revision: 7, taken: at("2026-12-18T14:00:00Z"))
         (target.failure, target.changesFailure, target.failures) = ("full", "cut off", 2)
         report.targets = [target, BackupReport.Target(name: "far")]
         #expect(BackupReport(Array(report.json.text().utf8)) == report)

@@ -28,15 +28,15 @@ import Testing
         /// Whether this host takes the backups, and the age of its last report.
         var isTaking = true
         var reportAgeMinutes: Int64 = 0
-        var trouble: HealthProblem?
+        var problem: HealthProblem?
     }
 
     /// Minutes after the last verified backup.
     private static let cases = [
-        Case(minutes: 20, trouble: .backupsAreGood), Case(minutes: 95, trouble: .backup), Case(minutes: 155, trouble: .backups),
+        Case(minutes: 20, problem: .backupsAreGood), Case(minutes: 95, problem: .backup), Case(minutes: 155, problem: .backups),
         Case(minutes: 20, isTaking: false), Case(minutes: 165, isTaking: false),
-        Case(minutes: 165, isTaking: false, reportAgeMinutes: 5, trouble: .backup),
-        Case(minutes: 20, reportAgeMinutes: 5, trouble: .backup), Case(minutes: 155, reportAgeMinutes: 150, trouble: .backups),
+        Case(minutes: 165, isTaking: false, reportAgeMinutes: 5, problem: .backup),
+        Case(minutes: 20, reportAgeMinutes: 5, problem: .backup), Case(minutes: 155, reportAgeMinutes: 150, problem: .backups),
     ]
 
     @Test func `one missed backup degrades the cluster, two put it at risk`() throws {
@@ -58,7 +58,7 @@ import Testing
             try FileSystem.write(Array(report.json.text().utf8), to: place + "/report.json", mode: 0o600)
             let inventory = try InventoryFile.parse(Array(Self.text.utf8), "test").inventory
             let site = HealthCheckContext(cluster: "main", inventory: inventory, unit: AgentPB.UnitState(), data: "", log: "")
-            #expect(try BackupHealthCheck.evaluate(site, keeper)?.trouble == one.trouble, "\(one)")
+            #expect(try BackupHealthCheck.evaluate(site, keeper)?.problem == one.problem, "\(one)")
         }
         #expect(HealthProblem.backup.verdict == .warn && HealthProblem.backups.verdict == .fail)
     }

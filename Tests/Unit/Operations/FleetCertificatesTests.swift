@@ -153,19 +153,19 @@ import Testing
 
         let mine = try AgentClient(inventory, StateDirectory(fleet.directory + "/state", cluster: "main"))
         let host = inventory.hosts[0]
-        let edges = [
+        let targets = [
             (host.address, 2378, ConnectivityCheck.agent), (host.address, host.peerPort, ConnectivityCheck.port),
             ("255.255.255.255", 9, ConnectivityCheck.port), (host.address, host.peerPort, ConnectivityCheck.agent),
         ].map { AgentPB.ProbeTarget(host: "n1", address: $0.0, port: UInt64($0.1), role: $0.2) }
         let tried: AgentPB.ProbeTLSResponse = try await mine.call(
-            "n1", RPC.Agent.probeTLS, AgentPB.ProbeTLSRequest(cluster: "main", targets: edges))
+            "n1", RPC.Agent.probeTLS, AgentPB.ProbeTLSRequest(cluster: "main", targets: targets))
         mine.client.close()
         #expect(tried.handshakes.map(\.failure.isEmpty) == [true, true, false, false], "a closed port can be reached")
         #expect(
             try tried.handshakes[0].serial
                 == Hexadecimal.encode(Certificate.load(fleet.directory + "/n1/etc/covey/agent/agent.crt")[0].serial)
         )
-        let results = zip(edges, tried.handshakes).map { ConnectivityProber.ProbeResult(from: "n2", edge: $0, handshake: $1) }
+        let results = zip(targets, tried.handshakes).map { ConnectivityProber.ProbeResult(from: "n2", target: $0, handshake: $1) }
         let checks = ConnectivityProber.connectivityChecks(results)
         #expect(checks.map(\.check.name) == ["agents.handshake", "ports.reach"] && checks.allSatisfy { $0.check.verdict == .fail })
         #expect(checks[1].check.evidence.hasPrefix("n1 port 9: ") && !checks[1].check.evidence.contains(";"))

@@ -62,8 +62,8 @@ import Testing
         try keeper.render(AgentPB.RenderRequest(header: header(), inventory: text, host: "kv1"), by: caller)
     }
 
-    private func control(_ verbs: [AgentPB.ControlRequest.Action], by caller: String = "agent:kv2") throws -> AgentPB.StepResponse {
-        try keeper.control(AgentPB.ControlRequest(header: header(), actions: verbs), by: caller)
+    private func control(_ actions: [AgentPB.ControlRequest.Action], by caller: String = "agent:kv2") throws -> AgentPB.StepResponse {
+        try keeper.control(AgentPB.ControlRequest(header: header(), actions: actions), by: caller)
     }
 
     /// Returns nil if the step was allowed.
@@ -124,8 +124,8 @@ import Testing
         #expect(refusal { try write(ledger) } == .permissionDenied)
         ledger.members += [third, Ledger.Member(name: "kv7", peerURL: "https://10.0.0.7:2380")]
         #expect(refusal { try write(ledger) } == .permissionDenied, "kv7 is not in the file")
-        for verb in [AgentPB.ControlRequest.Action.stop, .disable, .mask, .pause, .resume] {
-            #expect(refusal { try control([verb]) } == .permissionDenied)
+        for action in [AgentPB.ControlRequest.Action.stop, .disable, .mask, .pause, .resume] {
+            #expect(refusal { try control([action]) } == .permissionDenied)
         }
         #expect(backend.calls.isEmpty)
         #expect(try control([.unmask, .enable]).isChanged && backend.calls == ["unmask", "enable"])

@@ -74,8 +74,8 @@ final class RecordingBackend: ServiceBackend {
         try keeper.writeLedger(AgentPB.WriteLedgerRequest(header: header(id, epoch), ledger: ledger.json.text()))
     }
 
-    private func control(_ verbs: [AgentPB.ControlRequest.Action]) throws -> AgentPB.StepResponse {
-        try keeper.control(AgentPB.ControlRequest(header: header("a", 1), actions: verbs))
+    private func control(_ actions: [AgentPB.ControlRequest.Action]) throws -> AgentPB.StepResponse {
+        try keeper.control(AgentPB.ControlRequest(header: header("a", 1), actions: actions))
     }
 
     private func code(_ body: () throws -> some Any) -> GRPCCode? {

@@ -113,8 +113,8 @@ import Testing
         #expect(try RevocationList.load(keeper.directories.revokedIdentities).contains([0x42, 0xbb]))
         #expect(try keeper.observe("main").revoked.map(\.serial) == ["41aa", "42bb"])
         // A line that a crash has truncated does not affect the others.
-        let book = IssuedCertificateIndex(keeper.directories.revoked("main"))
-        try FileSystem.write(try FileSystem.read(book.path) + Array("{\"ca\":\"pe".utf8), to: book.path, mode: 0o600)
+        let index = IssuedCertificateIndex(keeper.directories.revoked("main"))
+        try FileSystem.write(try FileSystem.read(index.path) + Array("{\"ca\":\"pe".utf8), to: index.path, mode: 0o600)
         #expect(try revoke("client", "43cc", ends: now + 1000).isChanged)
         #expect(try keeper.cluster("main").revocations.all().map(\.serial) == ["41aa", "42bb", "43cc"])
         now += 500

@@ -6,14 +6,16 @@ import Testing
     private typealias LocalCAs = CARotation.LocalCAs
     private typealias Host = CARotation.Host
 
-    private func host(_ trusts: Set<String>, _ takes: Set<String>? = nil, by issuers: String...) -> Host {
-        Host(trusts: trusts, takes: takes ?? trusts, issuers: Set(issuers))
+    private func host(_ trusts: Set<String>, _ accepts: Set<String>? = nil, by issuers: String...) -> Host {
+        Host(trusts: trusts, accepts: accepts ?? trusts, issuers: Set(issuers))
     }
 
     @Test func `a full rotation derives each step from the observed state`() {
         // A model of the hosts that executes each step.
         var localCAs = LocalCAs(current: "CA")
-        var hosts = ["a": host(["CA"], by: "CA"), "b": host(["CA"], by: "CA of a"), "c": Host(trusts: ["CA"], takes: nil, issuers: ["CA"])]
+        var hosts = [
+            "a": host(["CA"], by: "CA"), "b": host(["CA"], by: "CA of a"), "c": Host(trusts: ["CA"], accepts: nil, issuers: ["CA"]),
+        ]
         var steps: [CARotation.Step] = []
         var clients = [CARotation.Client(name: "CN=app", address: "10.0.0.9", age: 5)]
         var mayBegin = true

@@ -33,7 +33,7 @@ import Testing
         )
         var ledger = Ledger.pending(inventory, token: "t")
         ledger.state = .active
-        return SafetyCheckContext(inventory: inventory, ledger: ledger, coming: ["kv4"], leaving: ["kv2"], isResuming: resuming)
+        return SafetyCheckContext(inventory: inventory, ledger: ledger, joining: ["kv4"], leaving: ["kv2"], isResuming: resuming)
     }
 
     @Test func `an election since the first observation fails the QUORUM check`() throws {

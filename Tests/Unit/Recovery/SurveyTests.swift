@@ -11,7 +11,7 @@ private let names = ["h1", "h2", "h3", "h4", "h5"]
 /// `h1` is member 1. `of`: how many voters there are.
 private func offlineState(
     _ number: Int, _ term: Term, _ index: LogIndex, of count: Int = 3, applied: LogIndex? = nil, vote: Int = 0, inTerm: Term? = nil,
-    acknowledged: [OfflineMemberState.Acknowledged] = [], isSilent: Bool = false, cluster: ClusterID = cluster
+    acknowledged: [OfflineMemberState.Acknowledged] = [], isFenced: Bool = false, cluster: ClusterID = cluster
 ) -> OfflineMemberState {
     let applied = applied ?? index
     return OfflineMemberState(
@@ -20,7 +20,7 @@ private func offlineState(
         members: (1...count).map {
             .init(id: MemberID(UInt64($0)), name: names[$0 - 1], peerURLs: ["https://10.0.0.\($0):2380"])
         },
-        acknowledged: acknowledged, isSilent: isSilent, changed: 1_797_616_000, bytes: 4096)
+        acknowledged: acknowledged, isFenced: isFenced, changed: 1_797_616_000, bytes: 4096)
 }
 
 private func watermark(_ number: Int, _ term: Term, _ index: LogIndex, vote: Int = 0) -> OfflineMemberState.Acknowledged {
@@ -32,7 +32,7 @@ private func running(_ name: String, _ offlineState: OfflineMemberState) -> Vote
 }
 private func off(_ name: String, _ offlineState: OfflineMemberState) -> VoterReport { VoterReport(name: name, offlineState: offlineState) }
 private func away(_ name: String) -> VoterReport { VoterReport(name: name, hasAgent: false) }
-private func bare(_ name: String) -> VoterReport { VoterReport(name: name, trouble: "its data is gone") }
+private func bare(_ name: String) -> VoterReport { VoterReport(name: name, problem: "its data is gone") }
 
 @Suite struct `Recovery: assessment` {
     @Test func `a damaged store is not preferred, even with the longest log`() throws {
@@ -68,7 +68,7 @@ private func bare(_ name: String) -> VoterReport { VoterReport(name: name, troub
             reports: [running("h1", offlineState(1, 3, 9)), bare("h2"), bare("h3")], verdict: .lacks(1, of: [])),
         Case(
             testDescription: "a fenced member has no vote",
-            reports: [running("h1", offlineState(1, 3, 9)), running("h2", offlineState(2, 3, 5, isSilent: true)), away("h3")],
+            reports: [running("h1", offlineState(1, 3, 9)), running("h2", offlineState(2, 3, 5, isFenced: true)), away("h3")],
             verdict: .lacks(1, of: ["h3"])),
         Case(
             testDescription: "another cluster's data does not count",
@@ -92,7 +92,7 @@ private func bare(_ name: String) -> VoterReport { VoterReport(name: name, troub
     @Test func `a later term counts more than a longer log, and ties prefer unfenced members that have applied more`() {
         let assessment = RecoveryAssessment([
             off("h1", offlineState(1, 3, 900, of: 5)), off("h2", offlineState(2, 4, 12, of: 5)),
-            off("h3", offlineState(3, 4, 12, of: 5, applied: 11)), off("h4", offlineState(4, 4, 12, of: 5, isSilent: true)), away("h5"),
+            off("h3", offlineState(3, 4, 12, of: 5, applied: 11)), off("h4", offlineState(4, 4, 12, of: 5, isFenced: true)), away("h5"),
         ])
         #expect(assessment.ranked.map(\.name) == ["h2", "h3", "h4", "h1"])
     }
@@ -167,7 +167,7 @@ private func bare(_ name: String) -> VoterReport { VoterReport(name: name, troub
     @Test func `plans and member states round-trip`() throws {
         #expect(RecoveryPlan(try JSONValue(parsing: plan.json.text())) == plan)
         #expect(RecoveryPlan(try JSONValue(parsing: plan.json.text().replacing("RecoveryPlan", with: "Other"))) == nil)
-        var whole = offlineState(1, 7, 1041, vote: 1, acknowledged: [watermark(2, 7, 1040, vote: 1)], isSilent: true)
+        var whole = offlineState(1, 7, 1041, vote: 1, acknowledged: [watermark(2, 7, 1040, vote: 1)], isFenced: true)
         #expect(OfflineMemberState(try JSONValue(parsing: whole.json.text())) == whole)
         whole.revision = nil
         #expect(OfflineMemberState(try JSONValue(parsing: whole.json.text())) == whole)

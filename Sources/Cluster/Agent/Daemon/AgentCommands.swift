@@ -33,7 +33,7 @@ package enum AgentCommands {
                                 + "\(InventoryWatcher.defaultPath)."),
                         Option("soak", .duration, default: "30s", "How long to wait after restarting each member."),
                     ]),
-                verbs: [join, release], supportsJSON: false
+                actions: [join, release], supportsJSON: false
             ) { typed in
                 let values = typed.values
                 return AgentDaemon.run(

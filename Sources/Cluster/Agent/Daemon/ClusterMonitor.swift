@@ -105,7 +105,7 @@ final class ClusterMonitor: @unchecked Sendable {
 
     private func probeMembers(_ local: LocalSnapshot, isForPage: Bool) {
         // Created each time, because certificates change. Without them nobody can be asked, and the level is "unknown".
-        guard let gateway = try? MemberHTTPClient(loop, local.credentials) else {
+        guard let memberHTTP = try? MemberHTTPClient(loop, local.credentials) else {
             isPolling = false
             return metrics.record(local.observation)
         }
@@ -120,9 +120,9 @@ final class ClusterMonitor: @unchecked Sendable {
         let service = service
         let wantsCounts = local.ledger.state == .active && page?.needsMetrics(of: known.cluster, at: loop.now) == true
         Task {
-            async let pages = AgentMetricsScraper.scrape(hosts.filter { $0.name != local.host }, known.cluster, gateway)
-            async let counts = wantsCounts ? MetricsSampler.scrape(hosts, gateway) : [:]
-            let views = await [String: MemberView].observe(hosts, gateway)
+            async let pages = AgentMetricsScraper.scrape(hosts.filter { $0.name != local.host }, known.cluster, memberHTTP)
+            async let counts = wantsCounts ? MetricsSampler.scrape(hosts, memberHTTP) : [:]
+            let views = await [String: MemberView].observe(hosts, memberHTTP)
             var evidence = ClusterReport.Evidence(ledger: local.ledger)
             evidence.applyCommand = "covey apply"
             evidence.add(await pages)
@@ -136,7 +136,7 @@ final class ClusterMonitor: @unchecked Sendable {
             observed.report = report
             let (complete, counters) = (observed, await counts)
             mailbox.post {
-                gateway.stop()
+                memberHTTP.stop()
                 metrics.record(complete)
                 self.page?.update(complete, counters, HostFindingMessages(local.host, local.seen), audit: local.audit, at: self.loop.now)
                 self.isPolling = false
@@ -176,7 +176,7 @@ final class ClusterMonitor: @unchecked Sendable {
 
     /// This only asks the member. The next look shows who leads then.
     private func transferLeadership(_ local: LocalSnapshot, to target: SlowLeaderDetector.Voter, _ syncTime: UInt64) {
-        guard let gateway = try? MemberHTTPClient(loop, local.credentials),
+        guard let memberHTTP = try? MemberHTTPClient(loop, local.credentials),
             let own = local.inventory.hosts.first(where: { $0.name == local.host })
         else { return }
         let cluster = local.observation.cluster
@@ -188,8 +188,8 @@ final class ClusterMonitor: @unchecked Sendable {
                 (try? keeper.cluster(cluster).audit.add(step: "move-leader", phase: "intent", "\(local.host) to \(target.name): \(why)"))
                     != nil
             }
-            guard isRecorded else { return mailbox.post { gateway.stop() } }
-            let response = await gateway.send(
+            guard isRecorded else { return mailbox.post { memberHTTP.stop() } }
+            let response = await memberHTTP.send(
                 own.address, own.clientPort, "/v3/maintenance/transfer-leadership",
                 .object([.init("targetID", .string(String(target.id)))]), timeoutSeconds: 10)
             let (phase, outcome) =
@@ -207,7 +207,7 @@ final class ClusterMonitor: @unchecked Sendable {
                 // The leader has already moved, and the journal says so.
                 try? keeper.cluster(cluster).audit.add(step: "move-leader", phase: phase, outcome)
             }
-            mailbox.post { gateway.stop() }
+            mailbox.post { memberHTTP.stop() }
         }
     }
 }

@@ -140,13 +140,13 @@ extension HandshakeProbe {
 extension ConnectivityCheck {
     /// Makes handshakes from this host with its member's certificates, or the agent's own. The results are in the order of the
     /// edges.
-    static func probeAll(_ edges: [AgentPB.ProbeTarget], _ directories: AgentPaths, _ cluster: String) async -> [AgentPB.Handshake] {
-        await probeAll(edges) { edge in
-            if edge.role == agent {
+    static func probeAll(_ targets: [AgentPB.ProbeTarget], _ directories: AgentPaths, _ cluster: String) async -> [AgentPB.Handshake] {
+        await probeAll(targets) { target in
+            if target.role == agent {
                 return HandshakeProbe(
                     trustedCA: directories.ca, certificate: directories.certificate, key: directories.key, usesHTTP2: true)
             }
-            guard let role = CARole(rawValue: edge.role) else { return nil }
+            guard let role = CARole(rawValue: target.role) else { return nil }
             return HandshakeProbe.of(role, directories.tls(cluster))
         }
     }

@@ -28,7 +28,7 @@ enum AccessLogQuery: JSONCommandQuery {
                 return AccessLogResult()
             }
             place = text
-        } catch { return AccessLogResult(trouble: "cannot read the server configuration: \(error)") }
+        } catch { return AccessLogResult(problem: "cannot read the server configuration: \(error)") }
         let search = AccessLogSearch(revision: payload.revision, key: payload.key)
         if place == AccessLogWriter.journal {
             return AccessLogResult(place: "the journal", line: search.journal(of: "covey-server@\(cluster).service"))
@@ -36,7 +36,7 @@ enum AccessLogQuery: JSONCommandQuery {
         do throws(SystemError) {
             let found = try search.run(in: place)
             return AccessLogResult(place: place, line: found.line, since: found.since)
-        } catch { return AccessLogResult(trouble: "cannot read the access log: \(error)") }
+        } catch { return AccessLogResult(problem: "cannot read the access log: \(error)") }
     }
 }
 

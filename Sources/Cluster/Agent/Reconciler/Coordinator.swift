@@ -41,7 +41,7 @@ struct Coordinator: Sendable {
                 }
             }
             loop.run()
-            fleet.gateway.stop()
+            fleet.memberHTTP.stop()
             fleet.agents.client.close()
             return outcome.failure
         } catch let error as OperationError { return error } catch { return OperationError(text: "\(error)") }

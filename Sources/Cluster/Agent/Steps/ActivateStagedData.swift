@@ -18,7 +18,7 @@ struct ActivateStagedDataStep: JSONCommandStep, HostStep {
 
     private let request: AuthorizedRequest<CommandRequest<ActivateStagedDataCommand>>
     private let host: HostState
-    private var founding: RebuildSpec { request.payload().founding }
+    private var newCluster: RebuildSpec { request.payload().newCluster }
 
     init(_ request: AuthorizedRequest<CommandRequest<ActivateStagedDataCommand>>, _ host: HostState) {
         (self.request, self.host) = (request, host)
@@ -26,15 +26,15 @@ struct ActivateStagedDataStep: JSONCommandStep, HostStep {
 
     func alreadyDone() throws(GRPCStatus) -> String? {
         let places = try MemberDataPaths(request.cluster, host)
-        return try host.perform { try places.isActivated(founding) } ? "\(founding.identity)" : nil
+        return try host.perform { try places.isActivated(newCluster) } ? "\(newCluster.identity)" : nil
     }
 
     func act() throws(GRPCStatus) -> String {
         let places = try MemberDataPaths(request.cluster, host)
         try host.requireServerStopped(request.cluster)
-        if try !host.perform({ try places.isPartlyActivated(founding) }) {
-            guard try host.perform({ try places.isStaged(founding) }) else {
-                throw GRPCStatus(.failedPrecondition, "\(host.host.name) has no staged data for \(founding.identity)")
+        if try !host.perform({ try places.isPartlyActivated(newCluster) }) {
+            guard try host.perform({ try places.isStaged(newCluster) }) else {
+                throw GRPCStatus(.failedPrecondition, "\(host.host.name) has no staged data for \(newCluster.identity)")
             }
             guard try !host.exists(places.member) else {
                 throw GRPCStatus(.failedPrecondition, "the old data on \(host.host.name) has not been quarantined yet")
@@ -44,13 +44,13 @@ struct ActivateStagedDataStep: JSONCommandStep, HostStep {
         }
         if let waiting = places.stagedLog { try host.move(waiting, to: places.log) }
         bestEffort { try FileSystem.removeEmptyDirectory(places.staging) }
-        if let backup = founding.backup { FileSystem.removeBestEffort(places.received(backup.sha256)) }
-        return "\(founding.identity)"
+        if let backup = newCluster.backup { FileSystem.removeBestEffort(places.received(backup.sha256)) }
+        return "\(newCluster.identity)"
     }
 
     func verify() throws(GRPCStatus) {
         guard try alreadyDone() != nil else {
-            throw GRPCStatus(.internal, "\(host.host.name): the activated data does not belong to \(founding.identity)")
+            throw GRPCStatus(.internal, "\(host.host.name): the activated data does not belong to \(newCluster.identity)")
         }
     }
 }

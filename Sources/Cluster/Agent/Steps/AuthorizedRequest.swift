@@ -41,13 +41,13 @@ extension HostState {
         if let complaint = request.validationError { throw GRPCStatus(.invalidArgument, "\(host.name): \(complaint)") }
         guard let header = request.header else { throw GRPCStatus(.invalidArgument, "the step request has no header") }
         try checkName(header.cluster)
-        let claims = cluster(header.cluster).operationLock
+        let lock = cluster(header.cluster).operationLock
         let isConducted = !Self.isOperator(caller)
         if isConducted {
             guard Step.allowsCoordinators else { throw denied("\(caller) may not request the step \(Step.name(request))") }
-            try Step.check(request, coordinatedBy: try claims.authorizeCoordinator(caller, header), self)
+            try Step.check(request, coordinatedBy: try lock.authorizeCoordinator(caller, header), self)
         }
-        try claims.admit(header, Step.name(request))
+        try lock.admit(header, Step.name(request))
         return AuthorizedRequest(request, header, isConducted: isConducted)
     }
 }

@@ -25,8 +25,8 @@ struct ControlServerStep: HostStep {
     static func check(
         _ request: AgentPB.ControlRequest, coordinatedBy file: InventoryWatcher.Content, _ host: HostState
     ) throws(GRPCStatus) {
-        for verb in request.actions where ![.start, .restart, .enable, .unmask].contains(verb) {
-            throw host.denied("an agent may not \(word(verb)) a server")
+        for action in request.actions where ![.start, .restart, .enable, .unmask].contains(action) {
+            throw host.denied("an agent may not \(word(action)) a server")
         }
         guard request.actions.contains(.unmask) else { return }
         guard try host.ledger(file.inventory.name)?.members.contains(where: { $0.name == host.host.name }) == true else {
@@ -43,7 +43,7 @@ struct ControlServerStep: HostStep {
     }
 
     func act() throws(GRPCStatus) -> String {
-        for verb in request.actions { try apply(verb) }
+        for action in request.actions { try apply(action) }
         let state = try state()
         return "\(state.active) (\(state.sub))"
     }
@@ -52,31 +52,31 @@ struct ControlServerStep: HostStep {
         try host.perform { () throws(SupervisorError) in try host.backend.state(request.cluster) }
     }
 
-    private func apply(_ verb: AgentPB.ControlRequest.Action) throws(GRPCStatus) {
+    private func apply(_ action: AgentPB.ControlRequest.Action) throws(GRPCStatus) {
         let (cluster, backend) = (request.cluster, host.backend)
         let pauseFile = host.directories.records(cluster) + "/paused"
-        switch verb {
+        switch action {
         case .start, .restart:
             try hosted.data.verifyIdentity()
             try hosted.memberRelease.verifyActiveBinary()
             try host.perform { () throws(SupervisorError) in
                 if try backend.needsReload(cluster) { try backend.reload() }
-                if verb == .start { try backend.start(cluster) } else { try backend.restart(cluster) }
+                if action == .start { try backend.start(cluster) } else { try backend.restart(cluster) }
             }
             try hosted.memberRelease.recordStartedRelease()
         case .stop: try host.perform { () throws(SupervisorError) in try backend.stop(cluster) }
-        case .enable, .disable: try host.perform { () throws(SupervisorError) in try backend.setEnabled(cluster, verb == .enable) }
-        case .mask, .unmask: try host.perform { () throws(SupervisorError) in try backend.setMasked(cluster, verb == .mask) }
+        case .enable, .disable: try host.perform { () throws(SupervisorError) in try backend.setEnabled(cluster, action == .enable) }
+        case .mask, .unmask: try host.perform { () throws(SupervisorError) in try backend.setMasked(cluster, action == .mask) }
         case .pause:
             let text = request.reason.isEmpty ? "no reason given" : request.reason
             try host.perform { () throws(SystemError) in try FileSystem.write(Array(text.utf8), to: pauseFile, mode: 0o600) }
         case .resume: try host.perform { try FileSystem.remove(pauseFile) }
-        default: throw GRPCStatus(.invalidArgument, "unknown service action: \(verb.rawValue)")
+        default: throw GRPCStatus(.invalidArgument, "unknown service action: \(action.rawValue)")
         }
     }
 
-    static func word(_ verb: AgentPB.ControlRequest.Action) -> String {
-        switch verb {
+    static func word(_ action: AgentPB.ControlRequest.Action) -> String {
+        switch action {
         case .start: "start"
         case .stop: "stop"
         case .restart: "restart"
@@ -86,7 +86,7 @@ struct ControlServerStep: HostStep {
         case .unmask: "unmask"
         case .pause: "pause"
         case .resume: "resume"
-        default: "verb-\(verb.rawValue)"
+        default: "verb-\(action.rawValue)"
         }
     }
 }

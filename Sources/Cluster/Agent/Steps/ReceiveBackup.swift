@@ -27,16 +27,16 @@ struct ReceiveBackupStep: JSONCommandStep, HostStep {
     var facts: JSONValue { .number(received) }
 
     mutating func alreadyDone() throws(GRPCStatus) -> String? {
-        let founding = request.payload().founding
+        let newCluster = request.payload().newCluster
         let places = try MemberDataPaths(request.cluster, host)
-        guard let backup = founding.backup else { throw GRPCStatus(.invalidArgument, "the request names no backup") }
-        guard try host.perform({ try places.isActivated(founding) || places.isStaged(founding) }) else { return nil }
+        guard let backup = newCluster.backup else { throw GRPCStatus(.invalidArgument, "the request names no backup") }
+        guard try host.perform({ try places.isActivated(newCluster) || places.isStaged(newCluster) }) else { return nil }
         received = backup.bytes
         return "the backup has already been restored"
     }
 
     mutating func act() throws(GRPCStatus) -> String {
-        guard let backup = request.payload().founding.backup else { return "" }
+        guard let backup = request.payload().newCluster.backup else { return "" }
         let places = try MemberDataPaths(request.cluster, host)
         try host.makeDataDirectory(places.data)
         let file = places.received(backup.sha256)

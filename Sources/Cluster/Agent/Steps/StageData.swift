@@ -17,12 +17,12 @@ struct StageDataStep: JSONCommandStep, LongRunningStep {
     typealias Payload = StageDataCommand
     struct Plan: Sendable {
         var places: MemberDataPaths
-        var founding: RebuildSpec
+        var newCluster: RebuildSpec
     }
 
     private let request: AuthorizedRequest<CommandRequest<StageDataCommand>>
     private let host: HostState
-    private var founding: RebuildSpec { request.payload().founding }
+    private var newCluster: RebuildSpec { request.payload().newCluster }
     private var isInPlace = false
 
     init(_ request: AuthorizedRequest<CommandRequest<StageDataCommand>>, _ host: HostState) { (self.request, self.host) = (request, host) }
@@ -32,9 +32,9 @@ struct StageDataStep: JSONCommandStep, LongRunningStep {
 
     mutating func alreadyDone() throws(GRPCStatus) -> String? {
         let places = try MemberDataPaths(request.cluster, host)
-        isInPlace = try host.perform { try places.isActivated(founding) || places.isPartlyActivated(founding) }
-        let isDone = try host.perform { try isInPlace || places.isStaged(founding) }
-        return isDone ? "\(founding.identity)" : nil
+        isInPlace = try host.perform { try places.isActivated(newCluster) || places.isPartlyActivated(newCluster) }
+        let isDone = try host.perform { try isInPlace || places.isStaged(newCluster) }
+        return isDone ? "\(newCluster.identity)" : nil
     }
 
     func begin() throws(GRPCStatus) -> Plan {
@@ -43,11 +43,11 @@ struct StageDataStep: JSONCommandStep, LongRunningStep {
         for directory in places.directories { try host.makeDataDirectory(directory) }
         // Data of an earlier attempt.
         _ = try host.discardStagedData(places)
-        return Plan(places: places, founding: founding)
+        return Plan(places: places, newCluster: newCluster)
     }
 
     static func work(_ plan: Plan) async throws(GRPCStatus) -> Bool {
-        if let complaint = await runBlocking({ plan.places.stage(plan.founding) }) { throw GRPCStatus(.failedPrecondition, complaint) }
+        if let complaint = await runBlocking({ plan.places.stage(plan.newCluster) }) { throw GRPCStatus(.failedPrecondition, complaint) }
         return true
     }
 
@@ -55,12 +55,12 @@ struct StageDataStep: JSONCommandStep, LongRunningStep {
         let places = try MemberDataPaths(request.cluster, host)
         // Moved out of the folder that is about to be set aside.
         if let new = places.newLog, let waiting = places.stagedLog { try host.move(new, to: waiting) }
-        return "\(founding.identity)"
+        return "\(newCluster.identity)"
     }
 
     mutating func verify() throws(GRPCStatus) {
         guard try alreadyDone() != nil else {
-            throw GRPCStatus(.internal, "\(host.host.name): the newly created data does not belong to \(founding.identity)")
+            throw GRPCStatus(.internal, "\(host.host.name): the newly created data does not belong to \(newCluster.identity)")
         }
     }
 }
@@ -77,13 +77,13 @@ struct DiscardStagedDataStep: JSONCommandStep, HostStep {
     }
 
     func act() throws(GRPCStatus) -> String {
-        let founding = request.payload().founding
+        let newCluster = request.payload().newCluster
         let places = try MemberDataPaths(request.cluster, host)
-        guard try !host.perform({ try places.isActivated(founding) || places.isPartlyActivated(founding) }) else {
+        guard try !host.perform({ try places.isActivated(newCluster) || places.isPartlyActivated(newCluster) }) else {
             throw GRPCStatus(
                 .failedPrecondition, "the new data is already active on \(host.host.name); this cannot be undone automatically")
         }
-        if let backup = founding.backup { FileSystem.removeBestEffort(places.received(backup.sha256)) }
+        if let backup = newCluster.backup { FileSystem.removeBestEffort(places.received(backup.sha256)) }
         return try host.discardStagedData(places) ? "the staged data was moved aside" : "no data was staged yet"
     }
 }

@@ -172,6 +172,6 @@ extension HostState {
             issuers.append(issuer(directories.certificate))
         }
         return CARotation.Host(
-            trusts: names(trustFile(role, cluster)), takes: try acceptedCAs(role, cluster), issuers: Set(issuers.compactMap { $0 }))
+            trusts: names(trustFile(role, cluster)), accepts: try acceptedCAs(role, cluster), issuers: Set(issuers.compactMap { $0 }))
     }
 }

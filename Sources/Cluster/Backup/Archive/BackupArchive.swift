@@ -26,19 +26,19 @@ package final class BackupArchive {
         package var unreadable: [BackupManifest.Unreadable] = []
 
         /// The timeline of the newest backup. A new timeline begins when a cluster is restored or recreated, because its ID changes.
-        package var newestHistory: BackupTimeline? { manifests.max { $0.name.taken < $1.name.taken }?.name.history }
+        package var newestHistory: BackupTimeline? { manifests.max { $0.name.taken < $1.name.taken }?.name.timeline }
 
         /// The backup and change segments needed for a restore, from one timeline (nil for the newest).
         package func chain(
-            _ restorePoint: RestoreChain.RestorePoint, in history: BackupTimeline? = nil, acceptsUnverified: Bool = false
+            _ restorePoint: RestoreChain.RestorePoint, in timeline: BackupTimeline? = nil, acceptsUnverified: Bool = false
         ) throws(ArchiveError) -> RestoreChain {
-            let named: BackupTimeline? = if case .backup(let name) = restorePoint { name.history } else { nil }
-            guard let history = named ?? history ?? newestHistory else { throw .chain(.noBackup) }
+            let named: BackupTimeline? = if case .backup(let name) = restorePoint { name.timeline } else { nil }
+            guard let timeline = named ?? timeline ?? newestHistory else { throw .chain(.noBackup) }
             do throws(RestoreChain.Refusal) {
                 return try RestoreChain(
-                    restorePoint, manifests: manifests.filter { $0.name.history == history },
-                    segments: segments.filter { $0.history == history },
-                    known: known[history], acceptsUnverified: acceptsUnverified)
+                    restorePoint, manifests: manifests.filter { $0.name.timeline == timeline },
+                    segments: segments.filter { $0.timeline == timeline },
+                    known: known[timeline], acceptsUnverified: acceptsUnverified)
             } catch { throw .chain(error) }
         }
 
@@ -48,7 +48,7 @@ package final class BackupArchive {
             if text == "latest" {
                 guard let last = ascending.last(where: \.state.isVerified) ?? ascending.last else { throw .chain(.noBackup) }
                 // Within one timeline, the revision orders backups reliably even if the hosts' clocks differ.
-                return manifests.filter { $0.name.history == last.name.history && $0.state.isVerified == last.state.isVerified }
+                return manifests.filter { $0.name.timeline == last.name.timeline && $0.state.isVerified == last.state.isVerified }
                     .max { $0.name < $1.name } ?? last
             }
             let found = ascending.filter { $0.name.short.hasPrefix(text) || $0.name.description == text || "\($0.name.revision)" == text }
@@ -90,8 +90,8 @@ package final class BackupArchive {
                     }
                 case .snapshot(let name, _): backups.insert(name)
                 case .changes(let name): contents.segments.append(name)
-                case .changesKnown(let history):
-                    contents.known[history] = ChangesHeartbeat(try target.readAll(object.name, bytesMax: 4096))
+                case .changesKnown(let timeline):
+                    contents.known[timeline] = ChangesHeartbeat(try target.readAll(object.name, bytesMax: 4096))
                 case .operatorBundle, nil: break
                 }
             }

@@ -20,16 +20,16 @@ final class BackupMemberPoller: Sendable {
 
     private let client: Client
     private let host: String
-    private let history: BackupTimeline
+    private let timeline: BackupTimeline
     private let state = Mutex(State())
     let clock = ClusterClock()
     /// Members are polled one after another under load, so small differences are normal.
     private static let lagMax: UInt64 = 20_000
 
-    init(_ client: Client, host: String, _ history: BackupTimeline) {
+    init(_ client: Client, host: String, _ timeline: BackupTimeline) {
         self.client = client
         self.host = host
-        self.history = history
+        self.timeline = timeline
     }
 
     var current: State { state.withLock { $0 } }
@@ -48,7 +48,7 @@ final class BackupMemberPoller: Sendable {
                 BackupHostElection.Member(
                     name: member.name, isLeader: status?.leader == member.id, isUp: status.map { $0.leader != 0 } ?? false))
             if let header = status?.header {
-                seen.isReplaced = seen.isReplaced || header.clusterId != history.id
+                seen.isReplaced = seen.isReplaced || header.clusterId != timeline.id
                 clock.record(header.revision)
             }
             seen.voters.append(endpoint)
@@ -76,7 +76,7 @@ final class BackupMemberPoller: Sendable {
             do throws(ClientError) {
                 let options = CallOptions(deadline: .after(.seconds(5)), endpoint: endpoint)
                 let status = try await client.maintenance.status(StatusRequest(), options)
-                isReplaced = isReplaced || status.header?.clusterId != history.id
+                isReplaced = isReplaced || status.header?.clusterId != timeline.id
                 newest = max(newest, status.raftAppliedIndex)
                 if endpoint == source { own = status.raftAppliedIndex }
             } catch {

@@ -27,7 +27,7 @@ package final class BackupRunner: Sendable {
     private let client: Client
     private let recipients: [AgeRecipient]
     private let targets: [TargetState]
-    private let history: BackupTimeline
+    private let timeline: BackupTimeline
     private let log: @Sendable (String) -> Void
     private let reportFile: BackupReportFile
     private let poller: BackupMemberPoller
@@ -54,24 +54,24 @@ package final class BackupRunner: Sendable {
     /// A target that failed is tried again after this long, or when the next backup is due.
     private static let retrySeconds: Int64 = 300
 
-    /// Creates the runner. `tell` writes a line to the system journal.
-    package static func start(_ settings: Settings, tell: @escaping @Sendable (String) -> Void) async throws(ArchiveError) -> BackupRunner {
+    /// Creates the runner. `log` writes a line to the system journal.
+    package static func start(_ settings: Settings, log: @escaping @Sendable (String) -> Void) async throws(ArchiveError) -> BackupRunner {
         var configuration = ClientConfiguration(endpoints: settings.endpoints)
         (configuration.tls, configuration.credentials) = (settings.tls, settings.login)
         configuration.timeout = .seconds(30)
         do throws(ClientError) {
             let client = try Client(configuration)
             let members = try await client.cluster.memberList(MemberListRequest(linearizable: true))
-            return BackupRunner(settings, client, BackupTimeline(cluster: settings.cluster, id: members.header?.clusterId ?? 0), tell)
+            return BackupRunner(settings, client, BackupTimeline(cluster: settings.cluster, id: members.header?.clusterId ?? 0), log)
         } catch { throw .cluster("\(error)") }
     }
 
-    private init(_ settings: Settings, _ client: Client, _ history: BackupTimeline, _ tell: @escaping @Sendable (String) -> Void) {
+    private init(_ settings: Settings, _ client: Client, _ timeline: BackupTimeline, _ log: @escaping @Sendable (String) -> Void) {
         self.settings = settings
         self.client = client
-        self.history = history
-        self.log = tell
-        poller = BackupMemberPoller(client, host: settings.host, history)
+        self.timeline = timeline
+        self.log = log
+        poller = BackupMemberPoller(client, host: settings.host, timeline)
         recipients = settings.backup.recipients.compactMap { AgeRecipient($0) }
         targets = settings.backup.targets.map { TargetState($0) }
         reportFile = BackupReportFile(settings)
@@ -168,23 +168,23 @@ package final class BackupRunner: Sendable {
 
     /// Reads which backups and changes the target already has.
     private func refresh(_ place: TargetState) async {
-        let history = history
+        let timeline = timeline
         // The change recorder must not start until the target's last revision is known.
         reportFile.update(place.name) { $0.changesRevision = 0 }
         do throws(ArchiveError) {
             let contents = try await place.thread.run { target throws(ArchiveError) in
-                try BackupArchive(target).contents(of: history.cluster)
+                try BackupArchive(target).contents(of: timeline.cluster)
             }
-            let own = contents.manifests.filter { $0.name.history == history && !$0.state.isSuspect }.sorted { $0.name < $1.name }
+            let own = contents.manifests.filter { $0.name.timeline == timeline && !$0.state.isSuspect }.sorted { $0.name < $1.name }
             place.lastAuthRevision.withLock { $0 = own.last?.facts.authRevision }
             reportFile.update(place.name) { target in
                 target.taken = own.last?.name
                 target.verified = own.last { $0.state.isVerified }?.name
                 target.storedBytes = contents.manifests.reduce(0) { $0 + $1.stored.bytes }
                 // If no restore chain exists, the next full backup starts a new one.
-                let chain = try? contents.chain(.newest, in: history, acceptsUnverified: true)
+                let chain = try? contents.chain(.newest, in: timeline, acceptsUnverified: true)
                 target.changesRevision = chain?.revision ?? 0
-                let known = contents.known[history].flatMap { $0.revision <= target.changesRevision ? $0.moment : nil }
+                let known = contents.known[timeline].flatMap { $0.revision <= target.changesRevision ? $0.moment : nil }
                 target.changesMoment = [target.changesMoment, known, chain?.segments.last?.complete].compactMap { $0 }.max()
                 target.failure = nil
             }
@@ -200,7 +200,7 @@ package final class BackupRunner: Sendable {
             try? await Task.sleep(nanoseconds: 500_000_000)
         }
         let recorderSettings = ChangeRecorder.Settings(
-            history, host: settings.host, programVersion: settings.programVersion, recipients: recipients,
+            timeline, host: settings.host, programVersion: settings.programVersion, recipients: recipients,
             everySeconds: settings.backup.changesSeconds, poller.clock, endpoint: poller.current.own)
         let known = reportFile.known(place.name)
         let recorder = ChangeRecorder(client, place.changes, recorderSettings, after: known.changesRevision, moment: known.changesMoment)
@@ -296,13 +296,13 @@ package final class BackupRunner: Sendable {
         _ staged: StagedSnapshot, _ verifier: BackupVerifier, _ place: TargetState
     ) async throws(ArchiveError) -> BackupManifest {
         let backup = FullBackup(to: recipients, rateBytesMax: settings.backup.rateBytesMax)
-        let (history, settings) = (history, settings)
+        let (timeline, settings) = (timeline, settings)
         let source = poller.current.own
         let version = (try? await client.maintenance.status(StatusRequest(), CallOptions(endpoint: source)))?.version ?? ""
         let manifest = try await place.thread.run { target throws(ArchiveError) in
-            let manifest = try backup.take(staged, in: history, into: target, host: settings.host, operatorFiles: settings.operatorFiles())
+            let manifest = try backup.take(staged, in: timeline, into: target, host: settings.host, operatorFiles: settings.operatorFiles())
             {
-                $0.verifier = verifier.endpoints
+                $0.verifiedBy = verifier.endpoints
                 ($0.serverVersion, $0.programVersion) = (version, settings.programVersion)
                 ($0.inventoryDigest, $0.inventoryGeneration) = (settings.inventoryDigest, settings.inventoryGeneration)
             }
@@ -326,9 +326,9 @@ package final class BackupRunner: Sendable {
 
     /// Runs a test restore of the copy. Returns how it differs from the cluster; nil if it matches.
     private func testRestore(_ staged: StagedSnapshot, _ verifier: BackupVerifier) async -> String? {
-        let trial = TestRestore(binary: settings.binary, directory: settings.directory + "/trial")
+        let testRestore = TestRestore(binary: settings.binary, directory: settings.directory + "/trial")
         do throws(TestRestore.Failure) {
-            let outcome = try await trial.run(
+            let outcome = try await testRestore.run(
                 staged.path, revision: verifier.revision, compactRevision: verifier.compactRevision, usesAuth: staged.facts.usesAuth)
             return verifier.difference(outcome)
         } catch { return "\(error)" }
@@ -337,11 +337,11 @@ package final class BackupRunner: Sendable {
     private func finalize(_ place: TargetState, _ manifest: BackupManifest, _ problem: String?) async {
         var manifest = manifest
         manifest.state = problem.map { .suspect($0) } ?? .verified(Self.now)
-        let (settled, history, retention, now) = (manifest, history, settings.backup.retention, Self.now)
+        let (settled, timeline, retention, now) = (manifest, timeline, settings.backup.retention, Self.now)
         do throws(ArchiveError) {
             let pruned = try await place.thread.run { target throws(ArchiveError) in
                 try FullBackup.write(settled, target)
-                return problem == nil ? try Pruning.run(target, history, retention, now: now) : Pruning.Result()
+                return problem == nil ? try Pruning.run(target, timeline, retention, now: now) : Pruning.Result()
             }
             if let problem { throw .differs(name: manifest.name.short, what: problem) }
             place.failedAt.withLock { $0 = 0 }

@@ -14,7 +14,7 @@ import Protobuf
 
 package final class ChangeRecorder: Sendable {
     package struct Settings: Sendable {
-        package var history: BackupTimeline
+        package var timeline: BackupTimeline
         package var host: String
         package var programVersion: String
         package var recipients: [AgeRecipient]
@@ -24,11 +24,11 @@ package final class ChangeRecorder: Sendable {
         package var endpoint: String?
 
         package init(
-            _ history: BackupTimeline, host: String, programVersion: String, recipients: [AgeRecipient], everySeconds: Int64,
+            _ timeline: BackupTimeline, host: String, programVersion: String, recipients: [AgeRecipient], everySeconds: Int64,
             _ clock: ClusterClock, endpoint: String?
         ) {
             self.endpoint = endpoint
-            self.history = history
+            self.timeline = timeline
             self.host = host
             self.programVersion = programVersion
             self.recipients = recipients
@@ -94,7 +94,7 @@ package final class ChangeRecorder: Sendable {
     }
 
     private static func segment(_ recorderSettings: Settings) -> SegmentWriter {
-        SegmentWriter(recorderSettings.history, host: recorderSettings.host, programVersion: recorderSettings.programVersion)
+        SegmentWriter(recorderSettings.timeline, host: recorderSettings.host, programVersion: recorderSettings.programVersion)
     }
 
     /// Runs until the task is cancelled.
@@ -281,7 +281,7 @@ package final class ChangeRecorder: Sendable {
         let (bytes, recipients) = (segment.finish(), settings.recipients)
         // After an outage of the target there is a backlog, so this segment may end before the present.
         let end = settings.clock.end(of: revisions.upperBound, now: now) ?? progress.moment ?? Moment(seconds: 0)
-        let name = ChangeSegmentName(settings.history, revisions, complete: end, isEncrypted: !recipients.isEmpty)
+        let name = ChangeSegmentName(settings.timeline, revisions, complete: end, isEncrypted: !recipients.isEmpty)
         try await target.run { target throws(ArchiveError) in
             let writer = try PackedWriter(target, "\(name)", to: recipients, level: 1)
             do throws(ArchiveError) {
@@ -322,7 +322,7 @@ package final class ChangeRecorder: Sendable {
         } catch { throw .cluster("cannot read the current revision: \(error)") }
         // A higher revision means that the cluster is not idle and a segment will follow, so no heartbeat is written.
         guard revision == progress.revision else { return }
-        let (name, text) = (settings.history.changesKnown, ChangesHeartbeat(revision: revision, moment: now).text)
+        let (name, text) = (settings.timeline.changesKnown, ChangesHeartbeat(revision: revision, moment: now).text)
         try await target.run { target throws(ArchiveError) in
             do throws(TargetError) { try target.writeAll(name, Array(text.utf8)) } catch { throw .target(error) }
         }

@@ -24,10 +24,10 @@ package struct FullBackup: Sendable {
 
     /// `complete` fills in the manifest's remaining fields. When this returns, the backup is `taken`.
     package func take(
-        _ staged: StagedSnapshot, in history: BackupTimeline, into target: any BackupTarget, host: String, operatorFiles: [BundledFile],
+        _ staged: StagedSnapshot, in timeline: BackupTimeline, into target: any BackupTarget, host: String, operatorFiles: [BundledFile],
         _ complete: (inout BackupManifest) -> Void
     ) throws(ArchiveError) -> BackupManifest {
-        let name = BackupName(history, revision: staged.facts.revision, taken: staged.taken)
+        let name = BackupName(timeline, revision: staged.facts.revision, taken: staged.taken)
         let isEncrypted = !recipients.isEmpty
         let source = try DatabaseFile(staged.path)
         let stored = try send(name.snapshot(isEncrypted: isEncrypted), target) { writer throws(ArchiveError) in

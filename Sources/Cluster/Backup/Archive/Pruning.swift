@@ -18,22 +18,22 @@ package enum Pruning {
 
     /// `reallyRemoves`: false to only report what would be deleted.
     package static func run(
-        _ target: any BackupTarget, _ history: BackupTimeline, _ retention: Retention, now: Moment, reallyRemoves: Bool = true
+        _ target: any BackupTarget, _ timeline: BackupTimeline, _ retention: Retention, now: Moment, reallyRemoves: Bool = true
     ) throws(ArchiveError) -> Result {
-        let contents = try BackupArchive(target).contents(of: history.cluster)
+        let contents = try BackupArchive(target).contents(of: timeline.cluster)
         let verdict = retention.removable(
-            contents.manifests.filter { $0.name.history == history }, contents.segments.filter { $0.history == history }, now: now)
+            contents.manifests.filter { $0.name.timeline == timeline }, contents.segments.filter { $0.timeline == timeline }, now: now)
         if let refusal = verdict.refusal { return Result(refusal: refusal) }
         guard contents.unreadable.isEmpty else {
             return Result(refusal: "\(contents.unreadable[0]); no backups are pruned until this is fixed")
         }
         let result = Result(backups: verdict.backups, segments: verdict.segments.count)
         guard reallyRemoves else { return result }
-        let forgotten = contents.incomplete.filter { $0.history == history && $0.taken.seconds < now.seconds - unfinishedSeconds }
+        let forgotten = contents.incomplete.filter { $0.timeline == timeline && $0.taken.seconds < now.seconds - unfinishedSeconds }
         do throws(TargetError) {
             for name in verdict.backups + forgotten { try remove(name, target) }
             for segment in verdict.segments { try target.remove("\(segment)") }
-            try target.removeUnfinished(history.directory, now: now)
+            try target.removeUnfinished(timeline.directory, now: now)
         } catch { throw .target(error) }
         return result
     }

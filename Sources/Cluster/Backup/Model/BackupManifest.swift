@@ -111,7 +111,7 @@ extension BackupManifest {
     package var json: JSONValue {
         var members: [JSONValue.Member] = [
             .init("schemaVersion", .number(Self.schemaVersion)), .init("kind", .string("covey-backup")),
-            .init("cluster", .string(name.history.cluster)), .init("clusterID", .string(ClusterIDText.text(name.history.id))),
+            .init("cluster", .string(name.timeline.cluster)), .init("clusterID", .string(ClusterIDText.text(name.timeline.id))),
             .init("state", .string(state.word)),
         ]
         if case .verified(let at) = state { members.append(.init("verifiedAt", .string("\(at)"))) }
@@ -156,7 +156,7 @@ extension BackupManifest {
             throw Unreadable(
                 description: "\(name.manifest) was written by a newer version of Covey (schema \(version)); upgrade Covey to read it")
         }
-        guard json["cluster"]?.string == name.history.cluster, json["clusterID"]?.string == ClusterIDText.text(name.history.id),
+        guard json["cluster"]?.string == name.timeline.cluster, json["clusterID"]?.string == ClusterIDText.text(name.timeline.id),
             json["takenAt"]?.string.flatMap(Moment.parse) == name.taken, json["revision"]?.int64 == name.revision
         else { throw Unreadable(description: "\(name.manifest) is the manifest of another backup") }
         var facts = SnapshotFacts(revision: name.revision, compactRevision: try number("compactRevision"))

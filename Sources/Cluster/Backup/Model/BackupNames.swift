@@ -39,20 +39,20 @@ package enum ClusterIDText {
 
 /// The name of a full backup. All files of the backup begin with it.
 package struct BackupName: Hashable, Sendable, Comparable, CustomStringConvertible {
-    package var history: BackupTimeline
+    package var timeline: BackupTimeline
     package var revision: Int64
     /// The time of the backup, rounded down to a second.
     package var taken: Moment
 
-    package init(_ history: BackupTimeline, revision: Int64, taken: Moment) {
-        self.history = history
+    package init(_ timeline: BackupTimeline, revision: Int64, taken: Moment) {
+        self.timeline = timeline
         self.revision = revision
         self.taken = Moment(seconds: taken.seconds)
     }
 
     /// The short form that people see and type: `918204-20261218T140000Z`.
     package var short: String { "\(revision)-\(taken.compact)" }
-    package var description: String { "\(history.directory)full/\(RevisionText.padded(revision))-\(taken.compact)" }
+    package var description: String { "\(timeline.directory)full/\(RevisionText.padded(revision))-\(taken.compact)" }
 
     package var manifest: String { description + ".json" }
     package func snapshot(isEncrypted: Bool) -> String { description + ".snapshot.zst" + (isEncrypted ? ".age" : "") }
@@ -60,21 +60,21 @@ package struct BackupName: Hashable, Sendable, Comparable, CustomStringConvertib
     package func operatorBundle(isEncrypted: Bool) -> String { description + ".operator.zst" + (isEncrypted ? ".age" : "") }
 
     package static func < (a: BackupName, b: BackupName) -> Bool {
-        (a.history, a.revision, a.taken) < (b.history, b.revision, b.taken)
+        (a.timeline, a.revision, a.taken) < (b.timeline, b.revision, b.taken)
     }
 }
 
 /// The name of a file with changes. It holds all revisions from `first` to `last`.
 package struct ChangeSegmentName: Hashable, Sendable, Comparable, CustomStringConvertible {
-    package var history: BackupTimeline
+    package var timeline: BackupTimeline
     package var first: Int64
     package var last: Int64
     /// The time up to which this segment and its predecessors contain every change.
     package var complete: Moment
     package var isEncrypted: Bool
 
-    package init(_ history: BackupTimeline, _ revisions: ClosedRange<Int64>, complete: Moment, isEncrypted: Bool) {
-        self.history = history
+    package init(_ timeline: BackupTimeline, _ revisions: ClosedRange<Int64>, complete: Moment, isEncrypted: Bool) {
+        self.timeline = timeline
         first = revisions.lowerBound
         last = revisions.upperBound
         self.complete = Moment(seconds: complete.seconds)
@@ -83,11 +83,11 @@ package struct ChangeSegmentName: Hashable, Sendable, Comparable, CustomStringCo
 
     package var description: String {
         let revisions = "\(RevisionText.padded(first))-\(RevisionText.padded(last))"
-        return "\(history.directory)changes/\(revisions)-\(complete.compact).zst" + (isEncrypted ? ".age" : "")
+        return "\(timeline.directory)changes/\(revisions)-\(complete.compact).zst" + (isEncrypted ? ".age" : "")
     }
 
     package static func < (a: ChangeSegmentName, b: ChangeSegmentName) -> Bool {
-        (a.history, a.first, a.last, a.complete) < (b.history, b.first, b.last, b.complete)
+        (a.timeline, a.first, a.last, a.complete) < (b.timeline, b.first, b.last, b.complete)
     }
 }
 
@@ -112,9 +112,9 @@ package enum StoredName: Equatable, Sendable {
     package init?(_ name: String) {
         let parts = name.split(separator: "/", omittingEmptySubsequences: false)
         guard parts.count == 4, !parts[0].isEmpty, let id = ClusterIDText.id(parts[1]) else { return nil }
-        let history = BackupTimeline(cluster: String(parts[0]), id: id)
+        let timeline = BackupTimeline(cluster: String(parts[0]), id: id)
         if parts[2] == "changes" && parts[3] == "known.json" {
-            self = .changesKnown(history)
+            self = .changesKnown(timeline)
             return
         }
         let dot = parts[3].firstIndex(of: ".") ?? parts[3].endIndex
@@ -125,7 +125,7 @@ package enum StoredName: Equatable, Sendable {
         switch parts[2] {
         case "full":
             guard revisions.count == 1 else { return nil }
-            let backup = BackupName(history, revision: revisions[0], taken: moment)
+            let backup = BackupName(timeline, revision: revisions[0], taken: moment)
             switch suffix {
             case ".json": self = .manifest(backup)
             case ".snapshot.zst": self = .snapshot(backup, isEncrypted: false)
@@ -136,7 +136,7 @@ package enum StoredName: Equatable, Sendable {
             }
         case "changes":
             guard revisions.count == 2, revisions[0] <= revisions[1], suffix == ".zst" || suffix == ".zst.age" else { return nil }
-            self = .changes(ChangeSegmentName(history, revisions[0]...revisions[1], complete: moment, isEncrypted: suffix == ".zst.age"))
+            self = .changes(ChangeSegmentName(timeline, revisions[0]...revisions[1], complete: moment, isEncrypted: suffix == ".zst.age"))
         default: return nil
         }
     }

@@ -68,10 +68,10 @@ package struct SegmentWriter: Sendable {
     private var count: UInt64 = 0
     private var timestamp: Moment?
 
-    package init(_ history: BackupTimeline, host: String, programVersion: String) {
+    package init(_ timeline: BackupTimeline, host: String, programVersion: String) {
         bytes = SegmentFormat.magic
         let head: JSONValue = .object([
-            .init("cluster", .string(history.cluster)), .init("clusterID", .string(ClusterIDText.text(history.id))),
+            .init("cluster", .string(timeline.cluster)), .init("clusterID", .string(ClusterIDText.text(timeline.id))),
             .init("host", .string(host)), .init("coveyVersion", .string(programVersion)),
         ])
         append("H", Array(head.text().utf8))
@@ -240,8 +240,8 @@ package struct SegmentReader: Sendable {
         case 0x48:  // H
             // A payload that is not JSON fails the check below.
             let head = try? JSONValue(parsing: payload)
-            guard !hasHead, head?["cluster"]?.string == name.history.cluster,
-                head?["clusterID"]?.string == ClusterIDText.text(name.history.id)
+            guard !hasHead, head?["cluster"]?.string == name.timeline.cluster,
+                head?["clusterID"]?.string == ClusterIDText.text(name.timeline.id)
             else { throw SegmentDamage("it belongs to another cluster") }
             hasHead = true
             return nil

@@ -92,8 +92,8 @@ package struct RestoreChain: Equatable, Sendable {
         }
         guard let base = before.last else { throw .tooOld(oldest: oldest.name) }
         self.base = base
-        let (chain, end) = Self.chain(from: base.facts.revision, segments.filter { $0.history == base.name.history }.sorted())
-        firstRevisionAfterGap = segments.filter { $0.history == base.name.history && $0.first > end + 1 }.map(\.first).min() ?? 0
+        let (chain, end) = Self.chain(from: base.facts.revision, segments.filter { $0.timeline == base.name.timeline }.sorted())
+        firstRevisionAfterGap = segments.filter { $0.timeline == base.name.timeline && $0.first > end + 1 }.map(\.first).min() ?? 0
         switch restorePoint {
         case .newest, .backup: (self.segments, revision) = (chain, end)
         case .revision(let wanted):

@@ -26,21 +26,21 @@ enum BackupHealthCheck: HostHealthCheck {
             report.isTaking
             ? BackupHealth(backupSettings.schedule, verified: report.verified?.taken, since: report.since, now: now).level : .good
         let last = report.verified.map { "the last verified backup was taken at \($0.taken)" } ?? "no backup has been verified yet"
-        let trouble =
+        let problem =
             isStale
             ? "the backup process on \(host.host.name) has not reported for \(reportAge / 60) min"
             : report.targets.lazy.compactMap { $0.failure ?? $0.changesFailure }.first
         switch level {
-        case .missedTwo: return HealthFinding(trouble: .backups, evidence: last + (trouble.map { "; \($0)" } ?? ""), remedy: journal)
-        case .missedOne: return HealthFinding(trouble: .backup, evidence: last + (trouble.map { "; \($0)" } ?? ""), remedy: journal)
+        case .missedTwo: return HealthFinding(problem: .backups, evidence: last + (problem.map { "; \($0)" } ?? ""), remedy: journal)
+        case .missedOne: return HealthFinding(problem: .backup, evidence: last + (problem.map { "; \($0)" } ?? ""), remedy: journal)
         case .good: break
         }
-        if isStale { return HealthFinding(trouble: .backup, evidence: trouble ?? last, remedy: "on \(host.host.name): \(journal)") }
-        if let trouble { return HealthFinding(trouble: .backupTarget, evidence: trouble, remedy: "") }
+        if isStale { return HealthFinding(problem: .backup, evidence: problem ?? last, remedy: "on \(host.host.name): \(journal)") }
+        if let problem { return HealthFinding(problem: .backupTarget, evidence: problem, remedy: "") }
         if backupSettings.changesSeconds > 0, let late = laggingTarget(report, now) {
-            return HealthFinding(trouble: .backupTarget, evidence: late, remedy: journal)
+            return HealthFinding(problem: .backupTarget, evidence: late, remedy: journal)
         }
-        return HealthFinding(trouble: .backupsAreGood, evidence: healthySummary(report, last), remedy: "")
+        return HealthFinding(problem: .backupsAreGood, evidence: healthySummary(report, last), remedy: "")
     }
 
     /// A target that hangs reports nothing, so it counts as failed after this long.

@@ -7,7 +7,7 @@ enum CrashLoopCheck: HostHealthCheck {
         let watch = host.cluster(member.cluster).restartWatch
         guard watch.isCrashLooping else { return nil }
         return HealthFinding(
-            trouble: .restarts,
+            problem: .restarts,
             evidence:
                 "the server was restarted \(watch.count) times in \(CrashLoopDetector.window / 60) minutes\(member.unit.lastLogSuffix)",
             remedy: "on \(host.host.name): journalctl -u covey-server@\(member.cluster)")

@@ -8,6 +8,6 @@ enum DataOwnerCheck: HostHealthCheck {
         let hosted = host.cluster(member.cluster)
         // A ledger that cannot be read is told by the steps. The evidence has both ways out: which is right only people know.
         guard let ledger = try? hosted.records.ledger(), let foreign = try hosted.data.ownershipMismatch(ledger) else { return nil }
-        return HealthFinding(trouble: .foreignData, evidence: foreign, remedy: "")
+        return HealthFinding(problem: .foreignData, evidence: foreign, remedy: "")
     }
 }

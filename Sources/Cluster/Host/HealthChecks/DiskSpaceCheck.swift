@@ -16,7 +16,7 @@ enum DiskSpaceCheck: HostHealthCheck {
             let (free, size) = (volume.freeBytes, volume.sizeBytes)
             guard free < min(freeBytesMin, size / smallDiskShare) else { continue }
             return HealthFinding(
-                trouble: .disk,
+                problem: .disk,
                 evidence: "only \(free >> 20) MiB free in \(host.displayPath(directory)): the member will stop when it runs out of space",
                 remedy: "free up disk space on \(host.host.name)")
         }

@@ -9,7 +9,7 @@ enum FencedMemberCheck: HostHealthCheck {
         // The server writes it before it falls silent, and removes it when it has everything again.
         guard try FileSystem.exists(member.data + "/member/fenced") else { return nil }
         return HealthFinding(
-            trouble: .oldData, evidence: "the member is fenced and does not vote: its data is older than writes it has acknowledged",
+            problem: .oldData, evidence: "the member is fenced and does not vote: its data is older than writes it has acknowledged",
             remedy: "it catches up automatically while another member is leader; if there is no leader: covey recover plan")
     }
 }

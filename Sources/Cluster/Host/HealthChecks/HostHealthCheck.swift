@@ -21,14 +21,14 @@ enum HostHealthCheckRegistry {
 }
 
 struct HealthFinding {
-    var trouble: HealthProblem
+    var problem: HealthProblem
     /// What was found.
     var evidence: String
     /// What to do about it.
     var remedy: String
 
     var check: AgentPB.Check {
-        AgentPB.Check(name: trouble.rawValue, verdict: trouble.verdict, evidence: evidence, remedy: remedy)
+        AgentPB.Check(name: problem.rawValue, verdict: problem.verdict, evidence: evidence, remedy: remedy)
     }
 }
 

@@ -35,15 +35,15 @@ package struct MemberHealthMonitor: ClusterComponent {
     package func logChanges(_ seen: AgentPB.ObserveResponse) {
         // Checks that pass are not reported.
         let bad = seen.problems.filter { $0.verdict != .pass }
-        let troubles = Dictionary(bad.map { ($0.name, "\($0.evidence). \($0.remedy)") }, uniquingKeysWith: { first, _ in first })
+        let problems = Dictionary(bad.map { ($0.name, "\($0.evidence). \($0.remedy)") }, uniquingKeysWith: { first, _ in first })
         let differences = seen.differences.map(\.sentence)
-        let now = Set(troubles.keys).union(differences)
+        let now = Set(problems.keys).union(differences)
         let before = hosted.loggedFindings
         guard now != before else { return }
         hosted.loggedFindings = now
         for name in now.subtracting(before).sorted() {
-            if let trouble = troubles[name] {
-                emit(.problemFound(trouble))
+            if let problem = problems[name] {
+                emit(.problemFound(problem))
             } else {
                 emit(.driftFound("\(name); covey apply corrects it"))
             }

@@ -15,6 +15,6 @@ enum MissingDataCheck: HostHealthCheck {
             member.unit.mainProcess > 0
             ? ", but the server is still running: data that only this server has will be lost when it exits" : ""
         return HealthFinding(
-            trouble: .data, evidence: "\(host.displayPath(gone)) is missing\(loss)", remedy: "covey member rebuild \(host.host.name)")
+            problem: .data, evidence: "\(host.displayPath(gone)) is missing\(loss)", remedy: "covey member rebuild \(host.host.name)")
     }
 }

@@ -11,6 +11,6 @@ enum StoreDamageCheck: HostHealthCheck {
         guard let note = try FileSystem.readIfExists(file) else { return nil }
         let what = String(decoding: note.prefix { $0 != 0x0a }, as: UTF8.self)
         return HealthFinding(
-            trouble: .damagedData, evidence: "on-disk corruption in \(what)", remedy: "covey member rebuild \(host.host.name)")
+            problem: .damagedData, evidence: "on-disk corruption in \(what)", remedy: "covey member rebuild \(host.host.name)")
     }
 }

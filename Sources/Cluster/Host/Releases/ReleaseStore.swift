@@ -39,9 +39,9 @@ package struct ReleaseStore: Sendable {
 
     let sandbox: BinarySandbox
 
-    init(_ directory: String, _ trial: BinarySandbox = .child) {
+    init(_ directory: String, _ testRestore: BinarySandbox = .child) {
         self.directory = directory
-        self.sandbox = trial
+        self.sandbox = testRestore
     }
 
     package func path(_ release: InstalledRelease) -> String { "\(directory)/\(release.name)/\(release.manifest.engine)" }

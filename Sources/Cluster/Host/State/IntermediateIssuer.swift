@@ -44,13 +44,13 @@ package struct IntermediateIssuer: ClusterComponent {
             throw GRPCStatus(.permissionDenied, "\"\(caller)\" is not authorized to request certificates for \(request.host)")
         }
         if request.requests.contains(where: { $0.name == AgentIdentity.name }) { return try issueAgentCertificate(request) }
-        let coming = try inventoryOfJoiningHost(request.host)
-        guard let inventory = coming ?? hosted.inventory else {
+        let joiningInventory = try inventoryOfJoiningHost(request.host)
+        guard let inventory = joiningInventory ?? hosted.inventory else {
             throw GRPCStatus(.failedPrecondition, "\(host.name) has no inventory for cluster \(request.cluster)")
         }
         let members = try hosted.records.ledger()?.members ?? []
         guard let asking = inventory.hosts.first(where: { $0.name == request.host }),
-            coming != nil || members.contains(where: { $0.name == request.host })
+            joiningInventory != nil || members.contains(where: { $0.name == request.host })
         else {
             throw GRPCStatus(.permissionDenied, "\(request.host) is not a member of \(request.cluster)")
         }
@@ -65,7 +65,7 @@ package struct IntermediateIssuer: ClusterComponent {
                 .failedPrecondition, "\(host.name) is not configured to hold an intermediate \(kind.ca.rawValue) CA")
         }
         // First certificates disturb nobody; only renewals take turns.
-        if coming == nil, let other = hosted.renewalQueue.begin(request.host, now: now) {
+        if joiningInventory == nil, let other = hosted.renewalQueue.begin(request.host, now: now) {
             throw GRPCStatus(AgentStatusCode.renewalInProgress, "hosts renew certificates one at a time, and \(other) is renewing now")
         }
         var response = AgentPB.IssueCertificatesResponse()

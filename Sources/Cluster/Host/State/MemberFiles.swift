@@ -44,7 +44,7 @@ package struct MemberFiles: ClusterComponent {
             data: directories.data(inventory.name, inventory), wal: inventory.walDirectory.map { directories.root + $0 },
             tls: directories.tls(inventory.name), admission: hosted.admission.file(inventory, directories.admission),
             revocations: directories.configuration(inventory.name),
-            promises: directories.ackWatermarkDirectory(inventory.name) + "/watermark",
+            ackWatermark: directories.ackWatermarkDirectory(inventory.name) + "/watermark",
             accessLog: directories.ackWatermarkDirectory(inventory.name) + "/access.log")
         var settings = ServerSettings(inventory, me, identity(ledger), places, names: names)
         settings.own = own

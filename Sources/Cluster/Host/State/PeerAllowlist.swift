@@ -57,11 +57,11 @@ package struct PeerAllowlist: HostComponent {
     }
 
     /// Handshakes are made in this host's name, so others cannot choose arbitrary targets.
-    package func authorize(_ edges: [AgentPB.ProbeTarget], by caller: String) throws(GRPCStatus) {
+    package func authorize(_ targets: [AgentPB.ProbeTarget], by caller: String) throws(GRPCStatus) {
         try authorize(caller)
         guard !HostState.isOperator(caller) else { return }
         let addresses = Set(knownInventories.flatMap { $0.hosts.map(\.address) })
-        guard let outsider = edges.first(where: { !addresses.contains($0.address) }) else { return }
+        guard let outsider = targets.first(where: { !addresses.contains($0.address) }) else { return }
         throw GRPCStatus(.permissionDenied, "\(host.name): \(outsider.address) is not in any inventory on this host")
     }
 }

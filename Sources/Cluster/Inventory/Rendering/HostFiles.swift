@@ -18,7 +18,7 @@ package enum HostFiles {
     package static func directories(_ inventory: Inventory, admission: String? = nil) -> MemberPaths {
         MemberPaths(
             data: inventory.dataDirectory, wal: inventory.walDirectory,
-            tls: configurationDirectory(inventory.name) + "/tls", admission: admission, promises: ackWatermarkFile(inventory.name),
+            tls: configurationDirectory(inventory.name) + "/tls", admission: admission, ackWatermark: ackWatermarkFile(inventory.name),
             accessLog: accessLog(inventory.name))
     }
 

@@ -59,10 +59,10 @@ package struct MemberPaths: Sendable, Equatable {
     package var accessLog: String?
 
     package init(
-        data: String, wal: String? = nil, tls: String, admission: String? = nil, revocations: String? = nil, promises: String? = nil,
+        data: String, wal: String? = nil, tls: String, admission: String? = nil, revocations: String? = nil, ackWatermark: String? = nil,
         accessLog: String? = nil
     ) {
-        self.ackWatermarkFile = promises
+        self.ackWatermarkFile = ackWatermark
         self.accessLog = accessLog
         self.data = data
         self.wal = wal

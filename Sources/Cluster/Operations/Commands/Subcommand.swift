@@ -18,26 +18,29 @@ package struct Subcommand: Sendable {
     let subcommands: [Subcommand]
     let run: Run?
 
-    /// `definition`: the command without its sub-commands, which are `verbs`. Without `run`, the command only groups others. All that
+    /// `definition`: the command without its sub-commands, which are `actions`. Without `run`, the command only groups others. All that
     /// run take `-o json`, except the few that are no command with an answer (`supportsJSON`): a daemon, or a text in a format of its own.
     package init(
-        _ definition: Command, unusedOptions: [UnusedOptionCheck] = [], verbs: [Subcommand] = [], supportsJSON: Bool = true, run: Run? = nil
+        _ definition: Command, unusedOptions: [UnusedOptionCheck] = [], actions: [Subcommand] = [], supportsJSON: Bool = true,
+        run: Run? = nil
     ) {
         var definition = definition
         let isNew = !definition.options.contains { $0.name == Output.option.name }
         if run != nil && supportsJSON && isNew { definition.options.append(Output.option) }
         self.definition = definition
         self.unusedOptions = unusedOptions
-        self.subcommands = verbs
+        self.subcommands = actions
         self.run = run
     }
 
-    package static func group(_ name: String, _ summary: String, description: String = "", _ verbs: [Subcommand]) -> Subcommand {
-        Subcommand(Command(name, "", summary, description: description), verbs: verbs)
+    package static func group(_ name: String, _ summary: String, description: String = "", _ actions: [Subcommand]) -> Subcommand {
+        Subcommand(Command(name, "", summary, description: description), actions: actions)
     }
 
     /// A command that does something itself and also has sub-commands.
-    package func with(_ verbs: [Subcommand]) -> Subcommand { Subcommand(definition, unusedOptions: unusedOptions, verbs: verbs, run: run) }
+    package func with(_ actions: [Subcommand]) -> Subcommand {
+        Subcommand(definition, unusedOptions: unusedOptions, actions: actions, run: run)
+    }
 
     /// The definition including all sub-commands.
     package var command: Command {

@@ -9,9 +9,9 @@ package struct SubcommandTree: Sendable {
     package let command: Command
     private let subcommands: [Subcommand]
 
-    package init(_ verbs: [Subcommand]) {
-        self.subcommands = verbs
-        command = Command("covey", "<command>", "run and operate etcd-compatible clusters", commands: verbs.map(\.command))
+    package init(_ actions: [Subcommand]) {
+        self.subcommands = actions
+        command = Command("covey", "<command>", "run and operate etcd-compatible clusters", commands: actions.map(\.command))
     }
 
     /// The exit code; nil when the words are none of these commands.

@@ -62,8 +62,8 @@ package struct APIServerController: FleetComponent {
         return found
     }
 
-    func stop(_ names: [String], _ held: LockToken) async throws(OperationError) {
-        for name in names { try await fleet.execute(StopAPIServerCommand(), held, on: name) }
+    func stop(_ names: [String], _ lock: LockToken) async throws(OperationError) {
+        for name in names { try await fleet.execute(StopAPIServerCommand(), lock, on: name) }
         for name in names {
             let what = "the API server on \(name), whose manifest was moved aside (check the kubelet there), has not stopped"
             try await fleet.wait(seconds: Self.stopSeconds, what) {
@@ -75,9 +75,9 @@ package struct APIServerController: FleetComponent {
 
     /// Starts one server after the other and waits until each answers, so that only one at a time fills its caches from the
     /// members.
-    func start(_ names: [String], _ held: LockToken) async throws(OperationError) {
+    func start(_ names: [String], _ lock: LockToken) async throws(OperationError) {
         for name in names {
-            try await fleet.execute(StartAPIServerCommand(), held, on: name)
+            try await fleet.execute(StartAPIServerCommand(), lock, on: name)
             do throws(OperationError) {
                 try await fleet.wait(seconds: Self.startSeconds, "the API server on \(name) is not ready") {
                     // A host that does not answer is asked again.

@@ -13,32 +13,32 @@ package struct AgentCertificateRenewer: FleetComponent {
 
     /// One host after the other. Each proves the new certificate on its own port, or keeps the old one. `onlyDue`: only those that
     /// say they are due.
-    package func renew(_ held: LockToken, _ names: [String], onlyDue: Bool) async -> [String: String] {
+    package func renew(_ lock: LockToken, _ names: [String], onlyDue: Bool) async -> [String: String] {
         // An agent that conducts a change has no authorities. Agents get their certificates from holders instead.
         guard identity.caSet != nil else { return [:] }
         let seen = await agents.observe(names, cluster)
         let now = Int64(Clock.wall() / 1_000_000_000)
         var failed: [String: String] = [:]
-        for name in names where held.hosts.contains(name) {
+        for name in names where lock.hosts.contains(name) {
             guard let own = seen[name]?.agentCertificate, !onlyDue || own.due <= now else { continue }
             do throws(OperationError) {
-                let evidence = try await replaceCertificate(held, try fleet.host(name))
+                let evidence = try await replaceCertificate(lock, try fleet.host(name))
                 events.log(name, "agent certificate renewed, \(evidence)")
             } catch { failed[name] = "agent certificate: \(error.text)" }
         }
         return failed
     }
 
-    private func replaceCertificate(_ held: LockToken, _ host: Inventory.Host) async throws(OperationError) -> String {
+    private func replaceCertificate(_ lock: LockToken, _ host: Inventory.Host) async throws(OperationError) -> String {
         let response: AgentPB.RequestCertificatesResponse = try await agents.call(
             host.name, RPC.Agent.requestCertificates,
-            AgentPB.RequestCertificatesRequest(header: held.header(cluster, "identity-key"), names: [AgentIdentity.name]))
+            AgentPB.RequestCertificatesRequest(header: lock.header(cluster, "identity-key"), names: [AgentIdentity.name]))
         let leaf: Certificate
         do throws(PKIError) { leaf = try caSet.issueAgent(host, response.requests.first?.pem ?? []) } catch {
             throw OperationError(text: "\(error)")
         }
         let install = AgentPB.InstallCertificatesRequest(
-            header: held.header(cluster, "identity"),
+            header: lock.header(cluster, "identity"),
             certificates: [.init(name: AgentIdentity.name, pem: leaf.pem + caSet.crossCertificate(.agent))])
         // This call must not be repeated, because the first one has already moved the key.
         let done: AgentPB.StepResponse = try await agents.call(

@@ -14,9 +14,9 @@ import Protobuf
 package struct ClusterBootstrapper: FleetComponent {
     package let fleet: Fleet
 
-    package func bootstrap(_ held: LockToken, _ existing: Ledger?, startedAt: UInt64) async throws(OperationError) {
+    package func bootstrap(_ lock: LockToken, _ existing: Ledger?, startedAt: UInt64) async throws(OperationError) {
         let names = inventory.voters.map(\.name)
-        let progress = StepProgress(fleet, held.operation.id, 7)
+        let progress = StepProgress(fleet, lock.operation.id, 7)
         var ledger =
             existing ?? Ledger.pending(inventory, token: "\(cluster)-\(Hexadecimal.encode(SecureRandom.bytes(8)))")
         try await compareHosts(names)
@@ -24,35 +24,35 @@ package struct ClusterBootstrapper: FleetComponent {
         if ledger.state == .pending {
             // When an operation is resumed, members may already run on these ports.
             if existing == nil {
-                try fleet.handshakes.requireConnectivity(await fleet.handshakes.connectivity(members: [], coming: hosts), held, code: 3)
+                try fleet.handshakes.requireConnectivity(await fleet.handshakes.connectivity(members: [], joining: hosts), lock, code: 3)
             }
             // This comes first, so that a refused program leaves everything unchanged.
             try await progress.run("release", "release installed on each host") { () async throws(OperationError) in
-                try await fleet.releaseDistribution.stage(held, names)
+                try await fleet.releaseDistribution.stage(lock, names)
             }
             // The ledger's members and URLs are those of the inventory; the plan has checked that.
             try await progress.run("ledger", "pending on \(names.count) hosts, token \(ledger.token)") {
                 [ledger] () async throws(OperationError) in
-                try await fleet.writeLedger(held, ledger, to: names)
+                try await fleet.writeLedger(lock, ledger, to: names)
             }
             let issued = "keys generated on the hosts, certificates issued for their names and addresses"
             try await progress.run("certificates", CARole.inUse(inventory).isEmpty ? "none (TLS is disabled)" : issued) {
                 () async throws(OperationError) in
-                try await fleet.issueCertificates(held, names)
+                try await fleet.issueCertificates(lock, names)
             }
             try await progress.run("configuration", "a new cluster of \(names.joined(separator: ", "))") {
                 () async throws(OperationError) in
-                try await fleet.releaseDistribution.stageAndActivate(held, names)
-                try await fleet.render(held, names)
+                try await fleet.releaseDistribution.stageAndActivate(lock, names)
+                try await fleet.render(lock, names)
             }
         }
         try await progress.run("start", "\(names.count) members") { () async throws(OperationError) in
-            try await fleet.control(held, names, [.unmask, .enable, .start])
+            try await fleet.control(lock, names, [.unmask, .enable, .start])
         }
         let written = try await firstWrite(names, ledger.token)
         events.log("first write acknowledged by a quorum \(ProgressLog.seconds(written - startedAt)) after apply began")
         let proven = try await verify(ledger, names)
-        try fleet.handshakes.requireConnectivity(await fleet.handshakes.connectivity(members: hosts, coming: []), held, code: 4)
+        try fleet.handshakes.requireConnectivity(await fleet.handshakes.connectivity(members: hosts, joining: []), lock, code: 4)
         let made = proven.memberIDs.compactMap { name, id in UInt64(id, radix: 16).map { Member(id: $0, name: name) } }
         try await fleet.quorum.check(
             before: "commit the new cluster", leaving: made, tolerance: (made.count - 1) / 2, isChanged: true)
@@ -67,10 +67,10 @@ package struct ClusterBootstrapper: FleetComponent {
         let spares = await spares(names)
         try await progress.run("commit", "ledger active on all hosts; initial-cluster-state set to existing") {
             [ledger] () async throws(OperationError) in
-            try await fleet.writeLedger(held, ledger, to: names + spares)
-            try await fleet.render(held, names + spares)
+            try await fleet.writeLedger(lock, ledger, to: names + spares)
+            try await fleet.render(lock, names + spares)
         }
-        _ = await fleet.intermediateCAs.distribute(held)
+        _ = await fleet.intermediateCAs.distribute(lock)
     }
 
     /// Hosts without a member whose agents answer. They get the ledger as well.
@@ -145,14 +145,14 @@ package struct ClusterBootstrapper: FleetComponent {
         try await fleet.wait(seconds: 60, "not all members are healthy") { [self] in
             await fleet.members(hosts).values.allSatisfy(\.isHealthy)
         }
-        let proof = BootstrapVerifier(gateway: gateway, hosts: hosts, ledger: ledger)
+        let proof = BootstrapVerifier(memberHTTP: memberHTTP, hosts: hosts, ledger: ledger)
         do throws(BootstrapVerifier.Failure) { return try await proof.run(withCanary: true) } catch {
             throw OperationError(code: 4, text: error.description)
         }
     }
 
     /// Undoes a bootstrap that was not committed yet. Its token is never used again.
-    package func rollBack(_ held: LockToken) async throws(OperationError) {
+    package func rollBack(_ lock: LockToken) async throws(OperationError) {
         let view = await fleet.observe()
         guard let ledger = view.ledger else { return }
         if ledger.state == .active {
@@ -162,28 +162,28 @@ package struct ClusterBootstrapper: FleetComponent {
         }
         // Only a host's own ledger shows that its data belongs to this bootstrap. All other hosts are left alone.
         let names = view.agents.filter { Ledger(text: $0.value.ledger)?.token == ledger.token }.keys.sorted()
-        try await fleet.control(held, names, [.stop, .disable])
+        try await fleet.control(lock, names, [.stop, .disable])
         for name in names {
             try await fleet.waitUntilDown(name)
-            events.log(name, "data quarantined: \(try await fleet.quarantineData(held, name, "aborted"))")
+            events.log(name, "data quarantined: \(try await fleet.quarantineData(lock, name, "aborted"))")
         }
         try await agents.runOnAll(names) { [self] host throws(OperationError) in
             let _: AgentPB.StepResponse = try await agents.call(
-                host, RPC.Agent.writeLedger, AgentPB.WriteLedgerRequest(header: held.header(cluster, "discard")),
+                host, RPC.Agent.writeLedger, AgentPB.WriteLedgerRequest(header: lock.header(cluster, "discard")),
                 isSafe: false)
         }
     }
 
     /// Runs under a claim, before anything else, so that later steps find empty hosts. The caller has checked that the plan made
     /// from `view` needs no confirmation, or has it.
-    package func clearDiscardedClusters(_ held: LockToken, _ view: Observation) async throws(OperationError) {
-        for name in held.hosts {
+    package func clearDiscardedClusters(_ lock: LockToken, _ view: Observation) async throws(OperationError) {
+        for name in lock.hosts {
             guard let ledger = view.agents[name].flatMap({ Ledger(text: $0.ledger) }), view.isDiscarded(ledger) else { continue }
-            try await fleet.control(held, [name], [.stop, .disable])
+            try await fleet.control(lock, [name], [.stop, .disable])
             try await fleet.waitUntilDown(name)
-            let data = try await fleet.quarantineData(held, name, "discard")
+            let data = try await fleet.quarantineData(lock, name, "discard")
             let _: AgentPB.StepResponse = try await agents.call(
-                name, RPC.Agent.writeLedger, AgentPB.WriteLedgerRequest(header: held.header(cluster, "discard")), isSafe: false)
+                name, RPC.Agent.writeLedger, AgentPB.WriteLedgerRequest(header: lock.header(cluster, "discard")), isSafe: false)
             events.log(name, "cluster \(ledger.token) was discarded while this host was offline; data quarantined: \(data)")
         }
     }

@@ -11,24 +11,24 @@ package struct ConnectivityProber: FleetComponent {
 
     package struct ProbeResult: Sendable {
         package var from: String
-        package var edge: AgentPB.ProbeTarget
+        package var target: AgentPB.ProbeTarget
         package var handshake: AgentPB.Handshake
     }
 
     /// Connects from every host to the client and peer ports of all hosts, and from here to the client ports.
     package func probeTLS(_ hosts: [Inventory.Host]) async -> [ProbeResult] {
-        let edges = hosts.flatMap { ports(of: $0) }
-        let toClients = edges.filter { $0.role == "client" }
+        let targets = hosts.flatMap { ports(of: $0) }
+        let toClients = targets.filter { $0.role == "client" }
         let probe = probe
         let own = await ConnectivityCheck.probeAll(toClients) { _ in probe }
-        var all = zip(toClients, own).map { ProbeResult(from: "operator", edge: $0, handshake: $1) }
+        var all = zip(toClients, own).map { ProbeResult(from: "operator", target: $0, handshake: $1) }
         for host in hosts {
             do throws(OperationError) {
-                let response = try await probeTLS(from: host.name, edges)
-                all += zip(edges, response).map { ProbeResult(from: host.name, edge: $0, handshake: $1) }
+                let response = try await probeTLS(from: host.name, targets)
+                all += zip(targets, response).map { ProbeResult(from: host.name, target: $0, handshake: $1) }
             } catch {
-                all += edges.map {
-                    ProbeResult(from: host.name, edge: $0, handshake: AgentPB.Handshake(failure: error.text))
+                all += targets.map {
+                    ProbeResult(from: host.name, target: $0, handshake: AgentPB.Handshake(failure: error.text))
                 }
             }
         }
@@ -39,7 +39,7 @@ package struct ConnectivityProber: FleetComponent {
     package func probePorts(_ hosts: [Inventory.Host]) async -> [ProbeResult] {
         await withTaskGroup(of: [ProbeResult].self) { group in
             for from in hosts {
-                let edges = hosts.filter { $0.name != from.name }.flatMap { host in
+                let targets = hosts.filter { $0.name != from.name }.flatMap { host in
                     [
                         (HostRecord.defaultPort, ConnectivityCheck.agent), (host.clientPort, ConnectivityCheck.port),
                         (host.peerPort, ConnectivityCheck.port),
@@ -47,7 +47,7 @@ package struct ConnectivityProber: FleetComponent {
                         AgentPB.ProbeTarget(host: host.name, address: host.address, port: UInt64($0.0), role: $0.1)
                     }
                 }
-                group.addTask { [self] in await probeInBatches(from: from.name, edges) }
+                group.addTask { [self] in await probeInBatches(from: from.name, targets) }
             }
             return await Self.inOrder(group)
         }
@@ -57,8 +57,8 @@ package struct ConnectivityProber: FleetComponent {
     package func probeTLS(among hosts: [Inventory.Host]) async -> [ProbeResult] {
         await withTaskGroup(of: [ProbeResult].self) { group in
             for from in hosts {
-                let edges = hosts.filter { $0.name != from.name }.flatMap { ports(of: $0) }
-                group.addTask { [self] in await probeInBatches(from: from.name, edges) }
+                let targets = hosts.filter { $0.name != from.name }.flatMap { ports(of: $0) }
+                group.addTask { [self] in await probeInBatches(from: from.name, targets) }
             }
             return await Self.inOrder(group)
         }
@@ -76,21 +76,21 @@ package struct ConnectivityProber: FleetComponent {
     private static func inOrder(_ group: TaskGroup<[ProbeResult]>) async -> [ProbeResult] {
         var all: [ProbeResult] = []
         for await results in group { all += results }
-        return all.sorted { ($0.from, $0.edge.host, $0.edge.port) < ($1.from, $1.edge.host, $1.edge.port) }
+        return all.sorted { ($0.from, $0.target.host, $0.target.port) < ($1.from, $1.target.host, $1.target.port) }
     }
 
     /// Asks in batches, because an agent tries only so many connections at a time. If the agent does not answer, all of them count
     /// as failed.
-    private func probeInBatches(from host: String, _ edges: [AgentPB.ProbeTarget]) async -> [ProbeResult] {
+    private func probeInBatches(from host: String, _ targets: [AgentPB.ProbeTarget]) async -> [ProbeResult] {
         var results: [ProbeResult] = []
-        for start in stride(from: 0, to: edges.count, by: ConnectivityCheck.endpointsMax) {
-            let some = Array(edges[start..<min(start + ConnectivityCheck.endpointsMax, edges.count)])
+        for start in stride(from: 0, to: targets.count, by: ConnectivityCheck.endpointsMax) {
+            let some = Array(targets[start..<min(start + ConnectivityCheck.endpointsMax, targets.count)])
             do throws(OperationError) {
                 results += zip(some, try await probeTLS(from: host, some)).map {
-                    ProbeResult(from: host, edge: $0, handshake: $1)
+                    ProbeResult(from: host, target: $0, handshake: $1)
                 }
             } catch {
-                results += some.map { ProbeResult(from: host, edge: $0, handshake: AgentPB.Handshake(failure: error.text)) }
+                results += some.map { ProbeResult(from: host, target: $0, handshake: AgentPB.Handshake(failure: error.text)) }
             }
         }
         return results
@@ -98,8 +98,8 @@ package struct ConnectivityProber: FleetComponent {
 
     /// Tries every connection between these hosts: to each agent, to the ports that members use or will use, and, between members,
     /// the TLS handshakes. A failed connection is tried once more, because a host may have been busy.
-    package func connectivity(members: [Inventory.Host], coming: [Inventory.Host]) async -> SafetyFacts.Connectivity {
-        let all = members + coming
+    package func connectivity(members: [Inventory.Host], joining: [Inventory.Host]) async -> SafetyFacts.Connectivity {
+        let all = members + joining
         guard all.count > 1 else { return SafetyFacts.Connectivity() }
         async let reached = probePorts(all)
         async let shaken = probeTLS(among: members)
@@ -107,17 +107,17 @@ package struct ConnectivityProber: FleetComponent {
         let failed = first.filter { !$0.handshake.failure.isEmpty }
         var ways = SafetyFacts.Connectivity(tried: first.count)
         for one in failed {
-            let again = await probeInBatches(from: one.from, [one.edge])
+            let again = await probeInBatches(from: one.from, [one.target])
             guard let failure = again.first?.handshake.failure, !failure.isEmpty else { continue }
-            ways.failures.append("\(one.from) cannot reach \(one.edge.host) port \(one.edge.port): \(failure)")
+            ways.failures.append("\(one.from) cannot reach \(one.target.host) port \(one.target.port): \(failure)")
         }
         return ways
     }
 
     /// Refuses to create a cluster of hosts that cannot all reach each other.
-    package func requireConnectivity(_ ways: SafetyFacts.Connectivity, _ held: LockToken, code: Int32) throws(OperationError) {
+    package func requireConnectivity(_ ways: SafetyFacts.Connectivity, _ lock: LockToken, code: Int32) throws(OperationError) {
         let check = SafetyCheck.certificates.rawValue
-        guard !ways.failures.isEmpty, !SafetyCheckOverrides(recorded: held.operation.arguments).checks.contains(check) else { return }
+        guard !ways.failures.isEmpty, !SafetyCheckOverrides(recorded: lock.operation.arguments).checks.contains(check) else { return }
         throw OperationError(
             code: code,
             text:
@@ -139,9 +139,9 @@ package struct ConnectivityProber: FleetComponent {
                     "open the client and peer ports between all hosts, in both directions (firewall, routes)"
                 ),
             ] {
-                let own = results.filter { $0.from == from && $0.edge.role == role }
+                let own = results.filter { $0.from == from && $0.target.role == role }
                 let failed = own.filter { !$0.handshake.failure.isEmpty }
-                let descriptions = failed.map { "\($0.edge.host) port \($0.edge.port): \($0.handshake.failure)" }
+                let descriptions = failed.map { "\($0.target.host) port \($0.target.port): \($0.handshake.failure)" }
                 checks.append(
                     (
                         from,
@@ -155,10 +155,12 @@ package struct ConnectivityProber: FleetComponent {
         return checks
     }
 
-    package func probeTLS(from host: String, _ edges: [AgentPB.ProbeTarget]) async throws(OperationError) -> [AgentPB.Handshake] {
-        let request = AgentPB.ProbeTLSRequest(cluster: cluster, targets: edges)
+    package func probeTLS(from host: String, _ targets: [AgentPB.ProbeTarget]) async throws(OperationError) -> [AgentPB.Handshake] {
+        let request = AgentPB.ProbeTLSRequest(cluster: cluster, targets: targets)
         let response: AgentPB.ProbeTLSResponse = try await agents.call(host, RPC.Agent.probeTLS, request)
-        guard response.handshakes.count == edges.count else { throw OperationError(text: "\(host) did not return a result for every port") }
+        guard response.handshakes.count == targets.count else {
+            throw OperationError(text: "\(host) did not return a result for every port")
+        }
         return response.handshakes
     }
 
@@ -179,10 +181,10 @@ package struct ConnectivityProber: FleetComponent {
         let host = try fleet.host(name)
         let address = inventory.localAddress(host)
         let wanted = CARole.inUse(inventory).map { serial($0 == .client ? .server : .peer) }
-        let edges = ports(of: host, dialled: address)
+        let targets = ports(of: host, dialled: address)
         try await fleet.wait(seconds: 30, "\(name) does not present its new certificate", every: .milliseconds(300)) { [self] in
             // Whatever the reason, the certificates have not been seen.
-            let shown = try? await probeTLS(from: name, edges)
+            let shown = try? await probeTLS(from: name, targets)
             return shown?.map(\.serial) == wanted
         }
         try await verifyWithPeer(host, wanted)

@@ -23,7 +23,7 @@ package struct EngineMigrator: FleetComponent {
     /// The version that the members have agreed on; empty when none says it.
     package func clusterVersion() async -> String {
         for host in inventory.voters {
-            guard case .success(let response) = await gateway.send(host.address, host.clientPort, "/version") else { continue }
+            guard case .success(let response) = await memberHTTP.send(host.address, host.clientPort, "/version") else { continue }
             if let version = response.json?["etcdcluster"]?.string, !version.isEmpty { return version }
         }
         return ""
@@ -40,33 +40,33 @@ package struct EngineMigrator: FleetComponent {
     }
 
     /// `among`: the members that may be changed; nil for all.
-    package func roll(_ held: LockToken, among: Set<String>? = nil) async throws(OperationError) {
+    package func roll(_ lock: LockToken, among: Set<String>? = nil) async throws(OperationError) {
         let view = await fleet.observe()
         let ledger = try view.activeLedger()
         let names = ledger.members.map(\.name)
         let behind = Self.pendingMembers(ledger, view, inventory).filter { among?.contains($0) ?? true }
         guard !behind.isEmpty else { return events.log("all members already run \(engine)") }
         // Every host gets the program before the first member is touched.
-        let releases = try await fleet.releaseDistribution.stage(held, names)
+        let releases = try await fleet.releaseDistribution.stage(lock, names)
         let leader = names.first { view.members[$0]?.facts?.isLeader == true }
         let order = try fleet.restarts.order(names, leader, view, only: nil, among: behind, except: [])
-        let progress = StepProgress(fleet, held.operation.id, order.count)
+        let progress = StepProgress(fleet, lock.operation.id, order.count)
         for name in order {
             let isAlone = names.count == 1
             let what =
                 isAlone ? "serves" : name == leader ? "leader, after transferring leadership" : "healthy, data matches the other members"
             try await progress.run("\(name) from \(former) to \(engine)", what) { () async throws(OperationError) in
-                try await change(held, name, names, into: releases[name])
+                try await change(lock, name, names, into: releases[name])
             }
             if name != order.last { try await fleet.sleep(soak, before: "the next member") }
         }
     }
 
     /// A member that does not serve with the other engine, or then has different data, gets its old engine back.
-    private func change(_ held: LockToken, _ name: String, _ names: [String], into release: String?) async throws(OperationError) {
+    private func change(_ lock: LockToken, _ name: String, _ names: [String], into release: String?) async throws(OperationError) {
         let slotBefore = await agents.observe([name], cluster)[name].flatMap { $0.activeRelease.isEmpty ? nil : $0.activeRelease }
         do throws(OperationError) {
-            try await switchEngine(held, name, names, into: release)
+            try await switchEngine(lock, name, names, into: release)
             try await compare(names)
         } catch {
             guard error.isCrashLooping || error.isRefusal else {
@@ -78,7 +78,7 @@ package struct EngineMigrator: FleetComponent {
             events.log(name, "\(error.text); reverting to \(former)")
             let (file, text) = try fleet.file.with(engine: former, fleet.text)
             let old = try Fleet(fleet, file, text)
-            do throws(OperationError) { try await old.engines.switchEngine(held, name, names, into: slotBefore) } catch {
+            do throws(OperationError) { try await old.engines.switchEngine(lock, name, names, into: slotBefore) } catch {
                 throw OperationError(code: 4, text: "\(name) does not start with \(former), either: \(error.text)")
             }
             throw OperationError(
@@ -89,25 +89,25 @@ package struct EngineMigrator: FleetComponent {
         }
     }
 
-    private func switchEngine(_ held: LockToken, _ name: String, _ names: [String], into release: String?) async throws(OperationError) {
+    private func switchEngine(_ lock: LockToken, _ name: String, _ names: [String], into release: String?) async throws(OperationError) {
         try await fleet.restarts.prepareToStop(name, names)
-        try await fleet.control(held, [name], [.stop, .mask], reason: "engine migration", seconds: Self.controlSeconds)
+        try await fleet.control(lock, [name], [.stop, .mask], reason: "engine migration", seconds: Self.controlSeconds)
         try await fleet.waitUntilDown(name)
-        events.log(name, try await convertData(held, name))
-        try await fleet.render(held, [name])
-        try await fleet.releaseDistribution.activate(held, name, release)
+        events.log(name, try await convertData(lock, name))
+        try await fleet.render(lock, [name])
+        try await fleet.releaseDistribution.activate(lock, name, release)
         // The previous program belongs to the other engine, and `covey rollback` must not start it on this data.
-        try await fleet.execute(RollbackTargetCommand(), held, on: name)
-        try await fleet.control(held, [name], [.unmask, .enable, .start], seconds: Self.controlSeconds)
+        try await fleet.execute(RollbackTargetCommand(), lock, on: name)
+        try await fleet.control(lock, [name], [.unmask, .enable, .start], seconds: Self.controlSeconds)
         try await fleet.restarts.waitUntilRejoined(name, names, after: 0)
     }
 
     /// This takes as long as reading the database. Asking again returns the result.
-    private func convertData(_ held: LockToken, _ name: String) async throws(OperationError) -> String {
+    private func convertData(_ lock: LockToken, _ name: String) async throws(OperationError) -> String {
         var waiting = WaitReporter(since: Clock.monotonic())
         while true {
             do throws(OperationError) {
-                return try await fleet.execute(ChangeEngineCommand(to: engine), held, on: name, seconds: 20).evidence
+                return try await fleet.execute(ChangeEngineCommand(to: engine), lock, on: name, seconds: 20).evidence
             } catch {
                 guard !error.isRefusal, await agents.observe([name], cluster)[name] != nil else { throw error }
                 if let line = waiting.line("\(name) is converting its data to \(engine) format", at: Clock.monotonic()) {

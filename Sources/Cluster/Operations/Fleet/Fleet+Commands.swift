@@ -9,10 +9,10 @@ extension Fleet {
     /// Gives the host an order. The host looks, acts and proves the result. `seconds`: how long a slow step may take.
     @discardableResult
     package func execute<Payload: AgentCommand>(
-        _ payload: Payload, _ held: LockToken, on host: String, seconds: Int = 15
+        _ payload: Payload, _ lock: LockToken, on host: String, seconds: Int = 15
     ) async throws(OperationError) -> CommandResponse {
         try await agents.call(
-            host, CommandRequest<Payload>.method, CommandRequest(payload, header: held.header(cluster, Payload.name)), seconds: seconds,
+            host, CommandRequest<Payload>.method, CommandRequest(payload, header: lock.header(cluster, Payload.name)), seconds: seconds,
             isStep: true)
     }
 

@@ -16,7 +16,7 @@ package final class Fleet: Sendable {
     package let text: String
     package let identity: CallerIdentity
     package let agents: AgentClient
-    package let gateway: MemberHTTPClient
+    package let memberHTTP: MemberHTTPClient
     package let events: ProgressLog
     package let interruption: InterruptHandler
     /// The hooks of the file that the operator named; nil for an agent. A fleet derived with another inventory keeps them, because
@@ -49,13 +49,13 @@ package final class Fleet: Sendable {
         _ file: InventoryFile, _ text: String, _ identity: CallerIdentity, _ loop: EventLoop, soak: Duration,
         budget: Int64 = Fleet.defaultCatchUpTimeout, interruption: InterruptHandler = InterruptHandler()
     ) throws(OperationError) {
-        let gateway = MemberHTTPClient(lazilyOn: loop, identity.toMembers)
+        let memberHTTP = MemberHTTPClient(lazilyOn: loop, identity.toMembers)
         let hooks = identity.directory == nil ? nil : file.inventory.hooks
-        try self.init(file, text, identity, gateway, hooks: hooks, soak: soak, budget: budget, interruption: interruption)
+        try self.init(file, text, identity, memberHTTP, hooks: hooks, soak: soak, budget: budget, interruption: interruption)
     }
 
     private init(
-        _ file: InventoryFile, _ text: String, _ identity: CallerIdentity, _ gateway: MemberHTTPClient, hooks: Hooks?, soak: Duration,
+        _ file: InventoryFile, _ text: String, _ identity: CallerIdentity, _ memberHTTP: MemberHTTPClient, hooks: Hooks?, soak: Duration,
         budget: Int64, interruption: InterruptHandler
     ) throws(OperationError) {
         self.file = file
@@ -67,7 +67,7 @@ package final class Fleet: Sendable {
         self.interruption = interruption
         agents = try AgentClient(file.inventory, identity.toAgents)
         events = ProgressLog(file.inventory)
-        self.gateway = gateway
+        self.memberHTTP = memberHTTP
     }
 
     /// The same cluster with another inventory, for an operation that was begun with that one.
@@ -75,14 +75,14 @@ package final class Fleet: Sendable {
         let identity: CallerIdentity
         do throws(PKIError) { identity = try .ofOperator(directory, file.inventory) } catch { throw OperationError(text: "\(error)") }
         try self.init(
-            file, text, identity, other.gateway, hooks: other.operatorHooks, soak: other.soak, budget: other.catchUpTimeout,
+            file, text, identity, other.memberHTTP, hooks: other.operatorHooks, soak: other.soak, budget: other.catchUpTimeout,
             interruption: other.interruption)
     }
 
     /// The same cluster, hosts and operator, with another text of the inventory.
     package convenience init(_ other: Fleet, _ file: InventoryFile, _ text: String) throws(OperationError) {
         try self.init(
-            file, text, other.identity, other.gateway, hooks: other.operatorHooks, soak: other.soak, budget: other.catchUpTimeout,
+            file, text, other.identity, other.memberHTTP, hooks: other.operatorHooks, soak: other.soak, budget: other.catchUpTimeout,
             interruption: other.interruption)
     }
 
@@ -175,7 +175,7 @@ package final class Fleet: Sendable {
     }
 
     package func members(_ hosts: [Inventory.Host]) async -> [String: MemberView] {
-        var views = await [String: MemberView].observe(hosts.filter { !agents.skippedHosts.has($0.name) }, gateway)
+        var views = await [String: MemberView].observe(hosts.filter { !agents.skippedHosts.has($0.name) }, memberHTTP)
         for host in hosts where agents.skippedHosts.has(host.name) {
             views[host.name] = MemberView(health: .unreachable("declared dead by the operator"), facts: nil)
         }
@@ -294,35 +294,35 @@ package final class Fleet: Sendable {
         }
     }
 
-    package func releaseLock(_ held: LockToken, _ state: String, _ outcome: String, isGivenUp: Bool = false) async {
-        for name in held.hosts {
+    package func releaseLock(_ lock: LockToken, _ state: String, _ outcome: String, isGivenUp: Bool = false) async {
+        for name in lock.hosts {
             // If an agent is away, its record stays open. The next claim notices that and says so.
             let _: AgentPB.StepResponse? = try? await agents.call(
                 name, RPC.Agent.releaseLock,
                 AgentPB.ReleaseLockRequest(
-                    header: held.header(cluster, "unlock"), state: state, outcome: outcome, isAborted: isGivenUp),
+                    header: lock.header(cluster, "unlock"), state: state, outcome: outcome, isAborted: isGivenUp),
                 seconds: 5)
         }
     }
 
     // MARK: Single steps
 
-    package func writeLedger(_ held: LockToken, _ ledger: Ledger, to hosts: [String]) async throws(OperationError) {
+    package func writeLedger(_ lock: LockToken, _ ledger: Ledger, to hosts: [String]) async throws(OperationError) {
         let text = ledger.json.text()
         try await agents.runOnAll(hosts) { [self] host throws(OperationError) in
             let _: AgentPB.StepResponse = try await agents.call(
                 host, RPC.Agent.writeLedger,
-                AgentPB.WriteLedgerRequest(header: held.header(cluster, "ledger"), ledger: text))
+                AgentPB.WriteLedgerRequest(header: lock.header(cluster, "ledger"), ledger: text))
         }
     }
 
     /// Each host creates its own keys. The certificates are issued here, or by the holders if this machine has no authorities.
-    package func issueCertificates(_ held: LockToken, _ hosts: [String], isForced: Bool = false) async throws(OperationError) {
+    package func issueCertificates(_ lock: LockToken, _ hosts: [String], isForced: Bool = false) async throws(OperationError) {
         let kinds = CertificateKind.inUse(inventory).map(\.rawValue)
         if kinds.isEmpty { return }
         guard let caSet = identity.caSet else {
             return try await agents.runOnAll(hosts) { [self] name throws(OperationError) in
-                let request = AgentPB.ObtainCertificatesRequest(header: held.header(cluster, "certificates"), isForced: isForced)
+                let request = AgentPB.ObtainCertificatesRequest(header: lock.header(cluster, "certificates"), isForced: isForced)
                 let _: AgentPB.StepResponse = try await agents.call(
                     name, RPC.Agent.obtainCertificates, request, seconds: 60)
             }
@@ -332,7 +332,7 @@ package final class Fleet: Sendable {
             let host = try host(name)
             let response: AgentPB.RequestCertificatesResponse = try await agents.call(
                 name, RPC.Agent.requestCertificates,
-                AgentPB.RequestCertificatesRequest(header: held.header(cluster, "keys"), names: kinds))
+                AgentPB.RequestCertificatesRequest(header: lock.header(cluster, "keys"), names: kinds))
             var files: [AgentPB.CertificateFile] = []
             do throws(PKIError) {
                 for request in response.requests {
@@ -341,7 +341,7 @@ package final class Fleet: Sendable {
                 }
             } catch { throw OperationError(text: "certificates of \(name): \(error)") }
             let install = AgentPB.InstallCertificatesRequest(
-                header: held.header(cluster, "certificates"), certificates: files,
+                header: lock.header(cluster, "certificates"), certificates: files,
                 caBundles: CARole.inUse(inventory).map {
                     AgentPB.CertificateFile(name: "\($0.rawValue)-ca", pem: caSet.bundle(IntermediateCAKind($0)))
                 })
@@ -351,23 +351,23 @@ package final class Fleet: Sendable {
         }
     }
 
-    package func render(_ held: LockToken, _ hosts: [String]) async throws(OperationError) {
+    package func render(_ lock: LockToken, _ hosts: [String]) async throws(OperationError) {
         let text = text
         try await agents.runOnAll(hosts) { [self] host throws(OperationError) in
             let _: AgentPB.StepResponse = try await agents.call(
                 host, RPC.Agent.render,
-                AgentPB.RenderRequest(header: held.header(cluster, "render"), inventory: text, host: host))
+                AgentPB.RenderRequest(header: lock.header(cluster, "render"), inventory: text, host: host))
         }
     }
 
     /// `seconds`: more for verbs that have systemd read its units anew each, which takes it seconds on a busy host.
     package func control(
-        _ held: LockToken, _ hosts: [String], _ verbs: [AgentPB.ControlRequest.Action], reason: String = "", seconds: Int = 15
+        _ lock: LockToken, _ hosts: [String], _ actions: [AgentPB.ControlRequest.Action], reason: String = "", seconds: Int = 15
     ) async throws(OperationError) {
         try await agents.runOnAll(hosts) { [self] host throws(OperationError) in
             let _: AgentPB.StepResponse = try await agents.call(
                 host, RPC.Agent.control,
-                AgentPB.ControlRequest(header: held.header(cluster, "control"), actions: verbs, reason: reason), seconds: seconds)
+                AgentPB.ControlRequest(header: lock.header(cluster, "control"), actions: actions, reason: reason), seconds: seconds)
         }
     }
 
@@ -379,19 +379,19 @@ package final class Fleet: Sendable {
     }
 
     /// Moves the data of a stopped member aside.
-    package func quarantineData(_ held: LockToken, _ host: String, _ label: String) async throws(OperationError) -> String {
+    package func quarantineData(_ lock: LockToken, _ host: String, _ label: String) async throws(OperationError) -> String {
         let response: AgentPB.StepResponse = try await agents.call(
             host, RPC.Agent.quarantine,
-            AgentPB.QuarantineRequest(header: held.header(cluster, "quarantine"), label: label), isSafe: false)
+            AgentPB.QuarantineRequest(header: lock.header(cluster, "quarantine"), label: label), isSafe: false)
         return response.evidence
     }
 
     /// Gives the ledger and the files to every host that answers. The others get them with the next change.
-    package func publish(_ ledger: Ledger, _ held: LockToken) async throws(OperationError) {
+    package func publish(_ ledger: Ledger, _ lock: LockToken) async throws(OperationError) {
         let observed = await agents.observe(inventory.hosts.map(\.name), cluster)
         let reachable = observed.keys.sorted()
         // A host with a ledger of another incarnation was decommissioned, so it is left alone.
-        let hosts = reachable.filter { held.hosts.contains($0) }
+        let hosts = reachable.filter { lock.hosts.contains($0) }
         // A host stops its server when a ledger omits it. A removal stops the server first, so one that serves was not removed.
         let omitted = inventory.hosts.filter { host in
             hosts.contains(host.name) && (observed[host.name]?.unit?.mainProcess ?? 0) > 0
@@ -404,8 +404,8 @@ package final class Fleet: Sendable {
                 text: "the newest ledger omits healthy members (\(serving.joined(separator: ", "))) and would stop them, so it was "
                     + "not distributed. Find the host with the wrong ledger: covey status")
         }
-        try await writeLedger(held, ledger, to: hosts)
-        try await render(held, hosts)
+        try await writeLedger(lock, ledger, to: hosts)
+        try await render(lock, hosts)
     }
 
     /// A pause that the user can interrupt.

@@ -17,7 +17,7 @@ extension FleetComponent {
     var inventory: Inventory { fleet.inventory }
     var cluster: String { fleet.cluster }
     var agents: AgentClient { fleet.agents }
-    var gateway: MemberHTTPClient { fleet.gateway }
+    var memberHTTP: MemberHTTPClient { fleet.memberHTTP }
     var events: ProgressLog { fleet.events }
     var identity: CallerIdentity { fleet.identity }
     var caSet: ClusterCAs { fleet.caSet }

@@ -45,14 +45,14 @@ extension MemberRestarter {
     }
 
     /// A member that already runs another program, but whose trial was interrupted.
-    package func resumeCanary(_ held: LockToken, _ name: String, _ names: [String], for soak: Duration) async throws(OperationError) {
+    package func resumeCanary(_ lock: LockToken, _ name: String, _ names: [String], for soak: Duration) async throws(OperationError) {
         let former = try await fleet.query(RollbackTargetQuery(), of: name).string ?? ""
-        if !former.isEmpty { try await observeCanary(held, name, names, for: soak, RollbackTarget(release: former)) }
+        if !former.isEmpty { try await observeCanary(lock, name, names, for: soak, RollbackTarget(release: former)) }
     }
 
     /// Watches the member until it has done as well as its neighbours for this long.
     func observeCanary(
-        _ held: LockToken, _ name: String, _ names: [String], for soak: Duration, _ wayBack: RollbackTarget
+        _ lock: LockToken, _ name: String, _ names: [String], for soak: Duration, _ wayBack: RollbackTarget
     ) async throws(OperationError) {
         let hosts = inventory.hosts.filter { names.contains($0.name) }
         let first = await agents.observe([name], cluster)[name]?.unit?.restarts ?? 0
@@ -76,7 +76,7 @@ extension MemberRestarter {
             case .passed(let evidence): return events.log(name, "canary passed: \(evidence)")
             case .rollBack(let reason):
                 let differs = Set(hashes.values).count > 1
-                try await rollBack(held, name, names, wayBack, reason + (unit?.lastLogSuffix ?? ""), dataDiffers: differs)
+                try await rollBack(lock, name, names, wayBack, reason + (unit?.lastLogSuffix ?? ""), dataDiffers: differs)
             case .shouldContinue(let why):
                 if let why, let line = waiting.line("canary \(name) is still under observation; \(why)", at: Clock.monotonic()) {
                     events.log(line)
@@ -88,7 +88,7 @@ extension MemberRestarter {
 
     /// Always throws, because the requested change did not happen. `dataDiffers`: the old program does not change that.
     func rollBack(
-        _ held: LockToken, _ name: String, _ names: [String], _ wayBack: RollbackTarget, _ reason: String, dataDiffers: Bool = false
+        _ lock: LockToken, _ name: String, _ names: [String], _ wayBack: RollbackTarget, _ reason: String, dataDiffers: Bool = false
     ) async throws(OperationError) {
         let former = ArtifactManifest.version(ofSlot: wayBack.release)
         if inventory.engine.binary != nil, case let level = await fleet.engines.clusterVersion(),
@@ -98,14 +98,14 @@ extension MemberRestarter {
         }
         events.log(name, "\(reason); rolling back to \(wayBack.release)")
         var isDown = false
-        do throws(OperationError) { try await restart(held, name, names, into: wayBack.release) } catch {
+        do throws(OperationError) { try await restart(lock, name, names, into: wayBack.release) } catch {
             // No program serves data that differs from that of the others, so this one does not come back before it is replaced.
             isDown = error.isCrashLooping && error.text.contains(Self.inconsistencyMessage)
             guard isDown else {
                 throw OperationError(code: 4, text: "\(reason); the member does not start with its previous release either: \(error.text)")
             }
         }
-        do throws(OperationError) { try await fleet.execute(RollbackTargetCommand(to: wayBack.before), held, on: name) } catch {
+        do throws(OperationError) { try await fleet.execute(RollbackTargetCommand(to: wayBack.before), lock, on: name) } catch {
             throw OperationError(
                 code: 4,
                 text: "\(reason). The member runs \(wayBack.release) again, but its rollback target could not be reset: \(error.text)"
@@ -134,7 +134,7 @@ extension MemberRestarter {
             let request = JSONValue.object([.init("key", .string(Base64.encode([0]))), .init("count_only", .bool(true))])
             for _ in 0..<Self.requests {
                 let sentAt = Clock.monotonic()
-                guard case .success(let response) = await gateway.send(host.address, host.clientPort, "/v3/kv/range", request),
+                guard case .success(let response) = await memberHTTP.send(host.address, host.clientPort, "/v3/kv/range", request),
                     response.status == 200
                 else {
                     sample.lost += 1
@@ -142,7 +142,7 @@ extension MemberRestarter {
                 }
                 sample.delays.append(Clock.monotonic() - sentAt)
             }
-            if case .success(let page) = await gateway.send(host.address, host.clientPort, "/metrics"), page.status == 200 {
+            if case .success(let page) = await memberHTTP.send(host.address, host.clientPort, "/metrics"), page.status == 200 {
                 let counts = CallCounts(page: String(decoding: page.body, as: UTF8.self))
                 (sample.calls, sample.failures) = (counts.calls, counts.failures)
             }

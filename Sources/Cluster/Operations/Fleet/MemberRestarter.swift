@@ -11,14 +11,14 @@ package struct MemberRestarter: FleetComponent {
 
     /// Restarts the members whose settings have changed since they started, according to their agents. The files are already in
     /// place by then, so a gate that does not pass stops the operation midway.
-    package func restartChanged(_ held: LockToken, _ ledger: Ledger) async throws(OperationError) {
+    package func restartChanged(_ lock: LockToken, _ ledger: Ledger) async throws(OperationError) {
         let view = await fleet.observe()
         let changed = ledger.members.map(\.name).filter { view.agents[$0]?.needsRestart == true }
         guard !changed.isEmpty else { return events.log("no changed setting requires a restart") }
         let context = SafetyCheckContext(inventory: inventory, ledger: ledger, checks: SafetyCheck.rolling)
         do throws(OperationError) {
-            try await fleet.runSafetyChecks(context, SafetyCheckOverrides(recorded: held.operation.arguments), view)
-            try await roll(held, only: nil, among: Set(changed))
+            try await fleet.runSafetyChecks(context, SafetyCheckOverrides(recorded: lock.operation.arguments), view)
+            try await roll(lock, only: nil, among: Set(changed))
         } catch {
             throw OperationError(
                 code: 4, text: "\(changed.joined(separator: ", ")) still run with their previous settings: \(error.text)")
@@ -38,17 +38,17 @@ package struct MemberRestarter: FleetComponent {
     /// Restarts unhealthy members first, then followers, and the leader last, but never while another member is down. `among`: the
     /// only members that may be restarted. `except`: members that are skipped if they are healthy.
     package func roll(
-        _ held: LockToken, only: String?, among: Set<String>? = nil, except: Set<String> = [], into destination: TargetRelease = .inventory
+        _ lock: LockToken, only: String?, among: Set<String>? = nil, except: Set<String> = [], into destination: TargetRelease = .inventory
     ) async throws(OperationError) {
         let view = await fleet.observe()
         let ledger = try view.activeLedger()
         let names = ledger.members.map(\.name)
         let leader = names.first { view.members[$0]?.facts?.isLeader == true }
         let order = try order(names, leader, view, only: only, among: among, except: except)
-        let progress = StepProgress(fleet, held.operation.id, order.count)
+        let progress = StepProgress(fleet, lock.operation.id, order.count)
         var (releases, canary): ([String: String], Duration?) = ([:], nil)
         switch destination {
-        case .inventory: releases = try await fleet.releaseDistribution.stage(held, order)
+        case .inventory: releases = try await fleet.releaseDistribution.stage(lock, order)
         case .staged(let there, let first): (releases, canary) = (there, first)
         case .former(let there): releases = there
         }
@@ -59,13 +59,13 @@ package struct MemberRestarter: FleetComponent {
             let what = (name == leader ? "leader, after transferring leadership" : "follower") + (release.map { ", \($0)" } ?? "")
             let proof = canary ?? soak
             try await progress.run("restart \(name)", what) { () async throws(OperationError) in
-                guard let wayBack else { return try await self.restart(held, name, names, into: release) }
-                do throws(OperationError) { try await self.restart(held, name, names, into: release) } catch {
+                guard let wayBack else { return try await self.restart(lock, name, names, into: release) }
+                do throws(OperationError) { try await self.restart(lock, name, names, into: release) } catch {
                     // A member that keeps crashing with a new program has had its chance.
                     guard error.isCrashLooping else { throw error }
-                    try await self.rollBack(held, name, names, wayBack, error.text)
+                    try await self.rollBack(lock, name, names, wayBack, error.text)
                 }
-                try await self.observeCanary(held, name, names, for: proof, wayBack)
+                try await self.observeCanary(lock, name, names, for: proof, wayBack)
             }
             if wayBack != nil {
                 canary = nil
@@ -122,14 +122,14 @@ package struct MemberRestarter: FleetComponent {
 
     /// The hosts on which this operation completed a step before it stopped, according to their journals, in the order of
     /// completion.
-    package func completedHosts(_ held: LockToken, _ step: String = "restart") async -> [String] {
+    package func completedHosts(_ lock: LockToken, _ step: String = "restart") async -> [String] {
         var found: [(time: Int64, host: String)] = []
-        for name in held.hosts {
+        for name in lock.hosts {
             let request = AgentPB.ReadJournalRequest(cluster: cluster, limit: 200)
             // A member that does not answer is restarted again, which does no harm.
             let response: AgentPB.ReadJournalResponse? = try? await agents.call(name, RPC.Agent.readJournal, request, seconds: 4)
             let times = (response?.records ?? []).compactMap { record -> Int64? in
-                guard let json = try? JSONValue(parsing: record), json["op"]?.string == held.operation.id, json["step"]?.string == step,
+                guard let json = try? JSONValue(parsing: record), json["op"]?.string == lock.operation.id, json["step"]?.string == step,
                     json["phase"]?.string == "done"
                 else { return nil }
                 return json["time"]?.int64 ?? 0
@@ -139,11 +139,11 @@ package struct MemberRestarter: FleetComponent {
         return found.sorted { ($0.time, $0.host) < ($1.time, $1.host) }.map(\.host)
     }
 
-    func restart(_ held: LockToken, _ name: String, _ names: [String], into release: String?) async throws(OperationError) {
+    func restart(_ lock: LockToken, _ name: String, _ names: [String], into release: String?) async throws(OperationError) {
         try await prepareToStop(name, names)
         let before = await agents.observe([name], cluster)[name]?.unit?.mainProcess ?? 0
-        try await fleet.releaseDistribution.activate(held, name, release)
-        try await fleet.control(held, [name], [.restart])
+        try await fleet.releaseDistribution.activate(lock, name, release)
+        try await fleet.control(lock, [name], [.restart])
         try await waitUntilRejoined(name, names, after: before)
     }
 

@@ -15,12 +15,12 @@ package struct MembershipChanger: FleetComponent {
     /// Performs the steps of the plan in order. The plan was made under the claim. `ready`: new hosts that already have certificates and a
     /// program from this operation. `isLast`: no other plan follows in the operation.
     package func perform(
-        _ plan: ChangePlan, _ held: LockToken, attestedDead: Set<String>, ready: Set<String> = [], isLast: Bool = true
+        _ plan: ChangePlan, _ lock: LockToken, attestedDead: Set<String>, ready: Set<String> = [], isLast: Bool = true
     ) async throws(OperationError) {
         guard var ledger = plan.ledger else { throw OperationError(code: 3, text: "the cluster has no membership ledger") }
         let behind = plan.steps.compactMap { step in if case .roll(let name, _) = step.action { name } else { nil } }
         // This comes first, so that a refused program leaves everything unchanged.
-        if !behind.isEmpty { try await fleet.releaseDistribution.stage(held, behind) }
+        if !behind.isEmpty { try await fleet.releaseDistribution.stage(lock, behind) }
         // Restarts come last and print their own lines for each member.
         let steps = plan.steps.filter { !$0.action.isLast }
         // A learner that is too slow is removed again, but only before the first step that cannot be undone.
@@ -28,8 +28,8 @@ package struct MembershipChanger: FleetComponent {
         var isChanged = false
         // What every host that answers was told last.
         var published: Ledger?
-        let respondedFor = SafetyCheckOverrides(recorded: held.operation.arguments).checks.contains(SafetyCheck.quorum.rawValue)
-        let progress = StepProgress(fleet, held.operation.id, steps.count)
+        let respondedFor = SafetyCheckOverrides(recorded: lock.operation.arguments).checks.contains(SafetyCheck.quorum.rawValue)
+        let progress = StepProgress(fleet, lock.operation.id, steps.count)
         for step in steps {
             let wanted = respondedFor ? 0 : step.toleranceAfter
             let before = isChanged
@@ -45,14 +45,14 @@ package struct MembershipChanger: FleetComponent {
                                 attestedDead.isEmpty || !attestedDead.contains($0)
                             })
                     if ready.contains(name) { return }
-                    try await fleet.issueCertificates(held, [name])
-                    try await fleet.releaseDistribution.stageAndActivate(held, [name])
+                    try await fleet.issueCertificates(lock, [name])
+                    try await fleet.releaseDistribution.stageAndActivate(lock, [name])
                 case .remove(let name, let isDead):
-                    ledger = try await self.remove(name, isDead, ledger, held, plan, tolerance: wanted, isChanged: before)
+                    ledger = try await self.remove(name, isDead, ledger, lock, plan, tolerance: wanted, isChanged: before)
                 case .add(let name):
-                    do throws(OperationError) { ledger = try await self.add(name, ledger, held, tolerance: wanted) } catch {
+                    do throws(OperationError) { ledger = try await self.add(name, ledger, lock, tolerance: wanted) } catch {
                         guard error.isCatchUpFailure && goesBack else { throw error }
-                        try await self.removeLearners(held)
+                        try await self.removeLearners(lock)
                         throw OperationError(
                             text: error.text + "; the learner was removed, so membership is unchanged", wasRolledBack: true)
                     }
@@ -68,11 +68,11 @@ package struct MembershipChanger: FleetComponent {
             }
         }
         ledger.adopt(inventory)
-        if isLast || ledger != published { try await fleet.publish(ledger, held) }
-        if isLast { _ = await fleet.intermediateCAs.distribute(held) }
-        try await repair(plan, held)
-        if !behind.isEmpty { try await fleet.restarts.roll(held, only: nil, among: Set(behind)) }
-        if plan.steps.contains(where: { $0.action == .restart }) { try await fleet.restarts.restartChanged(held, ledger) }
+        if isLast || ledger != published { try await fleet.publish(ledger, lock) }
+        if isLast { _ = await fleet.intermediateCAs.distribute(lock) }
+        try await repair(plan, lock)
+        if !behind.isEmpty { try await fleet.restarts.roll(lock, only: nil, among: Set(behind)) }
+        if plan.steps.contains(where: { $0.action == .restart }) { try await fleet.restarts.restartChanged(lock, ledger) }
     }
 
     private func healthyVoters(_ ledger: Ledger, without: String? = nil) async throws(OperationError) -> (
@@ -108,12 +108,12 @@ package struct MembershipChanger: FleetComponent {
         } catch { throw OperationError(code: 4, text: "cannot list the members: \(error)") }
     }
 
-    private func add(_ name: String, _ before: Ledger, _ held: LockToken, tolerance: Int) async throws(OperationError) -> Ledger {
+    private func add(_ name: String, _ before: Ledger, _ lock: LockToken, tolerance: Int) async throws(OperationError) -> Ledger {
         let host = try fleet.host(name)
         let (_, client) = try await healthyVoters(before, without: name)
         defer { client.close() }
         var found = try await list(client).first { $0.peerURLs.contains(host.peerURL) }
-        if found == nil { try await clear(name, held) }
+        if found == nil { try await clear(name, lock) }
         // For five seconds after a change or a restart, the cluster refuses to add members.
         let end = Clock.monotonic() + 60_000_000_000
         while found == nil {
@@ -135,22 +135,22 @@ package struct MembershipChanger: FleetComponent {
         ledger.members.append(Ledger.Member(name: name, peerURL: host.peerURL, id: hex16(member.id)))
         ledger.members.sort { $0.name < $1.name }
         ledger.generation += 1
-        try await fleet.writeLedger(held, ledger, to: [name])
-        try await fleet.render(held, [name])
-        try await fleet.control(held, [name], [.unmask, .enable, .start])
+        try await fleet.writeLedger(lock, ledger, to: [name])
+        try await fleet.render(lock, [name])
+        try await fleet.control(lock, [name], [.unmask, .enable, .start])
         try await promote(member.id, name, client, tolerance: tolerance)
         if let index = ledger.members.firstIndex(where: { $0.name == name }) { ledger.members[index].wasStarted = true }
         ledger.generation += 1
-        try await fleet.publish(ledger, held)
+        try await fleet.publish(ledger, lock)
         return ledger
     }
 
     /// Data from an earlier membership belongs to a former member, so nobody needs it.
-    private func clear(_ name: String, _ held: LockToken) async throws(OperationError) {
+    private func clear(_ name: String, _ lock: LockToken) async throws(OperationError) {
         guard let seen = await agents.observe([name], cluster)[name], seen.hasData || !seen.identity.isEmpty else { return }
-        try await fleet.control(held, [name], [.stop, .disable])
+        try await fleet.control(lock, [name], [.stop, .disable])
         try await fleet.waitUntilDown(name)
-        events.log(name, "data quarantined: \(try await fleet.quarantineData(held, name, "returned"))")
+        events.log(name, "data quarantined: \(try await fleet.quarantineData(lock, name, "returned"))")
     }
 
     /// Promotes the learner once it is at most 250 entries behind the most advanced member.
@@ -211,12 +211,12 @@ package struct MembershipChanger: FleetComponent {
     }
 
     private func remove(
-        _ name: String, _ isDead: Bool, _ before: Ledger, _ held: LockToken, _ plan: ChangePlan, tolerance: Int, isChanged: Bool
+        _ name: String, _ isDead: Bool, _ before: Ledger, _ lock: LockToken, _ plan: ChangePlan, tolerance: Int, isChanged: Bool
     ) async throws(OperationError) -> Ledger {
         guard let entry = before.members.first(where: { $0.name == name }) else { return before }
         let (names, client) = try await healthyVoters(before, without: name)
         defer { client.close() }
-        let responses = held.hosts.contains(name)
+        let responses = lock.hosts.contains(name)
         if !isDead { try await fleet.leadership.moveAway(from: name, to: names, plan) }
         let all = try await list(client)
         if all.contains(where: { $0.peerURLs.contains(entry.peerURL) }) {
@@ -225,7 +225,7 @@ package struct MembershipChanger: FleetComponent {
         }
         if isDead && responses {
             // Its own agent stops it, so that it cannot come back in the meantime.
-            try await fleet.control(held, [name], [.stop, .disable, .mask])
+            try await fleet.control(lock, [name], [.stop, .disable, .mask])
         }
         let end = Clock.monotonic() + 60_000_000_000
         while let member = try await list(client).first(where: { $0.peerURLs.contains(entry.peerURL) }) {
@@ -244,17 +244,17 @@ package struct MembershipChanger: FleetComponent {
         ledger.members.removeAll { $0.name == name }
         ledger.generation += 1
         if responses {
-            try await fleet.control(held, [name], [.stop, .disable, .mask])
+            try await fleet.control(lock, [name], [.stop, .disable, .mask])
             try await fleet.waitUntilDown(name)
-            events.log(name, "data quarantined: \(try await fleet.quarantineData(held, name, "removed"))")
+            events.log(name, "data quarantined: \(try await fleet.quarantineData(lock, name, "removed"))")
         }
-        try await fleet.publish(ledger, held)
-        await fleet.revocations.revoke(held, name, returns: plan.steps.contains { $0.action == .add(name) })
+        try await fleet.publish(ledger, lock)
+        await fleet.revocations.revoke(lock, name, returns: plan.steps.contains { $0.action == .add(name) })
         return ledger
     }
 
     /// Undoes an unfinished addition: removes the learner and sets its data aside.
-    package func removeLearners(_ held: LockToken) async throws(OperationError) {
+    package func removeLearners(_ lock: LockToken) async throws(OperationError) {
         let view = await fleet.observe()
         guard var ledger = view.ledger, ledger.state == .active else {
             throw OperationError(code: 3, text: "the cluster has no active membership ledger")
@@ -274,39 +274,39 @@ package struct MembershipChanger: FleetComponent {
             } catch {
                 throw OperationError(code: 4, text: "the learner \(host.name) cannot be removed: \(error)")
             }
-            if held.hosts.contains(host.name) {
-                try await fleet.control(held, [host.name], [.stop, .disable, .mask])
+            if lock.hosts.contains(host.name) {
+                try await fleet.control(lock, [host.name], [.stop, .disable, .mask])
                 try await fleet.waitUntilDown(host.name)
-                events.log(host.name, "data quarantined: \(try await fleet.quarantineData(held, host.name, "aborted"))")
+                events.log(host.name, "data quarantined: \(try await fleet.quarantineData(lock, host.name, "aborted"))")
             }
-            await fleet.revocations.revoke(held, host.name)
+            await fleet.revocations.revoke(lock, host.name)
             events.log(host.name, "the learner was removed")
         }
         let left = try await list(client)
         ledger.members = ledger.members.filter { entry in left.contains { $0.peerURLs.contains(entry.peerURL) } }
         ledger.generation += 1
-        do throws(OperationError) { try await fleet.publish(ledger, held) } catch {
+        do throws(OperationError) { try await fleet.publish(ledger, lock) } catch {
             // Members are what they were. A host that refuses its files must not keep open for ever what is given up.
             events.log("some hosts did not accept their configuration files: \(error.text). The next covey apply will retry")
         }
     }
 
     /// One host after the other, once all have their files. Running members keep running, because new certificates need no restart.
-    package func repair(_ plan: ChangePlan, _ held: LockToken) async throws(OperationError) {
+    package func repair(_ plan: ChangePlan, _ lock: LockToken) async throws(OperationError) {
         let mendings = plan.mendings
-        let progress = StepProgress(fleet, held.operation.id, mendings.count)
+        let progress = StepProgress(fleet, lock.operation.id, mendings.count)
         for (name, repairing) in mendings {
             try await progress.run("repair \(name)", repairing.summary) { () async throws(OperationError) in
-                if repairing.certificates { try await fleet.issueCertificates(held, [name]) }
-                if repairing.unit { try await self.startMember(held, name) }
+                if repairing.certificates { try await fleet.issueCertificates(lock, [name]) }
+                if repairing.unit { try await self.startMember(lock, name) }
                 if repairing.certificates { try await fleet.handshakes.verifyServedCertificates(name) }
             }
         }
     }
 
-    private func startMember(_ held: LockToken, _ name: String) async throws(OperationError) {
+    private func startMember(_ lock: LockToken, _ name: String) async throws(OperationError) {
         let me = try fleet.host(name)
-        try await fleet.control(held, [name], [.unmask, .enable, .start])
+        try await fleet.control(lock, [name], [.unmask, .enable, .start])
         try await fleet.wait(seconds: 120, "\(name) is not healthy", of: name) { [self] in
             await fleet.members([me])[name]?.isHealthy == true
         }

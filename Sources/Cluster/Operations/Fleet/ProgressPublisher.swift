@@ -9,9 +9,9 @@ package struct ProgressPublisher: FleetComponent {
 
     /// Gates are judged before there is an operation; they are told as soon as there is one.
     func publish(_ change: (inout OperationStatus) -> Void) {
-        guard let (status, held) = fleet.progressState.change(change) else { return }
-        let (fleet, request) = (fleet, CommandRequest(status, header: held.header(cluster, OperationStatus.name)))
-        for host in held.hosts {
+        guard let (status, lock) = fleet.progressState.change(change) else { return }
+        let (fleet, request) = (fleet, CommandRequest(status, header: lock.header(cluster, OperationStatus.name)))
+        for host in lock.hosts {
             Task {
                 let _: CommandResponse? = try? await fleet.agents.call(
                     host, CommandRequest<OperationStatus>.method, request, seconds: 2, isStep: false)
@@ -19,9 +19,9 @@ package struct ProgressPublisher: FleetComponent {
         }
     }
 
-    func begin(_ held: LockToken) {
-        fleet.progressState.attach(to: held)
-        publish { $0.operation = held.operation.id }
+    func begin(_ lock: LockToken) {
+        fleet.progressState.attach(to: lock)
+        publish { $0.operation = lock.operation.id }
     }
 
     func end() { fleet.progressState.attach(to: nil) }
@@ -31,27 +31,27 @@ package struct ProgressPublisher: FleetComponent {
 final class ProgressState: Sendable {
     private struct State: Sendable {
         var status = OperationStatus()
-        var held: Fleet.LockToken?
+        var lock: Fleet.LockToken?
     }
 
     private let state = Mutex(State())
 
-    func attach(to held: Fleet.LockToken?) {
+    func attach(to lock: Fleet.LockToken?) {
         state.withLock { state in
-            state.held = held
-            if held == nil { state.status = OperationStatus() }
+            state.lock = lock
+            if lock == nil { state.status = OperationStatus() }
         }
     }
 
     /// Nil when nobody is to be told.
-    func change(_ body: (inout OperationStatus) -> Void) -> (status: OperationStatus, held: Fleet.LockToken)? {
+    func change(_ body: (inout OperationStatus) -> Void) -> (status: OperationStatus, lock: Fleet.LockToken)? {
         state.withLock { state in
             let before = state.status
             body(&state.status)
-            guard let held = state.held, state.status != before else { return nil }
+            guard let lock = state.lock, state.status != before else { return nil }
             // Whoever resumes the operation on another machine goes on from here.
             state.status.number = max(state.status.number + 1, Int64(Clock.wall() / 1_000_000))
-            return (state.status, held)
+            return (state.status, lock)
         }
     }
 }

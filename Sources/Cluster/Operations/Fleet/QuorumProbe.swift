@@ -12,10 +12,10 @@ package struct QuorumProbe: FleetComponent {
     /// `views`: the answers of the members, which also contain their ids.
     package func peerConnectivity(_ views: [String: MemberView]) async -> PeerConnectivity {
         let reachable = inventory.hosts.compactMap { host in views[host.name]?.facts.map { (host, $0.memberID) } }
-        return await withTaskGroup(of: (UInt64, Set<UInt64>?).self) { [gateway] group in
+        return await withTaskGroup(of: (UInt64, Set<UInt64>?).self) { [memberHTTP] group in
             for (host, id) in reachable {
                 group.addTask {
-                    guard case .success(let page) = await gateway.send(host.address, host.clientPort, "/metrics"), page.status == 200
+                    guard case .success(let page) = await memberHTTP.send(host.address, host.clientPort, "/metrics"), page.status == 200
                     else { return (id, nil) }
                     return (id, PeerConnectivity.peers(String(decoding: page.body, as: UTF8.self)))
                 }

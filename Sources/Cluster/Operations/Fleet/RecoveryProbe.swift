@@ -50,10 +50,10 @@ package struct RecoveryProbe: FleetComponent {
     }
 
     /// Sends the backup in pieces, continuing where an earlier attempt stopped.
-    func uploadBackup(_ founding: RebuildSpec, _ held: LockToken) async throws(OperationError) {
-        guard let backup = founding.backup else { return }
-        let host = founding.host
-        guard var offset = try await fleet.execute(ReceiveBackupCommand(founding), held, on: host).facts.uint64 else {
+    func uploadBackup(_ newCluster: RebuildSpec, _ lock: LockToken) async throws(OperationError) {
+        guard let backup = newCluster.backup else { return }
+        let host = newCluster.host
+        guard var offset = try await fleet.execute(ReceiveBackupCommand(newCluster), lock, on: host).facts.uint64 else {
             throw OperationError(text: "\(host) did not report how much of \(backup.path) it has received")
         }
         guard offset < backup.bytes else { return }
@@ -64,7 +64,7 @@ package struct RecoveryProbe: FleetComponent {
             guard rounds > 0 else { throw OperationError(text: "the upload of \(backup.path) to \(host) is not making progress") }
             rounds -= 1
             let chunk = AgentPB.UploadReleaseRequest(
-                header: held.header(cluster, "upload"), sha256: backup.sha256, offset: offset, data: try file.read(at: offset))
+                header: lock.header(cluster, "upload"), sha256: backup.sha256, offset: offset, data: try file.read(at: offset))
             let response: AgentPB.UploadReleaseResponse = try await agents.call(host, RPC.Agent.uploadRelease, chunk, seconds: 30)
             offset = response.received
             try fleet.checkInterruption(before: "completing the upload of \(backup.path) to \(host)")

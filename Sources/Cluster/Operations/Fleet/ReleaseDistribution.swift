@@ -14,7 +14,7 @@ package struct ReleaseDistribution: FleetComponent {
     /// Installs the program on each host and returns the version slots: from the inventory's program, or from the host's own
     /// package. Does nothing for an installed upstream program.
     @discardableResult
-    package func stage(_ held: LockToken, _ hosts: [String]) async throws(OperationError) -> [String: String] {
+    package func stage(_ lock: LockToken, _ hosts: [String]) async throws(OperationError) -> [String: String] {
         guard inventory.installedBinary == nil else { return [:] }
         let artifact = try ReleaseArtifact(inventory)
         if let artifact, artifact.signature.isEmpty {
@@ -24,9 +24,9 @@ package struct ReleaseDistribution: FleetComponent {
         do throws(OperationError) {
             try await agents.runOnAll(hosts) { [self] host throws(OperationError) in
                 if let artifact {
-                    releases.add(host, try await send(held, artifact, host))
+                    releases.add(host, try await send(lock, artifact, host))
                 } else {
-                    releases.add(host, try await install(held, host, ""))
+                    releases.add(host, try await install(lock, host, ""))
                 }
             }
         } catch {
@@ -37,20 +37,20 @@ package struct ReleaseDistribution: FleetComponent {
         return releases.all
     }
 
-    private func install(_ held: LockToken, _ host: String, _ sha256: String) async throws(OperationError) -> String {
+    private func install(_ lock: LockToken, _ host: String, _ sha256: String) async throws(OperationError) -> String {
         let response: AgentPB.InstallReleaseResponse = try await agents.call(
             host, RPC.Agent.installRelease,
-            AgentPB.InstallReleaseRequest(header: held.header(cluster, "install"), sha256: sha256), seconds: 30)
+            AgentPB.InstallReleaseRequest(header: lock.header(cluster, "install"), sha256: sha256), seconds: 30)
         return response.release
     }
 
-    private func send(_ held: LockToken, _ artifact: ReleaseArtifact, _ host: String) async throws(OperationError) -> String {
+    private func send(_ lock: LockToken, _ artifact: ReleaseArtifact, _ host: String) async throws(OperationError) -> String {
         let sha256 = artifact.manifest.sha256
         let offer: AgentPB.PrepareUploadResponse = try await agents.call(
             host, RPC.Agent.prepareUpload,
             AgentPB.PrepareUploadRequest(
-                header: held.header(cluster, "offer"), manifest: artifact.text, signature: artifact.signature))
-        if !offer.release.isEmpty { return try await install(held, host, sha256) }
+                header: lock.header(cluster, "offer"), manifest: artifact.text, signature: artifact.signature))
+        if !offer.release.isEmpty { return try await install(lock, host, sha256) }
         var offset = offer.received
         // One round for each piece, and more for pieces that were lost.
         var rounds = 4 * (artifact.manifest.size / UInt64(Self.chunkBytes) + 2)
@@ -62,24 +62,24 @@ package struct ReleaseDistribution: FleetComponent {
             let response: AgentPB.UploadReleaseResponse = try await agents.call(
                 host, RPC.Agent.uploadRelease,
                 AgentPB.UploadReleaseRequest(
-                    header: held.header(cluster, "upload"), sha256: sha256, offset: offset,
+                    header: lock.header(cluster, "upload"), sha256: sha256, offset: offset,
                     data: try artifact.read(at: offset, Self.chunkBytes)), seconds: 30)
             offset = response.received
         }
-        return try await install(held, host, sha256)
+        return try await install(lock, host, sha256)
     }
 
     /// The member runs the program in this slot from its next start on. `release`: nil for an installed upstream program.
-    package func activate(_ held: LockToken, _ host: String, _ release: String?) async throws(OperationError) {
+    package func activate(_ lock: LockToken, _ host: String, _ release: String?) async throws(OperationError) {
         let _: AgentPB.StepResponse = try await agents.call(
             host, RPC.Agent.activateRelease,
-            AgentPB.ActivateReleaseRequest(header: held.header(cluster, "activate"), release: release ?? ""))
+            AgentPB.ActivateReleaseRequest(header: lock.header(cluster, "activate"), release: release ?? ""))
     }
 
     /// For members that have never been started.
-    package func stageAndActivate(_ held: LockToken, _ hosts: [String]) async throws(OperationError) {
-        let releases = try await stage(held, hosts)
-        try await agents.runOnAll(hosts) { [self] host throws(OperationError) in try await activate(held, host, releases[host]) }
+    package func stageAndActivate(_ lock: LockToken, _ hosts: [String]) async throws(OperationError) {
+        let releases = try await stage(lock, hosts)
+        try await agents.runOnAll(hosts) { [self] host throws(OperationError) in try await activate(lock, host, releases[host]) }
     }
 }
 

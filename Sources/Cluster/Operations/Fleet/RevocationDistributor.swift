@@ -37,10 +37,10 @@ package struct RevocationDistributor: FleetComponent {
 
     /// Revokes the certificates that identified a host's member. `returns`: a new member is about to be made on the same host, with
     /// the certificates that were prepared for it.
-    package func revoke(_ held: LockToken, _ name: String, returns: Bool = false) async {
+    package func revoke(_ lock: LockToken, _ name: String, returns: Bool = false) async {
         let seen = await agents.observe(inventory.hosts.map(\.name), cluster)
         var theirs = issued(seen).filter { $0.owner == name && $0.ca != IntermediateCAKind.agent.rawValue }
-        // A certificate that is in no book may still be found on the host.
+        // A certificate that is in no index may still be found on the host.
         for leaf in seen[name]?.certificates ?? [] where !leaf.isExternal && !leaf.serial.isEmpty {
             guard let kind = CertificateKind(rawValue: leaf.name) else { continue }
             theirs.append(.init(ca: kind.ca.rawValue, serial: leaf.serial, owner: name, notAfter: leaf.notAfter))
@@ -49,13 +49,13 @@ package struct RevocationDistributor: FleetComponent {
             let prepared = Set((seen[name]?.certificates ?? []).map(\.serial))
             theirs.removeAll { prepared.contains($0.serial) }
         }
-        for (host, reason) in await distribute(held, theirs.map { $0.revoked(at: Self.now) }) where host != name {
+        for (host, reason) in await distribute(lock, theirs.map { $0.revoked(at: Self.now) }) where host != name {
             events.log(host, "still accepts certificates of \(name): \(reason); retry later: covey ca distribute -f \(file.path)")
         }
     }
 
     /// Tells every host what it does not know yet. Returns the hosts that could not be told, with the reason.
-    package func distribute(_ held: LockToken, _ more: [AgentPB.IssuedCertificate] = []) async -> [String: String] {
+    package func distribute(_ lock: LockToken, _ more: [AgentPB.IssuedCertificate] = []) async -> [String: String] {
         let names = inventory.hosts.map(\.name)
         let seen = await agents.observe(names, cluster)
         // Agents of hosts that are no longer in the inventory.
@@ -74,7 +74,7 @@ package struct RevocationDistributor: FleetComponent {
         guard !all.isEmpty else { return failed }
         saveLocally(all)
         for name in names {
-            guard let agent = seen[name], held.hosts.contains(name) else {
+            guard let agent = seen[name], lock.hosts.contains(name) else {
                 failed[name] = "agent unreachable"
                 continue
             }
@@ -83,7 +83,7 @@ package struct RevocationDistributor: FleetComponent {
             if missing.isEmpty { continue }
             do throws(OperationError) {
                 let _: AgentPB.StepResponse = try await agents.call(
-                    name, RPC.Agent.revoke, AgentPB.RevokeRequest(header: held.header(cluster, "revoke"), certificates: missing))
+                    name, RPC.Agent.revoke, AgentPB.RevokeRequest(header: lock.header(cluster, "revoke"), certificates: missing))
             } catch { failed[name] = error.text }
         }
         return failed
@@ -91,12 +91,12 @@ package struct RevocationDistributor: FleetComponent {
 
     /// Keeps the list on this machine too, for hosts that are away and in case no remaining host knows it.
     private func saveLocally(_ all: [AgentPB.IssuedCertificate]) {
-        guard let book = identity.caSet?.revoked else { return }
+        guard let index = identity.caSet?.revoked else { return }
         do throws(PKIError) {
-            let has = Set(try book.all(now: Self.now).map(\.serial))
-            try book.add(all.filter { !has.contains($0.serial) }, now: Self.now)
+            let has = Set(try index.all(now: Self.now).map(\.serial))
+            try index.add(all.filter { !has.contains($0.serial) }, now: Self.now)
         } catch {
-            events.log("cannot record the revocations in \(book.path): \(error)")
+            events.log("cannot record the revocations in \(index.path): \(error)")
         }
     }
 

@@ -65,8 +65,8 @@ package struct SafetyFactsCollector: FleetComponent {
             let staying = present.filter {
                 seen[$0.name] != nil && facts.voters[$0.name]?.isHealthy == true && !context.leaving.contains($0.name)
             }
-            let coming = inventory.hosts.filter { context.joining.contains($0.name) && seen[$0.name] != nil }
-            facts.connectivity = await fleet.handshakes.connectivity(members: staying, coming: coming)
+            let joining = inventory.hosts.filter { context.joining.contains($0.name) && seen[$0.name] != nil }
+            facts.connectivity = await fleet.handshakes.connectivity(members: staying, joining: joining)
         }
         return facts
     }
@@ -113,7 +113,7 @@ package struct SafetyFactsCollector: FleetComponent {
         async -> JSONValue?
     {
         guard
-            case .success(let response) = await gateway.send(
+            case .success(let response) = await memberHTTP.send(
                 host.address, host.clientPort, path, .object(body), timeoutSeconds: seconds),
             response.status == 200
         else { return nil }

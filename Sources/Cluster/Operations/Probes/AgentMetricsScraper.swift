@@ -7,10 +7,10 @@ package enum AgentMetricsScraper {
     private static let timeoutSeconds: UInt64 = 2
 
     /// What this host's own agent says about the host; nil when it has no page here.
-    package static func scrapeLocalAgent(_ inventory: Inventory, _ gateway: MemberHTTPClient) async -> HostFindingMessages? {
+    package static func scrapeLocalAgent(_ inventory: Inventory, _ memberHTTP: MemberHTTPClient) async -> HostFindingMessages? {
         // When all hosts are on one machine, nobody can tell which of them this is.
         guard !inventory.hosts.contains(where: { AddressText.isLoopback($0.address) }) else { return nil }
-        let response = await gateway.send(
+        let response = await memberHTTP.send(
             "127.0.0.1", HostMetrics.browserPort, "/status.json", isTLS: false, timeoutSeconds: timeoutSeconds)
         guard case .success(let page) = response, page.status == 200 else { return nil }
         let cluster = page.json?["clusters"]?.array?.first { $0["status"]?["cluster"]?.string == inventory.name }
@@ -18,11 +18,12 @@ package enum AgentMetricsScraper {
     }
 
     /// The pages by host. Hosts that do not answer are missing.
-    package static func scrape(_ hosts: [Inventory.Host], _ cluster: String, _ gateway: MemberHTTPClient) async -> [String: HostMetrics] {
+    package static func scrape(_ hosts: [Inventory.Host], _ cluster: String, _ memberHTTP: MemberHTTPClient) async -> [String: HostMetrics]
+    {
         await withTaskGroup(of: (String, HostMetrics?).self) { group in
             for host in hosts {
                 group.addTask {
-                    let response = await gateway.send(
+                    let response = await memberHTTP.send(
                         host.address, HostMetrics.port, "/metrics", isTLS: false, timeoutSeconds: timeoutSeconds)
                     guard case .success(let page) = response, page.status == 200 else { return (host.name, nil) }
                     return (host.name, HostMetrics(String(decoding: page.body, as: UTF8.self), of: cluster))

@@ -16,12 +16,12 @@ package struct BootstrapVerifier {
         package var memberIDs: [String: String]
     }
 
-    package let gateway: MemberHTTPClient
+    package let memberHTTP: MemberHTTPClient
     package let hosts: [Inventory.Host]
     package let ledger: Ledger
 
-    package init(gateway: MemberHTTPClient, hosts: [Inventory.Host], ledger: Ledger) {
-        self.gateway = gateway
+    package init(memberHTTP: MemberHTTPClient, hosts: [Inventory.Host], ledger: Ledger) {
+        self.memberHTTP = memberHTTP
         self.hosts = hosts
         self.ledger = ledger
     }
@@ -104,7 +104,7 @@ package struct BootstrapVerifier {
     }
 
     private func post(_ host: Inventory.Host, _ path: String, _ body: JSONValue) async throws(Failure) -> JSONValue {
-        switch await gateway.send(host.address, host.clientPort, path, body, timeoutSeconds: 10) {
+        switch await memberHTTP.send(host.address, host.clientPort, path, body, timeoutSeconds: 10) {
         case .failure(let error): throw Failure(description: "\(host.name) \(path): \(error)")
         case .success(let response):
             guard response.status == 200, let json = response.json else {

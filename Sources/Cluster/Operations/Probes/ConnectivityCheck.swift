@@ -16,30 +16,30 @@ package enum ConnectivityCheck {
     package static let port = "port"
 
     package static func probeAll(
-        _ edges: [AgentPB.ProbeTarget], _ probe: @escaping @Sendable (AgentPB.ProbeTarget) -> HandshakeProbe?
+        _ targets: [AgentPB.ProbeTarget], _ probe: @escaping @Sendable (AgentPB.ProbeTarget) -> HandshakeProbe?
     ) async -> [AgentPB.Handshake] {
         await withTaskGroup(of: (Int, AgentPB.Handshake).self) { group in
-            for (i, edge) in edges.enumerated() {
+            for (i, target) in targets.enumerated() {
                 group.addTask {
                     let result = await runBlocking { () -> AgentPB.Handshake in
-                        if edge.role == port {
-                            let problem = PortProbe.problem(edge.address, Int(clamping: edge.port))
-                            return AgentPB.Handshake(failure: problem.map { $0 + resolutionNote(edge.address) } ?? "")
+                        if target.role == port {
+                            let problem = PortProbe.problem(target.address, Int(clamping: target.port))
+                            return AgentPB.Handshake(failure: problem.map { $0 + resolutionNote(target.address) } ?? "")
                         }
-                        guard let probe = probe(edge) else {
-                            return AgentPB.Handshake(failure: "unknown port role \"\(edge.role)\"")
+                        guard let probe = probe(target) else {
+                            return AgentPB.Handshake(failure: "unknown port role \"\(target.role)\"")
                         }
                         do throws(HandshakeProbe.Failure) {
                             let shown = try probe.handshakeWithRetries(
-                                edge.address, Int(clamping: edge.port), name: edge.name.isEmpty ? edge.address : edge.name)
+                                target.address, Int(clamping: target.port), name: target.name.isEmpty ? target.address : target.name)
                             return AgentPB.Handshake(
                                 serial: Hexadecimal.encode(shown.serial), notAfter: shown.notAfter)
-                        } catch { return AgentPB.Handshake(failure: error.description + resolutionNote(edge.address)) }
+                        } catch { return AgentPB.Handshake(failure: error.description + resolutionNote(target.address)) }
                     }
                     return (i, result)
                 }
             }
-            var all = [AgentPB.Handshake](repeating: AgentPB.Handshake(), count: edges.count)
+            var all = [AgentPB.Handshake](repeating: AgentPB.Handshake(), count: targets.count)
             for await (i, result) in group { all[i] = result }
             return all
         }

@@ -8,9 +8,9 @@ import Primitives
 
 extension MemberView {
     /// Asks for health and facts at the same time.
-    package static func observe(_ host: Inventory.Host, _ gateway: MemberHTTPClient) async -> MemberView {
-        async let healthResponse = gateway.send(host.address, host.clientPort, "/health")
-        async let facts = Facts.ask(host, gateway)
+    package static func observe(_ host: Inventory.Host, _ memberHTTP: MemberHTTPClient) async -> MemberView {
+        async let healthResponse = memberHTTP.send(host.address, host.clientPort, "/health")
+        async let facts = Facts.ask(host, memberHTTP)
         let health = await healthResponse
         var view = MemberView(health: .healthy, facts: await facts)
         switch health {
@@ -23,18 +23,18 @@ extension MemberView {
                 view.health = .unhealthy(reason.isEmpty ? "HTTP status \(response.status)" : reason)
             }
         }
-        if case .unhealthy = view.health, view.facts?.isOutOfSpace == true, await serves(host, gateway) {
+        if case .unhealthy = view.health, view.facts?.isOutOfSpace == true, await serves(host, memberHTTP) {
             view.health = .healthy
         }
         return view
     }
 
     /// A member that is out of space reports that it is unhealthy, but it still votes and reads. The alarm says the rest.
-    private static func serves(_ host: Inventory.Host, _ gateway: MemberHTTPClient) async -> Bool {
+    private static func serves(_ host: Inventory.Host, _ memberHTTP: MemberHTTPClient) async -> Bool {
         let request = JSONValue.object([
             .init("key", .string(Base64.encode([0]))), .init("count_only", .bool(true)),
         ])
-        guard case .success(let response) = await gateway.send(host.address, host.clientPort, "/v3/kv/range", request)
+        guard case .success(let response) = await memberHTTP.send(host.address, host.clientPort, "/v3/kv/range", request)
         else { return false }
         return response.status == 200
     }
@@ -42,9 +42,9 @@ extension MemberView {
 
 extension MemberView.Facts {
     /// Nil when the member does not answer.
-    package static func ask(_ host: Inventory.Host, _ gateway: MemberHTTPClient) async -> Self? {
+    package static func ask(_ host: Inventory.Host, _ memberHTTP: MemberHTTPClient) async -> Self? {
         guard
-            case .success(let response) = await gateway.send(
+            case .success(let response) = await memberHTTP.send(
                 host.address, host.clientPort, "/v3/maintenance/status", .object([])), response.status == 200
         else { return nil }
         return response.json.flatMap { Self($0) }
@@ -52,25 +52,25 @@ extension MemberView.Facts {
 }
 
 extension [String: MemberView] {
-    package static func observe(_ hosts: [Inventory.Host], _ gateway: MemberHTTPClient) async -> Self {
+    package static func observe(_ hosts: [Inventory.Host], _ memberHTTP: MemberHTTPClient) async -> Self {
         var views = await withTaskGroup(of: (String, MemberView).self) { group in
-            for host in hosts { group.addTask { (host.name, await MemberView.observe(host, gateway)) } }
+            for host in hosts { group.addTask { (host.name, await MemberView.observe(host, memberHTTP)) } }
             var views: [String: MemberView] = [:]
             for await (name, view) in group { views[name] = view }
             return views
         }
-        await views.recheckLaggingMembers(hosts, gateway)
+        await views.recheckLaggingMembers(hosts, memberHTTP)
         return views
     }
 
     /// Members answer one after the other, and a cluster with ten thousand writes a second is hundreds of entries further at the
     /// second answer. A member is behind if half a second later it still has not applied what the longest log had then.
-    private mutating func recheckLaggingMembers(_ hosts: [Inventory.Host], _ gateway: MemberHTTPClient) async {
+    private mutating func recheckLaggingMembers(_ hosts: [Inventory.Host], _ memberHTTP: MemberHTTPClient) async {
         let (longest, end) = (longestLog, Clock.monotonic() + 500_000_000)
         let behind = hosts.filter { lag(of: $0.name) ?? 0 > MemberView.lagMax }
         await withTaskGroup(of: (String, UInt64).self) { group in
             for host in behind {
-                group.addTask { (host.name, await Self.applied(host, upTo: longest, until: end, gateway)) }
+                group.addTask { (host.name, await Self.applied(host, upTo: longest, until: end, memberHTTP)) }
             }
             for await (name, index) in group where index > self[name]?.facts?.appliedIndex ?? .max {
                 self[name]?.facts?.appliedIndex = index
@@ -79,12 +79,12 @@ extension [String: MemberView] {
     }
 
     private static func applied(
-        _ host: Inventory.Host, upTo wanted: UInt64, until end: UInt64, _ gateway: MemberHTTPClient
+        _ host: Inventory.Host, upTo wanted: UInt64, until end: UInt64, _ memberHTTP: MemberHTTPClient
     ) async -> UInt64 {
         var index: UInt64 = 0
         repeat {
             try? await Task.sleep(for: .milliseconds(50))  // tasks are not cancelled
-            index = await MemberView.Facts.ask(host, gateway)?.appliedIndex ?? index
+            index = await MemberView.Facts.ask(host, memberHTTP)?.appliedIndex ?? index
         } while index < wanted && Clock.monotonic() < end
         return index
     }

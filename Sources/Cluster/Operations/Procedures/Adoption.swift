@@ -23,19 +23,19 @@ package struct Adoption: Procedure {
         _ = try await currentLedger(fleet)
     }
 
-    package func steps(_ fleet: Fleet, _ held: Fleet.LockToken, isResuming: Bool) async throws(OperationError) -> [ProcedureStep] {
+    package func steps(_ fleet: Fleet, _ lock: Fleet.LockToken, isResuming: Bool) async throws(OperationError) -> [ProcedureStep] {
         let names = fleet.inventory.voters.map(\.name)
         let certificates = ProcedureStep.step(
             "certificates", "copied from the servers' locations, and tracked for renewals"
         ) {
-            fleet, held throws(OperationError) in try await fleet.issueCertificates(held, names)
+            fleet, lock throws(OperationError) in try await fleet.issueCertificates(lock, names)
         }
         // Without TLS there are none.
         return (CARole.inUse(fleet.inventory).isEmpty ? [] : [certificates]) + [
-            .step("records", "written on every host; the members keep running") { fleet, held throws(OperationError) in
+            .step("records", "written on every host; the members keep running") { fleet, lock throws(OperationError) in
                 var ledger = try await currentLedger(fleet)
                 ledger.adopt(fleet.inventory)
-                try await fleet.publish(ledger, held)
+                try await fleet.publish(ledger, lock)
             },
             .step("verify", "all members agree on membership, are healthy, and run under their own units") {
                 fleet, _ throws(OperationError) in
@@ -55,10 +55,10 @@ package struct Adoption: Procedure {
     }
 
     /// Nobody was touched: the records are taken back, and that is all.
-    package func rollBack(_ fleet: Fleet, _ held: Fleet.LockToken) async throws(OperationError) {
+    package func rollBack(_ fleet: Fleet, _ lock: Fleet.LockToken) async throws(OperationError) {
         let view = await fleet.observe()
         for name in view.agents.filter({ !$0.value.ledger.isEmpty }).keys.sorted() {
-            let request = AgentPB.WriteLedgerRequest(header: held.header(fleet.cluster, "discard"))
+            let request = AgentPB.WriteLedgerRequest(header: lock.header(fleet.cluster, "discard"))
             let _: AgentPB.StepResponse = try await fleet.agents.call(name, RPC.Agent.writeLedger, request, isSafe: false)
         }
     }
@@ -78,7 +78,7 @@ package struct Adoption: Procedure {
 
     /// Every member lists the inventory's names and URLs. Nothing is written.
     private func verifyMembers(_ fleet: Fleet, _ ledger: Ledger) async throws(OperationError) -> BootstrapVerifier.VerifiedCluster {
-        let proof = BootstrapVerifier(gateway: fleet.gateway, hosts: fleet.inventory.voters, ledger: ledger)
+        let proof = BootstrapVerifier(memberHTTP: fleet.memberHTTP, hosts: fleet.inventory.voters, ledger: ledger)
         do throws(BootstrapVerifier.Failure) { return try await proof.run(withCanary: false) } catch {
             throw OperationError(
                 code: 3, text: "\(error.description)\nCovey queries members through their JSON gateway: see --enable-grpc-gateway.")

@@ -14,10 +14,10 @@ package struct CADistribution: Procedure {
 
     package var isComplete: Bool { missing.hosts.withLock { $0.isEmpty } }
 
-    package func steps(_ fleet: Fleet, _ held: Fleet.LockToken, isResuming: Bool) async -> [ProcedureStep] {
+    package func steps(_ fleet: Fleet, _ lock: Fleet.LockToken, isResuming: Bool) async -> [ProcedureStep] {
         [
-            .selfReporting { [missing] fleet, held in
-                let found = await fleet.intermediateCAs.distribute(held)
+            .selfReporting { [missing] fleet, lock in
+                let found = await fleet.intermediateCAs.distribute(lock)
                 missing.hosts.withLock { $0 = found }
             }
         ]

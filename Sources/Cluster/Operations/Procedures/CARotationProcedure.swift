@@ -74,11 +74,11 @@ package struct CARotationProcedure: Procedure {
         if !parameters.isCompromised { try await fleet.runSafetyChecks(context, SafetyCheckOverrides(), view) }
     }
 
-    package func steps(_ fleet: Fleet, _ held: Fleet.LockToken, isResuming: Bool) async -> [ProcedureStep] {
-        [.selfReporting { fleet, held throws(OperationError) in try await advance(fleet, held) }]
+    package func steps(_ fleet: Fleet, _ lock: Fleet.LockToken, isResuming: Bool) async -> [ProcedureStep] {
+        [.selfReporting { fleet, lock throws(OperationError) in try await advance(fleet, lock) }]
     }
 
-    private func advance(_ first: Fleet, _ held: Fleet.LockToken) async throws(OperationError) {
+    private func advance(_ first: Fleet, _ lock: Fleet.LockToken) async throws(OperationError) {
         var fleet = first
         var done: CARotation.Step?
         while true {
@@ -105,7 +105,7 @@ package struct CARotationProcedure: Procedure {
                 }
                 fleet.events.log("created \(store.names.next ?? ""); it does not issue certificates yet")
             case .trust(let names, let caSet):
-                try await fleet.trust(held, names, TrustCAsCommand(role: parameters.role, bundle: store.bundle(of: caSet)))
+                try await fleet.trust(lock, names, TrustCAsCommand(role: parameters.role, bundle: store.bundle(of: caSet)))
                 continue
             case .activate:
                 try fleet.updateCAStore { () throws(PKIError) in
@@ -114,7 +114,7 @@ package struct CARotationProcedure: Procedure {
                 }
                 fleet.events.log("every host trusts both CAs; \(store.names.current) now issues the certificates")
             case .reissue(let names):
-                try await fleet.reissue(held, names, parameters.role)
+                try await fleet.reissue(lock, names, parameters.role)
                 continue
             case .wait(let clients):
                 remainingClients.clients.withLock { $0 = clients }
@@ -151,7 +151,7 @@ extension Fleet {
     /// Uses the certificates that this machine has now. Connections that began with the earlier ones end, because members count
     /// them.
     fileprivate func withReloadedCredentials() async throws(OperationError) -> Fleet {
-        await gateway.resetConnections()
+        await memberHTTP.resetConnections()
         return try Fleet(self, file, text, caSet.directory)
     }
 
@@ -224,8 +224,9 @@ extension Fleet {
     package func clientCertificateUsage() async -> [String: ClientCertificateUsage?] {
         let members = await observe().ledger?.members.map(\.name) ?? []
         let hosts = inventory.hosts.filter { members.contains($0.name) }
-        let responses = await hosts.concurrentMap { [gateway] host -> ClientCertificateUsage? in
-            guard case .success(let response) = await gateway.send(host.address, host.clientPort, "/covey/clients"), response.status == 200
+        let responses = await hosts.concurrentMap { [memberHTTP] host -> ClientCertificateUsage? in
+            guard case .success(let response) = await memberHTTP.send(host.address, host.clientPort, "/covey/clients"),
+                response.status == 200
             else { return nil }
             return response.json.flatMap { ClientCertificateUsage($0) }
         }
@@ -235,24 +236,24 @@ extension Fleet {
     // MARK: Acting
 
     /// One host after the other. Each must show the change on its ports, or its old bundle comes back.
-    fileprivate func trust(_ held: LockToken, _ names: [String], _ wanted: TrustCAsCommand) async throws(OperationError) {
-        for name in names { events.log(name, try await execute(wanted, held, on: name, seconds: 30).evidence) }
+    fileprivate func trust(_ lock: LockToken, _ names: [String], _ wanted: TrustCAsCommand) async throws(OperationError) {
+        for name in names { events.log(name, try await execute(wanted, lock, on: name, seconds: 30).evidence) }
         // Upstream's server reads the trusted authorities only when it starts.
-        if wanted.role != .agent, inventory.installedBinary != nil { try await restarts.roll(held, only: nil, among: Set(names)) }
+        if wanted.role != .agent, inventory.installedBinary != nil { try await restarts.roll(lock, only: nil, among: Set(names)) }
     }
 
     /// Holders come first, so that nothing from the old authority is issued afterwards.
-    fileprivate func reissue(_ held: LockToken, _ names: [String], _ role: IntermediateCAKind) async throws(OperationError) {
-        if let (host, reason) = await intermediateCAs.distribute(held).sorted(by: { $0.key < $1.key }).first {
+    fileprivate func reissue(_ lock: LockToken, _ names: [String], _ role: IntermediateCAKind) async throws(OperationError) {
+        if let (host, reason) = await intermediateCAs.distribute(lock).sorted(by: { $0.key < $1.key }).first {
             throw OperationError(code: 4, text: "\(host): \(reason)")
         }
         guard role != .agent else {
-            let failed = await agentCertificates.renew(held, names, onlyDue: false).sorted { $0.key < $1.key }
+            let failed = await agentCertificates.renew(lock, names, onlyDue: false).sorted { $0.key < $1.key }
             guard let (host, reason) = failed.first else { return }
             throw OperationError(code: 4, text: "\(host): \(reason)")
         }
         for name in names {
-            try await issueCertificates(held, [name], isForced: true)
+            try await issueCertificates(lock, [name], isForced: true)
             try await handshakes.verifyServedCertificates(name)
             events.log(name, "presents certificates from the new CA")
         }

@@ -63,7 +63,7 @@ package struct ClusterChange: Sendable {
         try await fleet.withLock(
             kind, arguments + recorded(wanted), resuming: resuming, requiresAllAgents: first.makesCluster, plan: first.hash
         ) {
-            held throws(OperationError) in try await execute(first, wanted, context, fleet, held)
+            lock throws(OperationError) in try await execute(first, wanted, context, fleet, lock)
         }
         return 0
     }
@@ -114,7 +114,7 @@ package struct ClusterChange: Sendable {
 
     private func execute(
         _ first: ChangePlan, _ desired: ChangePlan.DesiredState, _ checkContext: SafetyCheckContext?, _ fleet: Fleet,
-        _ held: Fleet.LockToken
+        _ lock: Fleet.LockToken
     ) async throws(OperationError) {
         let view = await fleet.observe()
         let plan = try decide(desired, fleet, view)
@@ -122,10 +122,10 @@ package struct ClusterChange: Sendable {
             throw OperationError(code: 3, text: "the cluster has changed since the plan was computed; run the command again")
         }
         if let checkContext { try await fleet.runSafetyChecks(checkContext, desired.overrides, view, isRecheck: true) }
-        if plan.kind != .nothing { try await fleet.bootstrapper.clearDiscardedClusters(held, view) }
+        if plan.kind != .nothing { try await fleet.bootstrapper.clearDiscardedClusters(lock, view) }
         switch plan.kind {
-        case .bootstrap: try await fleet.bootstrapper.bootstrap(held, plan.ledger, startedAt: startedAt)
-        case .change, .refresh, .roll: try await fleet.membership.perform(plan, held, attestedDead: desired.attestedDead)
+        case .bootstrap: try await fleet.bootstrapper.bootstrap(lock, plan.ledger, startedAt: startedAt)
+        case .change, .refresh, .roll: try await fleet.membership.perform(plan, lock, attestedDead: desired.attestedDead)
         case .nothing: break
         }
     }

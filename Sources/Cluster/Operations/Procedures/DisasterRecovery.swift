@@ -27,42 +27,42 @@ import StateMachine
 /// After the loss of a majority: continue with the best data that is left.
 package struct QuorumLossRecovery: Procedure {
     package static let kind = "recover"
-    private let refounding: DisasterRecovery
+    private let recovery: DisasterRecovery
 
-    package init(_ founding: RebuildSpec) { refounding = DisasterRecovery(founding) }
-    package init(recorded arguments: [String]) { refounding = DisasterRecovery(recorded: arguments) }
+    package init(_ newCluster: RebuildSpec) { recovery = DisasterRecovery(newCluster) }
+    package init(recorded arguments: [String]) { recovery = DisasterRecovery(recorded: arguments) }
 
-    package var arguments: [String] { refounding.arguments }
+    package var arguments: [String] { recovery.arguments }
     package var requiresAllAgents: Bool { true }
-    package var absent: Set<String> { refounding.absent }
+    package var absent: Set<String> { recovery.absent }
 
-    package func steps(_ fleet: Fleet, _ held: Fleet.LockToken, isResuming: Bool) async throws(OperationError) -> [ProcedureStep] {
-        try await refounding.steps(fleet, held)
+    package func steps(_ fleet: Fleet, _ lock: Fleet.LockToken, isResuming: Bool) async throws(OperationError) -> [ProcedureStep] {
+        try await recovery.steps(fleet, lock)
     }
 
-    package func rollBack(_ fleet: Fleet, _ held: Fleet.LockToken) async throws(OperationError) {
-        try await refounding.rollBack(fleet, held)
+    package func rollBack(_ fleet: Fleet, _ lock: Fleet.LockToken) async throws(OperationError) {
+        try await recovery.rollBack(fleet, lock)
     }
 }
 
 /// Continue from a backup.
 package struct ClusterRestore: Procedure {
     package static let kind = "restore"
-    private let refounding: DisasterRecovery
+    private let recovery: DisasterRecovery
 
-    package init(_ founding: RebuildSpec) { refounding = DisasterRecovery(founding) }
-    package init(recorded arguments: [String]) { refounding = DisasterRecovery(recorded: arguments) }
+    package init(_ newCluster: RebuildSpec) { recovery = DisasterRecovery(newCluster) }
+    package init(recorded arguments: [String]) { recovery = DisasterRecovery(recorded: arguments) }
 
-    package var arguments: [String] { refounding.arguments }
+    package var arguments: [String] { recovery.arguments }
     package var requiresAllAgents: Bool { true }
-    package var absent: Set<String> { refounding.absent }
+    package var absent: Set<String> { recovery.absent }
 
-    package func steps(_ fleet: Fleet, _ held: Fleet.LockToken, isResuming: Bool) async throws(OperationError) -> [ProcedureStep] {
-        try await refounding.steps(fleet, held)
+    package func steps(_ fleet: Fleet, _ lock: Fleet.LockToken, isResuming: Bool) async throws(OperationError) -> [ProcedureStep] {
+        try await recovery.steps(fleet, lock)
     }
 
-    package func rollBack(_ fleet: Fleet, _ held: Fleet.LockToken) async throws(OperationError) {
-        try await refounding.rollBack(fleet, held)
+    package func rollBack(_ fleet: Fleet, _ lock: Fleet.LockToken) async throws(OperationError) {
+        try await recovery.rollBack(fleet, lock)
     }
 }
 
@@ -81,97 +81,97 @@ extension RebuildSpec {
 
 private struct DisasterRecovery: Sendable {
     /// Nil when the recorded text is not an order.
-    private let founding: RebuildSpec?
+    private let newCluster: RebuildSpec?
 
-    init(_ founding: RebuildSpec) { self.founding = founding }
+    init(_ newCluster: RebuildSpec) { self.newCluster = newCluster }
 
     private static let argumentPrefix = "--new-cluster="
 
     init(recorded arguments: [String]) {
         let text = arguments.first { $0.hasPrefix(Self.argumentPrefix) }?.dropFirst(Self.argumentPrefix.count) ?? ""
         // Text that is not JSON is not an order.
-        founding = (try? JSONValue(parsing: String(text))).flatMap { RebuildSpec($0) }
+        newCluster = (try? JSONValue(parsing: String(text))).flatMap { RebuildSpec($0) }
     }
 
-    var arguments: [String] { founding.map { [Self.argumentPrefix + $0.json.text()] } ?? [] }
-    var absent: Set<String> { Set(founding?.lost ?? []) }
+    var arguments: [String] { newCluster.map { [Self.argumentPrefix + $0.json.text()] } ?? [] }
+    var absent: Set<String> { Set(newCluster?.lost ?? []) }
 
     private func spec() throws(OperationError) -> RebuildSpec {
-        guard let founding else {
+        guard let newCluster else {
             throw OperationError(code: 3, text: "the operation's record is incomplete; abort it: covey op abort")
         }
-        return founding
+        return newCluster
     }
 
-    func steps(_ fleet: Fleet, _ held: Fleet.LockToken) async throws(OperationError) -> [ProcedureStep] {
+    func steps(_ fleet: Fleet, _ lock: Fleet.LockToken) async throws(OperationError) -> [ProcedureStep] {
         let spec = try spec()
         // Nobody waits for hosts that are declared off. They are looked for once, before the point of no return.
-        fleet.agents.skippedHosts.add(absent.filter { !held.hosts.contains($0) })
+        fleet.agents.skippedHosts.add(absent.filter { !lock.hosts.contains($0) })
         let view = await fleet.observe()
         let host = spec.host
         // Once a host has the new ledger, the new incarnation exists, and its members must not be stopped.
         let isFounded = Self.ledger(spec, view) != nil
         let old = isFounded ? nil : view.ledger
-        let olds = held.hosts.filter { name in
+        let olds = lock.hosts.filter { name in
             name == host || view.agents[name]?.hasData == true || old?.members.contains { $0.name == name } == true
         }
         let shown = olds.joined(separator: ", ")
         let source = spec.backup == nil ? "the data of \(host)" : "the backup"
         // Only hosts that never had a member: on others, the old one may have to be started again as it was.
         let bare = fleet.inventory.voters.map(\.name).filter { name in
-            guard held.hosts.contains(name), !isFounded, let agent = view.agents[name] else { return false }
+            guard lock.hosts.contains(name), !isFounded, let agent = view.agents[name] else { return false }
             return !agent.hasData && agent.certificates.isEmpty && agent.activeRelease.isEmpty
                 && old?.members.contains { $0.name == name } != true
         }
         let ready = PreparedHosts()
-        let apiServers = spec.apiServers.filter(held.hosts.contains)
+        let apiServers = spec.apiServers.filter(lock.hosts.contains)
         let kubernetes = apiServers.joined(separator: ", ")
-        let stop = ProcedureStep.step("api servers", "stopped on \(kubernetes)") { fleet, held throws(OperationError) in
-            if !isFounded { try await fleet.apiServers.stop(apiServers, held) }
+        let stop = ProcedureStep.step("api servers", "stopped on \(kubernetes)") { fleet, lock throws(OperationError) in
+            if !isFounded { try await fleet.apiServers.stop(apiServers, lock) }
         }
-        let start = ProcedureStep.step("kubernetes", "the API servers on \(kubernetes) are ready") { fleet, held throws(OperationError) in
-            try await fleet.apiServers.start(apiServers, held)
+        let start = ProcedureStep.step("kubernetes", "the API servers on \(kubernetes) are ready") { fleet, lock throws(OperationError) in
+            try await fleet.apiServers.start(apiServers, lock)
         }
         return (apiServers.isEmpty ? [] : [stop]) + [
-            .step("fence", "old servers stopped and masked on \(shown)") { fleet, held throws(OperationError) in
+            .step("fence", "old servers stopped and masked on \(shown)") { fleet, lock throws(OperationError) in
                 if isFounded { return }
-                try await fleet.control(held, olds, [.stop, .disable, .mask])
+                try await fleet.control(lock, olds, [.stop, .disable, .mask])
                 for name in olds { try await fleet.waitUntilDown(name) }
             },
             .step("data", "\(host) created member \(spec.member) of cluster \(spec.cluster) from \(source)") {
-                fleet, held throws(OperationError) in
+                fleet, lock throws(OperationError) in
                 if isFounded { return }
-                async let others: Void = ready.prepare(bare, fleet, held)
-                let made = await Self.stageData(spec, fleet, held)
+                async let others: Void = ready.prepare(bare, fleet, lock)
+                let made = await Self.stageData(spec, fleet, lock)
                 await others
                 try made.get()
                 // This is the last moment before the point of no return.
-                try await Self.checkLostHostsStayOffline(spec, fleet, held)
+                try await Self.checkLostHostsStayOffline(spec, fleet, lock)
             },
-            .step("place", "old data quarantined on \(shown), new data activated on \(host)") { fleet, held throws(OperationError) in
-                if !isFounded { try await Self.replaceData(olds, spec, fleet, held) }
-                try await Self.distributeLedger(spec, old, fleet, held)
+            .step("place", "old data quarantined on \(shown), new data activated on \(host)") { fleet, lock throws(OperationError) in
+                if !isFounded { try await Self.replaceData(olds, spec, fleet, lock) }
+                try await Self.distributeLedger(spec, old, fleet, lock)
             },
-            .step("start", "\(host) is running, still closed to clients") { fleet, held throws(OperationError) in
-                try await Self.start(spec, fleet, held)
+            .step("start", "\(host) is running, still closed to clients") { fleet, lock throws(OperationError) in
+                try await Self.start(spec, fleet, lock)
             },
-            .step("members", "reachable members have rejoined") { fleet, held throws(OperationError) in
-                await Self.addOthers(spec, ready.names, fleet, held)
+            .step("members", "reachable members have rejoined") { fleet, lock throws(OperationError) in
+                await Self.addOthers(spec, ready.names, fleet, lock)
             },
-            .step("open", "open to clients") { fleet, held throws(OperationError) in
+            .step("open", "open to clients") { fleet, lock throws(OperationError) in
                 var ledger = try Self.requireLedger(spec, await fleet.observe())
                 ledger.isClosed = false
                 ledger.generation += 1
-                try await fleet.publish(ledger, held)
+                try await fleet.publish(ledger, lock)
                 await Self.logOutcome(ledger, fleet)
             },
         ] + (apiServers.isEmpty ? [] : [start])
     }
 
-    private static func stageData(_ spec: RebuildSpec, _ fleet: Fleet, _ held: Fleet.LockToken) async -> Result<Void, OperationError> {
+    private static func stageData(_ spec: RebuildSpec, _ fleet: Fleet, _ lock: Fleet.LockToken) async -> Result<Void, OperationError> {
         do throws(OperationError) {
-            try await fleet.recoveryProbe.uploadBackup(spec, held)
-            try await fleet.execute(StageDataCommand(spec), held, on: spec.host, seconds: timeout)
+            try await fleet.recoveryProbe.uploadBackup(spec, lock)
+            try await fleet.execute(StageDataCommand(spec), lock, on: spec.host, seconds: timeout)
             return .success(())
         } catch { return .failure(error) }
     }
@@ -190,13 +190,13 @@ private struct DisasterRecovery: Sendable {
     }
 
     /// A host that was thought lost may have data that nobody else has.
-    private static func checkLostHostsStayOffline(_ spec: RebuildSpec, _ fleet: Fleet, _ held: Fleet.LockToken)
+    private static func checkLostHostsStayOffline(_ spec: RebuildSpec, _ fleet: Fleet, _ lock: Fleet.LockToken)
         async throws(OperationError)
     {
-        let names = spec.lost.filter { !held.hosts.contains($0) }
+        let names = spec.lost.filter { !lock.hosts.contains($0) }
         guard !names.isEmpty else { return }
         let hosts = fleet.inventory.hosts.filter { names.contains($0.name) }
-        async let members = [String: MemberView].observe(hosts, fleet.gateway)
+        async let members = [String: MemberView].observe(hosts, fleet.memberHTTP)
         let haveData = await names.concurrentMap { name -> Bool in
             let request = AgentPB.ObserveRequest(cluster: fleet.cluster)
             // A host that does not answer has not come back.
@@ -213,33 +213,33 @@ private struct DisasterRecovery: Sendable {
     }
 
     private static func replaceData(
-        _ hosts: [String], _ spec: RebuildSpec, _ fleet: Fleet, _ held: Fleet.LockToken
+        _ hosts: [String], _ spec: RebuildSpec, _ fleet: Fleet, _ lock: Fleet.LockToken
     ) async throws(OperationError) {
         // An earlier attempt may already have put the new data in place, and then it must not be set aside.
-        let isInPlace = try await fleet.execute(StageDataCommand(spec), held, on: spec.host, seconds: timeout).facts.bool == true
+        let isInPlace = try await fleet.execute(StageDataCommand(spec), lock, on: spec.host, seconds: timeout).facts.bool == true
         for name in hosts where name != spec.host || !isInPlace {
             fleet.events.log(
-                name, "data quarantined: \(try await fleet.quarantineData(held, name, spec.backup == nil ? "recovered" : "restored"))")
+                name, "data quarantined: \(try await fleet.quarantineData(lock, name, spec.backup == nil ? "recovered" : "restored"))")
         }
-        try await fleet.execute(ActivateStagedDataCommand(spec), held, on: spec.host)
+        try await fleet.execute(ActivateStagedDataCommand(spec), lock, on: spec.host)
     }
 
     // MARK: The ledger
 
     private static func distributeLedger(
-        _ spec: RebuildSpec, _ old: Ledger?, _ fleet: Fleet, _ held: Fleet.LockToken
+        _ spec: RebuildSpec, _ old: Ledger?, _ fleet: Fleet, _ lock: Fleet.LockToken
     ) async throws(OperationError) {
         let view = await fleet.observe()
-        for name in held.hosts {
+        for name in lock.hosts {
             guard let there = view.agents[name].flatMap({ Ledger(text: $0.ledger) }), there.token != spec.token else { continue }
             let _: AgentPB.StepResponse = try await fleet.agents.call(
-                name, RPC.Agent.writeLedger, AgentPB.WriteLedgerRequest(header: held.header(fleet.cluster, "discard")), isSafe: false)
+                name, RPC.Agent.writeLedger, AgentPB.WriteLedgerRequest(header: lock.header(fleet.cluster, "discard")), isSafe: false)
         }
         let ledger: Ledger
         if let there = Self.ledger(spec, view) { ledger = there } else { ledger = try first(spec, old, fleet) }
         // Written first to the host that begins. From then on the operation is continued, never started anew.
-        try await fleet.writeLedger(held, ledger, to: [spec.host])
-        try await fleet.writeLedger(held, ledger, to: held.hosts.filter { $0 != spec.host })
+        try await fleet.writeLedger(lock, ledger, to: [spec.host])
+        try await fleet.writeLedger(lock, ledger, to: lock.hosts.filter { $0 != spec.host })
     }
 
     private static func first(_ spec: RebuildSpec, _ old: Ledger?, _ fleet: Fleet) throws(OperationError) -> Ledger {
@@ -265,7 +265,7 @@ private struct DisasterRecovery: Sendable {
 
     // MARK: Members
 
-    private static func start(_ spec: RebuildSpec, _ fleet: Fleet, _ held: Fleet.LockToken) async throws(OperationError) {
+    private static func start(_ spec: RebuildSpec, _ fleet: Fleet, _ lock: Fleet.LockToken) async throws(OperationError) {
         let view = await fleet.observe()
         let ledger = try requireLedger(spec, view)
         // The other members have joined by now, so this one was started before.
@@ -273,11 +273,11 @@ private struct DisasterRecovery: Sendable {
         let (name, agent) = (spec.host, view.agents[spec.host])
         // The host may not have had a member before, and then it has no certificates.
         if agent?.certificates.isEmpty != false || agent?.certificates.contains(where: { !$0.problem.isEmpty }) == true {
-            try await fleet.issueCertificates(held, [name])
+            try await fleet.issueCertificates(lock, [name])
         }
-        if agent?.activeRelease.isEmpty != false { try await fleet.releaseDistribution.stageAndActivate(held, [name]) }
-        try await fleet.render(held, [name])
-        try await fleet.control(held, [name], [.unmask, .enable, .start])
+        if agent?.activeRelease.isEmpty != false { try await fleet.releaseDistribution.stageAndActivate(lock, [name]) }
+        try await fleet.render(lock, [name])
+        try await fleet.control(lock, [name], [.unmask, .enable, .start])
         let host = try fleet.host(name)
         try await fleet.wait(seconds: timeout, "\(name) is not healthy", of: name) {
             await fleet.members([host])[name]?.isHealthy == true
@@ -289,19 +289,19 @@ private struct DisasterRecovery: Sendable {
     }
 
     /// Adds the other members one by one. If one of them fails, the others still join, and clients are served.
-    private static func addOthers(_ spec: RebuildSpec, _ ready: Set<String>, _ fleet: Fleet, _ held: Fleet.LockToken) async {
-        for name in fleet.inventory.voters.map(\.name) where name != spec.host && held.hosts.contains(name) {
-            do throws(OperationError) { try await add(name, isReady: ready.contains(name), spec, fleet, held) } catch {
+    private static func addOthers(_ spec: RebuildSpec, _ ready: Set<String>, _ fleet: Fleet, _ lock: Fleet.LockToken) async {
+        for name in fleet.inventory.voters.map(\.name) where name != spec.host && lock.hosts.contains(name) {
+            do throws(OperationError) { try await add(name, isReady: ready.contains(name), spec, fleet, lock) } catch {
                 fleet.events.log(name, "did not rejoin: \(error.text)")
                 // A learner that never arrives would block the next one.
-                do throws(OperationError) { try await fleet.membership.removeLearners(held) } catch { fleet.events.log(name, error.text) }
+                do throws(OperationError) { try await fleet.membership.removeLearners(lock) } catch { fleet.events.log(name, error.text) }
             }
         }
-        _ = await fleet.intermediateCAs.distribute(held)
+        _ = await fleet.intermediateCAs.distribute(lock)
     }
 
     private static func add(
-        _ name: String, isReady: Bool, _ spec: RebuildSpec, _ fleet: Fleet, _ held: Fleet.LockToken
+        _ name: String, isReady: Bool, _ spec: RebuildSpec, _ fleet: Fleet, _ lock: Fleet.LockToken
     ) async throws(OperationError) {
         let view = await fleet.observe()
         let members = try requireLedger(spec, view).members.filter(\.wasStarted).map(\.name)
@@ -312,7 +312,7 @@ private struct DisasterRecovery: Sendable {
         do throws(ChangePlan.Refusal) { plan = try ChangePlan.decide(desired, fleet.observedState(view)) } catch {
             throw OperationError(code: 4, text: "\(error)")
         }
-        try await fleet.membership.perform(plan, held, attestedDead: [], ready: isReady ? [name] : [], isLast: false)
+        try await fleet.membership.perform(plan, lock, attestedDead: [], ready: isReady ? [name] : [], isLast: false)
     }
 
     private static func logOutcome(_ ledger: Ledger, _ fleet: Fleet) async {
@@ -334,22 +334,22 @@ private struct DisasterRecovery: Sendable {
     // MARK: The way back
 
     /// As long as the new data is not in place, it can be set aside and the old servers started again.
-    func rollBack(_ fleet: Fleet, _ held: Fleet.LockToken) async throws(OperationError) {
-        guard let founding else { return }
+    func rollBack(_ fleet: Fleet, _ lock: Fleet.LockToken) async throws(OperationError) {
+        guard let newCluster else { return }
         let view = await fleet.observe()
-        guard Self.ledger(founding, view) == nil else {
+        guard Self.ledger(newCluster, view) == nil else {
             throw OperationError(
                 code: 3, text: "the new data is already active, which cannot be undone automatically; to continue: covey op resume")
         }
-        if held.hosts.contains(founding.host) { try await fleet.execute(DiscardStagedDataCommand(founding), held, on: founding.host) }
+        if lock.hosts.contains(newCluster.host) { try await fleet.execute(DiscardStagedDataCommand(newCluster), lock, on: newCluster.host) }
         let members = view.ledger?.members.map(\.name) ?? []
-        let names = held.hosts.filter { members.contains($0) }
+        let names = lock.hosts.filter { members.contains($0) }
         if !names.isEmpty {
-            try await fleet.control(held, names, [.unmask, .enable, .start])
+            try await fleet.control(lock, names, [.unmask, .enable, .start])
             fleet.events.log("restarted the members on \(names.joined(separator: ", ")) with their previous data")
         }
-        let apiServers = founding.apiServers.filter(held.hosts.contains)
-        for name in apiServers { try await fleet.execute(StartAPIServerCommand(), held, on: name) }
+        let apiServers = newCluster.apiServers.filter(lock.hosts.contains)
+        for name in apiServers { try await fleet.execute(StartAPIServerCommand(), lock, on: name) }
         if !apiServers.isEmpty { fleet.events.log("restarted the API servers on \(apiServers.joined(separator: ", "))") }
     }
 }
@@ -359,11 +359,11 @@ private final class PreparedHosts: Sendable {
     private let ready = Mutex<Set<String>>([])
     var names: Set<String> { ready.withLock { $0 } }
 
-    func prepare(_ hosts: [String], _ fleet: Fleet, _ held: Fleet.LockToken) async {
+    func prepare(_ hosts: [String], _ fleet: Fleet, _ lock: Fleet.LockToken) async {
         _ = await hosts.concurrentMap { [self] name in
             do throws(OperationError) {
-                try await fleet.issueCertificates(held, [name])
-                try await fleet.releaseDistribution.stageAndActivate(held, [name])
+                try await fleet.issueCertificates(lock, [name])
+                try await fleet.releaseDistribution.stageAndActivate(lock, [name])
                 _ = ready.withLock { $0.insert(name) }
             } catch {
                 // It is tried again when the host's turn comes, and the reason is told then.

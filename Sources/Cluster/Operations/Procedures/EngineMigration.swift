@@ -41,31 +41,31 @@ package struct EngineMigration: Procedure {
         try await fleet.runSafetyChecks(context, overrides, view)
     }
 
-    package func steps(_ fleet: Fleet, _ held: Fleet.LockToken, isResuming: Bool) async throws(OperationError) -> [ProcedureStep] {
+    package func steps(_ fleet: Fleet, _ lock: Fleet.LockToken, isResuming: Bool) async throws(OperationError) -> [ProcedureStep] {
         [
-            .selfReporting { [engine] fleet, held throws(OperationError) in
+            .selfReporting { [engine] fleet, lock throws(OperationError) in
                 try fleet.saveEngineToInventory()
-                do throws(OperationError) { try await fleet.engines.roll(held) } catch {
+                do throws(OperationError) { try await fleet.engines.roll(lock) } catch {
                     // The operation was refused or undone, and no earlier one has changed a member, so the file is restored, too.
                     let hasEnded = error.code == 3 && !isResuming || error.wasRolledBack
                     let engines = hasEnded ? await fleet.observe().agents.values.map(\.engine) : [engine]
                     if !engines.contains(engine) { try Self.former(fleet).saveEngineToInventory() }
                     throw error
                 }
-                try await Self.publish(fleet, held)
+                try await Self.publish(fleet, lock)
             }
         ]
     }
 
     /// Members that this operation has stopped or changed get their old engine back.
-    package func rollBack(_ fleet: Fleet, _ held: Fleet.LockToken) async throws(OperationError) {
-        let touched = Set(await fleet.restarts.completedHosts(held, "stop+mask"))
+    package func rollBack(_ fleet: Fleet, _ lock: Fleet.LockToken) async throws(OperationError) {
+        let touched = Set(await fleet.restarts.completedHosts(lock, "stop+mask"))
         let old = try Self.former(fleet)
-        if !touched.isEmpty { try await old.engines.roll(held, among: touched) }
+        if !touched.isEmpty { try await old.engines.roll(lock, among: touched) }
         // Members that an earlier operation has changed stay as they are, and so does the file.
         guard await fleet.observe().agents.values.allSatisfy({ $0.engine != engine }) else { return }
         try old.saveEngineToInventory()
-        try await Self.publish(old, held)
+        try await Self.publish(old, lock)
     }
 
     /// The inventory with the other engine.
@@ -75,7 +75,7 @@ package struct EngineMigration: Procedure {
     }
 
     /// Hosts without a member also get the new inventory and ledger.
-    private static func publish(_ fleet: Fleet, _ held: Fleet.LockToken) async throws(OperationError) {
+    private static func publish(_ fleet: Fleet, _ lock: Fleet.LockToken) async throws(OperationError) {
         let view = await fleet.observe()
         var ledger = try view.activeLedger()
         let digest = fleet.inventory.digest
@@ -83,7 +83,7 @@ package struct EngineMigration: Procedure {
             ledger.digest != digest || view.agents.values.contains(where: { $0.inventoryDigest != digest.hex })
         else { return }
         ledger.adopt(fleet.inventory)
-        try await fleet.publish(ledger, held)
+        try await fleet.publish(ledger, lock)
     }
 }
 

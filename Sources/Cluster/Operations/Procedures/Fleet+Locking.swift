@@ -13,38 +13,38 @@ extension Fleet {
     ) async throws(OperationError) {
         interruption.begin()
         defer { interruption.end() }
-        let held = try await acquireLock(
+        let lock = try await acquireLock(
             kind, arguments, resuming: resuming, requiresAllAgents: requiresAllAgents, without: absent, plan: plan)
         if interruption.isRequested && resuming == nil {
-            await releaseLock(held, "aborted", "interrupted before the first step")
+            await releaseLock(lock, "aborted", "interrupted before the first step")
             throw OperationError(text: "interrupted; nothing was changed")
         }
-        events.log("op \(held.operation.id) · epoch \(held.operation.epoch) · \(held.operation.owner)")
-        progressPublisher.begin(held)
+        events.log("op \(lock.operation.id) · epoch \(lock.operation.epoch) · \(lock.operation.owner)")
+        progressPublisher.begin(lock)
         defer { progressPublisher.end() }
-        do throws(OperationError) { try await act(held) } catch { throw await handleFailure(error, held, isResumed: resuming != nil) }
-        await releaseLock(held, "done", "")
+        do throws(OperationError) { try await act(lock) } catch { throw await handleFailure(error, lock, isResumed: resuming != nil) }
+        await releaseLock(lock, "done", "")
     }
 
     /// Releases the claim unless the operation has to be continued, and then says how to do that.
-    private func handleFailure(_ error: OperationError, _ held: LockToken, isResumed: Bool) async -> OperationError {
+    private func handleFailure(_ error: OperationError, _ lock: LockToken, isResumed: Bool) async -> OperationError {
         // A resumed operation was begun before. It stays open and half done, whatever refuses to continue now.
         if error.code == 3 && !isResumed {
-            await releaseLock(held, "failed", error.text)
+            await releaseLock(lock, "failed", error.text)
             return error
         }
         if error.wasRolledBack {
-            await releaseLock(held, "aborted", error.text)
+            await releaseLock(lock, "aborted", error.text)
             return error
         }
         // A recovery stops the members itself, so their silence is no news.
-        let isFenced = [QuorumLossRecovery.kind, ClusterRestore.kind].contains(held.operation.kind)
+        let isFenced = [QuorumLossRecovery.kind, ClusterRestore.kind].contains(lock.operation.kind)
         let left = isFenced ? "" : await membership.quorumAdvice().map { "current state: \($0)\n" } ?? ""
         if !isResumed && !agents.hasMadeChanges.isSet {
-            await releaseLock(held, "failed", error.text)
+            await releaseLock(lock, "failed", error.text)
             return OperationError(text: "\(error.text)\nNothing was changed, and no operation is left open.")
         }
-        let id = held.operation.id
+        let id = lock.operation.id
         let next = "next: covey op resume \(id) -f \(file.path)   |   covey op abort \(id) -f \(file.path)"
         return OperationError(code: 4, text: "STOPPED: \(error.text)\n\(left)\(next)")
     }

@@ -25,7 +25,7 @@ package struct LeaderTransfer: Procedure {
         try await fleet.runSafetyChecks(context, overrides, view)
     }
 
-    package func steps(_ fleet: Fleet, _ held: Fleet.LockToken, isResuming: Bool) async throws(OperationError) -> [ProcedureStep] {
+    package func steps(_ fleet: Fleet, _ lock: Fleet.LockToken, isResuming: Bool) async throws(OperationError) -> [ProcedureStep] {
         let ledger = try await fleet.observe().activeLedger()
         return [
             .selfReporting { [target] fleet, _ throws(OperationError) in

@@ -24,16 +24,16 @@ package protocol Procedure: Sendable {
 
     func check(_ fleet: Fleet, isResuming: Bool) async throws(OperationError)
     /// Called under the claim, with the state at that time. `isResuming`: some of the steps may already be done.
-    func steps(_ fleet: Fleet, _ held: Fleet.LockToken, isResuming: Bool) async throws(OperationError) -> [ProcedureStep]
+    func steps(_ fleet: Fleet, _ lock: Fleet.LockToken, isResuming: Bool) async throws(OperationError) -> [ProcedureStep]
     /// Called when the operation is given up midway. It undoes what can be undone, and throws when there is no way back.
-    func rollBack(_ fleet: Fleet, _ held: Fleet.LockToken) async throws(OperationError)
+    func rollBack(_ fleet: Fleet, _ lock: Fleet.LockToken) async throws(OperationError)
 }
 
 extension Procedure {
     package var requiresAllAgents: Bool { false }
     package var absent: Set<String> { [] }
     package func check(_ fleet: Fleet, isResuming: Bool) async throws(OperationError) {}
-    package func rollBack(_ fleet: Fleet, _ held: Fleet.LockToken) async throws(OperationError) {}
+    package func rollBack(_ fleet: Fleet, _ lock: Fleet.LockToken) async throws(OperationError) {}
 }
 
 package struct ProcedureStep: Sendable {
@@ -72,22 +72,22 @@ extension Fleet {
             type(of: procedure).kind, procedure.arguments, resuming: resuming, requiresAllAgents: procedure.requiresAllAgents,
             without: procedure.absent
         ) {
-            held throws(OperationError) in
-            let steps = try await procedure.steps(self, held, isResuming: isResuming)
-            let progress = StepProgress(self, held.operation.id, steps.count { !$0.name.isEmpty })
+            lock throws(OperationError) in
+            let steps = try await procedure.steps(self, lock, isResuming: isResuming)
+            let progress = StepProgress(self, lock.operation.id, steps.count { !$0.name.isEmpty })
             for step in steps {
-                if !step.checks.isEmpty { try await runSafetyChecks(step.checks, before: step.name, held) }
+                if !step.checks.isEmpty { try await runSafetyChecks(step.checks, before: step.name, lock) }
                 if step.name.isEmpty {
-                    try await step.act(self, held)
+                    try await step.act(self, lock)
                 } else {
-                    try await progress.run(step.name, step.outcome) { () async throws(OperationError) in try await step.act(self, held) }
+                    try await progress.run(step.name, step.outcome) { () async throws(OperationError) in try await step.act(self, lock) }
                 }
             }
         }
     }
 
     /// Judges gates in the middle of an operation. A gate that refuses stops the operation there.
-    private func runSafetyChecks(_ checks: [SafetyCheck], before step: String, _ held: LockToken) async throws(OperationError) {
+    private func runSafetyChecks(_ checks: [SafetyCheck], before step: String, _ lock: LockToken) async throws(OperationError) {
         let view = await observe()
         guard let ledger = view.ledger else {
             throw OperationError(code: 4, text: "stopped before step \(step): no agent has a record of the cluster")
@@ -95,7 +95,7 @@ extension Fleet {
         let context = SafetyCheckContext(inventory: inventory, ledger: ledger, isResuming: true, checks: checks)
         let report = SafetyCheckReport(
             verdicts: context.verdicts(await safetyFacts.facts(context, view, isRecheck: true)),
-            overrides: SafetyCheckOverrides(recorded: held.operation.arguments))
+            overrides: SafetyCheckOverrides(recorded: lock.operation.arguments))
         progressPublisher.publish { $0.record(report) }
         guard report.refusals.isEmpty else { throw OperationError(code: 4, text: "stopped before step \(step).\n\(report.refusal)") }
     }

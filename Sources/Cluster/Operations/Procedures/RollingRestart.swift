@@ -28,10 +28,10 @@ package struct RollingRestart: Procedure {
         try await fleet.runSafetyChecks(context, overrides, view)
     }
 
-    package func steps(_ fleet: Fleet, _ held: Fleet.LockToken, isResuming: Bool) async -> [ProcedureStep] {
-        let before = isResuming ? Set(await fleet.restarts.completedHosts(held)) : []
+    package func steps(_ fleet: Fleet, _ lock: Fleet.LockToken, isResuming: Bool) async -> [ProcedureStep] {
+        let before = isResuming ? Set(await fleet.restarts.completedHosts(lock)) : []
         return [
-            .selfReporting { [only] fleet, held throws(OperationError) in try await fleet.restarts.roll(held, only: only, except: before) }
+            .selfReporting { [only] fleet, lock throws(OperationError) in try await fleet.restarts.roll(lock, only: only, except: before) }
         ]
     }
 }

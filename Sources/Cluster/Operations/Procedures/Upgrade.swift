@@ -43,33 +43,33 @@ package struct Upgrade: Procedure {
         try await fleet.runSafetyChecks(context, overrides, view)
     }
 
-    package func steps(_ fleet: Fleet, _ held: Fleet.LockToken, isResuming: Bool) async throws(OperationError) -> [ProcedureStep] {
+    package func steps(_ fleet: Fleet, _ lock: Fleet.LockToken, isResuming: Bool) async throws(OperationError) -> [ProcedureStep] {
         [
-            .selfReporting { [canary] fleet, held throws(OperationError) in
+            .selfReporting { [canary] fleet, lock throws(OperationError) in
                 let members = try await fleet.observe().activeLedger().members.map(\.name)
-                let releases = try await fleet.releaseDistribution.stage(held, members)
+                let releases = try await fleet.releaseDistribution.stage(lock, members)
                 let seen = await fleet.agents.observe(members, fleet.cluster)
                 let behind = Set(members.filter { seen[$0]?.runningRelease != releases[$0] ?? "" })
-                let changed = isResuming ? await fleet.restarts.completedHosts(held).filter { !behind.contains($0) } : []
+                let changed = isResuming ? await fleet.restarts.completedHosts(lock).filter { !behind.contains($0) } : []
                 let first = changed.count > 1 ? fleet.soak : .seconds(canary)
                 // A member whose trial was interrupted completes it now, before the next one is touched.
-                if let last = changed.last { try await fleet.restarts.resumeCanary(held, last, members, for: first) }
+                if let last = changed.last { try await fleet.restarts.resumeCanary(lock, last, members, for: first) }
                 if behind.isEmpty {
                     fleet.events.log("every member already runs \(Set(releases.values).sorted().joined(separator: ", "))")
                 } else {
                     let destination = MemberRestarter.TargetRelease.staged(releases, canary: changed.isEmpty ? first : fleet.soak)
-                    try await fleet.restarts.roll(held, only: nil, among: behind, into: destination)
+                    try await fleet.restarts.roll(lock, only: nil, among: behind, into: destination)
                     fleet.events.log("to revert: covey rollback. To make the upgrade permanent: covey finalize")
                 }
-                try await fleet.releaseDistribution.distributeInventory(held)
+                try await fleet.releaseDistribution.distributeInventory(lock)
             }
         ]
     }
 
     /// Members to which this operation has given another program get their old one back.
-    package func rollBack(_ fleet: Fleet, _ held: Fleet.LockToken) async throws(OperationError) {
-        let switched = await fleet.restarts.completedHosts(held, "activate")
-        try await fleet.releaseDistribution.rollBack(held, to: try await fleet.releaseDistribution.previousReleases(switched))
+    package func rollBack(_ fleet: Fleet, _ lock: Fleet.LockToken) async throws(OperationError) {
+        let switched = await fleet.restarts.completedHosts(lock, "activate")
+        try await fleet.releaseDistribution.rollBack(lock, to: try await fleet.releaseDistribution.previousReleases(switched))
     }
 }
 
@@ -81,14 +81,14 @@ package struct Rollback: Procedure {
 
     package init(recorded arguments: [String]) { self.arguments = arguments }
 
-    package func steps(_ fleet: Fleet, _ held: Fleet.LockToken, isResuming: Bool) async throws(OperationError) -> [ProcedureStep] {
+    package func steps(_ fleet: Fleet, _ lock: Fleet.LockToken, isResuming: Bool) async throws(OperationError) -> [ProcedureStep] {
         var former: [String: String] = [:]
         for word in arguments.words {
             let parts = word.split(separator: "=", maxSplits: 1, omittingEmptySubsequences: false)
             if parts.count == 2 { former[String(parts[0])] = String(parts[1]) }
         }
         let wanted = former
-        return [.selfReporting { fleet, held throws(OperationError) in try await fleet.releaseDistribution.rollBack(held, to: wanted) }]
+        return [.selfReporting { fleet, lock throws(OperationError) in try await fleet.releaseDistribution.rollBack(lock, to: wanted) }]
     }
 }
 
@@ -99,7 +99,7 @@ package struct UpgradeFinalization: Procedure {
     package init() {}
     package init(recorded arguments: [String]) {}
 
-    package func steps(_ fleet: Fleet, _ held: Fleet.LockToken, isResuming: Bool) async throws(OperationError) -> [ProcedureStep] {
+    package func steps(_ fleet: Fleet, _ lock: Fleet.LockToken, isResuming: Bool) async throws(OperationError) -> [ProcedureStep] {
         let ledger = try await fleet.observe().activeLedger()
         let members = fleet.inventory.hosts.filter(ledger.has)
         // The newest format that all members can write; nil with upstream's server.
@@ -113,8 +113,8 @@ package struct UpgradeFinalization: Procedure {
         }
         // This comes first, because an older program would refuse data in the new format.
         return [
-            .step("disable rollback", "rollback targets removed") { fleet, held throws(OperationError) in
-                for name in held.hosts.sorted() { try await fleet.execute(RollbackTargetCommand(), held, on: name) }
+            .step("disable rollback", "rollback targets removed") { fleet, lock throws(OperationError) in
+                for name in lock.hosts.sorted() { try await fleet.execute(RollbackTargetCommand(), lock, on: name) }
             }
         ] + raising
     }
@@ -137,22 +137,22 @@ extension ReleaseDistribution {
     }
 
     /// Returns these members to their former slots. Afterwards there is no former slot any more.
-    fileprivate func rollBack(_ held: LockToken, to former: [String: String]) async throws(OperationError) {
+    fileprivate func rollBack(_ lock: LockToken, to former: [String: String]) async throws(OperationError) {
         guard !former.isEmpty else { return }
         let seen = await agents.observe(former.keys.sorted(), cluster)
         // Judged by the running program and not by the link, because after a rollback the link leads forward again.
         let behind = Set(former.filter { seen[$0.key]?.runningRelease != $0.value }.keys)
-        if !behind.isEmpty { try await fleet.restarts.roll(held, only: nil, among: behind, into: .former(former)) }
+        if !behind.isEmpty { try await fleet.restarts.roll(lock, only: nil, among: behind, into: .former(former)) }
         for (name, release) in former.sorted(by: { $0.key < $1.key }) {
             // The member was switched to the other slot, but not restarted yet.
-            if !behind.contains(name) { try await activate(held, name, release) }
-            try await fleet.execute(RollbackTargetCommand(), held, on: name)
+            if !behind.contains(name) { try await activate(lock, name, release) }
+            try await fleet.execute(RollbackTargetCommand(), lock, on: name)
         }
     }
 
     /// Gives hosts the inventory that names the program they already run, so that `covey apply` finds nothing to do. If anything
     /// else has changed, that is left to `covey apply`, which shows it first.
-    fileprivate func distributeInventory(_ held: LockToken) async throws(OperationError) {
+    fileprivate func distributeInventory(_ lock: LockToken) async throws(OperationError) {
         let view = await fleet.observe()
         var ledger = try view.activeLedger()
         let digest = inventory.digest.hex
@@ -161,14 +161,14 @@ extension ReleaseDistribution {
             return events.log("\(file.path) has changes other than the release; apply them with: covey apply")
         }
         ledger.adopt(inventory)
-        try await fleet.publish(ledger, held)
-        _ = await fleet.intermediateCAs.distribute(held)
+        try await fleet.publish(ledger, lock)
+        _ = await fleet.intermediateCAs.distribute(lock)
     }
 
     /// Nil when the member does not report it.
     package func storageFormats(_ members: [Inventory.Host]) async -> [String: StorageFormat?] {
-        let responses = await members.concurrentMap { [gateway] host -> StorageFormat? in
-            guard case .success(let response) = await gateway.send(host.address, host.clientPort, "/covey/storage-format") else {
+        let responses = await members.concurrentMap { [memberHTTP] host -> StorageFormat? in
+            guard case .success(let response) = await memberHTTP.send(host.address, host.clientPort, "/covey/storage-format") else {
                 return nil
             }
             return response.storageFormat
@@ -179,7 +179,7 @@ extension ReleaseDistribution {
     fileprivate func raiseStorageFormat(_ host: Inventory.Host, to format: Int64) async throws(OperationError) {
         agents.hasMadeChanges.set()
         let downgrade = JSONValue.object([.init("format", .number(format))])
-        switch await gateway.send(host.address, host.clientPort, "/covey/storage-format", downgrade, timeoutSeconds: 15) {
+        switch await memberHTTP.send(host.address, host.clientPort, "/covey/storage-format", downgrade, timeoutSeconds: 15) {
         case .failure(let error): throw OperationError(code: 4, text: "\(host.name): \(error)")
         case .success(let response):
             guard response.storageFormat?.current == format else {

@@ -86,8 +86,8 @@ package enum BinaryInfo {
     package static let platform = "linux/\(ReleaseVersion.architecture)"
 
     /// What a program reports about itself; nil when it does not run, or is neither Covey nor etcd.
-    package static func of(_ path: String, _ trial: BinarySandbox) -> (engine: String, version: String)? {
-        guard let line = trial.firstLine(path) else { return nil }
+    package static func of(_ path: String, _ testRestore: BinarySandbox) -> (engine: String, version: String)? {
+        guard let line = testRestore.firstLine(path) else { return nil }
         return ArtifactManifest.engine(saying: line[...])
     }
 }

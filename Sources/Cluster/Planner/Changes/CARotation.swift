@@ -40,8 +40,8 @@ package struct CARotation: Sendable, Equatable {
         /// The CAs, root or intermediate, that issued the certificates it presents.
         package var issuers: Set<String>
 
-        package init(trusts: Set<String>?, takes: Set<String>? = nil, issuers: Set<String> = []) {
-            (self.trusts, self.accepts, self.issuers) = (trusts, takes, issuers)
+        package init(trusts: Set<String>?, accepts: Set<String>? = nil, issuers: Set<String> = []) {
+            (self.trusts, self.accepts, self.issuers) = (trusts, accepts, issuers)
         }
 
         func agrees(with wanted: Set<String>) -> Bool { trusts == wanted && (accepts ?? wanted) == wanted }

@@ -325,8 +325,8 @@ package struct ChangePlan: Sendable, Equatable {
         }
         let rebuilt = current.filter { desired.rebuilds[$0.name] == $0.id }.map(\.name)
         let leaving = current.filter { !wantedURLs.contains($0.peerURL) || rebuilt.contains($0.name) }
-        let coming = wantedHosts.filter { !currentURLs.contains($0.peerURL) || rebuilt.contains($0.name) }
-        let isSame = leaving.isEmpty && coming.isEmpty
+        let joining = wantedHosts.filter { !currentURLs.contains($0.peerURL) || rebuilt.contains($0.name) }
+        let isSame = leaving.isEmpty && joining.isEmpty
         if isSame, let lost = membersWithoutData(desired, seen).first {
             throw Refusal(
                 check: "DATA",
@@ -336,12 +336,12 @@ package struct ChangePlan: Sendable, Equatable {
         try checkHosts(ledger, except: Set(leaving.map(\.name)), seen)
         if isSame { return try refresh(desired, ledger, seen) }
         let stale = current.filter { member in !leaving.contains(member) && !runs(desired.release, seen[member.name]) }
-        if let release = desired.release, let first = stale.first, !coming.isEmpty {
+        if let release = desired.release, let first = stale.first, !joining.isEmpty {
             throw Refusal(
                 check: "ARTIFACT", what: "the plan changes the membership, but \(first.name) does not run \(release.name) yet",
                 next: "Upgrade and change the membership in two separate runs of covey apply.")
         }
-        return try members(desired, ledger, leaving.map(\.name), coming.map(\.name), seen)
+        return try members(desired, ledger, leaving.map(\.name), joining.map(\.name), seen)
     }
 
     /// Members in the ledger whose agents are reachable but find no member data.
@@ -420,7 +420,7 @@ package struct ChangePlan: Sendable, Equatable {
     }
 
     private static func members(
-        _ desired: DesiredState, _ ledger: Ledger, _ leaving: [String], _ coming: [String], _ seen: [String: ObservedState]
+        _ desired: DesiredState, _ ledger: Ledger, _ leaving: [String], _ joining: [String], _ seen: [String: ObservedState]
     ) throws(Refusal) -> ChangePlan {
         func isHealthy(_ name: String) -> Bool { seen[name]?.isHealthy == true }
         // A learner left by an interrupted operation does not count as a healthy voter, but does not block the change.
@@ -455,7 +455,7 @@ package struct ChangePlan: Sendable, Equatable {
                 check: "FENCE", what: "\(name) is unreachable and may still be running",
                 next: "Make sure that the host is powered off, then add --attest-dead \(name)")
         }
-        for name in coming {
+        for name in joining {
             guard let host = seen[name], host.hasAgent else {
                 throw Refusal(
                     check: "AGENTS", what: "the agent on \(name) is unreachable", next: "covey enroll \(name)")
@@ -470,7 +470,7 @@ package struct ChangePlan: Sendable, Equatable {
             plan.steps.append(
                 Step(action: action, votersAfter: count, toleranceAfter: tolerance, isIrreversible: oneWay, checks: checks))
         }
-        for name in coming { step(.prepare(name), ["CLOCK", "VERSION", "DISK"]) }
+        for name in joining { step(.prepare(name), ["CLOCK", "VERSION", "DISK"]) }
         for name in dead {
             count -= 1
             step(.remove(name, isDead: true), oneWay: true, ["QUORUM", "MEMBERS", "FENCE"])
@@ -484,15 +484,15 @@ package struct ChangePlan: Sendable, Equatable {
             step(.remove(name, isDead: false), oneWay: true, ["QUORUM", "MEMBERS", "CAUGHTUP"])
         }
         // Members that are rebuilt in the same place must be removed before they are added again.
-        for name in living where coming.contains(name) {
+        for name in living where joining.contains(name) {
             try remove(name, "A member can be rebuilt only if the other members have quorum without it.")
         }
-        for name in coming {
+        for name in joining {
             count += 1
             healthy += 1
             step(.add(name), ["QUORUM", "MEMBERS", "CAUGHTUP", "HASH"])
         }
-        for name in living.filter({ !coming.contains($0) }).sorted(by: {
+        for name in living.filter({ !joining.contains($0) }).sorted(by: {
             (seen[$0]?.isLeader == true ? 1 : 0, $0) < (seen[$1]?.isLeader == true ? 1 : 0, $1)
         }) {
             try remove(name, "Add members before this one is removed.")

@@ -45,7 +45,7 @@ extension CARotation.Host {
     package init?(_ json: JSONValue) {
         func names(_ value: JSONValue?) -> Set<String>? { value?.array.map { Set($0.compactMap(\.string)) } }
         guard let issuers = names(json["issuers"]) else { return nil }
-        self.init(trusts: names(json["trusts"]), takes: names(json["accepts"]), issuers: issuers)
+        self.init(trusts: names(json["trusts"]), accepts: names(json["accepts"]), issuers: issuers)
     }
 
     package var json: JSONValue {

@@ -149,7 +149,7 @@ package struct ClusterReport: Sendable, Equatable {
             silentAgents: Set<String> = [], units: [String: String] = [:], releases: [String: Slots] = [:],
             syncTimes: [String: UInt64] = [:],
             ages: [String: Int64] = [:], isBlind: Bool = false, applyCommand: String = "covey up", notes: [String] = [],
-            troubles: [String: [String]] = [:], warnings: [String: [String]] = [:], differences: [String: [String]] = [:],
+            problems: [String: [String]] = [:], warnings: [String: [String]] = [:], differences: [String: [String]] = [:],
             ownSettings: [String: [String]] = [:],
             observed: UInt64? = nil
         ) {
@@ -165,7 +165,7 @@ package struct ClusterReport: Sendable, Equatable {
             self.allAgentsUnreachable = isBlind
             self.applyCommand = applyCommand
             self.notes = notes
-            self.findings = troubles
+            self.findings = problems
             self.warnings = warnings
             self.differences = differences
             self.ownSettings = ownSettings
@@ -230,8 +230,8 @@ package struct ClusterReport: Sendable, Equatable {
             drift.append("members run different releases (\(list)): finish with covey upgrade, or revert with covey rollback")
         }
         assessUnreachableAgents(evidence.unreachableAgents)
-        for (host, troubles) in evidence.findings.sorted(by: { $0.key < $1.key }) {
-            for trouble in troubles { worsen(.atRisk, "\(host): \(trouble)") }
+        for (host, problems) in evidence.findings.sorted(by: { $0.key < $1.key }) {
+            for problem in problems { worsen(.atRisk, "\(host): \(problem)") }
         }
         for (host, warnings) in evidence.warnings.sorted(by: { $0.key < $1.key }) {
             for warning in warnings { worsen(.degraded, "\(host): \(warning)") }

@@ -51,7 +51,7 @@ extension ClusterReport.Evidence {
             if let time = page.syncTime { syncTimes[host] = time }
             if let disk = page.disk { disks[host] = disk }
             if let left = page.certificate { publishedCertificates[host] = left }
-            for trouble in page.findings { add(host, trouble.verdict, trouble.text) }
+            for problem in page.findings { add(host, problem.verdict, problem.text) }
             if page.differences > 0 { differences[host] = ["differences from the inventory: \(page.differences)"] }
         }
     }

@@ -209,7 +209,7 @@ package struct ReconcileRules: Sendable {
         let isInEffect = ledger.digest == inventory.digest
         let wanted = Set(inventory.voters.map(\.peerURL))
         let leaving = started.filter { !wanted.contains($0.peerURL) }.map(\.name)
-        let coming = inventory.voters.filter { !isMember($0) }.map(\.name)
+        let joining = inventory.voters.filter { !isMember($0) }.map(\.name)
         guard isInEffect || inventory.generation > inEffect else {
             let than =
                 inventory.generation == inEffect
@@ -217,8 +217,8 @@ package struct ReconcileRules: Sendable {
             return .needsOperator(
                 "generation \(inventory.generation) of \(path) \(than): set a generation above \(inEffect), or fetch the newer file")
         }
-        let byHand = coming.map { "without \($0)" } + leaving.map { "with \($0)" }
-        if open == nil && isInEffect && (!leaving.isEmpty || !coming.isEmpty) {
+        let byHand = joining.map { "without \($0)" } + leaving.map { "with \($0)" }
+        if open == nil && isInEffect && (!leaving.isEmpty || !joining.isEmpty) {
             return .settled(
                 "in effect, but the membership has since been changed manually: \(byHand.joined(separator: ", "))")
         }
@@ -231,7 +231,7 @@ package struct ReconcileRules: Sendable {
             return .needsOperator(
                 "the inventory specifies the release \(binary), and only an operator can change releases: covey apply -f \(path)")
         }
-        if !coming.isEmpty, let missing = missingPrerequisite() { return missing }
+        if !joining.isEmpty, let missing = missingPrerequisite() { return missing }
         let isStale = members.contains { name in
             guard let agent = agents[name] else { return false }
             return agent.digestInEffect != digest || agent.ledger != ledger || agent.needsRestart
@@ -240,7 +240,7 @@ package struct ReconcileRules: Sendable {
         if isInEffect && open == nil && isDown && !members.contains(where: { agents[$0]?.digestInEffect != digest }) {
             return .needsOperator("the change needs a restart of the only member, which interrupts service: covey restart")
         }
-        guard open != nil || isStale || !coming.isEmpty || !isInEffect else {
+        guard open != nil || isStale || !joining.isEmpty || !isInEffect else {
             // Manual changes are usually deliberate, especially a masked unit, so the agent does not revert them on its own.
             if let changed = sorted().first(where: { members.contains($0.name) && !$0.agent.differences.isEmpty }) {
                 return .needsOperator(

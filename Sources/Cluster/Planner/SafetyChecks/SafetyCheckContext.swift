@@ -21,12 +21,12 @@ package struct SafetyCheckContext: Sendable, Equatable {
     package var termBefore: UInt64?
 
     package init(
-        inventory: Inventory, ledger: Ledger, coming: [String] = [], leaving: [String] = [], restarting: String? = nil,
+        inventory: Inventory, ledger: Ledger, joining: [String] = [], leaving: [String] = [], restarting: String? = nil,
         isResuming: Bool = false, checks: [SafetyCheck] = SafetyCheck.change, termBefore: UInt64? = nil
     ) {
         self.inventory = inventory
         self.ledger = ledger
-        self.joining = coming
+        self.joining = joining
         self.leaving = leaving
         self.restarting = restarting
         self.isResuming = isResuming

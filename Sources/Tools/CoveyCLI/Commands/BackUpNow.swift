@@ -21,10 +21,10 @@ extension Subcommand {
     ) { command, fleet throws(OperationError) in
         let (taker, before) = try await fleet.backupHost()
         let caSet = try command.encryptedCAs()
-        try await fleet.withLock(BackupNowCommand.name, []) { held throws(OperationError) in
+        try await fleet.withLock(BackupNowCommand.name, []) { lock throws(OperationError) in
             do throws(OperationError) {
-                if let caSet { for host in held.hosts { try await fleet.execute(caSet, held, on: host) } }
-                try await fleet.execute(BackupNowCommand(), held, on: taker)
+                if let caSet { for host in lock.hosts { try await fleet.execute(caSet, lock, on: host) } }
+                try await fleet.execute(BackupNowCommand(), lock, on: taker)
             } catch {
                 // Nothing is left unfinished that somebody would have to continue.
                 throw OperationError(code: 3, text: error.text)
@@ -91,18 +91,18 @@ private final class BackupProgressTracker: Sendable {
     init(_ before: BackupReport) { self.before = before }
 
     /// True when every target has either a new verified backup or an error.
-    func update(_ report: BackupReport, tell: (String) -> Void) -> Bool {
+    func update(_ report: BackupReport, log: (String) -> Void) -> Bool {
         let isNew = state.withLock { state in
             defer { state.phase = report.phase }
             return state.phase != report.phase
         }
-        if isNew && report.phase != "idle" { tell(report.phase) }
+        if isNew && report.phase != "idle" { log(report.phase) }
         var (open, failures) = (false, [String]())
         for target in report.targets {
             let old = before.targets.first { $0.name == target.name }
             if let verified = target.verified, verified != old?.verified { continue }
-            if let trouble = target.failure, target.failures != old?.failures {
-                failures.append("\(target.name): \(trouble)")
+            if let problem = target.failure, target.failures != old?.failures {
+                failures.append("\(target.name): \(problem)")
             } else {
                 open = true
             }
@@ -110,7 +110,7 @@ private final class BackupProgressTracker: Sendable {
         guard !open else { return false }
         for target in report.targets {
             if let verified = target.verified, verified != before.targets.first(where: { $0.name == target.name })?.verified {
-                tell("\(verified.short) is in \(target.name), verified")
+                log("\(verified.short) is in \(target.name), verified")
             }
         }
         let found = failures

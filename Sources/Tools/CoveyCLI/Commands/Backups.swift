@@ -109,11 +109,11 @@ private struct BackupCommand {
                     ["target": .string(settings.name), "manifest": manifest.json])
                 if case .suspect(let why) = manifest.state { lines.append("\(manifest.name.short) is suspect: \(why)") }
             }
-            if let history = contents.newestHistory, let chain = try? contents.chain(.newest, in: history) {
-                let until = contents.known[history]?.moment
+            if let timeline = contents.newestHistory, let chain = try? contents.chain(.newest, in: timeline) {
+                let until = contents.known[timeline]?.moment
                 let last = chain.segments.last?.complete
                 lines.append(
-                    "\(settings.name): \(history.cluster) can be restored to any revision up to \(chain.revision ?? 0)"
+                    "\(settings.name): \(timeline.cluster) can be restored to any revision up to \(chain.revision ?? 0)"
                         + ([until, last].compactMap { $0 }.max().map { ", or any point in time up to \($0)" } ?? ""))
             }
             lines += contents.unreadable.map { "\(settings.name): \($0)" }
@@ -155,11 +155,11 @@ private struct BackupCommand {
             let restored = try archive.restore(chain, with: identities, to: path)
             if command.values.asJSON {
                 Output.json([
-                    "file": .string(path), "cluster": .string(chain.base.name.history.cluster), "revision": .number(restored.revision),
+                    "file": .string(path), "cluster": .string(chain.base.name.timeline.cluster), "revision": .number(restored.revision),
                     "moment": .string("\(restored.moment)"),
                 ])
             }
-            Output.error("\(path): \(chain.base.name.history.cluster) at revision \(restored.revision), as of \(restored.moment)\n")
+            Output.error("\(path): \(chain.base.name.timeline.cluster) at revision \(restored.revision), as of \(restored.moment)\n")
             return 0
         }
         return try withScratchFile { path in
@@ -211,9 +211,9 @@ private struct BackupCommand {
         }
         return try withScratchFile { path in
             let restored = try archive.restore(try contents.chain(.backup(manifest.name)), with: identities, to: path)
-            let trial = TestRestore(binary: binary, directory: path + ".trial")
+            let testRestore = TestRestore(binary: binary, directory: path + ".trial")
             let outcome = try blockOn { () async throws(TestRestore.Failure) in
-                try await trial.run(
+                try await testRestore.run(
                     restored.path, revision: manifest.facts.revision, compactRevision: manifest.facts.compactRevision,
                     usesAuth: manifest.facts.usesAuth)
             }
@@ -245,9 +245,9 @@ private struct BackupCommand {
         var facts: [JSONValue] = []
         for settings in targets {
             let target = try Targets.open(settings)
-            guard let history = try BackupArchive(target).contents(of: cluster).newestHistory else { continue }
+            guard let timeline = try BackupArchive(target).contents(of: cluster).newestHistory else { continue }
             let now = Moment(nanoseconds: Int64(Clock.wall()))
-            let result = try Pruning.run(target, history, backupSettings.retention, now: now, reallyRemoves: !dryRun)
+            let result = try Pruning.run(target, timeline, backupSettings.retention, now: now, reallyRemoves: !dryRun)
             facts.append(
                 .object([
                     .init("target", .string(settings.name)), .init("backups", .array(result.backups.map { .string($0.short) })),

@@ -23,8 +23,8 @@ extension Subcommand {
             guard command.values.text("confirm") == fleet.cluster else {
                 throw OperationError(code: 2, text: "this permanently shuts down the cluster; to confirm, add --confirm \(fleet.cluster)")
             }
-            try await fleet.withLock("decommission", ["--cluster"], requiresAllAgents: true) { held throws(OperationError) in
-                try await fleet.decommissionCluster(held)
+            try await fleet.withLock("decommission", ["--cluster"], requiresAllAgents: true) { lock throws(OperationError) in
+                try await fleet.decommissionCluster(lock)
             }
             return 0
         }
@@ -39,17 +39,17 @@ extension Subcommand {
 }
 
 extension Fleet {
-    fileprivate func decommissionCluster(_ held: LockToken) async throws(OperationError) {
+    fileprivate func decommissionCluster(_ lock: LockToken) async throws(OperationError) {
         let view = await observe()
         let names = view.ledger?.members.map(\.name) ?? []
         let leader = names.filter { view.members[$0]?.facts?.isLeader == true }
         for name in names.filter({ !leader.contains($0) }) + leader {
-            try await control(held, [name], [.stop, .disable, .mask])
+            try await control(lock, [name], [.stop, .disable, .mask])
             try await waitUntilDown(name)
-            events.log(name, "stopped; data quarantined: \(try await quarantineData(held, name, "retired"))")
+            events.log(name, "stopped; data quarantined: \(try await quarantineData(lock, name, "retired"))")
         }
-        for name in held.hosts {
-            let request = AgentPB.WriteLedgerRequest(header: held.header(cluster, "retire"))
+        for name in lock.hosts {
+            let request = AgentPB.WriteLedgerRequest(header: lock.header(cluster, "retire"))
             let _: AgentPB.StepResponse = try await agents.call(name, RPC.Agent.writeLedger, request, isSafe: false)
         }
     }

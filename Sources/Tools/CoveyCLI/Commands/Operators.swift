@@ -65,8 +65,8 @@ extension FleetCommand {
             throw OperationError(text: "\(error)")
         }
         var missing: [String: String] = [:]
-        try await fleet.withLock("operator", ["revoke", name]) { held async throws(OperationError) in
-            missing = await fleet.revocations.distribute(held)
+        try await fleet.withLock("operator", ["revoke", name]) { lock async throws(OperationError) in
+            missing = await fleet.revocations.distribute(lock)
         }
         for host in inventory.hosts.map(\.name) where missing[host] != nil {
             fleet.events.log(

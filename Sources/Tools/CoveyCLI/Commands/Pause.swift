@@ -10,8 +10,8 @@ extension Subcommand {
             "pause", CommonOptions.inventory, "refuse all operations until `covey resume`",
             options: CommonOptions.standard + [Option("reason", .text, "The reason that is shown when an operation is refused.")])
     ) { command, fleet throws(OperationError) in
-        try await fleet.withLock("pause", []) { held throws(OperationError) in
-            try await fleet.control(held, held.hosts, [.pause], reason: command.values.text("reason"))
+        try await fleet.withLock("pause", []) { lock throws(OperationError) in
+            try await fleet.control(lock, lock.hosts, [.pause], reason: command.values.text("reason"))
         }
         return 0
     }
@@ -20,7 +20,7 @@ extension Subcommand {
         Command("resume", CommonOptions.inventory, "allow operations again", options: CommonOptions.standard)
     ) {
         _, fleet throws(OperationError) in
-        try await fleet.withLock("resume", []) { held throws(OperationError) in try await fleet.control(held, held.hosts, [.resume]) }
+        try await fleet.withLock("resume", []) { lock throws(OperationError) in try await fleet.control(lock, lock.hosts, [.resume]) }
         return 0
     }
 }

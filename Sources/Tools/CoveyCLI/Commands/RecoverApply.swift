@@ -40,9 +40,9 @@ extension Subcommand {
         try command.confirm(
             "\(fleet.cluster) will be recovered from the data of \(plan.best.name).\n" + plan.losses.map { "  - \($0)\n" }.joined()
                 + AbsentHostsNotice.confirmationText(absent))
-        let founding = RebuildSpec(
+        let newCluster = RebuildSpec(
             try fleet.host(plan.best.name), fleet.cluster, ended: plan.token, bump: plan.bump, lost: absent)
-        try await fleet.run(QuorumLossRecovery(founding))
+        try await fleet.run(QuorumLossRecovery(newCluster))
         return 0
     }
 }

@@ -144,11 +144,11 @@ private struct RestoreBackupCommand {
             return 0
         }
         try command.confirm(text)
-        var founding = RebuildSpec(
+        var newCluster = RebuildSpec(
             host, cluster, ended: view.ledger?.token ?? fetched?.token ?? "",
             backup: .init(path: path, sha256: backup.sha256, bytes: backup.bytes), bump: bump, lost: absent)
-        founding.apiServers = apiServers
-        try await fleet.run(ClusterRestore(founding))
+        newCluster.apiServers = apiServers
+        try await fleet.run(ClusterRestore(newCluster))
         fleet.events.log(
             "\(cluster) was restored \(ProgressLog.seconds(Clock.monotonic() - command.startedAt)) after the command was started")
         return 0

@@ -104,17 +104,17 @@ extension FleetCommand {
 extension Fleet {
     fileprivate func abortOperation(_ operation: AgentPB.Operation) async throws(OperationError) -> Int32 {
         let procedure = ProcedureRegistry.procedure(operation.kind, recorded: operation.arguments)
-        let held = try await acquireLock(operation.kind, operation.arguments, resuming: operation, without: procedure?.absent ?? [])
-        try await procedure?.rollBack(self, held)
+        let lock = try await acquireLock(operation.kind, operation.arguments, resuming: operation, without: procedure?.absent ?? [])
+        try await procedure?.rollBack(self, lock)
         if ClusterChange.kinds.contains(operation.kind) {
             let ledger = await observe().ledger
             if ledger?.state == .active {
-                try await membership.removeLearners(held)
+                try await membership.removeLearners(lock)
             } else if ledger != nil {
-                try await bootstrapper.rollBack(held)
+                try await bootstrapper.rollBack(lock)
             }
         }
-        await releaseLock(held, "aborted", "by \(held.operation.owner)", isGivenUp: true)
+        await releaseLock(lock, "aborted", "by \(lock.operation.owner)", isGivenUp: true)
         events.log("operation \(operation.id) was aborted")
         return 0
     }

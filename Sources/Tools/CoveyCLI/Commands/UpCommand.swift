@@ -233,13 +233,13 @@ struct UpCommand {
 
     private func serve(_ plan: LocalPlan, _ ledger: inout Ledger, _ events: ProgressLog) throws(CommandFailure) -> Int32 {
         let loop: EventLoop
-        let gateway: MemberHTTPClient
+        let memberHTTP: MemberHTTPClient
         do {
             loop = try EventLoop()
-            gateway = try MemberHTTPClient(loop, TLSCredentials(toMembersOf: inventory, in: directory.client))
+            memberHTTP = try MemberHTTPClient(loop, TLSCredentials(toMembersOf: inventory, in: directory.client))
         } catch { throw CommandFailure(code: 1, text: "\(error)") }
         let binary = try ownProgram()
-        let feed = try statusPage(loop, gateway)
+        let feed = try statusPage(loop, memberHTTP)
         let isNew = ledger.state == .pending
         var identity = MemberIdentity(
             state: isNew ? .new : .existing, token: ledger.token, members: ledger.members.map { ($0.name, $0.peerURL) },
@@ -247,17 +247,17 @@ struct UpCommand {
         let hosts = inventory.voters.filter { plan.members.contains($0.name) }
         let members = hosts.map { host in
             let directories = MemberPaths(
-                data: directory.data(host.name), tls: directory.tls(host.name), promises: directory.member(host.name) + "/promises",
+                data: directory.data(host.name), tls: directory.tls(host.name), ackWatermark: directory.member(host.name) + "/promises",
                 accessLog: directory.accessLog(host.name))
             identity.memberID = ledger.members.first { $0.name == host.name }?.id ?? ""
             let flags = ServerSettings(inventory, host, identity, directories).commandLine
             return LocalMember(
                 host, words: MemberProcess.commandLine(flags, binary: inventory.engine.binary), log: directory.log(host.name))
         }
-        let proof = BootstrapVerifier(gateway: gateway, hosts: hosts, ledger: ledger)
+        let proof = BootstrapVerifier(memberHTTP: memberHTTP, hosts: hosts, ledger: ledger)
         var record = ledger
         let cluster = LocalCluster(
-            loop: loop, gateway: gateway, binary: binary, members: members, events: events, isNew: isNew,
+            loop: loop, memberHTTP: memberHTTP, binary: binary, members: members, events: events, isNew: isNew,
             quorum: inventory.quorum,
             readyLimit: readyLimit,
             prove: { () async -> Result<BootstrapVerifier.VerifiedCluster, BootstrapVerifier.Failure> in
@@ -292,9 +292,9 @@ struct UpCommand {
     }
 
     /// Nil when the status page is switched off.
-    private func statusPage(_ loop: EventLoop, _ gateway: MemberHTTPClient) throws(CommandFailure) -> StatusPageFeed? {
+    private func statusPage(_ loop: EventLoop, _ memberHTTP: MemberHTTPClient) throws(CommandFailure) -> StatusPageFeed? {
         if page == "off" { return nil }
-        let feed = StatusPageFeed(loop, gateway, observer, source: "covey up")
+        let feed = StatusPageFeed(loop, memberHTTP, observer, source: "covey up")
         do throws(StatusPageFeed.Refusal) { try feed.listen(page, .thisMachine) } catch {
             throw CommandFailure(code: 3, text: "--status-page \(page): \(error.text)")
         }

@@ -27,7 +27,7 @@ extension FleetCommand {
         for check in checks {
             let shown = check.handshake
             rows.append([
-                check.from, check.edge.host, "\(check.edge.role) \(check.edge.port)",
+                check.from, check.target.host, "\(check.target.role) \(check.target.port)",
                 shown.serial.isEmpty ? "-" : String(shown.serial.prefix(16)),
                 shown.serial.isEmpty ? "-" : CertificateTime.left(shown.notAfter),
                 shown.failure.isEmpty ? "ok" : "FAILED: \(shown.failure)",
@@ -37,8 +37,8 @@ extension FleetCommand {
         if values.asJSON {
             let all = checks.map { check in
                 JSONValue.object([
-                    .init("from", .string(check.from)), .init("to", .string(check.edge.host)), .init("role", .string(check.edge.role)),
-                    .init("port", .number(check.edge.port)), .init("serial", .string(check.handshake.serial)),
+                    .init("from", .string(check.from)), .init("to", .string(check.target.host)), .init("role", .string(check.target.role)),
+                    .init("port", .number(check.target.port)), .init("serial", .string(check.handshake.serial)),
                     .init("notAfter", .number(check.handshake.notAfter)), .init("failure", .string(check.handshake.failure)),
                 ])
             }

@@ -48,10 +48,10 @@ private struct WhoCommand: Sendable {
             let loop = try EventLoop()
             let (mailbox, outcome) = (loop.mailbox, Outcome(loop))
             Task {
-                let story = await lookUp(agents)
-                if asJSON { Output.document(story.json) } else { Output.data(story.text) }
+                let report = await lookUp(agents)
+                if asJSON { Output.document(report.json) } else { Output.data(report.text) }
                 mailbox.post {
-                    outcome.code = story.change == nil ? 1 : 0
+                    outcome.code = report.change == nil ? 1 : 0
                     outcome.loop.stop()
                 }
             }
@@ -81,7 +81,7 @@ private struct WhoCommand: Sendable {
             if let agents { await queryAgent(agents, payload, host) } else { await runBlocking { readLocalLog(payload, host) } }
         }
         return LastChangeReport(
-            name: String(decoding: key, as: UTF8.self), current: current, silence: readFailure,
+            name: String(decoding: key, as: UTF8.self), current: current, readFailure: readFailure,
             findings: zip(hosts, findings).map { (host: $0, finding: $1) })
     }
 
@@ -91,7 +91,7 @@ private struct WhoCommand: Sendable {
             let response: CommandResponse = try await agents.call(
                 host, CommandRequest<LastChangeQuery>.method, request, seconds: 30, isStep: false)
             return AccessLogResult(response.facts)
-        } catch { return AccessLogResult(trouble: "query failed: \(error.text)") }
+        } catch { return AccessLogResult(problem: "query failed: \(error.text)") }
     }
 
     /// Without agents: the member of a local cluster, or this host's own.
@@ -101,16 +101,16 @@ private struct WhoCommand: Sendable {
         let isLocal = inventory.supervisor == .processes
         guard isLocal || isThisHost(host) else {
             return AccessLogResult(
-                trouble: "the access log is on that host, and this machine has no operator certificate to query its agent")
+                problem: "the access log is on that host, and this machine has no operator certificate to query its agent")
         }
         if log.isJournal {
-            return AccessLogResult(trouble: "the access log is in the journal; see: journalctl -t \(AccessLogWriter.journalIdentifier)")
+            return AccessLogResult(problem: "the access log is in the journal; see: journalctl -t \(AccessLogWriter.journalIdentifier)")
         }
         let place = isLocal ? observer.directory.accessLog(host) : HostFiles.accessLog(inventory.name)
         do throws(SystemError) {
             let found = try AccessLogSearch(revision: payload.revision, key: payload.key).run(in: place)
             return AccessLogResult(place: place, line: found.line, since: found.since)
-        } catch { return AccessLogResult(trouble: "cannot read the access log: \(error)") }
+        } catch { return AccessLogResult(problem: "cannot read the access log: \(error)") }
     }
 
     /// By the name its member has, which is in the settings the agent has written.

@@ -20,7 +20,7 @@ final class LocalCluster {
     private static let verificationAttemptsMax = 8
 
     private let loop: EventLoop
-    private let gateway: MemberHTTPClient
+    private let memberHTTP: MemberHTTPClient
     private let binary: String
     private let members: [LocalMember]
     private let events: ProgressLog
@@ -44,14 +44,14 @@ final class LocalCluster {
     private var lastLeader = ""
 
     init(
-        loop: EventLoop, gateway: MemberHTTPClient, binary: String, members: [LocalMember], events: ProgressLog, isNew: Bool,
+        loop: EventLoop, memberHTTP: MemberHTTPClient, binary: String, members: [LocalMember], events: ProgressLog, isNew: Bool,
         quorum: Int,
         readyLimit: UInt64,
         prove: @escaping @Sendable () async -> Result<BootstrapVerifier.VerifiedCluster, BootstrapVerifier.Failure>,
         proven: @escaping (BootstrapVerifier.VerifiedCluster) -> Bool, ready: @escaping (String) -> Void
     ) {
         self.loop = loop
-        self.gateway = gateway
+        self.memberHTTP = memberHTTP
         self.binary = binary
         self.members = members
         self.events = events
@@ -143,9 +143,9 @@ final class LocalCluster {
     private func poll() {
         guard stage != .stopping else { return }
         let hosts = members.filter { $0.process != nil }.map(\.host)
-        let (gateway, mailbox, back) = (gateway, loop.mailbox, LoopBound(self))
+        let (memberHTTP, mailbox, back) = (memberHTTP, loop.mailbox, LoopBound(self))
         Task {
-            let seen = await [String: MemberView].observe(hosts, gateway)
+            let seen = await [String: MemberView].observe(hosts, memberHTTP)
             mailbox.post { back.value.handle(seen) }
         }
     }

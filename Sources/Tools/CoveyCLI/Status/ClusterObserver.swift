@@ -92,7 +92,7 @@ struct ClusterObserver: Sendable {
         }
     }
 
-    func observe(_ gateway: MemberHTTPClient, _ agents: AgentClient?, _ memory: inout LastKnownStatus)
+    func observe(_ memberHTTP: MemberHTTPClient, _ agents: AgentClient?, _ memory: inout LastKnownStatus)
         async throws(CommandFailure) -> ClusterReport
     {
         var evidence = ClusterReport.Evidence()
@@ -111,7 +111,7 @@ struct ClusterObserver: Sendable {
         case .fleet:
             guard let agents else { unreachable("an operator's machine has an agent client") }
             // Asked at the same time, because the members are known only after the agents have answered.
-            async let responses = [String: MemberView].observe(inventory.hosts, gateway)
+            async let responses = [String: MemberView].observe(inventory.hosts, memberHTTP)
             let hosts = inventory.hosts.map(\.name)
             var seen = await agents.observe(hosts, inventory.name, retriesWhenBusy: false)
             early = await responses
@@ -140,10 +140,10 @@ struct ClusterObserver: Sendable {
             } ?? inventory.voters
         // When agents do not accept the caller, their public pages still answer.
         let isHost = if case .host = vantagePoint { true } else { false }
-        async let pages = isHost ? AgentMetricsScraper.scrape(members, inventory.name, gateway) : [:]
-        async let own = isHost ? AgentMetricsScraper.scrapeLocalAgent(inventory, gateway) : nil
+        async let pages = isHost ? AgentMetricsScraper.scrape(members, inventory.name, memberHTTP) : [:]
+        async let own = isHost ? AgentMetricsScraper.scrapeLocalAgent(inventory, memberHTTP) : nil
         let known = early
-        var views = await [String: MemberView].observe(members.filter { known[$0.name] == nil }, gateway)
+        var views = await [String: MemberView].observe(members.filter { known[$0.name] == nil }, memberHTTP)
         for member in members { views[member.name] = views[member.name] ?? known[member.name] }
         if isHost { evidence.add(await pages, await own) }
         let now = Clock.wall()

@@ -28,14 +28,14 @@ extension Subcommand {
             let loop = try EventLoop()
             // Must come before any thread is created, because threads inherit the blocked signals.
             let signals = try SignalWatch(loop) { _ in loop.stop() }
-            let gateway = try MemberHTTPClient(loop, observer.credentials)
-            let feed = StatusPageFeed(loop, gateway, observer, agents: try observer.agents(), source: "this machine")
+            let memberHTTP = try MemberHTTPClient(loop, observer.credentials)
+            let feed = StatusPageFeed(loop, memberHTTP, observer, agents: try observer.agents(), source: "this machine")
             try feed.listen(values.isSet("listen") ? values.text("listen") : "127.0.0.1:0", .link)
             if Output.isJSONMode.isSet { Output.json(["page": .string(feed.address)]) } else { Output.data("\(feed.address)\n") }
             Output.error("the link works once, in one browser; press Ctrl-C to stop\n")
             feed.begin()
             loop.run()
-            gateway.stop()
+            memberHTTP.stop()
             _ = consume signals
             return 0
         } catch let error as CommandFailure {

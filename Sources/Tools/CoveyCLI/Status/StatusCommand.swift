@@ -47,7 +47,7 @@ private struct StatusCommand {
             let screen = StatusScreen(loop, asJSON: asJSON, isWatching: watching, isDetailed: isDetailed)
             // Must come before any thread is created, because threads inherit the blocked signals.
             let signals = watching ? try SignalWatch(loop) { _ in screen.end() } : nil
-            let gateway = try MemberHTTPClient(loop, observer.credentials)
+            let memberHTTP = try MemberHTTPClient(loop, observer.credentials)
             let agents = try observer.agents()
             let clusterObserver = observer
             let mailbox = loop.mailbox
@@ -56,7 +56,7 @@ private struct StatusCommand {
                 while true {
                     let report: Result<ClusterReport, CommandFailure>
                     do throws(CommandFailure) {
-                        report = .success(try await clusterObserver.observe(gateway, agents, &memory))
+                        report = .success(try await clusterObserver.observe(memberHTTP, agents, &memory))
                     } catch { report = .failure(error) }
                     mailbox.post { screen.show(report) }
                     guard watching else { return }
@@ -65,7 +65,7 @@ private struct StatusCommand {
                 }
             }
             loop.run()
-            gateway.stop()
+            memberHTTP.stop()
             _ = consume signals
             return screen.code
         } catch let error as CommandFailure {

@@ -21,7 +21,7 @@ final class StatusPageFeed: @unchecked Sendable {
     private static let watchedInterval: UInt64 = 1_000_000_000
 
     private let loop: EventLoop
-    private let gateway: MemberHTTPClient
+    private let memberHTTP: MemberHTTPClient
     private let observer: ClusterObserver
     private let agents: AgentClient?
     private let source: String
@@ -43,9 +43,10 @@ final class StatusPageFeed: @unchecked Sendable {
     }
 
     /// `agents`: nil when the operator's identity is not on this machine.
-    init(_ loop: EventLoop, _ gateway: MemberHTTPClient, _ clusterObserver: ClusterObserver, agents: AgentClient? = nil, source: String) {
+    init(_ loop: EventLoop, _ memberHTTP: MemberHTTPClient, _ clusterObserver: ClusterObserver, agents: AgentClient? = nil, source: String)
+    {
         self.loop = loop
-        self.gateway = gateway
+        self.memberHTTP = memberHTTP
         self.observer = clusterObserver
         self.agents = agents
         self.source = source
@@ -83,12 +84,12 @@ final class StatusPageFeed: @unchecked Sendable {
 
     private func refresh() {
         guard page.isWatched || sampler.isDue(at: loop.now) else { return scheduleRefresh() }
-        let (clusterObserver, gateway, agents, mailbox, memory) = (observer, gateway, agents, loop.mailbox, memory)
+        let (clusterObserver, memberHTTP, agents, mailbox, memory) = (observer, memberHTTP, agents, loop.mailbox, memory)
         Task {
-            async let counts = MetricsSampler.scrape(clusterObserver.file.inventory.hosts, gateway)
+            async let counts = MetricsSampler.scrape(clusterObserver.file.inventory.hosts, memberHTTP)
             async let more = OperationActivity.fetch(agents, clusterObserver.file.inventory)
             var memory = memory
-            let report = try? await clusterObserver.observe(gateway, agents, &memory)
+            let report = try? await clusterObserver.observe(memberHTTP, agents, &memory)
             let seen = Sample(report: report, counts: await counts, memory: memory, more: await more)
             mailbox.post { self.publish(seen) }
         }

@@ -55,13 +55,13 @@ private struct TopCommand {
             let isLive = StandardStreams.isTerminal(STDOUT_FILENO) && !asJSON
             // Must come before any thread is created, because threads inherit the blocked signals.
             let signals = isLive ? try SignalWatch(loop) { _ in loop.stop() } : nil
-            let gateway = try MemberHTTPClient(loop, observer.credentials)
+            let memberHTTP = try MemberHTTPClient(loop, observer.credentials)
             let agents = try observer.agents()
             let changes = countsKeys ? try ChangeCounter(observer) : nil
             let (command, mailbox, outcome) = (self, loop.mailbox, Outcome(loop))
             Task {
                 do throws(CommandFailure) {
-                    try await command.show(isLive: isLive, gateway, agents, changes)
+                    try await command.show(isLive: isLive, memberHTTP, agents, changes)
                 } catch {
                     Output.problem(error.text, of: "top")
                     mailbox.post { outcome.code = error.code }
@@ -69,7 +69,7 @@ private struct TopCommand {
                 mailbox.post { outcome.loop.stop() }
             }
             loop.run()
-            gateway.stop()
+            memberHTTP.stop()
             _ = consume signals
             return outcome.code
         } catch let error as CommandFailure {
@@ -82,19 +82,19 @@ private struct TopCommand {
     }
 
     /// The first look is only the starting point for the counts.
-    private func show(isLive: Bool, _ gateway: MemberHTTPClient, _ agents: AgentClient?, _ changes: ChangeCounter?)
+    private func show(isLive: Bool, _ memberHTTP: MemberHTTPClient, _ agents: AgentClient?, _ changes: ChangeCounter?)
         async throws(CommandFailure)
     {
         var (watch, memory) = (RateTracker(), LastKnownStatus())
-        _ = watch.record(await MetricsSampler.scrape(observer.file.inventory.hosts, gateway), at: Clock.monotonic())
-        _ = await Self.clients(observer.file.inventory.hosts, gateway)
+        _ = watch.record(await MetricsSampler.scrape(observer.file.inventory.hosts, memberHTTP), at: Clock.monotonic())
+        _ = await Self.clients(observer.file.inventory.hosts, memberHTTP)
         try await changes?.begin()
         repeat {
             // Only the end of the program cancels this.
             try? await Task.sleep(for: interval)
-            async let counts = MetricsSampler.scrape(observer.file.inventory.hosts, gateway)
-            async let clients = Self.clients(observer.file.inventory.hosts, gateway)
-            let report = try await observer.observe(gateway, agents, &memory)
+            async let counts = MetricsSampler.scrape(observer.file.inventory.hosts, memberHTTP)
+            async let clients = Self.clients(observer.file.inventory.hosts, memberHTTP)
+            let report = try await observer.observe(memberHTTP, agents, &memory)
             let counters = await counts
             let rates = watch.record(counters, at: Clock.monotonic())
             var table = TopTable(report: report, rates: rates, prefixes: changes?.takeRates(at: Clock.monotonic()), clients: await clients)
@@ -111,10 +111,11 @@ private struct TopCommand {
     }
 
     /// Only Covey's members tell, and only an operator.
-    private static func clients(_ hosts: [Inventory.Host], _ gateway: MemberHTTPClient) async -> [BusyClients.Client] {
+    private static func clients(_ hosts: [Inventory.Host], _ memberHTTP: MemberHTTPClient) async -> [BusyClients.Client] {
         var busy = BusyClients()
         let pages = await hosts.concurrentMap { host -> JSONValue? in
-            guard case .success(let page) = await gateway.send(host.address, host.clientPort, BusyClients.path), page.status == 200 else {
+            guard case .success(let page) = await memberHTTP.send(host.address, host.clientPort, BusyClients.path), page.status == 200
+            else {
                 return nil
             }
             return try? JSONValue(parsing: page.body)

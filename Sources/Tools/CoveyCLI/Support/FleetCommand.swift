@@ -108,7 +108,7 @@ extension FleetCommand {
             }
             loop.run()
             withExtendedLifetime(signals) {}
-            fleet.gateway.stop()
+            fleet.memberHTTP.stop()
             return result.code
         } catch let error as OperationError { return printOutcome(error) } catch {
             return printOutcome(OperationError(text: "\(error)"))
