@@ -14,7 +14,7 @@ import Primitives
 
 package struct EnrollmentTokens: Sendable {
     /// The name that hosts verify, at whatever address they reach the operator.
-    package static let serverName = "covey-enrolment"
+    package static let serverName = "covey-enrollment"
 
     package let directory: String
 

@@ -57,8 +57,8 @@ def agents_are_enrolled(stage):
 @drill(loaded=False)
 def a_host_joins_with_a_token(stage):
     fleet, host = stage.cluster, stage.cluster.host("h5")
-    enrolment = Command(fleet, ["enroll", "--token", host.name])
-    line = enrolment.wait_for(r"(?m)^covey agent join .*$")[0]
+    enrollment = Command(fleet, ["enroll", "--token", host.name])
+    line = enrollment.wait_for(r"(?m)^covey agent join .*$")[0]
     args = line.split()
     expect(args[args.index("--host") + 1] == host.name and args[args.index("--server") + 1].startswith("10.73.0.1:"), line)
     pin = args.index("--ca-pin") + 1
@@ -66,7 +66,7 @@ def a_host_joins_with_a_token(stage):
     refused = host.run(wrong, check=False)
     expect(refused.returncode == 3 and "the token was not sent" in refused.stderr, f"a wrong CA pin was accepted: {refused.stderr}")
     host.run(args)
-    enrolment.end()
+    enrollment.end()
     fleet.wait_for_agent(host)
     expect(host.text("stat", "-c", "%a", "/etc/covey/agent/agent.key") == "600", "the agent's key does not have mode 600")
     # A token works only once, even while another enrollment is waiting for hosts.

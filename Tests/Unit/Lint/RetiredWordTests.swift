@@ -8,17 +8,24 @@ import Testing
 private let retiredWords: [(forms: String, replacement: String)] = [
     ("authority authorities", "CA, or certificate authority"),
     ("breath breaths breathe breathes breather", "yield point"),
+    ("conductor conducted conducting", "coordinator, or coordinate"),
     ("door doors", "handle, channel or client"),
+    ("enrolment", "enrollment"),
     ("folder folders", "directory"),
-    ("mend mends mended mending", "repair"),
+    ("keeper keepers", "host state, or a noun that says what it does"),
+    ("mend mends mended mending mendings", "repair"),
     ("news", "status or progress"),
     ("patience", "timeout"),
     ("piece pieces", "chunk"),
+    ("refounding", "disaster recovery"),
     ("remembrance", "ack watermark"),
     ("seal seals sealed sealer sealing unseal unsealed unsealer", "encrypt or decrypt"),
     ("sight sights", "observation"),
+    ("straggler stragglers", "lagging voter"),
     ("stranger strangers", "unauthenticated client"),
     ("told untold", "logged, notified or reported"),
+    ("trouble troubles", "problem or failure"),
+    ("wish wishes", "desired state or request"),
 ]
 
 /// Texts that may contain a retired word, in files whose path starts with one of `paths`. Case matters.
@@ -29,24 +36,15 @@ private let allowedTexts: [(texts: [String], paths: [String])] = [
     // The host and port of a URL, as HTTP names them.
     ([":authority", "origin.authority", "settings.authority"], [""]),
     (["authority"], ["Sources/Net/", "Sources/Client/Transport/", "Tests/Unit/Transport/"]),
-    // Names on disk and on the wire, which other releases read: files, JSON keys and values, and step names.
-    (["authorities.tar.age", "authorities/", "authority-key", "keep-authorities", "agentAuthority", "clientAuthority"], [""]),
-    (["\"authority", "\"authorities\"", "\"folder\"", "\"mend\"", "\"news\"", "\"sealed\"", "\"told\""], ["Sources/", "Tests/"]),
-    (["one.news", "passed, told", ".told"], ["Sources/Cluster/Console/Page/", "Sources/Cluster/Planner/Changes/OperationStatus.swift"]),
-    // Messages, fields and methods that are generated from the agent's protocol.
-    (["AuthorityRe", "requestAuthority", "installAuthority", "clientAuthorities", "peerAuthorities"], agentProtocolUsers),
-    ([".authority", "authority:", "(rawValue: authority)", ".string(authority)", ".authorities", "authorities:"], agentProtocolUsers),
-    ([".news", "news:", "news.isEmpty", "parsing: news"], agentProtocolUsers),
+    // A marker that members send to each other.
+    (["\"mend\""], ["Sources/Server/Replica/"]),
     // The plaintext of a file that the age tool encrypted.
     (["sealed by age itself"], ["Tests/Unit/Backup/"]),
 ]
 
-private let agentProtocolUsers = ["Sources/Cluster/", "Sources/Tools/CoveyCLI/", "Tests/Unit/Operations/"]
-
 /// A file is not checked if its path contains one of these.
 private let uncheckedPaths = [
     "/Data/", "/transcripts/",  // recorded output
-    "/Protos/", "/Generated/",  // protocol definitions, and the code generated from them
     "CHANGELOG.md", "docs/concepts/glossary.md", "RetiredWordTests.swift",  // these name the old words on purpose
     "/__pycache__/", "/.", "NOTE",  // not under version control
 ]

@@ -1,4 +1,4 @@
-// Enrolment with a one-time token: what a token allows, and both sides of the exchange over a socket.
+// Enrollment with a one-time token: what a token allows, and both sides of the exchange over a socket.
 
 import Crypto
 import Inventory

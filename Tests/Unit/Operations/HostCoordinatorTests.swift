@@ -225,8 +225,8 @@ import Testing
         try place(Self.text(1))
         #expect(try claim(Self.text(1)).isGranted)
         let request = AgentPB.InstallReleaseRequest(header: header(), sha256: String(repeating: "a", count: 64))
-        #expect(refusal { try keeper.installSlot(request, by: "agent:kv2") } == .permissionDenied)
-        #expect(refusal { try keeper.installSlot(request) } == .failedPrecondition, "an operator may, once it was sent")
+        #expect(refusal { try keeper.installRelease(request, by: "agent:kv2") } == .permissionDenied)
+        #expect(refusal { try keeper.installRelease(request) } == .failedPrecondition, "an operator may, once it was sent")
     }
 
     /// Installs a binary that reports its version. Each call uses a new path with the same content.
@@ -243,7 +243,7 @@ import Testing
         let (old, new) = (try package("1.2.3"), try package("1.2.4"))
         keeper.packagedBinary = "\(directory)/package-1.2.4"
         func activate(_ release: String, by caller: String = "agent:kv2") throws -> AgentPB.StepResponse {
-            try keeper.activateSlot(AgentPB.ActivateReleaseRequest(header: header(), release: release), by: caller)
+            try keeper.activateRelease(AgentPB.ActivateReleaseRequest(header: header(), release: release), by: caller)
         }
         var unit = AgentPB.UnitState(active: "active", mainProcess: getpid())
         #expect(!keeper.cluster("main").memberRelease.needsRestartForRelease(unit), "neither is in a slot")
@@ -267,7 +267,7 @@ import Testing
         #expect(try claim(installed).isGranted)
         let release = try package("1.2.3")
         func activate(_ release: String, _ epoch: UInt64 = 1) throws -> AgentPB.StepResponse {
-            try keeper.activateSlot(AgentPB.ActivateReleaseRequest(header: header("a", epoch), release: release), by: "agent:kv2")
+            try keeper.activateRelease(AgentPB.ActivateReleaseRequest(header: header("a", epoch), release: release), by: "agent:kv2")
         }
         #expect(refusal { try activate(release.name) } == .permissionDenied)
         #expect(try !activate("").isChanged)

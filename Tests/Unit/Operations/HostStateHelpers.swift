@@ -44,22 +44,23 @@ extension HostState {
         try runStep(UploadChunkStep.self, request, by: "operator")
     }
 
-    func installSlot(_ request: AgentPB.InstallReleaseRequest, by caller: String = "operator") throws(GRPCStatus)
+    func installRelease(_ request: AgentPB.InstallReleaseRequest, by caller: String = "operator") throws(GRPCStatus)
         -> AgentPB.InstallReleaseResponse
     {
         try runStep(InstallReleaseStep.self, request, by: caller)
     }
 
-    func activateSlot(_ request: AgentPB.ActivateReleaseRequest, by caller: String = "operator") throws(GRPCStatus) -> AgentPB.StepResponse
+    func activateRelease(_ request: AgentPB.ActivateReleaseRequest, by caller: String = "operator") throws(GRPCStatus)
+        -> AgentPB.StepResponse
     {
         try runStep(ActivateReleaseStep.self, request, by: caller)
     }
 
-    func requestAuthority(_ request: AgentPB.GenerateCAKeyRequest) throws(GRPCStatus) -> AgentPB.SigningRequestFile {
+    func generateCAKey(_ request: AgentPB.GenerateCAKeyRequest) throws(GRPCStatus) -> AgentPB.SigningRequestFile {
         try runStep(GenerateCAKeyStep.self, request, by: "operator")
     }
 
-    func installAuthority(_ request: AgentPB.InstallCARequest) throws(GRPCStatus) -> AgentPB.StepResponse {
+    func installCA(_ request: AgentPB.InstallCARequest) throws(GRPCStatus) -> AgentPB.StepResponse {
         try runStep(InstallIntermediateCAStep.self, request, by: "operator")
     }
 

@@ -105,9 +105,9 @@ import Testing
     }
 
     private func hand(_ role: IntermediateCAKind, _ header: AgentPB.StepHeader) throws {
-        let request = try kv1.requestAuthority(AgentPB.GenerateCAKeyRequest(header: header, role: role.rawValue))
+        let request = try kv1.generateCAKey(AgentPB.GenerateCAKeyRequest(header: header, role: role.rawValue))
         let issuing = try caSet.issueIntermediateCA(role, caSet.inventory.hosts[0], request.pem)
-        _ = try kv1.installAuthority(
+        _ = try kv1.installCA(
             AgentPB.InstallCARequest(header: header, role: role.rawValue, pem: issuing.pem))
     }
 
@@ -240,7 +240,7 @@ import Testing
         #expect(try !PrivateKey.load(key).matches(caSet.clients.key), "the operator's key stays with the operator")
         #expect(try kv1.observe("main").intermediates.map(\.name) == ["client", "peer", "agent"])
         try operation(kv1, 5) { header in
-            _ = try kv1.installAuthority(AgentPB.InstallCARequest(header: header, role: "client"))
+            _ = try kv1.installCA(AgentPB.InstallCARequest(header: header, role: "client"))
         }
         #expect(try !FileSystem.exists(key))
         let good = try request("server", commonName: "kv2")

@@ -1,4 +1,4 @@
-// Version slots: manifests and signatures, which binaries are accepted, and the state after a crash at every point.
+// Installed releases: manifests and signatures, which binaries are accepted, and the state after a crash at every point.
 
 import Crypto
 import GRPC
@@ -275,11 +275,11 @@ private func binary(_ directory: String, _ version: String = "1.2.3", padding: S
                 AgentPB.UploadReleaseRequest(
                     header: header(epoch), sha256: manifest.sha256, offset: offered.received, data: try FileSystem.read(path)))
         }
-        return try keeper.installSlot(AgentPB.InstallReleaseRequest(header: header(epoch), sha256: manifest.sha256)).release
+        return try keeper.installRelease(AgentPB.InstallReleaseRequest(header: header(epoch), sha256: manifest.sha256)).release
     }
 
     private func activate(_ epoch: UInt64, _ release: String) throws -> AgentPB.StepResponse {
-        try keeper.activateSlot(AgentPB.ActivateReleaseRequest(header: header(epoch), release: release))
+        try keeper.activateRelease(AgentPB.ActivateReleaseRequest(header: header(epoch), release: release))
     }
 
     @Test func `activation switches one link, keeps the rollback target, and rejects a modified release`() throws {
@@ -341,14 +341,14 @@ private func binary(_ directory: String, _ version: String = "1.2.3", padding: S
     @Test func `the packaged binary needs no signature but must match the inventory`() throws {
         keeper.packagedBinary = try binary(directory + "/usr", "2.0.0")
         try claim(1, "")
-        let release = try keeper.installSlot(AgentPB.InstallReleaseRequest(header: header(1))).release
+        let release = try keeper.installRelease(AgentPB.InstallReleaseRequest(header: header(1))).release
         #expect(try release.hasPrefix("2.0.0-") && keeper.releases.release(release)?.signer == "package")
-        #expect(try !keeper.installSlot(AgentPB.InstallReleaseRequest(header: header(1))).isChanged)
+        #expect(try !keeper.installRelease(AgentPB.InstallReleaseRequest(header: header(1))).isChanged)
         // Packages replace files; what is in the slot stays as it was.
         let path = keeper.packagedBinary
         try FileSystem.write(Array("#!/bin/sh\necho 'covey 2.1.0 (x)'\n".utf8), to: path, mode: 0o755)
         try keeper.releases.check(try #require(try keeper.releases.release(release)))
-        #expect(try keeper.installSlot(AgentPB.InstallReleaseRequest(header: header(1))).release.hasPrefix("2.1.0-"))
+        #expect(try keeper.installRelease(AgentPB.InstallReleaseRequest(header: header(1))).release.hasPrefix("2.1.0-"))
         var seen = AgentPB.ObserveResponse()
         keeper.cluster("main").memberRelease.describe(&seen)
         #expect(seen.releases.map(\.version).sorted() == ["2.0.0", "2.1.0"] && seen.activeRelease.isEmpty && seen.runningRelease.isEmpty)

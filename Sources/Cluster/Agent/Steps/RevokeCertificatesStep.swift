@@ -42,6 +42,6 @@ struct RevokeCertificatesStep: HostStep {
         }
         host.crashPoint("revoke/noted")
         try host.cluster(request.cluster).revocations.write()
-        return "revoked \(new.count) belonging to \(Set(new.map(\.owner)).sorted().joined(separator: ", "))"
+        return "\(new.count) revoked, issued to \(Set(new.map(\.owner)).sorted().joined(separator: ", "))"
     }
 }

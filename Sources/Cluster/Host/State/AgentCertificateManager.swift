@@ -38,7 +38,7 @@ struct AgentCertificateState: Sendable {
 }
 
 extension AgentPaths {
-    /// The key of an enrolment under way.
+    /// The key of an enrollment under way.
     package var pendingKey: String { key + ".pending" }
     var nextKey: String { key + ".next" }
     var nextCertificate: String { certificate + ".next" }
@@ -51,7 +51,7 @@ extension AgentPaths {
         // Whoever needs the certificate reports that it cannot be read.
         guard let leaf = try? Certificate.load(certificate).first, let own = try? PrivateKey.load(key), !leaf.belongs(to: own)
         else { return }
-        // A renewal switches the key first, an enrolment the certificate.
+        // A renewal switches the key first, an enrollment the certificate.
         if let next = try? Certificate.load(nextCertificate).first, next.belongs(to: own) {
             // If the rename fails, or a crash undoes it, the next start repeats it. Loading the pair reports the mismatch.
             bestEffort {

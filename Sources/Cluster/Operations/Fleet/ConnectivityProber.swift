@@ -121,8 +121,8 @@ package struct ConnectivityProber: FleetComponent {
         throw OperationError(
             code: code,
             text:
-                "\(check): \(ways.complaints.joined(separator: "; "))\n\(SafetyFacts.Connectivity.remedy) covey preflight\nTo override this "
-                + "check at your own risk: --override \(check) --reason TEXT")
+                "\(check): \(ways.complaints.joined(separator: "; "))\n\(SafetyFacts.Connectivity.remedy) covey preflight\n"
+                + "To override this check at your own risk: --override \(check) --reason TEXT")
     }
 
     /// One check for each host and kind of connection.

@@ -60,23 +60,23 @@ struct BackupDownloader {
         let name = chain.base.name.short
         let path = "\(directory.root)/backup-\(name)-\(Hexadecimal.encode(SecureRandom.bytes(4))).db"
         // The hosts get their identity while the backup is on its way.
-        let enrolment = isForAll ? try beginEnrollment(files) : nil
+        let enrollment = isForAll ? try beginEnrollment(files) : nil
         let began = Clock.monotonic()
         let restored: BackupArchive.Restored
         do throws(ArchiveError) {
             restored = try archive.restore(chain, with: identities, to: path) { (_, _) throws(ArchiveError) in
-                if enrolment?.hasFailed == true { throw .cancelled }
+                if enrollment?.hasFailed == true { throw .cancelled }
             }
         } catch {
             // When that has failed, it says why.
-            try enrolment?.wait()
+            try enrollment?.wait()
             throw error
         }
         let changes = restored.changes == 0 ? "" : ", plus \(restored.changes) later changes"
         let backup = FetchedBackup(
             path: path, title: "\(name) of \(archive.target.title)\(changes)", moment: restored.moment, token: Self.token(files))
         events.log("fetched \(backup.title)  \(ProgressLog.seconds(Clock.monotonic() - began))")
-        do { try enrolment?.wait() } catch {
+        do { try enrollment?.wait() } catch {
             backup.remove()
             throw error
         }
@@ -111,7 +111,7 @@ struct BackupDownloader {
         // For a cluster that this machine knows, hosts may be off and are then left out. New hosts must all be there.
         let isNew = !hasOperatorIdentity || command.values.isSet("to")
         try restoreCAs(files)
-        return isNew ? BackgroundWork("enrolment") { try enroll() } : nil
+        return isNew ? BackgroundWork("enrollment") { try enroll() } : nil
     }
 
     private func enroll() throws {
@@ -144,7 +144,7 @@ struct BackupDownloader {
     private func isEnrolled(_ host: Inventory.Host) -> Bool {
         var probe = HandshakeProbe(trustedCA: directory.pki + "/agent-ca.crt", certificate: "", key: "", usesHTTP2: true)
         probe.timeout = 1_000_000_000
-        // If this fails, the enrolment explains why.
+        // If this fails, the enrollment explains why.
         return ClusterCAs.areOnThisMachine(directory)
             && (try? probe.handshake(host.address, HostRecord.defaultPort, name: host.address, confirmed: false)) != nil
     }

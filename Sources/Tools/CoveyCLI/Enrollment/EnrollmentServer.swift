@@ -87,7 +87,7 @@ final class EnrollmentServer {
 
     /// Creates a new certificate for each run. Its key is on disk only until the files have been read.
     private static func context(_ caSet: ClusterCAs) throws -> TLSContext {
-        let directory = caSet.directory.root + "/enrolment"
+        let directory = caSet.directory.root + "/enrollment"
         let key = try PrivateKey.generate()
         let profile = CertificateProfile(
             commonName: EnrollmentTokens.serverName, hosts: [EnrollmentTokens.serverName], usages: [.server], now: caSet.now,
