@@ -158,20 +158,20 @@ import Testing
     @Test func `an unreadable file is a finding until it is repaired`() throws {
         let note = directory + "/var/lib/covey/main/member/damaged"
         try FileSystem.makeDirectories(note)
-        let seen = try keeper.observe("main").troubles
+        let seen = try keeper.observe("main").problems
         #expect(seen.map(\.name) == ["file.unreadable"] && seen[0].evidence.contains(note), "\(seen)")
         try FileSystem.removeEmptyDirectory(note)
-        #expect(try keeper.observe("main").troubles == [])
+        #expect(try keeper.observe("main").problems == [])
     }
 
     @Test func `an unreadable operation record does not release the lock`() throws {
         let record = keeper.directories.operation("main")
         try FileSystem.remove(record)
         try FileSystem.makeDirectories(record)
-        let request = AgentPB.ClaimRequest(cluster: "main", operation: AgentPB.Operation(id: "other", kind: "apply", epoch: 99))
+        let request = AgentPB.AcquireLockRequest(cluster: "main", operation: AgentPB.Operation(id: "other", kind: "apply", epoch: 99))
         let error = #expect(throws: GRPCStatus.self) { try keeper.acquireLock(request, by: "operator") }
         #expect(error?.message.contains("read \(record)") == true)
-        #expect(try keeper.observe("main").troubles.map(\.name) == ["file.unreadable"])
+        #expect(try keeper.observe("main").problems.map(\.name) == ["file.unreadable"])
     }
 
     @Test func `data that is older than the acknowledged writes is reported`() throws {

@@ -29,7 +29,7 @@ package final class FileErrorLog {
     func finding(on host: String) -> HealthFinding? {
         guard !recent.isEmpty else { return nil }
         return HealthFinding(
-            trouble: .unreadableFile, evidence: "the agent cannot access a file: \(recent.sorted().joined(separator: "; "))",
+            problem: .unreadableFile, evidence: "the agent cannot access a file: \(recent.sorted().joined(separator: "; "))",
             remedy: "check the file, its permissions and its disk on \(host)")
     }
 

@@ -121,7 +121,7 @@ package final class HostedCluster {
         keeper.identity.describe(&seen)
         revocations.describe(&seen)
         drift.compare(wanted, &seen)
-        if let finding = keeper.fileErrors.finding(on: keeper.host.name) { seen.troubles.append(finding.check) }
+        if let finding = keeper.fileErrors.finding(on: keeper.host.name) { seen.problems.append(finding.check) }
         return seen
     }
 
