@@ -23,10 +23,10 @@ enum BackupOverheadBench {
                 }
                 let timeline = BackupTimeline(cluster: "bench", id: header.clusterId)
                 let order = ChangeRecorder.Settings(
-                    timeline, host: "bench", programVersion: "", recipients: [AgeIdentity.generate().recipient], everySeconds: 1,
-                    ClusterClock(),
+                    timeline, host: "bench", coveyVersion: "", recipients: [AgeIdentity.generate().recipient], everySeconds: 1,
+                    ClusterRevisionClock(),
                     endpoint: endpoint)
-                let target = TargetThread(TargetSettings(name: "bench", place: .directory(directory)))
+                let target = BackupTargetThread(TargetSettings(name: "bench", place: .directory(directory)))
                 let recorder = ChangeRecorder(client, target, order, after: header.revision, moment: nil)
                 Task { await recorder.run() }
                 while true {

@@ -148,7 +148,7 @@ final class ClusterBench {
             var most = 0.0
             let begin = monotonic()
             away.launch()
-            while !UnaryLoad.needsResponse(port: away.port) {
+            while !UnaryLoad.isResponding(port: away.port) {
                 for (i, member) in others.enumerated() { most = max(most, member.mebibytes("RssAnon") - before[i]) }
                 if monotonic() - begin > 300_000_000_000 { fail("\(cluster.name): the restarted member did not catch up") }
                 usleep(10_000)

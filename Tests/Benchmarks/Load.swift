@@ -122,7 +122,7 @@ final class UnaryLoad: LoadOwner {
     }
 
     /// Makes one linearizable read of a key that need not exist. Returns false if the connection or the call fails.
-    static func needsResponse(port: Int) -> Bool {
+    static func isResponding(port: Int) -> Bool {
         let load = UnaryLoad(Shape(), LoadMethod("/etcdserverpb.KV/Range"), RangeRequest(key: [0x78]).encoded())
         guard let connection = LoadConnection(trying: port, index: 0, owner: load) else { return false }
         load.now = monotonic()

@@ -139,7 +139,7 @@ final class MeasuredServer {
     func launch() {
         let (client, peer) = ("http://127.0.0.1:\(port)", "http://127.0.0.1:\(port + 1)")
         let listen = tlsPort.map { "\(client),https://127.0.0.1:\($0)" } ?? client
-        if UnaryLoad.needsResponse(port: port) { fail("port \(port) is in use; --port chooses others") }
+        if UnaryLoad.isResponding(port: port) { fail("port \(port) is in use; --port chooses others") }
         let process = MeasuredProcess(
             program,
             extra + [
@@ -152,7 +152,7 @@ final class MeasuredServer {
 
     func awaitResponse(since begin: UInt64) {
         guard let process else { return }
-        while !UnaryLoad.needsResponse(port: port) {
+        while !UnaryLoad.isResponding(port: port) {
             if process.hasEnded { fail("\(name) ended instead of serving port \(port)") }
             if monotonic() - begin > 600_000_000_000 { fail("\(name) does not respond") }
             usleep(1_000)

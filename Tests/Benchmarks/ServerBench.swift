@@ -114,7 +114,7 @@ enum ServerBench {
             exit(1)
         }
         // For ten thousand connections. The servers inherit it.
-        DescriptorLimit.raise()
+        FileDescriptorLimit.raise()
         // Most etcd clients are written in Go and offer X25519 first, as OpenSSL does by default. The machine's OpenSSL configuration may
         // prefer a key exchange that is ten times slower, which would dominate the measurement.
         unsafe setenv("OPENSSL_CONF", "/dev/null", 0)

@@ -71,8 +71,8 @@ enum StorageBench {
     }
 
     private static func log(_ path: String, _ group: Int, _ syncs: Int, background: Bool) throws -> Double {
-        try DiskLog.create(path, identity: LogIdentity(member: MemberID(1), cluster: ClusterID(1)))
-        let (log, _) = try DiskLog.open(path, from: LogSnapshot())
+        try DiskLog.create(path, identity: WALMemberIdentity(member: MemberID(1), cluster: ClusterID(1)))
+        let (log, _) = try DiskLog.open(path, from: WALSnapshotRecord())
         let data = Bytes(repeating: 0x61, count: entryBytes)
         var index: LogIndex = 0
         return time(syncs) {

@@ -72,9 +72,9 @@ private func fuzzAppends(_ bytes: [UInt8]) {
 
 private func checkRoundTrip(_ message: Message) {
     var bytes: [UInt8] = []
-    MessageCodec.append(message, to: &bytes)
-    precondition(bytes.count == MessageCodec.size(message), "the computed size differs from the encoded size")
-    guard let again = try? MessageCodec.decode(bytes.rawSpan) else { fatalError("cannot decode its own output") }
+    RaftMessageCodec.append(message, to: &bytes)
+    precondition(bytes.count == RaftMessageCodec.size(message), "the computed size differs from the encoded size")
+    guard let again = try? RaftMessageCodec.decode(bytes.rawSpan) else { fatalError("cannot decode its own output") }
     precondition(again == message, "the message differs after a round trip")
 }
 
@@ -89,7 +89,7 @@ private func fuzzRequests(_ bytes: [UInt8]) {
                 }
             }
         } catch { return (requests.map { [$0.method, $0.target, String(decoding: $0.body, as: UTF8.self)] } + [["\(error)"]]) }
-        for request in requests { _ = HTTPTarget(request.target) }
+        for request in requests { _ = HTTPRequestTarget(request.target) }
         return requests.map { [$0.method, $0.target, String(decoding: $0.body, as: UTF8.self)] }
     }
 }
@@ -143,23 +143,23 @@ private func fuzzSocket(_ bytes: [UInt8]) {
 
 /// Reads the input as a WAL segment, both on its own and after a valid segment header.
 private func fuzzLog(_ bytes: [UInt8]) {
-    var replay = WALReplay(from: LogSnapshot())
+    var replay = WALReplay(from: WALSnapshotRecord())
     _ = try? replay.read(bytes, file: "first", isLast: true)
     _ = try? replay.finish()
-    var throughWindow = WALReplay(from: LogSnapshot())
+    var throughWindow = WALReplay(from: WALSnapshotRecord())
     try? throughWindow.read(bytes, file: "first", isLast: true, windowBytes: 40)
     precondition(
         throughWindow.entries == replay.entries && throughWindow.validEnd == replay.validEnd,
         "the log differs when read through a small window")
-    let opening = WALEncoder.firstSegment(LogIdentity(member: MemberID(1), cluster: ClusterID(2)))
-    var second = WALReplay(from: LogSnapshot())
+    let opening = WALEncoder.firstSegment(WALMemberIdentity(member: MemberID(1), cluster: ClusterID(2)))
+    var second = WALReplay(from: WALSnapshotRecord())
     guard (try? second.read(opening + bytes, file: "second", isLast: true)) != nil else { return }
     precondition(second.validEnd >= opening.count, "the valid segment header was discarded")
 }
 
 /// Builds records with valid checksums and arbitrary content and order.
 private func fuzzRecords(_ bytes: [UInt8]) {
-    var segment = WALEncoder.firstSegment(LogIdentity(member: MemberID(1), cluster: ClusterID(2)))
+    var segment = WALEncoder.firstSegment(WALMemberIdentity(member: MemberID(1), cluster: ClusterID(2)))
     var reader = WALSegmentReader(segment, file: "opening", isLast: true, continuing: nil)
     while let record = try? reader.next() { precondition(record.end <= segment.count) }
     var chain = CRC32C(reader.checksum ?? 0)
@@ -178,7 +178,7 @@ private func fuzzRecords(_ bytes: [UInt8]) {
         segment += record
         while segment.count % 8 != 0 { segment.append(0) }
     }
-    var replay = WALReplay(from: LogSnapshot())
+    var replay = WALReplay(from: WALSnapshotRecord())
     guard (try? replay.read(segment, file: "made", isLast: true)) != nil, (try? replay.finish()) != nil else { return }
     for (i, entry) in replay.entries.enumerated() { precondition(entry.index == LogIndex(i + 1), "a hole in the log") }
 }
@@ -198,16 +198,16 @@ private func database(_ bytes: [UInt8]) -> [UInt8] {
     let pageBytes = 512
     var image = bytes + [UInt8](repeating: 0, count: (pageBytes - bytes.count % pageBytes) % pageBytes)
     for id in 0..<2 where image.count >= (id + 1) * pageBytes {
-        let body = id * pageBytes + Bolt.headerBytes
+        let body = id * pageBytes + BoltFormat.headerBytes
         func put(_ number: UInt64, _ size: Int, at offset: Int) {
             for i in 0..<size { image[body + offset + i] = UInt8(truncatingIfNeeded: number >> UInt64(8 * i)) }
         }
-        put(UInt64(Bolt.magic), 4, at: 0)
-        put(UInt64(Bolt.version), 4, at: 4)
+        put(UInt64(BoltFormat.magic), 4, at: 0)
+        put(UInt64(BoltFormat.version), 4, at: 4)
         put(UInt64(pageBytes), 4, at: 8)
         // Keep page numbers small, so that they are often valid.
         for offset in [16, 32, 40] { put(UInt64(image[body + offset] % 16), 8, at: offset) }
-        put(Bolt.fnv1a(image.rawSpan.extracting(body..<(body + 56))), 8, at: 56)
+        put(BoltFormat.fnv1a(image.rawSpan.extracting(body..<(body + 56))), 8, at: 56)
     }
     // Half of the pages get their correct page number.
     for page in 0..<image.count / pageBytes where image[page * pageBytes] % 2 == 0 {
@@ -232,9 +232,9 @@ private func fuzzDatabase(_ bytes: [UInt8]) {
 
 private func fuzzDatabaseStream(_ bytes: [UInt8]) {
     let file = database(bytes)
-    let trees = BoltTree.parse("key=2-\(3 + (bytes.first ?? 0) % 8):\((bytes.last ?? 0) % 8)") ?? []
+    let trees = BoltBucketPageRange.parse("key=2-\(3 + (bytes.first ?? 0) % 8):\((bytes.last ?? 0) % 8)") ?? []
     checkChunkingInvariance(file) { chunks in
-        var stream = BoltStream(trees)
+        var stream = BoltStreamReader(trees)
         var seen: [String] = []
         do throws(BoltDamage) {
             for part in chunks {

@@ -61,7 +61,7 @@ private func fuzzViews(_ bytes: [UInt8]) {
         precondition(count == view.success.count)
     }
     if let view = try? InternalRaftRequestView(decoding: bytes.rawSpan), view.kindField != 0 {
-        precondition(InternalRaftRequest.KindField.contains(view.kindField))
+        precondition(InternalRaftRequest.RequestFieldNumber.contains(view.kindField))
     }
 }
 
@@ -105,8 +105,8 @@ private func fuzzFrames(_ bytes: [UInt8]) {
 }
 
 private func fuzzHeaders(_ bytes: [UInt8]) {
-    let text = GRPCMessageText.decode(bytes)
-    precondition(GRPCMessageText.decode(GRPCMessageText.encode(text)) == text)
+    let text = GRPCMessageHeaderEncoding.decode(bytes)
+    precondition(GRPCMessageHeaderEncoding.decode(GRPCMessageHeaderEncoding.encode(text)) == text)
     if let nanoseconds = GRPCTimeout.parse(bytes) {
         guard let again = GRPCTimeout.parse(Array(GRPCTimeout.format(nanoseconds: nanoseconds).utf8)) else {
             fatalError("does not read back")
@@ -117,7 +117,7 @@ private func fuzzHeaders(_ bytes: [UInt8]) {
 }
 
 private func fuzzSplitter(_ bytes: [UInt8]) {
-    var splitter = JSONSplitter()
+    var splitter = JSONStreamSplitter()
     var buffer = bytes
     while !buffer.isEmpty, let end = splitter.endOfValue(in: buffer, isLast: true) {
         precondition(end > 0 && end <= buffer.count)
@@ -181,10 +181,10 @@ private func fuzzSession(_ bytes: [UInt8]) {
 
 /// Decodes the input as three header blocks of one connection.
 private func fuzzBlocks(_ bytes: [UInt8]) {
-    var decoder = HeaderDecoder()
+    var decoder = HPACKDecoder()
     for third in 0..<3 {
         let block = Array(bytes[(bytes.count * third / 3)..<(bytes.count * (third + 1) / 3)])
-        var fields = FieldList()
+        var fields = HeaderFieldList()
         guard (try? decoder.decode(block.rawSpan, into: &fields, bytesMax: 2000)) != nil else { return }
         var size = 0
         fields.forEach { name, value in size += name.count + value.count + 32 }

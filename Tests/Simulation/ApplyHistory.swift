@@ -33,7 +33,7 @@ struct ApplyHistory {
 
     /// Records or verifies the effect of an entry. Returns true if no member has applied it before.
     mutating func recordApply(
-        _ index: LogIndex, _ request: UInt64, _ applied: Applied, _ response: Bytes, _ state: StateMachine, by member: MemberID
+        _ index: LogIndex, _ request: UInt64, _ applied: ApplyResult, _ response: Bytes, _ state: StateMachine, by member: MemberID
     ) -> Bool {
         let isFirst = index > lastIndex
         lastIndex = max(lastIndex, index)
@@ -73,7 +73,7 @@ struct ApplyHistory {
         changes.append(Change(pair: pair, isDelete: false, previous: previous))
     }
 
-    private mutating func check(_ response: Bytes, _ applied: Applied, at index: LogIndex, by member: MemberID) {
+    private mutating func check(_ response: Bytes, _ applied: ApplyResult, at index: LogIndex, by member: MemberID) {
         var checksum = CRC32C()
         switch applied.outcome {
         case .noResponse: return
@@ -115,7 +115,7 @@ struct ApplyHistory {
         for lease in state.lessor.listing.ids.sorted() {
             crc.update(UInt64(bitPattern: lease.rawValue))
             crc.update(UInt64(bitPattern: state.lessor.timeToLive(lease, now: state.clock.now)?.granted ?? 0))
-            for key in (state.lessor.keys(of: lease) ?? SortedKeys()).all { crc.update(key) }
+            for key in (state.lessor.keys(of: lease) ?? SortedLeaseKeys()).all { crc.update(key) }
         }
         for user in state.auth.userList() {
             crc.update(user.bytes)

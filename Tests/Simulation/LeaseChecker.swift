@@ -44,7 +44,7 @@ struct LeaseChecker {
     }
 
     /// The leader extended the lease when the request arrived. The client has no guarantee yet, but the expiry is delayed.
-    mutating func extended(_ id: LeaseID, _ result: Lessor.Renewal, now: Microseconds) {
+    mutating func extended(_ id: LeaseID, _ result: Lessor.RenewalResult, now: Microseconds) {
         if case .renewed = result { leases[id]?.renewedAt = now }
     }
 

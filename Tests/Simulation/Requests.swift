@@ -15,13 +15,13 @@ struct LogRequest {
         body = message.encoded()
     }
 
-    init(_ message: some LoggedMessage) { self.init(type(of: message).requestKind, message) }
+    init(_ message: some ProposableRequest) { self.init(type(of: message).requestKind, message) }
 
     static func put(_ request: PutRequest) -> LogRequest { LogRequest(RequestKind.put, request) }
     static func delete(_ request: DeleteRangeRequest) -> LogRequest { LogRequest(RequestKind.deleteRange, request) }
     static func txn(_ request: TxnRequest) -> LogRequest { LogRequest(RequestKind.txn, request) }
 
-    func entry(id: UInt64, _ identity: Identity) -> Bytes {
+    func entry(id: UInt64, _ identity: AuthIdentity) -> Bytes {
         var header = RequestHeader()
         header.id = id
         header.username = ByteString(identity.user)

@@ -228,7 +228,8 @@ final class SimulatedCluster {
         return true
     }
 
-    func applied(_ index: LogIndex, _ request: UInt64, _ result: Applied, _ response: Bytes, _ state: StateMachine, by member: MemberID) {
+    func applied(_ index: LogIndex, _ request: UInt64, _ result: ApplyResult, _ response: Bytes, _ state: StateMachine, by member: MemberID)
+    {
         let isFirst = history.recordApply(index, request, result, response, state, by: member)
         if isFirst, case .leaseRevoked(let lease) = result.effect { leases.ends(lease, at: now) }
         if case .termBegan = result.effect, host(member).node?.isEstablishedLeader ?? false { leases.promotedAt = now }

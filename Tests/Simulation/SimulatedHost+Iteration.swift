@@ -32,7 +32,7 @@ extension SimulatedHost {
     private func perform(_ action: MemberCore.Action, _ node: MemberCore) {
         switch action {
         case .persistFencing(let after): persistFence(after)
-        case .followLeader(let leader): follow(leader, node)
+        case .leadershipChanged(let leader): follow(leader, node)
         case .accept(let snapshot): accept(snapshot, node)
         case .write(let entries, let hardState): write(entries, hardState, node)
         case .send(let messages): for message in messages { send(message, node) }
@@ -48,7 +48,7 @@ extension SimulatedHost {
         }
     }
 
-    func run(_ ready: [PendingReads.Confirmed]) {
+    func run(_ ready: [PendingReads.ConfirmedBatch]) {
         for group in ready { for read in group.reads { read.body(nil) } }
     }
 

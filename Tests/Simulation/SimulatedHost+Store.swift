@@ -25,7 +25,7 @@ extension SimulatedHost {
         }
         disk.store = received.store
         let restored = makeState(disk.store)
-        do throws(SnapshotDocumentError) {
+        do throws(SnapshotMembershipError) {
             try restored.adopt(snapshotDocument: mark.data ?? [], index: mark.index, term: mark.term)
         } catch { world.fail("\(error)") }
         return restored
@@ -43,7 +43,7 @@ extension SimulatedHost {
             polls += 1
             return polls % 3 == 0
         }
-        do throws(RestoreError) {
+        do throws(StoreLoadError) {
             return try StateMachine(store, settings: settings, hasher: PlainPasswords(), yieldPoint: yieldPoint)
         } catch {
             world.fail("\(id) cannot open its store: \(error)")
@@ -164,7 +164,7 @@ extension SimulatedHost {
         let file = SnapFile(data: snapshot.data, index: metadata.index, term: metadata.term, confState: [])
         disk.write([.mark(file), .hardState(HardState(term: hard.term, vote: hard.vote, commit: max(hard.commit, metadata.index)))])
         persisted(through: disk.sync())
-        let mark = LogSnapshot(index: metadata.index, term: metadata.term)
+        let mark = WALSnapshotRecord(index: metadata.index, term: metadata.term)
         if let index = marks.keep(mark) { disk.release(upTo: index) }
         checkedCommit = max(checkedCommit, metadata.index)
         let time = Int.random(in: 0...20_000, using: &world.random)
@@ -176,7 +176,7 @@ extension SimulatedHost {
         let known = node.state.kv.currentRevision
         disk.store = world.breakage == .skipsInstall ? disk.copy().store : received.store
         disk.received = nil
-        do throws(SnapshotDocumentError) { try node.install(makeState(disk.store), snapshot) } catch { world.fail("\(error)") }
+        do throws(SnapshotMembershipError) { try node.install(makeState(disk.store), snapshot) } catch { world.fail("\(error)") }
         isInstalling = false
         applied = node.state.appliedIndex
         world.log(id, "continues from a snapshot at \(applied)")

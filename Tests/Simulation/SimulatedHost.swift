@@ -73,7 +73,7 @@ final class SimulatedHost {
         invariant(!isUp, "started twice")
         incarnation += 1
         let state = openState()
-        var restart = RaftNode.Restart(
+        var restart = RaftNode.InitialState(
             mark: (disk.newestMark.index, disk.newestMark.term), hardState: disk.hardState, entries: disk.entriesBehindMark, state)
         if restart.lacksCommitted { world.fail("\(id) restarts with a log that ends before its commit index") }
         restart.ackWatermark = mark
@@ -180,7 +180,7 @@ final class SimulatedHost {
         for lease in node.takeExpiredLeases(max: 64) {
             world.log(id, "finds that lease \(lease) has expired")
             let request = LogRequest(LeaseRevokeRequest(id: lease.rawValue)).entry(id: world.newID(), identity())
-            node.proposals.add(WaitingProposals.Proposal(data: request, started: now, onlyIn: node.raft.term))
+            node.proposals.add(ProposalQueue.Proposal(data: request, started: now, onlyIn: node.raft.term))
         }
         world.schedule(after: tick, .tick(id, incarnation))
         scheduleIteration()
@@ -200,14 +200,14 @@ final class SimulatedHost {
     }
 
     /// The identity of a caller, as a server writes it into the log.
-    func identity(_ user: String = "root") -> Identity {
+    func identity(_ user: String = "root") -> AuthIdentity {
         guard let auth = node?.state.auth, auth.isEnabled else { return .anonymous }
-        return Identity(user: Bytes(user.utf8), authRevision: auth.revision)
+        return AuthIdentity(user: Bytes(user.utf8), authRevision: auth.revision)
     }
 
     func submit(_ request: LogRequest, id: UInt64, as user: String = "root", _ done: @escaping (ProposalResult) -> Void) {
         waiting[id] = done
-        node?.proposals.add(WaitingProposals.Proposal(data: request.entry(id: id, identity(user)), started: now))
+        node?.proposals.add(ProposalQueue.Proposal(data: request.entry(id: id, identity(user)), started: now))
         scheduleIteration()
     }
 
@@ -221,7 +221,7 @@ final class SimulatedHost {
             }
             body(failure)
         }
-        if node.readsAtOnce { return checked(nil) }
+        if node.canReadLocally { return checked(nil) }
         node.reads.add((now, checked))
         scheduleIteration()
     }
@@ -241,7 +241,7 @@ final class SimulatedHost {
         let entry = RaftPB.ConfChange(
             id: world.newID(), type: RaftPB.ConfChangeType(rawValue: type), nodeId: member.rawValue, context: context)
         world.log(id, "proposes: \(change)")
-        node.proposals.add(WaitingProposals.Proposal(kind: .confChange, data: entry.encoded(), started: now))
+        node.proposals.add(ProposalQueue.Proposal(kind: .confChange, data: entry.encoded(), started: now))
         scheduleIteration()
     }
 

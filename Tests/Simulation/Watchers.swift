@@ -138,7 +138,7 @@ extension SimulatedCluster {
         switch delivery.content {
         case .events(let block, _): hear(block)
         case .stored(let events):
-            guard let block = try? events.whole(teller.node!.state.kv) else { fail("\(teller.id) has lost events that it announced") }
+            guard let block = try? events.readAll(teller.node!.state.kv) else { fail("\(teller.id) has lost events that it announced") }
             hear(block)
         case .progress: watchers[number].verify(progress: delivery.revision, history)
         case .compacted(let revision): watchers[number].verify(compacted: revision, history)

@@ -23,7 +23,7 @@ package enum CommandLineFailure: Error, Sendable, CustomStringConvertible {
     package var description: String {
         switch self {
         case .unknownCommand(let word, let root, let suggestions):
-            "unknown command \(GoText.quote(word)) for \(GoText.quote(root))"
+            "unknown command \(GoStrconv.quote(word)) for \(GoStrconv.quote(root))"
                 + (suggestions.isEmpty
                     ? "" : "\n\nDid you mean this?\n" + suggestions.map { "\t\($0)\n" }.joined())
         case .badFlag(let message, _, _): message
@@ -69,25 +69,29 @@ package struct CommandLineParser: Sendable {
         if path == ["help"], !rest.contains("--help"), !rest.contains("-h") {
             return isStrict ? try parse(rest + ["--help"]) : help(about: rest)
         }
-        if isStrict, let (_, word) = firstWord(rest, for: command, at: path) { try refuse(word, asSubcommandOf: command, at: path) }
+        if isStrict, let (_, word) = firstWord(rest, for: command, at: path) {
+            try rejectUnknownSubcommand(word, asSubcommandOf: command, at: path)
+        }
         if path.isEmpty, let (_, word) = firstWord(rest, for: root, at: []) {
             throw .unknownCommand(word, root: root.name, suggestions: suggestions(for: word))
         }
-        var flags = FlagReader(options: options(of: command, at: path))
+        var flags = PflagParser(options: options(of: command, at: path))
         do {
             try flags.read(rest)
         } catch {
             throw .badFlag(message: error.message, path: path, command: command)
         }
         // A command group has no positional arguments. One can only get here after `--`; strict mode reports it as an unknown sub-command.
-        if isStrict, !command.runnable, let word = flags.words.first { try refuse(word, asSubcommandOf: command, at: path) }
+        if isStrict, !command.runnable, let word = flags.words.first {
+            try rejectUnknownSubcommand(word, asSubcommandOf: command, at: path)
+        }
         if flags.values.bool("help") || !command.runnable { return .help(path: path, command: command) }
         if let count = command.argumentCount, flags.words.count != count {
             throw .badFlag(message: "accepts \(count) arg(s), received \(flags.words.count)", path: path, command: command)
         }
         let missing = command.options.filter { $0.required && !flags.values.isSet($0.name) }
         if !missing.isEmpty {
-            let names = missing.map(\.name).sorted().map(GoText.quote).joined(separator: ", ")
+            let names = missing.map(\.name).sorted().map(GoStrconv.quote).joined(separator: ", ")
             throw .badFlag(message: "required flag(s) \(names) not set", path: path, command: command)
         }
         return .run(
@@ -98,10 +102,10 @@ package struct CommandLineParser: Sendable {
 
     /// Throws unless `word` can be a positional argument. If the command takes both sub-commands and arguments, a word that resembles a
     /// sub-command is treated as a typo.
-    private func refuse(_ word: String, asSubcommandOf command: Command, at path: [String]) throws(CommandLineFailure) {
+    private func rejectUnknownSubcommand(_ word: String, asSubcommandOf command: Command, at path: [String]) throws(CommandLineFailure) {
         let names = command.commands.filter { !$0.hidden }.map(\.name)
         if command.commands.isEmpty { return }
-        let similar = Suggestions.intended(by: word, among: names)
+        let similar = TypoSuggestions.intended(by: word, among: names)
         let isPath = word.contains(".") || word.contains("/")
         if command.runnable, !command.arguments.isEmpty, similar.isEmpty || isPath { return }
         throw .unknownCommand(
@@ -164,11 +168,11 @@ package struct CommandLineParser: Sendable {
     }
 
     private func suggestions(for word: String) -> [String] {
-        Suggestions.nearest(to: word, among: root.commands.filter { !$0.hidden }.map(\.name))
+        TypoSuggestions.nearest(to: word, among: root.commands.filter { !$0.hidden }.map(\.name))
     }
 }
 
-package enum Suggestions {
+package enum TypoSuggestions {
     /// Names within two edits of what was typed, or that start with it, in the order given.
     package static func nearest(to word: String, among names: [String]) -> [String] {
         let typed = word.lowercased()

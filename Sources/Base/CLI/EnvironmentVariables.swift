@@ -3,7 +3,7 @@
 
 package struct EnvironmentVariables: Sendable {
     /// A message for the log or for stderr, worded as in etcd.
-    package enum Notice: Equatable, Sendable {
+    package enum LogMessage: Equatable, Sendable {
         case used(name: String, value: String)
         case unrecognized(name: String, value: String)
     }
@@ -19,7 +19,7 @@ package struct EnvironmentVariables: Sendable {
                 "conflicting environment variable is shadowed by corresponding command-line flag "
                     + "(either unset environment variable or disable flag))"
             case .badValue(let variable, let value, let reason):
-                "invalid value \(GoText.quote(value)) for \(variable): \(reason)"
+                "invalid value \(GoStrconv.quote(value)) for \(variable): \(reason)"
             }
         }
     }
@@ -47,8 +47,8 @@ package struct EnvironmentVariables: Sendable {
     /// and its flag.
     package func apply(
         prefixes: [String], to values: inout OptionValues, longReasons: Bool
-    ) throws(Failure) -> [Notice] {
-        var notices: [Notice] = []
+    ) throws(Failure) -> [LogMessage] {
+        var notices: [LogMessage] = []
         var known: Set<String> = []
         for option in values.options {
             var taken = values.source(option.name) == .flag

@@ -11,7 +11,7 @@ package enum GoDuration {
     package static let millisecond: Int64 = 1_000_000
 
     package static func parse(_ text: String) throws(ParseError) -> Int64 {
-        let invalid = ParseError(description: "time: invalid duration \(GoText.quote(text))")
+        let invalid = ParseError(description: "time: invalid duration \(GoStrconv.quote(text))")
         var rest = Array(text.utf8)[...]
         var negative = false
         if let sign = rest.first, sign == UInt8(ascii: "-") || sign == UInt8(ascii: "+") {
@@ -36,11 +36,11 @@ package enum GoDuration {
             rest = rest.dropFirst(unitBytes.count)
             let unit = String(decoding: unitBytes, as: UTF8.self)
             guard !unit.isEmpty else {
-                throw ParseError(description: "time: missing unit in duration \(GoText.quote(text))")
+                throw ParseError(description: "time: missing unit in duration \(GoStrconv.quote(text))")
             }
             guard let size = units[unit] else {
                 throw ParseError(
-                    description: "time: unknown unit \(GoText.quote(unit)) in duration \(GoText.quote(text))")
+                    description: "time: unknown unit \(GoStrconv.quote(unit)) in duration \(GoStrconv.quote(text))")
             }
             let (product, overflow) = whole.multipliedReportingOverflow(by: size)
             guard !overflow else { throw invalid }

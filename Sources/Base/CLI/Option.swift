@@ -86,16 +86,16 @@ extension Option {
         if let reason = check?(text) { throw OptionValueError(short: reason, long: reason) }
         switch kind {
         case .text: return .text(text)
-        case .list: return .list(try CommaList.parse(text))
+        case .list: return .list(try CSVRecordParser.parse(text))
         case .bool:
-            do { return .bool(try GoText.parseBool(text)) } catch { throw numberError("ParseBool", text, error) }
+            do { return .bool(try GoStrconv.parseBool(text)) } catch { throw numberError("ParseBool", text, error) }
         case .integer(let bits):
             do {
-                return .integer(try GoText.parseInt(text, base: 0, bits: bits))
+                return .integer(try GoStrconv.parseInt(text, base: 0, bits: bits))
             } catch { throw numberError("ParseInt", text, error) }
         case .unsigned(let bits):
             do {
-                return .unsigned(try GoText.parseUInt(text, base: 0, bits: bits))
+                return .unsigned(try GoStrconv.parseUInt(text, base: 0, bits: bits))
             } catch { throw numberError("ParseUint", text, error) }
         case .float:
             guard let value = Double(text) else { throw numberError("ParseFloat", text, .syntax) }
@@ -125,13 +125,13 @@ extension Option {
         }
     }
 
-    private func numberError(_ function: String, _ text: String, _ error: GoText.NumberError) -> OptionValueError {
-        OptionValueError(short: error.short, long: "strconv.\(function): parsing \(GoText.quote(text)): \(error.long)")
+    private func numberError(_ function: String, _ text: String, _ error: GoStrconv.NumberError) -> OptionValueError {
+        OptionValueError(short: error.short, long: "strconv.\(function): parsing \(GoStrconv.quote(text)): \(error.long)")
     }
 }
 
 /// Parses one CSV record, the value of a list option. A field may be quoted; a quote inside it is doubled.
-package enum CommaList {
+package enum CSVRecordParser {
     package static func parse(_ text: String) throws(OptionValueError) -> [String] {
         if text.isEmpty { return [] }
         var fields: [String] = []

@@ -70,7 +70,7 @@ package enum URLList {
 
     /// Parses the generic URL syntax, independent of the scheme.
     private static func generic(_ text: String) throws(URLError) -> MemberURL {
-        func refuse(_ reason: String) -> URLError { URLError("parse \(GoText.quote(text)): \(reason)") }
+        func refuse(_ reason: String) -> URLError { URLError("parse \(GoStrconv.quote(text)): \(reason)") }
         if text.utf8.contains(where: { $0 < 0x20 || $0 == 0x7f }) {
             throw refuse("net/url: invalid control character in URL")
         }
@@ -118,7 +118,7 @@ package enum URLList {
         if port.isEmpty { return nil }
         let digits = port.dropFirst()
         if port.first != ":" || !digits.allSatisfy({ ("0"..."9").contains($0) }) {
-            return "invalid port \(GoText.quote(port)) after host"
+            return "invalid port \(GoStrconv.quote(port)) after host"
         }
         return nil
     }

@@ -5,7 +5,7 @@
 import Primitives
 import Protobuf
 
-package enum JSONGatewayRules: Sendable {
+package enum JSONGatewayParsingRules: Sendable {
     /// The rules of etcd 3.5: the last of duplicate names wins, and of two oneof members the higher field number wins. Enum names must be
     /// known, and base64 must be standard and padded.
     case v3_5
@@ -15,12 +15,12 @@ package enum JSONGatewayRules: Sendable {
 }
 
 /// Remembers which fields of a message have occurred, with one bit for each.
-private struct SeenFields {
+private struct DuplicateFieldDetector {
     private var fields: UInt64 = 0
     private var oneofs: UInt64 = 0
 
     /// Records that the field occurred. Returns nil the first time; for a duplicate, returns the "expected ..." text of the error.
-    mutating func refusal(_ index: Int, _ field: FieldDescriptor, _ value: JSONValue) -> String? {
+    mutating func duplicateError(_ index: Int, _ field: FieldDescriptor, _ value: JSONValue) -> String? {
         precondition(index < 64)
         if fields & 1 << index != 0 { return "one value" }
         fields |= 1 << index
@@ -33,7 +33,7 @@ private struct SeenFields {
 
 extension JSONValue {
     /// Encodes this JSON value as the protobuf message `descriptor`. Null becomes the empty message.
-    package func encoded(as descriptor: MessageDescriptor, _ rules: JSONGatewayRules = .v3_5) throws(JSONError) -> Bytes {
+    package func encoded(as descriptor: MessageDescriptor, _ rules: JSONGatewayParsingRules = .v3_5) throws(JSONError) -> Bytes {
         try encoded(as: descriptor, path: descriptor.name, rules)
     }
 
@@ -46,16 +46,16 @@ extension JSONValue {
         }
     }
 
-    private func encoded(as descriptor: MessageDescriptor, path: String, _ rules: JSONGatewayRules) throws(JSONError) -> Bytes {
+    private func encoded(as descriptor: MessageDescriptor, path: String, _ rules: JSONGatewayParsingRules) throws(JSONError) -> Bytes {
         if case .null = self { return [] }
         guard case .object(let members) = self else { throw mismatch(path, "object") }
         var encodedFields: [Bytes] = Array(repeating: [], count: descriptor.fields.count)
-        var once = rules == .v3_6 ? SeenFields() : nil
+        var once = rules == .v3_6 ? DuplicateFieldDetector() : nil
         for member in members {
             let index = descriptor.fields.firstIndex { $0.name == member.name || $0.jsonName == member.name }
             guard let index else { continue }
             let field = descriptor.fields[index]
-            if let refusal = once?.refusal(index, field, member.value) {
+            if let refusal = once?.duplicateError(index, field, member.value) {
                 throw JSONError(.mismatch(path: "\(path).\(field.name)", expected: refusal, found: "another"), at: 0)
             }
             encodedFields[index] = try member.value.encoded(field: field, path: "\(path).\(field.name)", rules)
@@ -65,7 +65,7 @@ extension JSONValue {
     }
 
     /// Encodes this value as a field, including its tags. Empty if the value is missing or is the field's default.
-    private func encoded(field: FieldDescriptor, path: String, _ rules: JSONGatewayRules) throws(JSONError) -> Bytes {
+    private func encoded(field: FieldDescriptor, path: String, _ rules: JSONGatewayParsingRules) throws(JSONError) -> Bytes {
         var bytes: Bytes = []
         if case .null = self { return bytes }
         guard field.isRepeated else {
@@ -86,7 +86,7 @@ extension JSONValue {
     }
 
     private func append(
-        _ field: FieldDescriptor, _ path: String, _ rules: JSONGatewayRules, _ bytes: inout Bytes
+        _ field: FieldDescriptor, _ path: String, _ rules: JSONGatewayParsingRules, _ bytes: inout Bytes
     ) throws(JSONError) {
         let isDefaultLeftOut = field.label == .implicit
         switch field.kind {
@@ -111,7 +111,7 @@ extension JSONValue {
         bytes.appendWire(field.number, message: payload.rawSpan)
     }
 
-    private func base64(_ path: String, _ rules: JSONGatewayRules) throws(JSONError) -> Bytes {
+    private func base64(_ path: String, _ rules: JSONGatewayParsingRules) throws(JSONError) -> Bytes {
         guard case .string(let text) = self else { throw mismatch(path, "base64 string") }
         var digits = Array(text.utf8)
         // As in MIME, line breaks are allowed within the text.
@@ -123,7 +123,7 @@ extension JSONValue {
     }
 
     /// Converts this value to the varint of a numeric field; nil for an unknown enum name that the rules ignore.
-    private func number(_ field: FieldDescriptor, _ path: String, _ rules: JSONGatewayRules) throws(JSONError) -> UInt64? {
+    private func number(_ field: FieldDescriptor, _ path: String, _ rules: JSONGatewayParsingRules) throws(JSONError) -> UInt64? {
         switch field.kind {
         case .bool:
             guard case .bool(let value) = self else { throw mismatch(path, "bool") }

@@ -4,7 +4,7 @@ import Primitives
 import Protobuf
 
 /// The variants of JSON in which a message can be written.
-package enum MessageJSONStyle: Sendable {
+package enum ProtobufJSONStyle: Sendable {
     /// The style of etcd's JSON gateway: names as in the proto files, quoted 64-bit integers, enums by name, and no default values.
     case gateway
     /// The style in which Go prints the generated structs, which `etcdctl -w json` shows. Numbers have no quotes, a oneof is an
@@ -15,12 +15,12 @@ package enum MessageJSONStyle: Sendable {
 extension JSONWriter {
     /// Writes the message as an object.
     package mutating func message(
-        _ bytes: RawSpan, as descriptor: MessageDescriptor, style: MessageJSONStyle = .gateway
+        _ bytes: RawSpan, as descriptor: MessageDescriptor, style: ProtobufJSONStyle = .gateway
     ) throws(WireError) {
         try message(bytes, as: descriptor, style: style, depth: 0)
     }
 
-    package mutating func message<M: WireMessage>(_ message: M, style: MessageJSONStyle = .gateway) {
+    package mutating func message<M: WireMessage>(_ message: M, style: ProtobufJSONStyle = .gateway) {
         do {
             try self.message(message.encoded().rawSpan, as: M.descriptor, style: style)
         } catch {
@@ -29,10 +29,10 @@ extension JSONWriter {
     }
 
     private mutating func message(
-        _ bytes: RawSpan, as descriptor: MessageDescriptor, style: MessageJSONStyle, depth: Int
+        _ bytes: RawSpan, as descriptor: MessageDescriptor, style: ProtobufJSONStyle, depth: Int
     ) throws(WireError) {
         guard depth < WireReader.depthMax else { throw .tooDeep }
-        let found = try FieldOccurrences(bytes, descriptor)
+        let found = try ProtobufFieldValues(bytes, descriptor)
         beginObject()
         var writtenOneofs: Set<Int> = []
         for (index, field) in descriptor.fields.enumerated() {
@@ -55,7 +55,7 @@ extension JSONWriter {
 
     /// Writes a field's name and value, unless the style omits the field.
     private mutating func member(
-        _ field: FieldDescriptor, _ found: [FieldOccurrence], _ bytes: RawSpan, _ style: MessageJSONStyle, _ depth: Int
+        _ field: FieldDescriptor, _ found: [ProtobufFieldValue], _ bytes: RawSpan, _ style: ProtobufJSONStyle, _ depth: Int
     ) throws(WireError) {
         guard let last = found.last else { return }
         if field.isRepeated {
@@ -72,12 +72,12 @@ extension JSONWriter {
             name(field.name)
             return try value(.payload(0..<whole.count), field, whole.rawSpan, style, depth)
         }
-        if isLeftOut(last, field, style) { return }
+        if isOmitted(last, field, style) { return }
         name(field.name)
         try value(last, field, bytes, style, depth)
     }
 
-    func isLeftOut(_ occurrence: FieldOccurrence, _ field: FieldDescriptor, _ style: MessageJSONStyle) -> Bool {
+    func isOmitted(_ occurrence: ProtobufFieldValue, _ field: FieldDescriptor, _ style: ProtobufJSONStyle) -> Bool {
         if case .message = field.kind { return false }
         // The gateway style writes a field with explicit presence, such as a oneof member, even if it is zero.
         if style == .gateway, field.label == .explicit { return false }
@@ -88,7 +88,7 @@ extension JSONWriter {
     }
 
     mutating func value(
-        _ occurrence: FieldOccurrence, _ field: FieldDescriptor, _ bytes: RawSpan, _ style: MessageJSONStyle, _ depth: Int
+        _ occurrence: ProtobufFieldValue, _ field: FieldDescriptor, _ bytes: RawSpan, _ style: ProtobufJSONStyle, _ depth: Int
     ) throws(WireError) {
         switch (field.kind, occurrence) {
         case (.bool, .number(let value)): bool(value != 0)
@@ -117,14 +117,14 @@ extension JSONWriter {
     }
 }
 
-enum FieldOccurrence {
+enum ProtobufFieldValue {
     case number(UInt64)
     case payload(Range<Int>)
 }
 
 /// The values found in a message for each field, in order.
-private struct FieldOccurrences {
-    var byField: [[FieldOccurrence]]
+private struct ProtobufFieldValues {
+    var byField: [[ProtobufFieldValue]]
     /// For each oneof, the field number that occurred last. In protobuf, the last occurrence wins.
     private var lastOfOneof: [UInt32]
 

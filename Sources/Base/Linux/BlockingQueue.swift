@@ -11,7 +11,7 @@ import Glibc
     private let drained: UnsafeMutablePointer<pthread_cond_t>
     private var waiting: [Element] = []
     private var taken = 0
-    private var takerSleeps = false
+    private var consumerIsWaiting = false
     private var closed = false
 
     package init() {
@@ -42,7 +42,7 @@ import Glibc
     package func push(_ element: consuming Element) {
         lock()
         waiting.append(element)
-        let wake = takerSleeps
+        let wake = consumerIsWaiting
         unlock()
         if wake { unsafe pthread_cond_signal(arrived) }
     }
@@ -54,10 +54,10 @@ import Glibc
         defer { unlock() }
         finishTaken()
         while waiting.isEmpty, !closed {
-            takerSleeps = true
+            consumerIsWaiting = true
             unsafe pthread_cond_wait(arrived, mutex)
         }
-        takerSleeps = false
+        consumerIsWaiting = false
         return takeLocked()
     }
 
@@ -68,10 +68,10 @@ import Glibc
         defer { unlock() }
         finishTaken()
         while waiting.isEmpty, !closed {
-            takerSleeps = true
+            consumerIsWaiting = true
             if unsafe pthread_cond_timedwait(arrived, mutex, &time) == ETIMEDOUT { break }
         }
-        takerSleeps = false
+        consumerIsWaiting = false
         return takeLocked() ?? (closed ? nil : [])
     }
 
@@ -81,7 +81,7 @@ import Glibc
     }
 
     /// Returns all pending elements without blocking.
-    package func takeWaiting() -> [Element] {
+    package func takePending() -> [Element] {
         lock()
         defer { unlock() }
         finishTaken()

@@ -11,7 +11,7 @@ package enum Clock {
     package static func wall() -> UInt64 { read(CLOCK_REALTIME) }
 
     /// The CPU time of the calling thread, in nanoseconds.
-    package static func ofThread() -> UInt64 { read(CLOCK_THREAD_CPUTIME_ID) }
+    package static func threadCPUTime() -> UInt64 { read(CLOCK_THREAD_CPUTIME_ID) }
 
     private static func read(_ clock: clockid_t) -> UInt64 {
         var time = timespec()

@@ -5,7 +5,7 @@ import Glibc
 
 package enum CurrentProcess {
     /// The fields of /proc/self/statm, which are numbers of pages.
-    package enum Memory: Int {
+    package enum MemoryKind: Int {
         case virtual = 0
         case resident = 1
         /// The part of the memory that is mapped to files.
@@ -13,7 +13,7 @@ package enum CurrentProcess {
     }
 
     /// The process's memory use of this kind, in bytes; nil if the kernel does not report it.
-    package static func bytes(_ memory: Memory) -> Int? {
+    package static func bytes(_ memory: MemoryKind) -> Int? {
         let words = text("/proc/self/statm").split(separator: " ")
         guard words.count > memory.rawValue, let pages = Int(words[memory.rawValue]) else { return nil }
         return pages * sysconf(Int32(_SC_PAGESIZE))

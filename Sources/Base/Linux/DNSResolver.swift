@@ -50,7 +50,7 @@ package final class DNSResolver {
         let queue = queue ?? start()
         self.queue = queue
         let mailbox = loop.mailbox
-        let box = LoopBound(done)
+        let box = EventLoopBound(done)
         queue.push {
             let result = work()
             mailbox.post { box.value(result) }

@@ -61,7 +61,7 @@ package struct DiskFile: ~Copyable {
 
     /// Writes all of `bytes[range]`, or throws.
     package func write(_ bytes: [UInt8], _ range: Range<Int>, at offset: Int, _ failpoint: Failpoint? = nil) throws(SystemError) {
-        let injected = try InjectedWrite(failpoint, range, path)
+        let injected = try InjectedWriteFault(failpoint, range, path)
         let error = unsafe bytes.withUnsafeBytes { buffer in
             unsafe write(UnsafeRawBufferPointer(rebasing: buffer[injected.range]), at: offset)
         }
@@ -157,7 +157,7 @@ package struct DiskFile: ~Copyable {
 }
 
 /// Applies a failpoint to a write: the caller writes `range`, which may be shortened, and then throws `error` if there is one.
-package struct InjectedWrite {
+package struct InjectedWriteFault {
     package let range: Range<Int>
     package let error: SystemError?
 

@@ -7,7 +7,7 @@ package struct DiskStallDetector {
     /// The shortest interval that is checked for a stall. Skipping shorter ones avoids most `getrusage` calls.
     private static let nanosecondsMin: UInt64 = 150_000
     /// This many minor faults count as a stall.
-    private static let mappedMin = 8
+    private static let minorFaultsMin = 8
 
     private var lastCheck: (at: UInt64, turn: UInt64) = (0, 0)
     private var faults = covey_page_faults()
@@ -21,6 +21,6 @@ package struct DiskStallDetector {
         lastCheck = (Clock.monotonic(), turn)
         guard lastCheck.at &- before.at > Self.nanosecondsMin else { return false }
         faults = covey_page_faults()
-        return faults.major != known.major || turn == before.turn && faults.minor - known.minor >= Self.mappedMin
+        return faults.major != known.major || turn == before.turn && faults.minor - known.minor >= Self.minorFaultsMin
     }
 }

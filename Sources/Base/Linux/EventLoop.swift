@@ -32,7 +32,7 @@ package final class EventLoop {
     }
 
     /// Lets other threads post work to the loop. It may outlive the loop.
-    package let mailbox: Mailbox
+    package let mailbox: EventLoopMailbox
 
     private let epoll: Int32
     private var slots: [Slot] = []
@@ -56,7 +56,7 @@ package final class EventLoop {
     package init() throws(SystemError) {
         epoll = epoll_create1(Int32(EPOLL_CLOEXEC))
         guard epoll >= 0 else { throw SystemError("epoll_create1") }
-        mailbox = try Mailbox()
+        mailbox = try EventLoopMailbox()
         let result = covey_epoll_control(epoll, EPOLL_CTL_ADD, mailbox.descriptor, EPOLLIN.rawValue, .max)
         guard result == 0 else { throw SystemError("epoll_ctl") }
     }
@@ -233,7 +233,7 @@ package final class EventLoop {
 }
 
 /// A thread-safe queue of closures posted to an event loop. The loop runs all pending closures after a single wake-up.
-package final class Mailbox: Sendable {
+package final class EventLoopMailbox: Sendable {
     let descriptor: Int32
     private let waiting = Mutex<[@Sendable () -> Void]>([])
 

@@ -64,12 +64,12 @@ package enum Failpoint: Int, CaseIterable, Sendable {
 
     @inline(__always)
     package func hit() -> Outcome {
-        Failpoints.shared.armed.load(ordering: .relaxed) & (1 << UInt64(rawValue)) == 0 ? .proceed : trigger()
+        FailpointRegistry.shared.armed.load(ordering: .relaxed) & (1 << UInt64(rawValue)) == 0 ? .proceed : trigger()
     }
 
     @inline(never)
     private func trigger() -> Outcome {
-        guard let action = Failpoints.shared.nextAction(self) else { return .proceed }
+        guard let action = FailpointRegistry.shared.nextAction(self) else { return .proceed }
         switch action {
         case .exit: _exit(Failpoint.exitStatus)
         case .fail(let errno): return .fail(errno: errno)
@@ -81,9 +81,9 @@ package enum Failpoint: Int, CaseIterable, Sendable {
     }
 
     /// Activates the failpoints in `text`, in addition to those already active. The error names the invalid part.
-    package static func arm(_ text: String) throws(FailpointSyntaxError) { try Failpoints.shared.arm(text) }
+    package static func arm(_ text: String) throws(FailpointSyntaxError) { try FailpointRegistry.shared.arm(text) }
 
-    package static func disarmAll() { Failpoints.shared.disarmAll() }
+    package static func disarmAll() { FailpointRegistry.shared.disarmAll() }
 }
 
 package struct FailpointSyntaxError: Error, Equatable, CustomStringConvertible {
@@ -94,11 +94,11 @@ package struct FailpointSyntaxError: Error, Equatable, CustomStringConvertible {
     package var description: String { "invalid failpoint \"\(part)\"; expected POINT=exit|error:NAME|short:BYTES|delay:MS[@N[+]]" }
 }
 
-private final class Failpoints: Sendable {
+private final class FailpointRegistry: Sendable {
     enum Action { case exit, fail(Int32), short(Int), delay(Int) }
 
     struct Rule {
-        var place: Failpoint
+        var failpoint: Failpoint
         var action: Action
         var first: Int
         var last: Int
@@ -107,9 +107,9 @@ private final class Failpoints: Sendable {
 
     /// A bit mask of the active failpoints.
     let armed = Atomic<UInt64>(0)
-    private let armings = Mutex<[Rule]>([])
+    private let rules = Mutex<[Rule]>([])
 
-    static let shared = Failpoints()
+    static let shared = FailpointRegistry()
 
     private init() {
         guard let value = unsafe getenv("COVEY_FAILPOINTS") else { return }
@@ -121,22 +121,22 @@ private final class Failpoints: Sendable {
         var new: [Rule] = []
         for part in text.split(separator: ";") { new.append(try parse(String(part))) }
         let added = new
-        armings.withLock { all in
+        rules.withLock { all in
             all += added
-            armed.store(all.reduce(0) { $0 | 1 << UInt64($1.place.rawValue) }, ordering: .relaxed)
+            armed.store(all.reduce(0) { $0 | 1 << UInt64($1.failpoint.rawValue) }, ordering: .relaxed)
         }
     }
 
     func disarmAll() {
-        armings.withLock {
+        rules.withLock {
             $0 = []
             armed.store(0, ordering: .relaxed)
         }
     }
 
     func nextAction(_ place: Failpoint) -> Action? {
-        armings.withLock { all in
-            for i in all.indices where all[i].place == place {
+        rules.withLock { all in
+            for i in all.indices where all[i].failpoint == place {
                 all[i].hits += 1
                 if (all[i].first...all[i].last).contains(all[i].hits) { return all[i].action }
             }
@@ -170,6 +170,6 @@ private final class Failpoints: Sendable {
         case ("delay", let time) where Int(time) != nil: action = .delay(Int(time)!)
         default: throw FailpointSyntaxError(part: part)
         }
-        return Rule(place: place, action: action, first: first, last: last)
+        return Rule(failpoint: place, action: action, first: first, last: last)
     }
 }

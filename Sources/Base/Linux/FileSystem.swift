@@ -1,5 +1,5 @@
 // File operations on paths. Failures are thrown as `SystemError`, with the call and the path. See `DiskFile` for open files, and
-// `NewFile` for contents that do not fit in memory.
+// `AtomicFileWriter` for contents that do not fit in memory.
 //
 // An error never means "absent": the functions named `...IfExists` and the `exists` family return a negative result only when the kernel
 // reports that there is no such file. Code that must continue after an error uses `bestEffort`, `mayExist` or `isAccessible`.
@@ -218,7 +218,7 @@ package enum FileSystem {
     /// Copies a file atomically and durably. The umask applies to `mode`.
     package static func copy(_ from: String, to: String, mode: UInt32 = 0o600) throws(SystemError) {
         let source = try DiskFile(opening: from, O_RDONLY)
-        var target = try NewFile(to, temporaryPath: to + ".tmp", mode: mode)
+        var target = try AtomicFileWriter(to, temporaryPath: to + ".tmp", mode: mode)
         while let chunk = try source.readChunk(bytesMax: 1 << 20) { try target.append(chunk) }
         try target.finish()
     }

@@ -43,7 +43,7 @@ package enum PipedProcess {
         // Write errors are ignored: if the process did not read its input, its exit code reports the failure.
         _ = unsafe input.withUnsafeBytes { unsafe write(down[1], $0.baseAddress, $0.count) }
         close(down[1])
-        let (output, isLate) = end.map { gather(up[0], of: process, until: $0) } ?? (gather(up[0]), false)
+        let (output, isLate) = end.map { readOutput(up[0], of: process, until: $0) } ?? (readOutput(up[0]), false)
         if isLate { stop(process) }
         var status: Int32 = 0
         while unsafe waitpid(process, &status, 0) < 0, errno == EINTR {}
@@ -67,7 +67,7 @@ package enum PipedProcess {
     }
 
     /// Reads from the pipe until EOF, that is, until every process has closed its write end.
-    private static func gather(_ descriptor: Int32) -> [UInt8] {
+    private static func readOutput(_ descriptor: Int32) -> [UInt8] {
         var output: [UInt8] = []
         var buffer = [UInt8](repeating: 0, count: 65536)
         while true {
@@ -79,15 +79,15 @@ package enum PipedProcess {
     }
 
     /// Reads output until the process exits or the deadline `end` passes.
-    private static func gather(_ descriptor: Int32, of process: pid_t, until end: UInt64) -> (output: [UInt8], isLate: Bool) {
+    private static func readOutput(_ descriptor: Int32, of process: pid_t, until end: UInt64) -> (output: [UInt8], isLate: Bool) {
         var output: [UInt8] = []
         var buffer = [UInt8](repeating: 0, count: 65536)
         var isOpen = true
         while Clock.monotonic() < end {
             // Check for exit before reading, because all output of an exited process is already in the pipe.
             let hasEnded = covey_has_ended(process) != 0
-            var wish = pollfd(fd: descriptor, events: Int16(POLLIN), revents: 0)
-            guard isOpen, unsafe poll(&wish, 1, hasEnded ? 0 : 20) > 0 else {
+            var pollEntry = pollfd(fd: descriptor, events: Int16(POLLIN), revents: 0)
+            guard isOpen, unsafe poll(&pollEntry, 1, hasEnded ? 0 : 20) > 0 else {
                 if hasEnded { return (output, false) }
                 if !isOpen { usleep(5_000) }
                 continue

@@ -36,7 +36,7 @@ package enum ProcessControl {
 
     /// Runs `work` while SIGTERM and SIGINT exit the process immediately. Use it for long startup work that is safe to interrupt anywhere.
     /// A handler is installed because PID 1 of a container ignores signals that have none.
-    package static func endedBySignals<Result>(_ work: () -> Result) -> Result {
+    package static func withImmediateExitOnSignals<Result>(_ work: () -> Result) -> Result {
         let signals = [SIGTERM, SIGINT]
         var set = sigset_t()
         unsafe sigemptyset(&set)
@@ -53,7 +53,7 @@ package enum ProcessControl {
     }
 
     /// Ends the process by the signal itself, so that the parent can see the cause.
-    package static func endBy(_ signal: Int32) {
+    package static func terminateWithSignal(_ signal: Int32) {
         Glibc.signal(signal, SIG_DFL)
         var set = sigset_t()
         unsafe sigemptyset(&set)

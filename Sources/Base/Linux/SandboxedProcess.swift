@@ -29,7 +29,7 @@ package enum SandboxedProcess {
         close(pipeEnds[1])
         guard process > 0 else { throw SystemError("start", path) }
         let end = Clock.monotonic() + seconds * 1_000_000_000
-        let output = gather(pipeEnds[0], until: end)
+        let output = readOutput(pipeEnds[0], until: end)
         // After closing its output, the process may use the rest of the timeout to exit.
         while output != nil, Clock.monotonic() < end, covey_has_ended(process) == 0 { usleep(500) }
         // The process has not been reaped yet, so its process group ID cannot have been reused. This also kills its children.
@@ -42,14 +42,14 @@ package enum SandboxedProcess {
     }
 
     /// Reads until EOF. Returns nil on timeout or if the output exceeds `outputMax`.
-    private static func gather(_ descriptor: Int32, until end: UInt64) -> [UInt8]? {
+    private static func readOutput(_ descriptor: Int32, until end: UInt64) -> [UInt8]? {
         var output: [UInt8] = []
         var buffer = [UInt8](repeating: 0, count: 65536)
         while output.count <= outputMax {
             let now = Clock.monotonic()
             guard now < end else { return nil }
-            var wish = pollfd(fd: descriptor, events: Int16(POLLIN), revents: 0)
-            let ready = unsafe poll(&wish, 1, Int32((end - now) / 1_000_000) + 1)
+            var pollEntry = pollfd(fd: descriptor, events: Int16(POLLIN), revents: 0)
+            let ready = unsafe poll(&pollEntry, 1, Int32((end - now) / 1_000_000) + 1)
             if ready == 0 || ready < 0 && errno == EINTR { continue }
             let count = unsafe read(descriptor, &buffer, buffer.count)
             if count < 0 && errno == EINTR { continue }

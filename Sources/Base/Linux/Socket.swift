@@ -82,7 +82,7 @@ package enum Socket {
     }
 
     /// Whether the IP address is local to this host. This is tested by binding a socket to it.
-    package static func isOfThisHost(_ host: String) -> Bool {
+    package static func isLocalAddress(_ host: String) -> Bool {
         guard let address = SocketAddress.literal(host: host, port: "0"), let descriptor = try? make(address) else { return false }
         defer { close(descriptor) }
         return unsafe address.withSockaddr { unsafe covey_bind(descriptor, $0, $1) } == 0

@@ -74,7 +74,7 @@ package struct SocketAddress: Sendable, Equatable, CustomStringConvertible {
     }
 
     /// Whether this is a loopback, unspecified or unix address, from which no other host can be reached.
-    package var isOnlyOfThisHost: Bool {
+    package var isHostLocal: Bool {
         switch family {
         case AF_INET: storage[4] == 127 || storage[4] == 0
         case AF_INET6: storage[8..<23].allSatisfy { $0 == 0 } && storage[23] <= 1

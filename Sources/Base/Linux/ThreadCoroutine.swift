@@ -55,17 +55,17 @@ private final class SpinningSemaphore: Sendable {
 
     private let queue = BlockingQueue<Void>()
     /// Lets the waiting thread stop spinning early. `queue` does the actual synchronization.
-    private let isGiven = Atomic(false)
+    private let isSignalled = Atomic(false)
 
     func signal() {
-        isGiven.store(true, ordering: .relaxed)
+        isSignalled.store(true, ordering: .relaxed)
         queue.push(())
     }
 
     func wait() {
         let end = Clock.monotonic() + Self.awakeNanoseconds
-        while !isGiven.load(ordering: .relaxed), Clock.monotonic() < end { BackgroundThread.yieldCPU() }
+        while !isSignalled.load(ordering: .relaxed), Clock.monotonic() < end { BackgroundThread.yieldCPU() }
         _ = queue.takeAll()
-        isGiven.store(false, ordering: .relaxed)
+        isSignalled.store(false, ordering: .relaxed)
     }
 }

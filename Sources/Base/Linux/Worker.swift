@@ -31,7 +31,7 @@ package final class Worker {
         _ loop: EventLoop, _ work: @escaping @Sendable () -> Result, _ done: @escaping (Result) -> Void
     ) {
         let mailbox = loop.mailbox
-        let box = LoopBound(done)
+        let box = EventLoopBound(done)
         queue.push {
             let result = work()
             mailbox.post { box.value(result) }
@@ -40,7 +40,7 @@ package final class Worker {
 }
 
 /// Makes a value that is confined to the loop's thread `Sendable`, so that another thread can hold it and pass it back without using it.
-package struct LoopBound<Value>: @unchecked Sendable {
+package struct EventLoopBound<Value>: @unchecked Sendable {
     // Created and used only on the loop's thread. Other threads merely hold a reference.
     package let value: Value
     package init(_ value: Value) { self.value = value }

@@ -62,7 +62,7 @@ package enum Bech32 {
 }
 
 /// The text form of an age public key (a recipient), to which files are encrypted.
-package enum AgeRecipientText {
+package enum AgeRecipientEncoding {
     /// The 32 bytes of an `age1...` key; nil for anything else.
     package static func key(_ text: String) -> [UInt8]? {
         guard let (name, bytes) = Bech32.decode(text), name == "age", bytes.count == 32, text == text.lowercased() else { return nil }
@@ -73,7 +73,7 @@ package enum AgeRecipientText {
 }
 
 /// The text form of an age secret key (an identity): `AGE-SECRET-KEY-1...`.
-package enum AgeIdentityText {
+package enum AgeIdentityEncoding {
     package static func key(_ text: String) -> [UInt8]? {
         guard let (name, bytes) = Bech32.decode(text), name == "age-secret-key-", bytes.count == 32 else { return nil }
         return bytes
@@ -82,16 +82,16 @@ package enum AgeIdentityText {
     package static func text(_ key: [UInt8]) -> String { Bech32.encode("age-secret-key-", key).uppercased() }
 
     /// Parses a file written by `age-keygen`: one key per line, with `#` comments. Throws the number of the first invalid line.
-    package static func keys(file: String) throws(BadLine) -> [[UInt8]] {
+    package static func keys(file: String) throws(InvalidLineError) -> [[UInt8]] {
         var found: [[UInt8]] = []
         for (i, line) in file.split(separator: "\n", omittingEmptySubsequences: false).enumerated() {
             let text = line.filter { $0 != "\r" && $0 != " " && $0 != "\t" }
             if text.isEmpty || text.first == "#" { continue }
-            guard let key = key(text) else { throw BadLine(number: i + 1) }
+            guard let key = key(text) else { throw InvalidLineError(number: i + 1) }
             found.append(key)
         }
         return found
     }
 
-    package struct BadLine: Error, Equatable { package var number: Int }
+    package struct InvalidLineError: Error, Equatable { package var number: Int }
 }

@@ -40,7 +40,7 @@ package struct RepeatedPayloads: ~Escapable {
         private let field: UInt32
         private let first: Range<Int>
         private let count: Int
-        private var given = 0
+        private var returnedCount = 0
 
         @_lifetime(copy message)
         init(_ message: RawSpan, field: UInt32, first: Range<Int>, count: Int) {
@@ -53,9 +53,9 @@ package struct RepeatedPayloads: ~Escapable {
 
         @_lifetime(copy self)
         package mutating func next() -> RawSpan? {
-            if given == count { return nil }
-            given &+= 1
-            if given == 1 { return message.extracting(first) }
+            if returnedCount == count { return nil }
+            returnedCount &+= 1
+            if returnedCount == 1 { return message.extracting(first) }
             do {
                 while let number = try reader.nextField() {
                     if number == field { return try reader.borrow() }

@@ -1,7 +1,7 @@
 // The journal catalog entries for the agent's messages. The agent logs each message by its ID, so the texts may change freely.
 
 extension JournalMessage {
-    package static let ofAgents: [JournalMessage] = [
+    package static let agentMessages: [JournalMessage] = [
         JournalMessage(
             id: "7d3c0b5a2f8e4c0f9a5d1e6b4c2f7a10", text: "agent: step done",
             subject: "Step @COVEY_STEP@ of operation @COVEY_OP@ completed",

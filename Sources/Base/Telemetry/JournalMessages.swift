@@ -176,7 +176,7 @@ package struct JournalMessage: Sendable {
     /// The contents of the systemd journal catalog file, from which `journalctl -x` takes its explanations.
     package static var catalog: String {
         "# Explanations for journalctl -x, written from Sources/Base/Telemetry/JournalMessages.swift: make units\n"
-            + (all + ofAgents).map { message in
+            + (all + agentMessages).map { message in
                 "\n-- \(message.id)\nSubject: \(message.subject)\nDefined-By: covey\nSupport: man:covey(1)\n\n\(message.explanation)\n"
             }.joined()
     }

@@ -11,15 +11,15 @@ package final class JournalSink: LogSink {
     package static let messageBytesMax = 128 * 1024
 
     /// The format of the journal's MESSAGE field: etcd's JSON line, human-readable text, or the message without its fields.
-    package enum Message: Sendable { case json, plain, bare }
+    package enum MessageFormat: Sendable { case json, plain, bare }
 
-    private let outlet: NonblockingLogWriter
+    private let writer: NonblockingLogWriter
     private let identifier: String
-    private let message: Message
+    private let message: MessageFormat
 
     /// Fails if the journal is not listening on the socket.
     package init(
-        identifier: String, message: Message, path: String = JournalSink.defaultSocket
+        identifier: String, message: MessageFormat, path: String = JournalSink.defaultSocket
     ) throws(SystemError) {
         guard let target = SocketAddress.unix(path) else { throw SystemError("connect", path, code: ENAMETOOLONG) }
         let descriptor = Glibc.socket(AF_UNIX, Int32(SOCK_DGRAM.rawValue) | Int32(SOCK_CLOEXEC.rawValue), 0)
@@ -34,21 +34,21 @@ package final class JournalSink: LogSink {
         }
         self.identifier = identifier
         self.message = message
-        outlet = NonblockingLogWriter(socket: descriptor) { JournalSink.datagram($0, identifier, message, limit: 8 * 1024) }
+        writer = NonblockingLogWriter(socket: descriptor) { JournalSink.datagram($0, identifier, message, limit: 8 * 1024) }
     }
 
     package func write(_ record: LogRecord) {
-        if outlet.write(JournalSink.datagram(record, identifier, message, limit: JournalSink.messageBytesMax)) { return }
+        if writer.write(JournalSink.datagram(record, identifier, message, limit: JournalSink.messageBytesMax)) { return }
         // Retry without fields and with an 8 KiB limit, which is below the kernel's datagram limit on any machine.
-        if outlet.write(JournalSink.datagram(record, identifier, message, limit: 8 * 1024, fields: false)) { return }
-        DescriptorSink(STDERR_FILENO, .json).write(record)
+        if writer.write(JournalSink.datagram(record, identifier, message, limit: 8 * 1024, fields: false)) { return }
+        FileDescriptorLogSink(STDERR_FILENO, .json).write(record)
     }
 
-    package func finish() { outlet.finish() }
+    package func finish() { writer.finish() }
 
     /// Encodes a record as `NAME=value` lines. A value with a line break is length-prefixed instead, as the journal protocol requires.
     private static func datagram(
-        _ record: LogRecord, _ identifier: String, _ message: Message, limit: Int, fields: Bool = true
+        _ record: LogRecord, _ identifier: String, _ message: MessageFormat, limit: Int, fields: Bool = true
     ) -> Bytes {
         var text =
             switch message {

@@ -25,7 +25,7 @@ package enum LogFormat: String, Sendable {
         writer.name("level")
         writer.string(record.level.name)
         writer.name("ts")
-        writer.string(LogTime.text(record.time))
+        writer.string(LogTimestampFormatter.text(record.time))
         if !record.logger.isEmpty {
             writer.name("logger")
             writer.string(record.logger)
@@ -43,7 +43,7 @@ package enum LogFormat: String, Sendable {
     }
 
     private static func consoleLine(_ record: LogRecord) -> Bytes {
-        var parts = [LogTime.text(record.time), record.level.name]
+        var parts = [LogTimestampFormatter.text(record.time), record.level.name]
         if !record.logger.isEmpty { parts.append(record.logger) }
         parts += ["\(record.file):\(record.line)", record.message]
         if !record.fields.isEmpty {
@@ -71,7 +71,7 @@ package enum LogFormat: String, Sendable {
     }
 }
 
-package enum LogTime {
+package enum LogTimestampFormatter {
     /// Local time with milliseconds. The zone is written as `Z` or `+0800`.
     package static func text(_ nanoseconds: UInt64) -> String {
         let time = ZonedTime(nanoseconds, local: true)
@@ -103,15 +103,15 @@ private struct ZonedTime {
         unsafe offset = parts.tm_gmtoff
     }
 
-    var date: String { "\(LogTime.pad(year, 4))-\(LogTime.pad(month, 2))-\(LogTime.pad(day, 2))" }
+    var date: String { "\(LogTimestampFormatter.pad(year, 4))-\(LogTimestampFormatter.pad(month, 2))-\(LogTimestampFormatter.pad(day, 2))" }
 
     func clock(_ separator: String) -> String {
-        [hour, minute, second].map { LogTime.pad($0, 2) }.joined(separator: separator)
+        [hour, minute, second].map { LogTimestampFormatter.pad($0, 2) }.joined(separator: separator)
     }
 
     var zone: String {
         if offset == 0 { return "Z" }
         let minutes = abs(offset) / 60
-        return (offset < 0 ? "-" : "+") + LogTime.pad(minutes / 60, 2) + LogTime.pad(minutes % 60, 2)
+        return (offset < 0 ? "-" : "+") + LogTimestampFormatter.pad(minutes / 60, 2) + LogTimestampFormatter.pad(minutes % 60, 2)
     }
 }

@@ -27,8 +27,8 @@ package struct LogSettings: Sendable, Equatable {
             if outputs.contains(LogSettings.journal) {
                 throw ValidationError(
                     description: "running with systemd/journal but other '--log-outputs' values "
-                        + "(\(GoList.quoted(outputs))) are configured with 'default'; override 'default' value with something else"
-                )
+                        + "(\(GoSliceFormatter.quoted(outputs))) are configured with 'default'; "
+                        + "override 'default' value with something else")
             }
         }
         let files = outputs.filter { !LogSettings.special.contains($0) }
@@ -47,15 +47,15 @@ package struct LogSettings: Sendable, Equatable {
         for output in outputs {
             switch output {
             case "default": sinks.append(standardSink())
-            case "stderr": sinks.append(DescriptorSink(STDERR_FILENO, format))
-            case "stdout": sinks.append(DescriptorSink(STDOUT_FILENO, format))
-            case LogSettings.journal: sinks.append(journalSink(.json) ?? DescriptorSink(STDERR_FILENO, format))
+            case "stderr": sinks.append(FileDescriptorLogSink(STDERR_FILENO, format))
+            case "stdout": sinks.append(FileDescriptorLogSink(STDOUT_FILENO, format))
+            case LogSettings.journal: sinks.append(journalSink(.json) ?? FileDescriptorLogSink(STDERR_FILENO, format))
             case "/dev/null": continue
             default:
                 if let rotation {
                     sinks.append(try RotatingFileSink(output, format, rotation))
                 } else {
-                    sinks.append(try FileSink(output, format))
+                    sinks.append(try FileLogSink(output, format))
                 }
             }
         }
@@ -63,17 +63,17 @@ package struct LogSettings: Sendable, Equatable {
     }
 
     private func standardSink() -> any LogSink {
-        if JournalDetection.standardErrorIsJournal, let sink = journalSink(.plain) { return sink }
-        return DescriptorSink(STDERR_FILENO, format)
+        if JournalStreamDetector.standardErrorIsJournal, let sink = journalSink(.plain) { return sink }
+        return FileDescriptorLogSink(STDERR_FILENO, format)
     }
 
     /// Opens the journal sink; nil if there is no journal. As in etcd, the lines then go to stderr.
-    private func journalSink(_ message: JournalSink.Message) -> JournalSink? {
+    private func journalSink(_ message: JournalSink.MessageFormat) -> JournalSink? {
         do { return try JournalSink(identifier: identifier, message: message) } catch { return nil }
     }
 }
 
-enum GoList {
+enum GoSliceFormatter {
     static func quoted(_ items: [String]) -> String {
         "[" + items.map { "\"\($0)\"" }.joined(separator: " ") + "]"
     }
@@ -81,7 +81,7 @@ enum GoList {
 
 /// Detects whether stderr is connected to the journal, by comparing its device and inode with JOURNAL_STREAM. They differ if stderr has
 /// been redirected.
-package enum JournalDetection {
+package enum JournalStreamDetector {
     package static var standardErrorIsJournal: Bool {
         guard let value = unsafe getenv("JOURNAL_STREAM") else { return false }
         var status = stat()

@@ -4,7 +4,7 @@ import CLI
 import JSON
 import Primitives
 
-package enum LogValue: Sendable, Equatable {
+package enum LogFieldValue: Sendable, Equatable {
     case text(String)
     case integer(Int64)
     case unsigned(UInt64)
@@ -17,12 +17,12 @@ package enum LogValue: Sendable, Equatable {
     case null
 
     /// Replaces a value that must not be shown.
-    package static let redacted = LogValue.text("***")
+    package static let redacted = LogFieldValue.text("***")
 
-    package static func id(_ id: MemberID) -> LogValue { .text(id.description) }
-    package static func id(_ id: ClusterID) -> LogValue { .text(id.description) }
-    package static func error(_ error: any Error) -> LogValue { .text("\(error)") }
-    package static func integer(_ value: some FixedWidthInteger) -> LogValue {
+    package static func id(_ id: MemberID) -> LogFieldValue { .text(id.description) }
+    package static func id(_ id: ClusterID) -> LogFieldValue { .text(id.description) }
+    package static func error(_ error: any Error) -> LogFieldValue { .text("\(error)") }
+    package static func integer(_ value: some FixedWidthInteger) -> LogFieldValue {
         Int64(exactly: value).map { .integer($0) } ?? .unsigned(UInt64(truncatingIfNeeded: value))
     }
 
@@ -46,7 +46,7 @@ package enum LogValue: Sendable, Equatable {
         case .text(let value): writer.string(value)
         case .integer(let value): writer.number(value)
         case .unsigned(let value): writer.number(value)
-        case .number(let value): writer.literal(MetricNumber.text(value))
+        case .number(let value): writer.literal(MetricValueFormatter.text(value))
         case .bool(let value): writer.bool(value)
         case .duration(let value): writer.string(GoDuration.format(value))
         case .json(let value): writer.value(value)
@@ -59,7 +59,7 @@ package enum LogValue: Sendable, Equatable {
     }
 }
 
-extension LogValue: ExpressibleByStringInterpolation, ExpressibleByIntegerLiteral, ExpressibleByBooleanLiteral {
+extension LogFieldValue: ExpressibleByStringInterpolation, ExpressibleByIntegerLiteral, ExpressibleByBooleanLiteral {
     package init(stringLiteral value: String) { self = .text(value) }
     package init(integerLiteral value: Int64) { self = .integer(value) }
     package init(booleanLiteral value: Bool) { self = .bool(value) }
@@ -75,13 +75,13 @@ package struct LogRecord: Sendable {
     package var file: String
     package var line: UInt
     package var message: String
-    package var fields: [(name: String, value: LogValue)]
+    package var fields: [(name: String, value: LogFieldValue)]
     /// The journal's MESSAGE_ID, if the record is a `JournalMessage`.
     package var messageID: String?
 
     package init(
         level: LogLevel, time: UInt64, logger: String = "", file: String, line: UInt, message: String,
-        fields: [(name: String, value: LogValue)] = []
+        fields: [(name: String, value: LogFieldValue)] = []
     ) {
         self.level = level
         self.time = time

@@ -19,27 +19,27 @@ extension LogSink {
 }
 
 /// Writes to a descriptor that it does not own, usually stderr.
-package final class DescriptorSink: LogSink {
+package final class FileDescriptorLogSink: LogSink {
     private let descriptor: Int32
     private let format: LogFormat
-    private let outlet: NonblockingLogWriter?
+    private let writer: NonblockingLogWriter?
 
     package init(_ descriptor: Int32, _ format: LogFormat) {
         self.descriptor = descriptor
         self.format = format
-        outlet = NonblockingLogWriter(besides: descriptor) { format.line($0) }
+        writer = NonblockingLogWriter(besides: descriptor) { format.line($0) }
     }
 
     package func write(_ record: LogRecord) {
         let line = format.line(record)
-        if let outlet { outlet.write(line) } else { LogFile.writeAll(line, to: descriptor) }
+        if let writer { writer.write(line) } else { LogFile.writeAll(line, to: descriptor) }
     }
 
-    package func finish() { outlet?.finish() }
+    package func finish() { writer?.finish() }
 }
 
 /// Appends to a file, which is created with mode 0600.
-package final class FileSink: LogSink {
+package final class FileLogSink: LogSink {
     private let path: String
     private let format: LogFormat
     private let descriptor: Atomic<Int32>

@@ -13,17 +13,17 @@ import Primitives
 import struct Synchronization.Atomic
 
 package final class Logger: Sendable {
-    private let core: LogCore
+    private let core: SharedLoggerState
     private let name: String
-    private let base: [(name: String, value: LogValue)]
+    private let base: [(name: String, value: LogFieldValue)]
 
     package init(level: LogLevel, outputs: [any LogSink], sampling: Bool = true) {
-        core = LogCore(level: level, outputs: outputs, sampling: sampling)
+        core = SharedLoggerState(level: level, outputs: outputs, sampling: sampling)
         name = ""
         base = []
     }
 
-    private init(_ core: LogCore, _ name: String, _ base: [(name: String, value: LogValue)]) {
+    private init(_ core: SharedLoggerState, _ name: String, _ base: [(name: String, value: LogFieldValue)]) {
         self.core = core
         self.name = name
         self.base = base
@@ -33,7 +33,7 @@ package final class Logger: Sendable {
     package static let silent = Logger(level: .fatal, outputs: [])
 
     /// Returns a child logger for one component, with a name and with fields that are added to every line.
-    package func named(_ name: String, _ fields: KeyValuePairs<String, LogValue> = [:]) -> Logger {
+    package func named(_ name: String, _ fields: KeyValuePairs<String, LogFieldValue> = [:]) -> Logger {
         let full = self.name.isEmpty || name.isEmpty ? self.name + name : self.name + "." + name
         return Logger(core, full, base + fields.map { ($0.key, $0.value) })
     }
@@ -47,28 +47,28 @@ package final class Logger: Sendable {
     package func isOn(_ level: LogLevel) -> Bool { level.rawValue >= core.level.load(ordering: .relaxed) }
 
     package func debug(
-        _ message: @autoclosure () -> String, _ fields: @autoclosure () -> KeyValuePairs<String, LogValue> = [:],
+        _ message: @autoclosure () -> String, _ fields: @autoclosure () -> KeyValuePairs<String, LogFieldValue> = [:],
         file: StaticString = #fileID, line: UInt = #line
     ) {
         if isOn(.debug) { write(.debug, message(), fields(), file, line) }
     }
 
     package func info(
-        _ message: @autoclosure () -> String, _ fields: @autoclosure () -> KeyValuePairs<String, LogValue> = [:],
+        _ message: @autoclosure () -> String, _ fields: @autoclosure () -> KeyValuePairs<String, LogFieldValue> = [:],
         file: StaticString = #fileID, line: UInt = #line
     ) {
         if isOn(.info) { write(.info, message(), fields(), file, line) }
     }
 
     package func warn(
-        _ message: @autoclosure () -> String, _ fields: @autoclosure () -> KeyValuePairs<String, LogValue> = [:],
+        _ message: @autoclosure () -> String, _ fields: @autoclosure () -> KeyValuePairs<String, LogFieldValue> = [:],
         file: StaticString = #fileID, line: UInt = #line
     ) {
         if isOn(.warn) { write(.warn, message(), fields(), file, line) }
     }
 
     package func error(
-        _ message: @autoclosure () -> String, _ fields: @autoclosure () -> KeyValuePairs<String, LogValue> = [:],
+        _ message: @autoclosure () -> String, _ fields: @autoclosure () -> KeyValuePairs<String, LogFieldValue> = [:],
         file: StaticString = #fileID, line: UInt = #line
     ) {
         if isOn(.error) { write(.error, message(), fields(), file, line) }
@@ -76,7 +76,7 @@ package final class Logger: Sendable {
 
     /// Logs the reason and ends the process with exit code 1.
     package func fatal(
-        _ message: @autoclosure () -> String, _ fields: @autoclosure () -> KeyValuePairs<String, LogValue> = [:],
+        _ message: @autoclosure () -> String, _ fields: @autoclosure () -> KeyValuePairs<String, LogFieldValue> = [:],
         file: StaticString = #fileID, line: UInt = #line
     ) -> Never {
         write(.fatal, message(), fields(), file, line)
@@ -87,7 +87,7 @@ package final class Logger: Sendable {
     /// Logs with a level that is chosen at run time.
     package func log(
         _ level: LogLevel, _ message: @autoclosure () -> String,
-        _ fields: @autoclosure () -> KeyValuePairs<String, LogValue> = [:],
+        _ fields: @autoclosure () -> KeyValuePairs<String, LogFieldValue> = [:],
         file: StaticString = #fileID, line: UInt = #line
     ) {
         if isOn(level) { write(level, message(), fields(), file, line) }
@@ -95,7 +95,7 @@ package final class Logger: Sendable {
 
     /// Logs a message whose fields were built at run time, as an array.
     package func log(
-        _ level: LogLevel, _ message: String, list: [(name: String, value: LogValue)], file: StaticString = #fileID,
+        _ level: LogLevel, _ message: String, list: [(name: String, value: LogFieldValue)], file: StaticString = #fileID,
         line: UInt = #line
     ) {
         guard isOn(level) else { return }
@@ -107,7 +107,7 @@ package final class Logger: Sendable {
 
     /// Logs a message that has a stable ID and an explanation in the journal catalog.
     package func log(
-        _ level: LogLevel, _ message: JournalMessage, list: [(name: String, value: LogValue)] = [], file: StaticString = #fileID,
+        _ level: LogLevel, _ message: JournalMessage, list: [(name: String, value: LogFieldValue)] = [], file: StaticString = #fileID,
         line: UInt = #line
     ) {
         guard isOn(level) else { return }
@@ -124,7 +124,7 @@ package final class Logger: Sendable {
     package func finish() { core.finish() }
 
     private func write(
-        _ level: LogLevel, _ message: String, _ fields: KeyValuePairs<String, LogValue>, _ file: StaticString,
+        _ level: LogLevel, _ message: String, _ fields: KeyValuePairs<String, LogFieldValue>, _ file: StaticString,
         _ line: UInt
     ) {
         core.write(
@@ -135,7 +135,7 @@ package final class Logger: Sendable {
 }
 
 /// The state that a logger shares with its named children.
-final class LogCore: Sendable {
+final class SharedLoggerState: Sendable {
     let level: Atomic<Int8>
     private let state: Mutex<State>
 
@@ -196,18 +196,18 @@ struct LogSampler {
 package struct LogRateLimiter: Sendable {
     private let interval: UInt64
     private var nextAllowed: UInt64 = 0
-    private var heldBack = 0
+    private var suppressedCount = 0
 
     package init(interval nanoseconds: UInt64) { interval = nanoseconds }
 
     /// If a line may be written now, returns how many were suppressed since the last one; otherwise nil.
     package mutating func allows(now: UInt64) -> Int? {
         guard now >= nextAllowed else {
-            heldBack += 1
+            suppressedCount += 1
             return nil
         }
         nextAllowed = now + interval
-        defer { heldBack = 0 }
-        return heldBack
+        defer { suppressedCount = 0 }
+        return suppressedCount
     }
 }

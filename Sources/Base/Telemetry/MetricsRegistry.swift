@@ -7,7 +7,7 @@ import Primitives
 package final class MetricsRegistry: Sendable {
     package static let contentType = "text/plain; version=0.0.4; charset=utf-8"
 
-    private enum Source: Sendable {
+    private enum ValueSource: Sendable {
         case counter(LabelledMetric<Counter>)
         case gauge(LabelledMetric<Gauge>)
         case histogram(LabelledMetric<Histogram>)
@@ -29,7 +29,7 @@ package final class MetricsRegistry: Sendable {
         var name: String
         var help: String
         var type: String
-        var source: Source
+        var source: ValueSource
     }
 
     private let families = Mutex<[Family]>([])
@@ -92,12 +92,12 @@ package final class MetricsRegistry: Sendable {
                 guard isShown(labelled.labels) else { continue }
                 for (child, heads) in labelled.lines({ values, _ in [self.head(family.name, labelled.labels, values)] }) {
                     let value = child.value
-                    append(heads[0], value < 1_000_000 ? String(value) : MetricNumber.text(Double(value)), to: &lines)
+                    append(heads[0], value < 1_000_000 ? String(value) : MetricValueFormatter.text(Double(value)), to: &lines)
                 }
             case .gauge(let labelled):
                 guard isShown(labelled.labels) else { continue }
                 for (child, heads) in labelled.lines({ values, _ in [self.head(family.name, labelled.labels, values)] }) {
-                    append(heads[0], MetricNumber.text(child.value), to: &lines)
+                    append(heads[0], MetricValueFormatter.text(child.value), to: &lines)
                 }
             case .histogram(let labelled):
                 guard isShown(labelled.labels) else { continue }
@@ -107,7 +107,7 @@ package final class MetricsRegistry: Sendable {
             case .read(let body):
                 for sample in body() where isShown(sample.labels.map(\.name)) {
                     appendHead(family.name, sample.labels.sorted { $0.name < $1.name }, to: &lines)
-                    append([], MetricNumber.text(sample.value), to: &lines)
+                    append([], MetricValueFormatter.text(sample.value), to: &lines)
                 }
             }
             if lines.isEmpty { continue }
@@ -158,7 +158,7 @@ package final class MetricsRegistry: Sendable {
 
     /// The line prefixes of a histogram: one for each bucket, one for the sum, and one for the count.
     private func heads(_ bounds: [Double], _ name: String, _ labels: [(name: String, value: String)]) -> [Bytes] {
-        let buckets = (bounds.map(MetricNumber.text) + ["+Inf"]).map { (name + "_bucket", labels + [("le", $0)]) }
+        let buckets = (bounds.map(MetricValueFormatter.text) + ["+Inf"]).map { (name + "_bucket", labels + [("le", $0)]) }
         return (buckets + [(name + "_sum", labels), (name + "_count", labels)]).map { name, labels in
             var head: Bytes = []
             appendHead(name, labels, to: &head)
@@ -169,13 +169,13 @@ package final class MetricsRegistry: Sendable {
     private func append(_ histogram: Histogram, _ heads: [Bytes], to out: inout Bytes) {
         let (counts, sum) = histogram.snapshot
         for (head, count) in zip(heads, counts) { append(head, String(count), to: &out) }
-        append(heads[counts.count], MetricNumber.text(sum), to: &out)
+        append(heads[counts.count], MetricValueFormatter.text(sum), to: &out)
         append(heads[counts.count + 1], String(counts.last ?? 0), to: &out)
     }
 }
 
 /// Writes floating-point numbers as Go's `%g` does: the shortest form, with an exponent below 1e-4 and from 1e+06 on.
-package enum MetricNumber {
+package enum MetricValueFormatter {
     package static func text(_ value: Double) -> String {
         if value.isNaN { return "NaN" }
         if value.isInfinite { return value < 0 ? "-Inf" : "+Inf" }

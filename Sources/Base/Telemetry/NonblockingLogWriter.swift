@@ -10,35 +10,35 @@ final class NonblockingLogWriter: Sendable {
     static let bytesMax = 1 << 20
 
     /// The result of a write.
-    private enum Outcome { case taken, later, refused }
+    private enum Outcome { case written, wouldBlock, refused }
 
     private struct State {
         var waiting = Deque<Bytes>()
         /// How many bytes of the first queued line have already been written.
         var sentCount = 0
         var byteCount = 0
-        var leftOutCount = 0
-        var hasHelper = false
+        var droppedCount = 0
+        var hasWriterThread = false
     }
 
     private let state = Mutex(State())
     private let descriptor: Int32
     private let isSocket: Bool
-    private let lossLine: @Sendable (LogRecord) -> Bytes
+    private let formatDropNotice: @Sendable (LogRecord) -> Bytes
 
     /// Takes ownership of a connected socket, and closes it in `deinit`.
-    init(socket: Int32, lossLine: @escaping @Sendable (LogRecord) -> Bytes) {
+    init(socket: Int32, formatDropNotice: @escaping @Sendable (LogRecord) -> Bytes) {
         descriptor = socket
         isSocket = true
-        self.lossLine = lossLine
+        self.formatDropNotice = formatDropNotice
     }
 
     /// Opens a separate descriptor for the same file as `shared`, because setting O_NONBLOCK on `shared` would also affect its other users,
     /// such as the shell. Nil for regular files, which have no slow reader, and for descriptors that cannot be reopened.
-    init?(besides shared: Int32, lossLine: @escaping @Sendable (LogRecord) -> Bytes) {
+    init?(besides shared: Int32, formatDropNotice: @escaping @Sendable (LogRecord) -> Bytes) {
         var status = stat()
         guard unsafe fstat(shared, &status) == 0 else { return nil }
-        self.lossLine = lossLine
+        self.formatDropNotice = formatDropNotice
         switch status.st_mode & S_IFMT {
         case S_IFSOCK:
             isSocket = true
@@ -58,9 +58,9 @@ final class NonblockingLogWriter: Sendable {
         state.withLock { state in
             if state.waiting.isEmpty {
                 switch send(line, &state.sentCount) {
-                case .taken: return true
+                case .written: return true
                 case .refused: return false
-                case .later: break
+                case .wouldBlock: break
                 }
             }
             // A line that exceeds the limit by itself may already be partly written, so it is queued whole.
@@ -68,10 +68,10 @@ final class NonblockingLogWriter: Sendable {
                 reportDroppedLines(&state)
                 enqueue(line, &state)
             } else {
-                state.leftOutCount += 1
+                state.droppedCount += 1
             }
-            if !state.hasHelper {
-                state.hasHelper = true
+            if !state.hasWriterThread {
+                state.hasWriterThread = true
                 BackgroundThread(name: "log-writer") { [self] in while !flush(within: 1_000) {} }.detach()
             }
             return true
@@ -90,27 +90,27 @@ final class NonblockingLogWriter: Sendable {
     }
 
     private func reportDroppedLines(_ state: inout State) {
-        guard state.leftOutCount > 0 else { return }
+        guard state.droppedCount > 0 else { return }
         let record = LogRecord(
             level: .warn, time: Clock.wall(), file: #fileID, line: #line, message: "dropped log lines because the log's reader is too slow",
-            fields: [("count", .integer(state.leftOutCount))])
-        state.leftOutCount = 0
-        enqueue(lossLine(record), &state)
+            fields: [("count", .integer(state.droppedCount))])
+        state.droppedCount = 0
+        enqueue(formatDropNotice(record), &state)
     }
 
     /// Waits until the descriptor is writable, and writes as much as possible. Returns true when the queue is empty.
     private func flush(within milliseconds: Int32) -> Bool {
-        var wish = pollfd(fd: descriptor, events: Int16(POLLOUT), revents: 0)
-        _ = unsafe poll(&wish, 1, milliseconds)
+        var pollEntry = pollfd(fd: descriptor, events: Int16(POLLOUT), revents: 0)
+        _ = unsafe poll(&pollEntry, 1, milliseconds)
         let (isDone, hasMoved) = state.withLock { state in
             let before = (state.waiting.count, state.sentCount)
             while let line = state.waiting.first {
-                if send(line, &state.sentCount) == .later { return (false, before != (state.waiting.count, state.sentCount)) }
+                if send(line, &state.sentCount) == .wouldBlock { return (false, before != (state.waiting.count, state.sentCount)) }
                 state.byteCount -= line.count
                 _ = state.waiting.removeFirst()
                 if state.waiting.isEmpty { reportDroppedLines(&state) }
             }
-            state.hasHelper = false
+            state.hasWriterThread = false
             return (true, true)
         }
         // A terminal with only one byte of buffer space polls as writable but accepts nothing, so avoid spinning.
@@ -127,7 +127,7 @@ final class NonblockingLogWriter: Sendable {
                     ? Glibc.send(descriptor, rest.baseAddress, rest.count, Int32(MSG_DONTWAIT | MSG_NOSIGNAL))
                     : Glibc.write(descriptor, rest.baseAddress, rest.count)
                 if count < 0 && errno == EINTR { continue }
-                if count < 0 && errno == EAGAIN { return .later }
+                if count < 0 && errno == EAGAIN { return .wouldBlock }
                 if count <= 0 {
                     sentCount = 0
                     return .refused
@@ -135,7 +135,7 @@ final class NonblockingLogWriter: Sendable {
                 sentCount += count
             }
             sentCount = 0
-            return .taken
+            return .written
         }
     }
 }

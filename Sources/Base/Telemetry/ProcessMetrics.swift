@@ -51,7 +51,7 @@ package enum ProcessMetrics {
 
     private static func one(_ value: Double?) -> [MetricsRegistry.Sample] { value.map { [.init($0)] } ?? [] }
 
-    private static func bytes(_ memory: CurrentProcess.Memory) -> Double? { CurrentProcess.bytes(memory).map(Double.init) }
+    private static func bytes(_ memory: CurrentProcess.MemoryKind) -> Double? { CurrentProcess.bytes(memory).map(Double.init) }
 
     private static func cpuSeconds() -> Double? {
         // The constant RUSAGE_SELF, which is 0, is imported with the wrong type.

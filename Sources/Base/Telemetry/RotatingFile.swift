@@ -142,7 +142,7 @@ package final class RotatingFileSink: LogSink {
 
     private func backupName(_ now: UInt64) -> String {
         let (stem, suffix) = Self.split(path)
-        return "\(stem)-\(LogTime.fileName(now, local: rotation.localTime))\(suffix)"
+        return "\(stem)-\(LogTimestampFormatter.fileName(now, local: rotation.localTime))\(suffix)"
     }
 
     /// Deletes rotated files that exceed the count or age limit. Their names contain a timestamp, so they sort by age.
@@ -156,7 +156,7 @@ package final class RotatingFileSink: LogSink {
         if rotation.maxBackups > 0 { keep = names.suffix(rotation.maxBackups) }
         if rotation.maxAgeDays > 0 {
             let oldest = now - min(now, UInt64(rotation.maxAgeDays) * 86_400_000_000_000)
-            let limit = prefix + LogTime.fileName(oldest, local: rotation.localTime)
+            let limit = prefix + LogTimestampFormatter.fileName(oldest, local: rotation.localTime)
             keep = keep.drop { $0 < limit }
         }
         // One file that cannot be removed must not keep the others.

@@ -1,5 +1,5 @@
 /// The `etcd_debugging_*` metrics. etcd does not guarantee these names, but dashboards use some of them.
-package struct DebuggingMetrics: Sendable {
+package struct EtcdDebuggingMetrics: Sendable {
     package let authRevision: Gauge
     package let diskBackendCommitRebalanceDurationSeconds: Histogram
     package let diskBackendCommitSpillDurationSeconds: Histogram

@@ -5,14 +5,14 @@
 package final class ServerMetrics: Sendable {
     package let registry: MetricsRegistry
     package let server: EtcdServerMetrics
-    package let debugging: DebuggingMetrics
+    package let debugging: EtcdDebuggingMetrics
     package let mvcc: MVCCMetrics
     package let disk: DiskMetrics
     package let snap: SnapshotMetrics
     package let network: NetworkMetrics
     package let grpc: GRPCServerMetrics
     package let proxy: GRPCProxyMetrics
-    package let own: CoveyMetrics
+    package let covey: CoveyMetrics
     /// An info metric: the value is always 1, and the label holds the current cluster version.
     package let clusterVersion: LabelledMetric<Gauge>
     package let scrapesInFlight: Gauge
@@ -23,14 +23,14 @@ package final class ServerMetrics: Sendable {
         let registry = MetricsRegistry()
         self.registry = registry
         server = EtcdServerMetrics(registry)
-        debugging = DebuggingMetrics(registry)
+        debugging = EtcdDebuggingMetrics(registry)
         mvcc = MVCCMetrics(registry)
         disk = DiskMetrics(registry)
         snap = SnapshotMetrics(registry)
         network = NetworkMetrics(registry)
         grpc = GRPCServerMetrics(registry, extensive: extensive)
         proxy = GRPCProxyMetrics(registry)
-        own = CoveyMetrics(registry)
+        covey = CoveyMetrics(registry)
         clusterVersion = registry.gauges(
             "etcd_cluster_version", "The cluster version, as a label; the value is always 1", ["cluster_version"])
         scrapesInFlight = registry.gauge(

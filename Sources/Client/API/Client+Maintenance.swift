@@ -203,7 +203,7 @@ public struct SnapshotChunks: AsyncSequence, Sendable {
 
     /// Receives the chunks of one snapshot.
     public struct Iterator: AsyncIteratorProtocol {
-        let stream: RawStream<SnapshotRequest, SnapshotResponse>
+        let stream: MessageStream<SnapshotRequest, SnapshotResponse>
         var remaining: UInt64 = 1
 
         /// Returns the next chunk; nil after the last one. Throws if the stream ends before the snapshot is complete.

@@ -210,7 +210,7 @@ extension Client {
                 }
                 return .seconds(response.ttl)
             } catch {
-                if hasCredentials && RetryRules.needsNewToken(error.status) && authentications < RetryRules.authenticationsMax {
+                if hasCredentials && RetryPolicy.needsNewToken(error.status) && authentications < RetryPolicy.authenticationsMax {
                     authentications += 1
                     await forgetToken()
                     continue
@@ -218,9 +218,9 @@ extension Client {
                 attempt += 1
                 let endpoints = configuration.endpoints.count
                 let isRetryable =
-                    RetryRules.isUnavailable(error.status) || RetryRules.isLearnerRejection(error.status, endpoints: endpoints)
-                guard isRetryable, attempt <= RetryRules.attemptsMax else { throw error }
-                let pause = RetryRules.backoff(beforeAttempt: attempt, endpoints: endpoints)
+                    RetryPolicy.isUnavailable(error.status) || RetryPolicy.isLearnerRejection(error.status, endpoints: endpoints)
+                guard isRetryable, attempt <= RetryPolicy.attemptsMax else { throw error }
+                let pause = RetryPolicy.backoff(beforeAttempt: attempt, endpoints: endpoints)
                 guard pause.nanoseconds < deadline.remaining else { throw error }
                 guard (try? await Task.sleep(for: pause)) != nil else { throw .cancelled }
             }

@@ -173,7 +173,7 @@ public struct LeaderSequence: AsyncSequence, Sendable {
     public struct Iterator: AsyncIteratorProtocol {
         let client: Client
         let election: Blob
-        var stream: RawStream<LeaderRequest, LeaderResponse>?
+        var stream: MessageStream<LeaderRequest, LeaderResponse>?
         var last: KeyValuePair?
         var failures = 0
 
@@ -196,18 +196,18 @@ public struct LeaderSequence: AsyncSequence, Sendable {
                     stream = nil
                     failures += 1
                     if Task.isCancelled { throw .cancelled }
-                    if client.hasCredentials && RetryRules.needsNewToken(error.status)
-                        && failures <= RetryRules.authenticationsMax
+                    if client.hasCredentials && RetryPolicy.needsNewToken(error.status)
+                        && failures <= RetryPolicy.authenticationsMax
                     {
                         await client.forgetToken()
                         continue
                     }
                     let endpoints = client.configuration.endpoints.count
                     guard error != .closed,
-                        RetryRules.isUnavailable(error.status) || error.code == .internal
-                            || RetryRules.isLearnerRejection(error.status, endpoints: endpoints)
+                        RetryPolicy.isUnavailable(error.status) || error.code == .internal
+                            || RetryPolicy.isLearnerRejection(error.status, endpoints: endpoints)
                     else { throw error }
-                    let pause = RetryRules.backoff(beforeAttempt: failures + 1, endpoints: endpoints)
+                    let pause = RetryPolicy.backoff(beforeAttempt: failures + 1, endpoints: endpoints)
                     guard (try? await Task.sleep(for: pause)) != nil else { throw .cancelled }
                 }
             }

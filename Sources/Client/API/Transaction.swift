@@ -16,7 +16,7 @@ import Protobuf
 /// ``Client/put(_:_:lease:returningPrevious:timeout:)``.
 public struct Transaction: Sendable {
     /// The comparison operator of a condition.
-    public enum Relation: Sendable {
+    public enum ComparisonOperator: Sendable {
         /// The stored value equals the operand.
         case equal
         /// The stored value differs from the operand.
@@ -40,7 +40,7 @@ public struct Transaction: Sendable {
     public struct Condition: Sendable {
         let wire: Compare
 
-        private init(_ range: KeyRange, _ relation: Relation, _ target: Compare.CompareTarget, _ operand: Compare.TargetUnion) {
+        private init(_ range: KeyRange, _ relation: ComparisonOperator, _ target: Compare.CompareTarget, _ operand: Compare.TargetUnion) {
             wire = Compare(
                 result: relation.wire, target: target, key: range.start.bytes, targetUnion: operand,
                 rangeEnd: range.endBytes)
@@ -56,23 +56,23 @@ public struct Transaction: Sendable {
             Condition(.key(key), .equal, .value, .value(value.bytes))
         }
         /// Compares the value of every key in the range, byte by byte.
-        public static func value(of range: KeyRange, _ relation: Relation, _ value: Blob) -> Condition {
+        public static func value(of range: KeyRange, _ relation: ComparisonOperator, _ value: Blob) -> Condition {
             Condition(range, relation, .value, .value(value.bytes))
         }
         /// Compares the version: the number of writes since the key was created.
-        public static func version(of range: KeyRange, _ relation: Relation, _ version: Int64) -> Condition {
+        public static func version(of range: KeyRange, _ relation: ComparisonOperator, _ version: Int64) -> Condition {
             Condition(range, relation, .version, .version(version))
         }
         /// Compares the revision at which the key was created.
-        public static func createRevision(of range: KeyRange, _ relation: Relation, _ revision: Int64) -> Condition {
+        public static func createRevision(of range: KeyRange, _ relation: ComparisonOperator, _ revision: Int64) -> Condition {
             Condition(range, relation, .create, .createRevision(revision))
         }
         /// Compares the revision of the last write. Use it for a safe read-modify-write.
-        public static func modRevision(of range: KeyRange, _ relation: Relation, _ revision: Int64) -> Condition {
+        public static func modRevision(of range: KeyRange, _ relation: ComparisonOperator, _ revision: Int64) -> Condition {
             Condition(range, relation, .mod, .modRevision(revision))
         }
         /// Compares the ID of the key's lease. Nil stands for no lease.
-        public static func lease(of range: KeyRange, _ relation: Relation, _ lease: LeaseIdentifier?) -> Condition {
+        public static func lease(of range: KeyRange, _ relation: ComparisonOperator, _ lease: LeaseIdentifier?) -> Condition {
             Condition(range, relation, .lease, .lease(lease?.number ?? 0))
         }
         /// Holds if the key has not been modified since `pair` was read.

@@ -13,7 +13,7 @@ import Primitives
 import Protobuf
 
 /// One key that was written or deleted.
-public struct Change: Sendable {
+public struct KeyChange: Sendable {
     /// The type of a change.
     public enum Kind: Sendable {
         /// The key was written.
@@ -46,7 +46,7 @@ public struct Change: Sendable {
 /// An event of a watch.
 public enum WatchEvent: Sendable {
     /// Changes in order. All changes of one revision come together.
-    case changes([Change])
+    case changes([KeyChange])
     /// All changes up to this revision have been reported.
     case progress(revision: Int64)
     /// The changes of these revisions have been compacted and cannot be reported. Read the range again if they matter.
@@ -151,7 +151,7 @@ extension Client {
 
 /// Runs one watch, and reopens its gRPC stream after each failure.
 final class WatchSession: Sendable {
-    private typealias Stream = RawStream<WatchRequest, WatchResponse>
+    private typealias Stream = MessageStream<WatchRequest, WatchResponse>
 
     private struct State: Sendable {
         var stream: Stream?
@@ -279,7 +279,7 @@ final class WatchSession: Sendable {
             state.fragments = []
             if let last = events.last?.kv?.modRevision {
                 state.next = max(state.next, last + 1)
-                return .changes(events.map { Change($0) })
+                return .changes(events.map { KeyChange($0) })
             }
             guard response.events.isEmpty, !response.created, let revision = response.header?.revision else { return nil }
             state.next = max(state.next, revision + 1)
@@ -316,17 +316,17 @@ final class WatchSession: Sendable {
         }
         if error == Self.restartAfterCompaction { return }
         if error == .closed { throw error }
-        if client.hasCredentials && RetryRules.needsNewToken(error.status) && failures <= RetryRules.authenticationsMax {
+        if client.hasCredentials && RetryPolicy.needsNewToken(error.status) && failures <= RetryPolicy.authenticationsMax {
             await client.forgetToken()
             return
         }
         let endpoints = client.configuration.endpoints.count
         guard
             error.code == .unavailable || error.code == .internal || error.code == .cancelled
-                || RetryRules.isLearnerRejection(error.status, endpoints: endpoints)
+                || RetryPolicy.isLearnerRejection(error.status, endpoints: endpoints)
         else { throw error }
         do {
-            try await Task.sleep(for: RetryRules.backoff(beforeAttempt: failures + 1, endpoints: endpoints))
+            try await Task.sleep(for: RetryPolicy.backoff(beforeAttempt: failures + 1, endpoints: endpoints))
         } catch {
             throw .cancelled
         }

@@ -97,13 +97,13 @@ public final class Client: Sendable {
 
     // MARK: Any method
 
-    /// Makes a unary call, and retries it where `RetryRules` allows.
+    /// Makes a unary call, and retries it where `RetryPolicy` allows.
     package func unary<Request: WireMessage, Response: WireMessage>(
         _ method: MethodDescriptor, _ request: Request, _ options: CallOptions = CallOptions()
     ) async throws(ClientError) -> Response {
         let message = try framed(request)
-        let deadline = options.deadline ?? (RetryRules.hasNoDefaultTimeout(method) ? .never : .after(configuration.timeout))
-        let isSafe = options.isSafe ?? RetryRules.isSafe(method, request)
+        let deadline = options.deadline ?? (RetryPolicy.hasNoDefaultTimeout(method) ? .never : .after(configuration.timeout))
+        let isSafe = options.isSafe ?? RetryPolicy.isSafe(method, request)
         let endpoints = options.endpoint == nil ? configuration.endpoints.count : 1
         var avoiding: Int?
         var authentications = 0
@@ -121,15 +121,15 @@ public final class Client: Sendable {
             // If the server notices the deadline first, it may report it as UNKNOWN.
             if error.message == EtcdError.contextDeadlineExceeded.message { error.code = .deadlineExceeded }
             if error.detail.isEmpty { error.detail = lastFailure }
-            switch RetryRules.decide(result, isSafe: isSafe, hasCredentials: tokens.canAuthenticate, endpoints: endpoints) {
+            switch RetryPolicy.decide(result, isSafe: isSafe, hasCredentials: tokens.canAuthenticate, endpoints: endpoints) {
             case .fail: throw error
             case .authenticate:
                 authentications += 1
-                guard authentications <= RetryRules.authenticationsMax else { throw error }
+                guard authentications <= RetryPolicy.authenticationsMax else { throw error }
                 tokens.invalidate(token)
             case .retry:
                 attempt += 1
-                guard attempt <= RetryRules.attemptsMax else { throw error }
+                guard attempt <= RetryPolicy.attemptsMax else { throw error }
                 lastFailure = error.description
                 avoiding = result.link
                 try await pause(before: attempt, deadline, lastFailure)
@@ -140,15 +140,15 @@ public final class Client: Sendable {
     /// Opens a bidirectional stream. Streams are not retried; the caller decides what to do when one ends.
     package func open<Request: WireMessage, Response: WireMessage>(
         _ method: MethodDescriptor, _ options: CallOptions = CallOptions()
-    ) -> RawStream<Request, Response> {
-        RawStream(self, method, options, only: nil)
+    ) -> MessageStream<Request, Response> {
+        MessageStream(self, method, options, only: nil)
     }
 
     /// Opens a server-streaming call: one request, many responses.
     package func open<Request: WireMessage, Response: WireMessage>(
         _ method: MethodDescriptor, _ request: Request, _ options: CallOptions = CallOptions()
-    ) -> RawStream<Request, Response> {
-        RawStream(self, method, options, only: request)
+    ) -> MessageStream<Request, Response> {
+        MessageStream(self, method, options, only: request)
     }
 
     // MARK: Parts of a call
@@ -195,7 +195,7 @@ public final class Client: Sendable {
     var hasCredentials: Bool { tokens.canAuthenticate }
 
     private func pause(before attempt: Int, _ deadline: Deadline, _ failure: String) async throws(ClientError) {
-        let pause = RetryRules.backoff(beforeAttempt: attempt, endpoints: configuration.endpoints.count)
+        let pause = RetryPolicy.backoff(beforeAttempt: attempt, endpoints: configuration.endpoints.count)
         guard pause > .zero else { return }
         guard pause.nanoseconds < deadline.remaining else {
             var error = ClientError.deadlineExceeded
@@ -230,11 +230,11 @@ public final class Client: Sendable {
             }
             if result.status == EtcdError.authNotEnabled { return .success(nil) }
             let endpoints = transport.configuration.endpoints.count
-            guard RetryRules.decide(result, isSafe: true, hasCredentials: false, endpoints: endpoints) == .retry,
-                attempt <= RetryRules.attemptsMax
+            guard RetryPolicy.decide(result, isSafe: true, hasCredentials: false, endpoints: endpoints) == .retry,
+                attempt <= RetryPolicy.attemptsMax
             else { return .failure(result.error) }
             call.avoiding = result.link
-            let pause = RetryRules.backoff(beforeAttempt: attempt, endpoints: endpoints)
+            let pause = RetryPolicy.backoff(beforeAttempt: attempt, endpoints: endpoints)
             guard pause.nanoseconds < deadline.remaining else { return .failure(result.error) }
             // The login task is never cancelled.
             try? await Task.sleep(for: pause)

@@ -3,20 +3,20 @@
 import Protobuf
 
 extension Client {
-    package var kv: KVCalls { KVCalls(client: self) }
-    package var watches: WatchCalls { WatchCalls(client: self) }
-    package var changes: ChangeCalls { ChangeCalls(client: self) }
-    package var quotas: QuotaCalls { QuotaCalls(client: self) }
-    package var leases: LeaseCalls { LeaseCalls(client: self) }
-    package var cluster: ClusterCalls { ClusterCalls(client: self) }
-    package var maintenance: MaintenanceCalls { MaintenanceCalls(client: self) }
-    package var auth: AuthCalls { AuthCalls(client: self) }
-    package var elections: ElectionCalls { ElectionCalls(client: self) }
-    package var locks: LockCalls { LockCalls(client: self) }
-    package var health: HealthCalls { HealthCalls(client: self) }
+    package var kv: KVServiceClient { KVServiceClient(client: self) }
+    package var watches: WatchServiceClient { WatchServiceClient(client: self) }
+    package var changes: ChangeFeedServiceClient { ChangeFeedServiceClient(client: self) }
+    package var quotas: QuotaServiceClient { QuotaServiceClient(client: self) }
+    package var leases: LeaseServiceClient { LeaseServiceClient(client: self) }
+    package var cluster: ClusterServiceClient { ClusterServiceClient(client: self) }
+    package var maintenance: MaintenanceServiceClient { MaintenanceServiceClient(client: self) }
+    package var auth: AuthServiceClient { AuthServiceClient(client: self) }
+    package var elections: ElectionServiceClient { ElectionServiceClient(client: self) }
+    package var locks: LockServiceClient { LockServiceClient(client: self) }
+    package var health: HealthServiceClient { HealthServiceClient(client: self) }
 }
 
-package struct KVCalls: Sendable {
+package struct KVServiceClient: Sendable {
     let client: Client
 
     package func range(
@@ -25,7 +25,7 @@ package struct KVCalls: Sendable {
         try await client.unary(RPC.KV.range, request, options)
     }
 
-    package func rangeStream(_ request: RangeRequest, _ options: CallOptions = CallOptions()) -> RawStream<
+    package func rangeStream(_ request: RangeRequest, _ options: CallOptions = CallOptions()) -> MessageStream<
         RangeRequest, RangeStreamResponse
     > {
         client.open(RPC.KV.rangeStream, request, options)
@@ -56,16 +56,16 @@ package struct KVCalls: Sendable {
     }
 }
 
-package struct WatchCalls: Sendable {
+package struct WatchServiceClient: Sendable {
     let client: Client
 
-    package func open(_ options: CallOptions = CallOptions()) -> RawStream<WatchRequest, WatchResponse> {
+    package func open(_ options: CallOptions = CallOptions()) -> MessageStream<WatchRequest, WatchResponse> {
         client.open(RPC.Watch.watch, options)
     }
 }
 
 /// The client for Covey's change feed service, which continuous backup uses. etcd members return UNIMPLEMENTED.
-package struct ChangeCalls: Sendable {
+package struct ChangeFeedServiceClient: Sendable {
     let client: Client
 
     package func read(
@@ -76,7 +76,7 @@ package struct ChangeCalls: Sendable {
 }
 
 /// The client for Covey's prefix quota service. etcd members return UNIMPLEMENTED.
-package struct QuotaCalls: Sendable {
+package struct QuotaServiceClient: Sendable {
     let client: Client
 
     package func list(_ options: CallOptions = CallOptions()) async throws(ClientError) -> CoveyPB.QuotasResponse {
@@ -84,7 +84,7 @@ package struct QuotaCalls: Sendable {
     }
 }
 
-package struct LeaseCalls: Sendable {
+package struct LeaseServiceClient: Sendable {
     let client: Client
 
     package func grant(
@@ -99,7 +99,7 @@ package struct LeaseCalls: Sendable {
         try await client.unary(RPC.Lease.leaseRevoke, request, options)
     }
 
-    package func keepAlive(_ options: CallOptions = CallOptions()) -> RawStream<LeaseKeepAliveRequest, LeaseKeepAliveResponse> {
+    package func keepAlive(_ options: CallOptions = CallOptions()) -> MessageStream<LeaseKeepAliveRequest, LeaseKeepAliveResponse> {
         client.open(RPC.Lease.leaseKeepAlive, options)
     }
 
@@ -116,7 +116,7 @@ package struct LeaseCalls: Sendable {
     }
 }
 
-package struct ClusterCalls: Sendable {
+package struct ClusterServiceClient: Sendable {
     let client: Client
 
     package func memberAdd(
@@ -150,7 +150,7 @@ package struct ClusterCalls: Sendable {
     }
 }
 
-package struct MaintenanceCalls: Sendable {
+package struct MaintenanceServiceClient: Sendable {
     let client: Client
 
     package func alarm(
@@ -183,7 +183,7 @@ package struct MaintenanceCalls: Sendable {
         try await client.unary(RPC.Maintenance.hashKV, request, options)
     }
 
-    package func snapshot(_ request: SnapshotRequest, _ options: CallOptions = CallOptions()) -> RawStream<
+    package func snapshot(_ request: SnapshotRequest, _ options: CallOptions = CallOptions()) -> MessageStream<
         SnapshotRequest, SnapshotResponse
     > {
         client.open(RPC.Maintenance.snapshot, request, options)
@@ -202,7 +202,7 @@ package struct MaintenanceCalls: Sendable {
     }
 }
 
-package struct AuthCalls: Sendable {
+package struct AuthServiceClient: Sendable {
     let client: Client
 
     package func enable(
@@ -308,7 +308,7 @@ package struct AuthCalls: Sendable {
     }
 }
 
-package struct ElectionCalls: Sendable {
+package struct ElectionServiceClient: Sendable {
     let client: Client
 
     package func campaign(
@@ -329,7 +329,7 @@ package struct ElectionCalls: Sendable {
         try await client.unary(RPC.Election.leader, request, options)
     }
 
-    package func observe(_ request: LeaderRequest, _ options: CallOptions = CallOptions()) -> RawStream<LeaderRequest, LeaderResponse> {
+    package func observe(_ request: LeaderRequest, _ options: CallOptions = CallOptions()) -> MessageStream<LeaderRequest, LeaderResponse> {
         client.open(RPC.Election.observe, request, options)
     }
 
@@ -340,7 +340,7 @@ package struct ElectionCalls: Sendable {
     }
 }
 
-package struct LockCalls: Sendable {
+package struct LockServiceClient: Sendable {
     let client: Client
 
     package func lock(
@@ -356,7 +356,7 @@ package struct LockCalls: Sendable {
     }
 }
 
-package struct HealthCalls: Sendable {
+package struct HealthServiceClient: Sendable {
     let client: Client
 
     package func check(
@@ -365,7 +365,7 @@ package struct HealthCalls: Sendable {
         try await client.unary(RPC.Health.check, request, options)
     }
 
-    package func watch(_ request: HealthPB.HealthCheckRequest, _ options: CallOptions = CallOptions()) -> RawStream<
+    package func watch(_ request: HealthPB.HealthCheckRequest, _ options: CallOptions = CallOptions()) -> MessageStream<
         HealthPB.HealthCheckRequest, HealthPB.HealthCheckResponse
     > {
         client.open(RPC.Health.watch, request, options)

@@ -11,7 +11,7 @@ package struct CallRequest: Sendable {
     package var deadline = Deadline.never
     /// The endpoint to which the call is pinned, if any. It need not be in the client's configuration.
     var endpoint: String?
-    /// The index of the `EndpointLink` on which the previous attempt failed. Other endpoints are preferred.
+    /// The index of the `EndpointConnection` on which the previous attempt failed. Other endpoints are preferred.
     package var avoiding: Int?
 
     package init(path: String, message: [UInt8]? = nil) {
@@ -26,7 +26,7 @@ package struct CallResult: Sendable {
     var notProcessed = false
     /// The failure is local: the call was cancelled, timed out or had no connection.
     var isLocal = false
-    /// The index of the `EndpointLink` that the attempt used.
+    /// The index of the `EndpointConnection` that the attempt used.
     package var link: Int?
     var endpoint = ""
     var detail = ""

@@ -9,7 +9,7 @@ import TLS
 final class ClientTransport: Sendable {
     let configuration: ClientConfiguration
     private let bridge: EventLoopBridge
-    private let pool: LoopBound<ConnectionPool>
+    private let pool: EventLoopBound<ConnectionPool>
     private let nextID = Atomic<UInt64>(1)
 
     /// Fails when the certificates cannot be used, or when the process has no descriptors left.
@@ -31,7 +31,7 @@ final class ClientTransport: Sendable {
             throw ClientError(code: .resourceExhausted, message: "\(error)")
         }
         bridge = EventLoopBridge(loop.mailbox)
-        pool = LoopBound(ConnectionPool(loop: loop, configuration, tls: tls))
+        pool = EventLoopBound(ConnectionPool(loop: loop, configuration, tls: tls))
         // The thread owns the pool and the loop. This object only passes work to them.
         BackgroundThread(name: "covey-client") { [pool] in pool.value.loop.run() }.detach()
     }
@@ -60,7 +60,7 @@ final class ClientTransport: Sendable {
         return await withTaskCancellationHandler {
             await withCheckedContinuation { continuation in
                 let posted = bridge.post { [pool] in
-                    let sink = UnarySink(continuation)
+                    let sink = UnaryResponseSink(continuation)
                     if cancelled.isSet { return sink.ended(CallResult(status: EtcdError.contextCanceled, isLocal: true)) }
                     pool.value.submit(id, request, sink)
                 }
@@ -74,10 +74,10 @@ final class ClientTransport: Sendable {
 
     // MARK: Streams
 
-    func open(_ request: CallRequest) -> StreamPipe {
+    func open(_ request: CallRequest) -> AsyncStreamBridge {
         let id = nextID.wrappingAdd(1, ordering: .relaxed).oldValue
-        let pipe = StreamPipe(id: id, transport: self)
-        let posted = bridge.post { [pool] in pool.value.submit(id, request, StreamSink(pipe)) }
+        let pipe = AsyncStreamBridge(id: id, transport: self)
+        let posted = bridge.post { [pool] in pool.value.submit(id, request, StreamResponseSink(pipe)) }
         if !posted { pipe.ended(CallResult(status: ClientError.closed.status, isLocal: true)) }
         return pipe
     }
@@ -112,7 +112,7 @@ final class CancelFlag: Sendable {
 }
 
 /// Collects the single response of a unary call.
-private final class UnarySink: CallSink {
+private final class UnaryResponseSink: CallResponseSink {
     private let continuation: CheckedContinuation<(CallResult, [UInt8]), Never>
     private var response: [UInt8]?
     private var tooMany = false
@@ -123,7 +123,7 @@ private final class UnarySink: CallSink {
         if response != nil { tooMany = true } else { response = [UInt8](bytes) }
     }
 
-    func sendQueue(_ bytes: Int) {}
+    func sendQueueChanged(_ bytes: Int) {}
 
     func ended(_ result: CallResult) {
         var result = result

@@ -19,12 +19,12 @@ package final class ConnectionPool {
     let dialler: GRPCDialler
     let configuration: ClientConfiguration
     /// The TLS context. It is created on first use, because OpenSSL is slow to start, or immediately if certificate files are configured.
-    private var madeTLS: TLSContext?
+    private var tlsContext: TLSContext?
     var random: SeededRandom
 
-    private var links: [EndpointLink] = []
+    private var links: [EndpointConnection] = []
     /// Endpoints that calls were pinned to and that are not in the client's list.
-    private var others: [EndpointLink] = []
+    private var pinnedLinks: [EndpointConnection] = []
     private var linkCount = 0
     private var next = 0
     private var calls: [UInt64: PendingCall] = [:]
@@ -35,7 +35,7 @@ package final class ConnectionPool {
     package init(loop: EventLoop, _ configuration: ClientConfiguration, tls: TLSContext?) {
         self.loop = loop
         self.configuration = configuration
-        madeTLS = tls
+        tlsContext = tls
         dialler = GRPCDialler(loop: loop)
         var system = SystemRandomNumberGenerator()
         random = SeededRandom(seed: configuration.seed ?? system.next())
@@ -47,9 +47,9 @@ package final class ConnectionPool {
     var checksHealth: Bool { configuration.checksHealth && links.count > 1 }
 
     func tls() throws(TLSError) -> TLSContext {
-        if let madeTLS { return madeTLS }
+        if let tlsContext { return tlsContext }
         let made = try TLSContext(configuration.forTLS)
-        madeTLS = made
+        tlsContext = made
         return made
     }
 
@@ -66,16 +66,16 @@ package final class ConnectionPool {
         if !calls.isEmpty { for link in links { link.connectIfIdle() } }
     }
 
-    private func makeLink(_ text: String) -> EndpointLink {
+    private func makeLink(_ text: String) -> EndpointConnection {
         linkCount += 1
-        return EndpointLink(index: linkCount, Endpoint(text), pool: self)
+        return EndpointConnection(index: linkCount, Endpoint(text), pool: self)
     }
 
-    private func link(for endpoint: String) -> EndpointLink {
+    private func link(for endpoint: String) -> EndpointConnection {
         if let known = links.first(where: { $0.endpoint.text == endpoint }) { return known }
-        if let known = others.first(where: { $0.endpoint.text == endpoint }) { return known }
+        if let known = pinnedLinks.first(where: { $0.endpoint.text == endpoint }) { return known }
         let link = makeLink(endpoint)
-        others.append(link)
+        pinnedLinks.append(link)
         return link
     }
 
@@ -87,7 +87,7 @@ package final class ConnectionPool {
 
     // MARK: Calls
 
-    package func submit(_ id: UInt64, _ request: CallRequest, _ sink: any CallSink) {
+    package func submit(_ id: UInt64, _ request: CallRequest, _ sink: any CallResponseSink) {
         let call = PendingCall(id: id, request, sink: sink, pool: self)
         calls[id] = call
         guard waiting.count < Self.waitingMax else {
@@ -123,8 +123,8 @@ package final class ConnectionPool {
     }
 
     /// Picks a connected endpoint, round robin. Prefers those that are serving, and then those other than `avoiding`.
-    private func pick(_ avoiding: Int?) -> EndpointLink? {
-        var best: (link: EndpointLink, rank: Int, at: Int)?
+    private func pick(_ avoiding: Int?) -> EndpointConnection? {
+        var best: (link: EndpointConnection, rank: Int, at: Int)?
         for step in 0..<links.count {
             let at = (next + step) % links.count
             let link = links[at]
@@ -186,7 +186,7 @@ package final class ConnectionPool {
         guard !isClosed else { return }
         isClosed = true
         for call in Array(calls.values) { call.end(ClientError.closed.status, detail: "") }
-        for link in links + others { link.close(ClientError.closed.status) }
+        for link in links + pinnedLinks { link.close(ClientError.closed.status) }
         dialler.closeAll(ClientError.closed.status)
     }
 }

@@ -4,9 +4,9 @@ import Linux
 
 /// Submits work to the event loop. After `close` it rejects work, so that no task waits for a loop that has stopped.
 final class EventLoopBridge: Sendable {
-    private let mailbox: Mutex<Mailbox?>
+    private let mailbox: Mutex<EventLoopMailbox?>
 
-    init(_ mailbox: Mailbox) { self.mailbox = Mutex(mailbox) }
+    init(_ mailbox: EventLoopMailbox) { self.mailbox = Mutex(mailbox) }
 
     /// Returns false after `close`; `body` then never runs.
     func post(_ body: @escaping @Sendable () -> Void) -> Bool {

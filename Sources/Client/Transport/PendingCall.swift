@@ -5,10 +5,10 @@ import Linux
 import Transport
 
 /// Receives the results of a call, on the loop.
-package protocol CallSink: AnyObject {
+package protocol CallResponseSink: AnyObject {
     func message(_ bytes: RawSpan, of call: PendingCall)
     /// Called when some of the queued bytes were sent, with the number of bytes that still wait.
-    func sendQueue(_ bytes: Int)
+    func sendQueueChanged(_ bytes: Int)
     func ended(_ result: CallResult)
 }
 
@@ -16,16 +16,16 @@ package final class PendingCall: GRPCCallReceiver {
     let id: UInt64
     let request: CallRequest
     let submitted: UInt64
-    let sink: any CallSink
+    let sink: any CallResponseSink
     // The pool outlives its calls, because it ends them first.
     unowned let pool: ConnectionPool
-    private(set) var link: EndpointLink?
+    private(set) var link: EndpointConnection?
     private var call: GRPCClientCall?
     /// Messages that were sent before there was a connection.
     private var outbox: [[UInt8]] = []
     private var outboxEnds = false
 
-    init(id: UInt64, _ request: CallRequest, sink: any CallSink, pool: ConnectionPool) {
+    init(id: UInt64, _ request: CallRequest, sink: any CallResponseSink, pool: ConnectionPool) {
         self.id = id
         self.request = request
         self.sink = sink
@@ -36,7 +36,7 @@ package final class PendingCall: GRPCCallReceiver {
     var isWaiting: Bool { call == nil }
 
     /// Starts the call on this connection. Returns false if the connection accepts no more calls.
-    func start(on connection: GRPCClientConnection, of link: EndpointLink) -> Bool {
+    func start(on connection: GRPCClientConnection, of link: EndpointConnection) -> Bool {
         var timeout: Int64?
         if !request.deadline.isNever { timeout = Int64(clamping: request.deadline.remaining) }
         let head = GRPCCallHead(path: request.path, timeout: timeout, metadata: request.metadata)
@@ -78,7 +78,7 @@ package final class PendingCall: GRPCCallReceiver {
 
     package func message(_ bytes: RawSpan) { sink.message(bytes, of: self) }
 
-    package func writable() { sink.sendQueue(0) }
+    package func writable() { sink.sendQueueChanged(0) }
 
     package func ended(_ outcome: GRPCCallOutcome) {
         conclude(CallResult(status: outcome.status, notProcessed: outcome.notProcessed))

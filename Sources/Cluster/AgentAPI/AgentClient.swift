@@ -13,7 +13,7 @@ import Protobuf
 import struct Synchronization.Atomic
 
 /// Hosts that did not answer, or that the operator has declared off. Nobody waits for them a second time.
-package final class SkippedHosts: Sendable {
+package final class UnreachableHostSet: Sendable {
     private let names = Mutex<Set<String>>([])
 
     package func add(_ more: Set<String>) { names.withLock { $0.formUnion(more) } }
@@ -33,7 +33,7 @@ package final class AtomicFlag: Sendable {
 package struct AgentClient: Sendable {
     /// A host or the list of members has been changed. After a later failure the operation must be continued or undone.
     package let hasMadeChanges = AtomicFlag()
-    package let skippedHosts = SkippedHosts()
+    package let skippedHosts = UnreachableHostSet()
     package let pendingRequests = PendingRequests()
     package let client: Client
     package let endpoints: [String: String]

@@ -31,11 +31,11 @@ package struct CallerIdentity: Sendable {
     /// operator`.
     package static func ofOperator(_ directory: StateDirectory, _ inventory: Inventory) throws(PKIError) -> CallerIdentity {
         var caSet: ClusterCAs?
-        let hasGrant = try PKIFile.exists(ClusterCAs.operatorDirectory(directory) + "/agent.crt")
+        let hasGrant = try PKIFileSystem.exists(ClusterCAs.operatorDirectory(directory) + "/agent.crt")
         if ClusterCAs.areOnThisMachine(directory) || !hasGrant {
             caSet = try ClusterCAs(directory, inventory)
         } else {
-            try OperatorGrant.check(directory, inventory)
+            try OperatorCertificateGrant.check(directory, inventory)
         }
         return CallerIdentity(
             owner: userAtHost, toAgents: toAgents(directory), toMembers: .init(toMembersOf: inventory, in: directory.client),

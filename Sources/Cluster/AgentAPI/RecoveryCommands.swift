@@ -4,15 +4,15 @@ import JSON
 import Planner
 import Recovery
 
-/// The steps of one `RebuildSpec`.
+/// The steps of one `ClusterRebuildSpec`.
 package protocol RecoveryCommand: AgentCommand {
-    var newCluster: RebuildSpec { get }
-    init(_ newCluster: RebuildSpec)
+    var newCluster: ClusterRebuildSpec { get }
+    init(_ newCluster: ClusterRebuildSpec)
 }
 
 extension RecoveryCommand {
     package init?(_ json: JSONValue) {
-        guard let newCluster = RebuildSpec(json) else { return nil }
+        guard let newCluster = ClusterRebuildSpec(json) else { return nil }
         self.init(newCluster)
     }
 
@@ -22,29 +22,29 @@ extension RecoveryCommand {
 /// Expect a backup. The answer says how many bytes of it are already there.
 package struct ReceiveBackupCommand: RecoveryCommand {
     package static let name = "receive-backup"
-    package let newCluster: RebuildSpec
-    package init(_ newCluster: RebuildSpec) { self.newCluster = newCluster }
+    package let newCluster: ClusterRebuildSpec
+    package init(_ newCluster: ClusterRebuildSpec) { self.newCluster = newCluster }
 }
 
 /// Make the data of the new incarnation, beside the old data.
-package struct StageDataCommand: RecoveryCommand {
+package struct StageRecoveryDataCommand: RecoveryCommand {
     package static let name = "stage-data"
-    package let newCluster: RebuildSpec
-    package init(_ newCluster: RebuildSpec) { self.newCluster = newCluster }
+    package let newCluster: ClusterRebuildSpec
+    package init(_ newCluster: ClusterRebuildSpec) { self.newCluster = newCluster }
 }
 
 /// Set the old data aside, and put the new data in its place.
 package struct ActivateStagedDataCommand: RecoveryCommand {
     package static let name = "activate-staged-data"
-    package let newCluster: RebuildSpec
-    package init(_ newCluster: RebuildSpec) { self.newCluster = newCluster }
+    package let newCluster: ClusterRebuildSpec
+    package init(_ newCluster: ClusterRebuildSpec) { self.newCluster = newCluster }
 }
 
 /// Give up the new data before it is in place.
 package struct DiscardStagedDataCommand: RecoveryCommand {
     package static let name = "discard-staged-data"
-    package let newCluster: RebuildSpec
-    package init(_ newCluster: RebuildSpec) { self.newCluster = newCluster }
+    package let newCluster: ClusterRebuildSpec
+    package init(_ newCluster: ClusterRebuildSpec) { self.newCluster = newCluster }
 }
 
 /// A question: what is left of a host's member?

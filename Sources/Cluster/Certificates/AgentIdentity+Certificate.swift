@@ -24,6 +24,6 @@ extension AgentIdentity {
         if leaf.notBefore > now { return "is not valid yet; check for clock skew" }
         if leaf.commonName != commonName(host.name) { return "was issued to \(leaf.commonName)" }
         if !leaf.isValid(forHost: host.address) { return "is not valid for \(host.address)" }
-        return CertificateChain.verificationError(chain, trusted: trusted, usages: [.server, .client], at: now)
+        return CertificateChainVerifier.verificationError(chain, trusted: trusted, usages: [.server, .client], at: now)
     }
 }

@@ -22,7 +22,7 @@ package struct CAStore: Sendable {
 
     package private(set) var current: Certificate
     package private(set) var next: Certificate?
-    package private(set) var former: Certificate?
+    package private(set) var previous: Certificate?
     /// Appended to each certificate that is shown to outsiders; empty when there is none.
     package private(set) var crossCertificate: [UInt8] = []
 
@@ -38,12 +38,12 @@ package struct CAStore: Sendable {
 
     private mutating func reload() throws(PKIError) {
         func certificate(_ place: String) throws(PKIError) -> Certificate? {
-            try PKIFile.exists(path(place, "crt")) ? Self.certificate(path(place, "crt")) : nil
+            try PKIFileSystem.exists(path(place, "crt")) ? Self.certificate(path(place, "crt")) : nil
         }
         current = try Self.certificate(path("", "crt"))
         next = try certificate(".next")
-        former = try certificate(".former")
-        crossCertificate = try PKIFile.readIfExists(path(".bridge", "crt")) ?? []
+        previous = try certificate(".former")
+        crossCertificate = try PKIFileSystem.readIfExists(path(".bridge", "crt")) ?? []
     }
 
     private static func certificate(_ path: String) throws(PKIError) -> Certificate { try Certificate.load(path)[0] }
@@ -52,10 +52,10 @@ package struct CAStore: Sendable {
     // MARK: What there is
 
     package var names: CARotation.LocalCAs {
-        CARotation.LocalCAs(current: current.commonName, next: next?.commonName, former: former?.commonName)
+        CARotation.LocalCAs(current: current.commonName, next: next?.commonName, former: previous?.commonName)
     }
 
-    private var all: [Certificate] { [current, next, former].compactMap { $0 } }
+    private var all: [Certificate] { [current, next, previous].compactMap { $0 } }
 
     /// The authorities that everybody should trust now.
     package var bundle: [UInt8] { all.flatMap(\.pem) }
@@ -69,9 +69,9 @@ package struct CAStore: Sendable {
     }
 
     /// The serial numbers of the operators' certificates that the former authority had issued when it was replaced.
-    package func formerOperatorSerials() throws(PKIError) -> Set<String> {
+    package func previousOperatorSerials() throws(PKIError) -> Set<String> {
         // A missing file means that there were none.
-        let bytes = try PKIFile.readIfExists(path(".former", "operators")) ?? []
+        let bytes = try PKIFileSystem.readIfExists(path(".former", "operators")) ?? []
         return Set(String(decoding: bytes, as: UTF8.self).split(separator: "\n").map(String.init))
     }
 
@@ -81,9 +81,9 @@ package struct CAStore: Sendable {
     package mutating func createNext(now: Int64, seconds: Int64) throws(PKIError) {
         let made = try CertificateAuthority.create(
             name: CARotation.successor(of: current.commonName), organizations: current.organizations, now: now, validitySeconds: seconds)
-        try PKIFile.write(made.key.pem, to: path(".next", "key"), mode: 0o600)
-        try PKIFile.write(made.certificate.pem, to: path(".next", "crt"), mode: 0o644)
-        try PKIFile.syncParent(of: path(".next", "crt"))
+        try PKIFileSystem.write(made.key.pem, to: path(".next", "key"), mode: 0o600)
+        try PKIFileSystem.write(made.certificate.pem, to: path(".next", "crt"), mode: 0o644)
+        try PKIFileSystem.syncParent(of: path(".next", "crt"))
         try reload()
     }
 
@@ -97,27 +97,27 @@ package struct CAStore: Sendable {
                 commonName: next.commonName, organizations: next.organizations, usages: [], isCA: true, now: now, validitySeconds: 0)
             profile.notAfter = min(current.notAfter, next.notAfter)
             let key = try PrivateKey.load(path(".next", "key"), mustBePrivate: true)
-            try PKIFile.write(try old.issue(profile, for: key).pem, to: path(".bridge", "crt"), mode: 0o644)
+            try PKIFileSystem.write(try old.issue(profile, for: key).pem, to: path(".bridge", "crt"), mode: 0o644)
         } else {
-            try PKIFile.remove(path(".bridge", "crt"))
+            try PKIFileSystem.remove(path(".bridge", "crt"))
         }
-        try PKIFile.write(Array(operators.joined(separator: "\n").utf8), to: path(".former", "operators"), mode: 0o600)
-        try PKIFile.write(old.key.pem, to: path(".former", "key"), mode: 0o600)
-        try PKIFile.write(old.certificate.pem, to: path(".former", "crt"), mode: 0o644)
-        try PKIFile.syncParent(of: path(".former", "crt"))
+        try PKIFileSystem.write(Array(operators.joined(separator: "\n").utf8), to: path(".former", "operators"), mode: 0o600)
+        try PKIFileSystem.write(old.key.pem, to: path(".former", "key"), mode: 0o600)
+        try PKIFileSystem.write(old.certificate.pem, to: path(".former", "crt"), mode: 0o644)
+        try PKIFileSystem.syncParent(of: path(".former", "crt"))
         try Self.finishRenames(directory, name)
         try reload()
     }
 
     /// Nobody trusts the former authority any more. It is kept, because somebody may have to look up what it certified.
-    package mutating func retireFormer() throws(PKIError) {
-        guard let former else { return }
+    package mutating func retirePrevious() throws(PKIError) {
+        guard let previous else { return }
         let place = "\(directory)/retired"
-        try PKIFile.makeDirectories(place)
-        let kept = "\(place)/\(name)-\(Hexadecimal.encode(former.serial).prefix(16))"
-        if try PKIFile.exists(path(".former", "key")) { try Self.move(path(".former", "key"), kept + ".key") }
+        try PKIFileSystem.makeDirectories(place)
+        let kept = "\(place)/\(name)-\(Hexadecimal.encode(previous.serial).prefix(16))"
+        if try PKIFileSystem.exists(path(".former", "key")) { try Self.move(path(".former", "key"), kept + ".key") }
         try Self.move(path(".former", "crt"), kept + ".crt")
-        try PKIFile.remove(path(".former", "operators"))
+        try PKIFileSystem.remove(path(".former", "operators"))
         try reload()
     }
 
@@ -127,16 +127,16 @@ package struct CAStore: Sendable {
     /// before certificates. So if both exist, the move had begun.
     private static func finishRenames(_ directory: String, _ name: String) throws(PKIError) {
         let next = "\(directory)/\(name).next", current = "\(directory)/\(name)"
-        guard try PKIFile.exists(next + ".crt") else { return }
-        if try PKIFile.exists(next + ".key") {
-            guard try PKIFile.exists(current + ".former.crt") else { return }
+        guard try PKIFileSystem.exists(next + ".crt") else { return }
+        if try PKIFileSystem.exists(next + ".key") {
+            guard try PKIFileSystem.exists(current + ".former.crt") else { return }
             try move(next + ".key", current + ".key")
         }
         try move(next + ".crt", current + ".crt")
     }
 
     private static func move(_ from: String, _ to: String) throws(PKIError) {
-        try PKIFile.rename(from, to: to)
-        try PKIFile.syncParent(of: to)
+        try PKIFileSystem.rename(from, to: to)
+        try PKIFileSystem.syncParent(of: to)
     }
 }

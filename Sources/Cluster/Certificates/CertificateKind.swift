@@ -14,7 +14,7 @@ package enum CertificateKind: String, Sendable, CaseIterable {
 
     /// The authority that signs the certificate, which everybody who is shown it must trust.
     package var ca: CARole { self == .peer ? .peer : .client }
-    package var usages: [CertificateProfile.Usage] { self == .client ? [.client] : [.server, .client] }
+    package var usages: [CertificateProfile.ExtendedKeyUsage] { self == .client ? [.client] : [.server, .client] }
 
     package func names(_ host: Inventory.Host, _ inventory: Inventory) -> [String] {
         // Of a member somebody else has set up: it serves with them already, and only that others reach it there is certain.
@@ -52,6 +52,6 @@ package enum CertificateKind: String, Sendable, CaseIterable {
         if leaf.notAfter <= now { return "has expired" }
         if leaf.notBefore > now { return "is not valid yet; check for clock skew" }
         if let missing = names(host, inventory).first(where: { !leaf.isValid(forHost: $0) }) { return "is not valid for \(missing)" }
-        return CertificateChain.verificationError(chain, trusted: trusted, usages: usages, at: now)
+        return CertificateChainVerifier.verificationError(chain, trusted: trusted, usages: usages, at: now)
     }
 }

@@ -50,7 +50,7 @@ package struct ClusterCAs {
         now = Int64(Clock.wall() / 1_000_000_000)
         if makesMissing {
             try directory.create()
-            try PKIFile.makeDirectories(directory.pki)
+            try PKIFileSystem.makeDirectories(directory.pki)
         }
         var made: [String] = []
         let note = makesMissing ? { (what: String) in made.append(what) } : nil
@@ -83,7 +83,7 @@ package struct ClusterCAs {
     ) throws(PKIError) -> CertificateAuthority {
         let certificate = "\(directory.pki)/\(role)-ca.crt"
         let key = "\(directory.pki)/\(role)-ca.key"
-        let (hasCertificate, hasKey) = (try PKIFile.exists(certificate), try PKIFile.exists(key))
+        let (hasCertificate, hasKey) = (try PKIFileSystem.exists(certificate), try PKIFileSystem.exists(key))
         if hasCertificate || hasKey {
             // What a crash left between two renames is finished first.
             do throws(PKIError) { if let held = IntermediateCAKind(rawValue: role) { _ = try CAStore(directory.pki, held) } } catch {
@@ -107,8 +107,8 @@ package struct ClusterCAs {
         }
         let ca = try CertificateAuthority.create(
             name: "\(inventory.name) \(role) CA", organizations: [inventory.name], now: now, validitySeconds: seconds)
-        try PKIFile.write(ca.key.pem, to: key, mode: 0o600)
-        try PKIFile.write(ca.certificate.pem, to: certificate, mode: 0o644)
+        try PKIFileSystem.write(ca.key.pem, to: key, mode: 0o600)
+        try PKIFileSystem.write(ca.certificate.pem, to: certificate, mode: 0o644)
         made("created the \(role) CA in \(directory.pki)")
         return ca
     }
@@ -131,15 +131,17 @@ package struct ClusterCAs {
             places.append((directory.client, "client", "root", clients, inventory.leafLifetime / Self.second))
         }
         for (place, file, name, ca, seconds) in places {
-            try PKIFile.makeDirectories(place)
+            try PKIFileSystem.makeDirectories(place)
             let trusted = bundle(file == "client" ? .client : .agent)
             // While an authority is being replaced, both are trusted.
-            if try PKIFile.readIfExists(place + "/ca.crt") != trusted { try PKIFile.write(trusted, to: place + "/ca.crt", mode: 0o644) }
+            if try PKIFileSystem.readIfExists(place + "/ca.crt") != trusted {
+                try PKIFileSystem.write(trusted, to: place + "/ca.crt", mode: 0o644)
+            }
             let path = "\(place)/\(file).crt"
             // A certificate that cannot be read is replaced.
             if let there = try? Certificate.load(path).first, now - there.notBefore < seconds * 2 / 3,
-                try PKIFile.exists("\(place)/\(file).key"),
-                CertificateChain.verificationError([there], trusted: [ca.certificate], usages: [.client], at: now) == nil
+                try PKIFileSystem.exists("\(place)/\(file).key"),
+                CertificateChainVerifier.verificationError([there], trusted: [ca.certificate], usages: [.client], at: now) == nil
             {
                 continue
             }
@@ -148,9 +150,9 @@ package struct ClusterCAs {
                 commonName: name, organizations: [inventory.name], usages: [.client], now: now, validitySeconds: seconds
             )
             let leaf = try ca.issue(profile, for: key)
-            try recordIssued(leaf, file == "client" ? .client : .agent, OperatorGrant.owner("root"))
-            try PKIFile.write(key.pem, to: "\(place)/\(file).key", mode: 0o600)
-            try PKIFile.write(leaf.pem, to: path, mode: 0o644)
+            try recordIssued(leaf, file == "client" ? .client : .agent, OperatorCertificateGrant.owner("root"))
+            try PKIFileSystem.write(key.pem, to: "\(place)/\(file).key", mode: 0o600)
+            try PKIFileSystem.write(leaf.pem, to: path, mode: 0o644)
             events.append("issued the operator's \(file) certificate")
         }
     }
@@ -159,7 +161,7 @@ package struct ClusterCAs {
 
     /// Only the key is taken from the request. Names and addresses come from the inventory.
     package func issue(_ kind: String, _ host: Inventory.Host, _ pem: [UInt8]) throws(PKIError) -> Certificate {
-        let request = try SigningRequest(pem: pem)
+        let request = try CertificateSigningRequest(pem: pem)
         guard request.commonName == host.name else {
             throw .malformedRequest(reason: "the CSR is for \"\(request.commonName)\", not for \(host.name)")
         }
@@ -215,7 +217,7 @@ package struct ClusterCAs {
     /// Certifies a host that will issue certificates in the name of the root. It may only issue leaves, and only as long as the
     /// root is valid.
     package func issueIntermediateCA(_ role: IntermediateCAKind, _ host: Inventory.Host, _ pem: [UInt8]) throws(PKIError) -> Certificate {
-        let request = try SigningRequest(pem: pem)
+        let request = try CertificateSigningRequest(pem: pem)
         guard request.commonName == host.name else {
             throw .malformedRequest(reason: "the CSR is for \"\(request.commonName)\", not for \(host.name)")
         }
@@ -238,7 +240,7 @@ package struct ClusterCAs {
     }
 
     package func issueAgent(_ host: Inventory.Host, _ pem: [UInt8]) throws(PKIError) -> Certificate {
-        let request = try SigningRequest(pem: pem)
+        let request = try CertificateSigningRequest(pem: pem)
         guard request.commonName == AgentIdentity.commonName(host.name) else {
             throw .malformedRequest(reason: "the CSR is for \"\(request.commonName)\", not for the agent on \(host.name)")
         }

@@ -48,8 +48,8 @@ package struct EnrollmentTokens: Sendable {
         let json = JSONValue.object([
             .init("host", .string(host)), .init("expires", .number(now + lifetimeSeconds)), .init("hash", .string(Self.hash(secret))),
         ])
-        try PKIFile.makeDirectories(directory)
-        try PKIFile.write(Array(json.text().utf8), to: "\(directory)/\(id).json", mode: 0o600)
+        try PKIFileSystem.makeDirectories(directory)
+        try PKIFileSystem.write(Array(json.text().utf8), to: "\(directory)/\(id).json", mode: 0o600)
         return "\(id).\(secret)"
     }
 
@@ -76,7 +76,7 @@ package struct EnrollmentTokens: Sendable {
             if unused == nil { bytes = try FileSystem.readIfExists(path + ".used") } else { bytes = unused }
         } catch { throw .records(error.reason) }  // without the path: the caller is not authenticated
         guard let bytes, let json = try? JSONValue(parsing: bytes), let hash = json["hash"]?.string, let meant = json["host"]?.string,
-            let expires = json["expires"]?.int64, ConstantTime.equal(Array(hash.utf8), Array(Self.hash(parts[1]).utf8))
+            let expires = json["expires"]?.int64, ConstantTimeComparison.equal(Array(hash.utf8), Array(Self.hash(parts[1]).utf8))
         else { throw .notValid }
         if unused == nil { throw .used }
         guard now < expires else { throw .expired(secondsAgo: now - expires) }
@@ -108,6 +108,6 @@ package enum CAFingerprint {
 
     package static func matches(_ pin: String, _ ca: Certificate) -> Bool {
         let typed = pin.hasPrefix("sha256:") ? pin : "sha256:" + pin
-        return ConstantTime.equal(Array(typed.lowercased().utf8), Array(of(ca).utf8))
+        return ConstantTimeComparison.equal(Array(typed.lowercased().utf8), Array(of(ca).utf8))
     }
 }

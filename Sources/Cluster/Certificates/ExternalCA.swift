@@ -11,7 +11,7 @@ package struct ExternalCA {
     /// Nil when the cluster has its own authority.
     package init?(_ settings: Inventory.CASettings, now: Int64) throws(PKIError) {
         guard let files = settings.files else { return nil }
-        bundle = try PKIFile.read(files.certificate)
+        bundle = try PKIFileSystem.read(files.certificate)
         let certificate = try Certificate.chain(pem: bundle, source: files.certificate)[0]
         guard certificate.isCA else {
             throw .library(what: files.certificate, reason: "is not a CA certificate, so it cannot issue certificates")

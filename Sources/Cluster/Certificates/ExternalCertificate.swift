@@ -36,11 +36,11 @@ package struct ExternalCertificate {
         let chain: [Certificate]
         let own: PrivateKey
         do throws(PKIError) {
-            (bundle, certificate) = (try PKIFile.read("\(directory)/\(kind.ca.bundle)"), try PKIFile.read(path + ".crt"))
+            (bundle, certificate) = (try PKIFileSystem.read("\(directory)/\(kind.ca.bundle)"), try PKIFileSystem.read(path + ".crt"))
             trusted = try Certificate.chain(pem: bundle, source: "\(directory)/\(kind.ca.bundle)")
             chain = try Certificate.chain(pem: certificate, source: path + ".crt")
             own = try PrivateKey.load(path + ".key", mustBePrivate: true)
-            key = try PKIFile.read(path + ".key")
+            key = try PKIFileSystem.read(path + ".key")
         } catch {
             var text = "\(error)"
             if case .file = error { text += "; \(setting) has mode external, so you must provide this file" }
@@ -61,9 +61,9 @@ package struct ExternalCertificate {
     }
 
     package func write(_ kind: CertificateKind, to directory: String) throws(PKIError) {
-        try PKIFile.write(bundle, to: "\(directory)/\(kind.ca.bundle)", mode: 0o644)
-        try PKIFile.write(key, to: "\(directory)/\(kind.rawValue).key", mode: 0o600)
-        try PKIFile.write(certificate, to: "\(directory)/\(kind.rawValue).crt", mode: 0o644)
+        try PKIFileSystem.write(bundle, to: "\(directory)/\(kind.ca.bundle)", mode: 0o644)
+        try PKIFileSystem.write(key, to: "\(directory)/\(kind.rawValue).key", mode: 0o600)
+        try PKIFileSystem.write(certificate, to: "\(directory)/\(kind.rawValue).crt", mode: 0o644)
     }
 }
 
@@ -80,19 +80,19 @@ package struct ExternalOperatorCertificate {
         let isInPlace = isAdopted && FileSystem.mayExist(place + "/client.crt")
         let path = (isInPlace ? place : given) + "/client"
         let ca = isInPlace ? place + "/ca.crt" : "\(given)/\(CARole.client.bundle)"
-        bundle = try PKIFile.read(ca)
+        bundle = try PKIFileSystem.read(ca)
         let trusted = try Certificate.chain(pem: bundle, source: ca)
         let chain = try Certificate.load(path + ".crt")
         let key = try PrivateKey.load(path + ".key", mustBePrivate: true)
         guard chain[0].belongs(to: key) else { throw .mismatch(certificate: path + ".crt", key: path + ".key") }
-        if let problem = CertificateChain.verificationError(chain, trusted: trusted, usages: [.client], at: now) {
+        if let problem = CertificateChainVerifier.verificationError(chain, trusted: trusted, usages: [.client], at: now) {
             throw .library(
                 what: path + ".crt",
                 reason: "\(problem); spec.tls.clientCA has mode external, so obtain a new operator certificate from your CA")
         }
-        try PKIFile.makeDirectories(place)
-        try PKIFile.write(bundle, to: place + "/ca.crt", mode: 0o644)
-        try PKIFile.write(try PKIFile.read(path + ".key"), to: place + "/client.key", mode: 0o600)
-        try PKIFile.write(try PKIFile.read(path + ".crt"), to: place + "/client.crt", mode: 0o644)
+        try PKIFileSystem.makeDirectories(place)
+        try PKIFileSystem.write(bundle, to: place + "/ca.crt", mode: 0o644)
+        try PKIFileSystem.write(try PKIFileSystem.read(path + ".key"), to: place + "/client.key", mode: 0o600)
+        try PKIFileSystem.write(try PKIFileSystem.read(path + ".crt"), to: place + "/client.crt", mode: 0o644)
     }
 }

@@ -25,7 +25,7 @@ package struct IssuedCertificateIndex: Sendable {
     /// The certificates that have not expired, each once, the oldest first.
     package func all(now: Int64) throws(PKIError) -> [AgentPB.IssuedCertificate] {
         // A missing book is empty.
-        guard let bytes = try PKIFile.readIfExists(path) else { return [] }
+        guard let bytes = try PKIFileSystem.readIfExists(path) else { return [] }
         var seen: Set<String> = []
         return bytes.split(separator: 0x0a).compactMap { line in
             // A crash may cut the last line short. It was never acknowledged, so it is skipped.
@@ -38,14 +38,14 @@ package struct IssuedCertificateIndex: Sendable {
     /// The records are on the disk when this returns.
     package func add(_ records: [AgentPB.IssuedCertificate], now: Int64) throws(PKIError) {
         guard !records.isEmpty else { return }
-        if let status = try PKIFile.perform({ () throws(SystemError) in try FileSystem.statusIfExists(path) }),
+        if let status = try PKIFileSystem.perform({ () throws(SystemError) in try FileSystem.statusIfExists(path) }),
             status.size > Self.bytesMax
         {
-            return try PKIFile.write(Self.lines(all(now: now) + records), to: path, mode: 0o600)
+            return try PKIFileSystem.write(Self.lines(all(now: now) + records), to: path, mode: 0o600)
         }
         // The line break ends a line that a crash may have cut short.
         let text = Array("\n".utf8) + Self.lines(records)
-        try PKIFile.perform { () throws(SystemError) in
+        try PKIFileSystem.perform { () throws(SystemError) in
             let file = try DiskFile(opening: path, O_WRONLY | O_CREAT | O_APPEND)
             // A single write, because others may append at the same time.
             try file.append(text)

@@ -26,7 +26,7 @@ package struct StateDirectory: Sendable, Equatable {
 
     /// Also tells git to ignore the folder, because it contains keys.
     package func create() throws(PKIError) {
-        try PKIFile.makeDirectories(root)
+        try PKIFileSystem.makeDirectories(root)
         let ignored = root.split(separator: "/").dropLast().map { "/" + $0 }.joined() + "/.gitignore"
         // If only the cluster's own folder can be written, the owner of the others has taken care of this.
         if !FileSystem.mayExist(ignored) { bestEffort { try FileSystem.write(Array("*\n".utf8), to: ignored, mode: 0o644) } }
@@ -50,9 +50,9 @@ package struct StateDirectory: Sendable, Equatable {
     /// Moves a member's data and identity aside, and returns their new place.
     package func quarantine(_ name: String, stamp: String) throws(PKIError) -> String {
         let place = "\(root)/quarantine/\(stamp)-\(name)"
-        try PKIFile.makeDirectories(place)
-        for (from, to) in [(data(name), "data"), (identity(name), "identity.json")] where try PKIFile.exists(from) {
-            try PKIFile.rename(from, to: "\(place)/\(to)")
+        try PKIFileSystem.makeDirectories(place)
+        for (from, to) in [(data(name), "data"), (identity(name), "identity.json")] where try PKIFileSystem.exists(from) {
+            try PKIFileSystem.rename(from, to: "\(place)/\(to)")
         }
         return place
     }

@@ -55,12 +55,12 @@ package final class StatusPageAccess {
             return .refused(421, "this page is only served locally; open it as http://127.0.0.1:\(port)/")
         }
         guard case .link = rule else { return .allowed }
-        if let session, ConstantTime.equal(session, cookie(request)) { return .allowed }
+        if let session, ConstantTimeComparison.equal(session, cookie(request)) { return .allowed }
         guard request.path == Self.linkPath else {
             return .refused(403, "open this page with the link that `covey ui` prints; it works once")
         }
         guard let wanted = ticket, now &- madeAt < Self.linkSeconds * 1_000_000_000,
-            ConstantTime.equal(wanted, Array((request.queryValues("ticket").first ?? "").utf8))
+            ConstantTimeComparison.equal(wanted, Array((request.queryValues("ticket").first ?? "").utf8))
         else { return .refused(403, "this link has already been used or has expired; `covey ui` prints a new one") }
         ticket = nil
         let made = Hexadecimal.encode(SecureRandom.bytes(24))

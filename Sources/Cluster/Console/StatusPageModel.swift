@@ -9,7 +9,7 @@ package struct StatusPageModel: Sendable, Equatable {
     package var report: ClusterReport
     package var rates: [String: MemberRates] = [:]
     /// The key prefixes with the most writes and growth in the last hour.
-    package var prefixes: [BusyPrefix] = []
+    package var prefixes: [TopPrefix] = []
     /// Why `prefixes` is empty.
     package private(set) var prefixesNotice: String?
     package var operation: AgentPB.Operation?
@@ -39,8 +39,8 @@ package struct StatusPageModel: Sendable, Equatable {
         if isAnonymous, counts.values.contains(where: \.isAuthEnabled) {
             for name in counts.keys { counts[name]?.prefixes = [:] }
         }
-        prefixes = BusyPrefix.busiest(counts)
-        prefixesNotice = BusyPrefix.notice(counts)
+        prefixes = TopPrefix.busiest(counts)
+        prefixesNotice = TopPrefix.notice(counts)
     }
 
     /// Parses the last lines of an audit log without verifying the hash chain; `covey audit --verify` does that.

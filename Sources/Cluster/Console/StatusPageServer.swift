@@ -50,7 +50,7 @@ package final class StatusPageServer {
         -> StatusPageAccess
     {
         let listener = try Listener(
-            address, loop: loop, makeRoom: { [server] in HTTPServer.evictConnections(in: [server], for: $0) }
+            address, loop: loop, freeDescriptor: { [server] in HTTPServer.evictConnections(in: [server], for: $0) }
         ) { [server] descriptor in server.add(descriptor, tls: tls?.makeServerSession(), httpOnly: true) }
         let access = StatusPageAccess(rule, port: listener.address.port, now: loop.now)
         self.listener = listener
@@ -105,19 +105,19 @@ package final class StatusPageServer {
 
     // MARK: Responses
 
-    private final class Viewer: CallObserver {
-        let call: Call
+    private final class Viewer: CallCancellationObserver {
+        let call: ServerCall
         private let left: (Viewer) -> Void
 
-        init(_ call: Call, _ left: @escaping (Viewer) -> Void) {
+        init(_ call: ServerCall, _ left: @escaping (Viewer) -> Void) {
             self.call = call
             self.left = left
         }
 
-        func cancelled(_ call: Call) { left(self) }
+        func cancelled(_ call: ServerCall) { left(self) }
     }
 
-    private func respond(_ request: HTTPRequest, _ call: Call, _ peer: PeerIdentity) {
+    private func respond(_ request: HTTPRequest, _ call: ServerCall, _ peer: PeerIdentity) {
         guard let access else { return }
         switch access.authorize(request, peer, now: loop.now) {
         case .refused(let status, let reason): return refuse(call, status, reason)
@@ -140,12 +140,12 @@ package final class StatusPageServer {
         }
     }
 
-    private func refuse(_ call: Call, _ status: Int, _ reason: String) {
+    private func refuse(_ call: ServerCall, _ status: Int, _ reason: String) {
         let headers = StatusPageHTML.common + [(name: "Content-Type", value: "text/plain; charset=utf-8")]
         server.respond(call, status: status, headers: headers, body: Array((reason + "\n").utf8))
     }
 
-    private func follow(_ call: Call) {
+    private func follow(_ call: ServerCall) {
         let viewer = Viewer(call) { [weak self] gone in self?.viewers.removeAll { $0 === gone } }
         server.startEndless(
             call, status: 200, headers: StatusPageHTML.common + [(name: "Content-Type", value: "text/event-stream; charset=utf-8")])

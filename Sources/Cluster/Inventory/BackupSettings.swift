@@ -7,21 +7,21 @@ package struct BackupSettings: Sendable, Equatable {
     package var targets: [TargetSettings]
     /// The public keys (`age1...`) to which backups are encrypted. Without any, anyone who can read the target can read the backups.
     package var recipients: [String]
-    package var schedule: Schedule
+    package var schedule: BackupSchedule
     /// The interval between change segments; 0 if continuous backup is off.
     package var changesSeconds: Int64
     package var rateBytesMax: Int64
-    package var retention: Retention
+    package var retention: RetentionPolicy
 
     /// Reads the settings, which the schema has already validated. Nil if no target is configured.
-    init?(_ spec: ResolvedValue) {
+    init?(_ spec: ResolvedSetting) {
         targets = (spec.find("backup.targets")?.members ?? []).compactMap { TargetSettings(name: $0.name, $0.value) }
-        guard !targets.isEmpty, let schedule = try? Schedule(spec.text("backup.schedule")) else { return nil }
+        guard !targets.isEmpty, let schedule = try? BackupSchedule(spec.text("backup.schedule")) else { return nil }
         self.schedule = schedule
         recipients = spec.texts("backup.encryptTo")
         changesSeconds = spec.integer("backup.changes") / GoDuration.second
         rateBytesMax = spec.integer("backup.rate")
-        retention = Retention(
+        retention = RetentionPolicy(
             hourly: Int(spec.integer("backup.retention.hourly")), daily: Int(spec.integer("backup.retention.daily")),
             monthly: Int(spec.integer("backup.retention.monthly")),
             pointInTimeSeconds: spec.integer("backup.retention.pointInTime") / GoDuration.second)
@@ -29,7 +29,7 @@ package struct BackupSettings: Sendable, Equatable {
 }
 
 extension TargetSettings {
-    fileprivate init?(name: String, _ value: ResolvedValue) {
+    fileprivate init?(name: String, _ value: ResolvedSetting) {
         guard let place = Self.location(value.text("url")) else { return nil }
         self.init(name: name, place: place)
         endpoint = value.textIfAny("endpoint")

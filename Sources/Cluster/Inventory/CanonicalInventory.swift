@@ -8,7 +8,7 @@ import JSON
 import Primitives
 
 package enum CanonicalInventory {
-    package static func json(_ resolved: ResolvedValue, withGeneration: Bool = true) -> JSONValue {
+    package static func json(_ resolved: ResolvedSetting, withGeneration: Bool = true) -> JSONValue {
         var value = node(resolved)
         if !withGeneration, case .object(var members) = value,
             let index = members.firstIndex(where: { $0.name == "metadata" }),
@@ -20,12 +20,12 @@ package enum CanonicalInventory {
         return value
     }
 
-    package static func digest(_ resolved: ResolvedValue) -> InventoryDigest {
+    package static func digest(_ resolved: ResolvedSetting) -> InventoryDigest {
         let text = json(resolved, withGeneration: false).text()
         return InventoryDigest(hex: Hexadecimal.encode(SHA256Digest.hash(Array(text.utf8))))
     }
 
-    private static func node(_ resolved: ResolvedValue) -> JSONValue {
+    private static func node(_ resolved: ResolvedSetting) -> JSONValue {
         switch resolved.content {
         case .absent: .null
         case .text(let text): .string(text)

@@ -10,7 +10,7 @@ package struct Hooks: Sendable, Equatable {
     private var usesShell = false
     package private(set) var timeoutSeconds: Int64 = 30
 
-    init(_ spec: ResolvedValue) {
+    init(_ spec: ResolvedSetting) {
         for moment in Event.allCases { arguments[moment] = spec.texts("hooks.\(moment.rawValue)") }
         if let timeout = spec.integerIfAny("hooks.timeout") { timeoutSeconds = timeout / GoDuration.second }
         if case .flag(let value)? = spec.find("hooks.shell")?.content { usesShell = value }

@@ -162,7 +162,7 @@ package struct Inventory: Sendable, Equatable {
     package var backup: BackupSettings?
 
     /// All settings with their defaults and source positions, for `--explain`.
-    package let resolved: ResolvedValue
+    package let resolved: ResolvedSetting
     package let digest: InventoryDigest
 
     /// The path of upstream etcd, if the hosts use an installed one.
@@ -202,10 +202,10 @@ extension Inventory {
     }
 
     /// Validates a whole file. `root` is nil for an empty one.
-    package static func read(_ root: SourceNode?) -> ValidationResult {
+    package static func read(_ root: ParsedInventoryNode?) -> ValidationResult {
         let start = SourcePosition(line: 1, column: 1)
         var resolver = SchemaResolver()
-        let resolved = resolver.resolve(root, .record(Schema.root), at: "", place: start)
+        let resolved = resolver.resolve(root, .record(InventorySchema.root), at: "", place: start)
         var problems = resolver.problems
         var inventory: Inventory?
         if !problems.contains(where: { $0.severity == .error }) {
@@ -216,7 +216,7 @@ extension Inventory {
         return ValidationResult(inventory: inventory, problems: problems.sorted { $0.place < $1.place })
     }
 
-    private init(_ resolved: ResolvedValue) {
+    private init(_ resolved: ResolvedSetting) {
         guard let spec = resolved.find("spec") else { unreachable("the schema requires spec") }
         name = resolved.text("metadata.name")
         generation = resolved.integer("metadata.generation")
@@ -271,7 +271,7 @@ extension Inventory {
 }
 
 extension Inventory.Host {
-    fileprivate init(_ member: ResolvedValue.Member, _ spec: ResolvedValue) {
+    fileprivate init(_ member: ResolvedSetting.Member, _ spec: ResolvedSetting) {
         func port(_ name: String) -> Int {
             Int(member.value.integerIfAny(name) ?? spec.integer("network.\(name)"))
         }
@@ -290,7 +290,7 @@ extension Inventory.Host {
 }
 
 extension Inventory.Artifact {
-    fileprivate init(_ spec: ResolvedValue) {
+    fileprivate init(_ spec: ResolvedSetting) {
         file = spec.textIfAny("server.artifact.file")
         sha256 = spec.textIfAny("server.artifact.sha256")
         signer = spec.textIfAny("server.artifact.signer")
@@ -301,7 +301,7 @@ extension Inventory.Artifact {
 }
 
 extension Inventory.CASettings {
-    fileprivate init(_ spec: ResolvedValue, _ path: String) {
+    fileprivate init(_ spec: ResolvedSetting, _ path: String) {
         lifetime = spec.integer(path + ".lifetime")
         issuers = spec.texts(path + ".key.issuers")
         // `CrossChecks` reports a missing certificate or key, so empty paths are tolerated here.

@@ -9,13 +9,13 @@ package enum JSONSchema {
     package static let document: JSONValue = {
         var members: [JSONValue.Member] = [
             .init("$schema", .string("https://json-schema.org/draft/2020-12/schema")),
-            .init("title", .string("Covey cluster inventory (\(Schema.version))")),
+            .init("title", .string("Covey cluster inventory (\(InventorySchema.version))")),
         ]
-        members += record(Schema.root)
+        members += record(InventorySchema.root)
         return .object(members)
     }()
 
-    private static func record(_ settings: [Setting]) -> [JSONValue.Member] {
+    private static func record(_ settings: [SettingDefinition]) -> [JSONValue.Member] {
         var members: [JSONValue.Member] = [
             .init("type", .string("object")),
             .init("additionalProperties", .bool(false)),
@@ -26,7 +26,7 @@ package enum JSONSchema {
         return members
     }
 
-    private static func property(_ setting: Setting) -> JSONValue {
+    private static func property(_ setting: SettingDefinition) -> JSONValue {
         var summary = setting.summary
         if setting.isPending { summary += " (Has no effect in this version.)" }
         if let follows = setting.follows { summary += " Default: \(follows)." }

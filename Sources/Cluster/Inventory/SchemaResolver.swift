@@ -5,7 +5,7 @@ import CLI
 struct SchemaResolver {
     private(set) var problems: [InventoryProblem] = []
 
-    mutating func resolve(_ node: SourceNode?, _ shape: SettingType, at path: String, place: SourcePosition) -> ResolvedValue {
+    mutating func resolve(_ node: ParsedInventoryNode?, _ shape: SettingType, at path: String, place: SourcePosition) -> ResolvedSetting {
         switch shape {
         case .record(let settings): record(node, settings, shape, path, place)
         case .shorthand(let key, let settings): short(node, key, settings, shape, path, place)
@@ -18,13 +18,13 @@ struct SchemaResolver {
     // MARK: Groups
 
     private mutating func record(
-        _ node: SourceNode?, _ settings: [Setting], _ shape: SettingType, _ path: String, _ place: SourcePosition
-    ) -> ResolvedValue {
-        var entries: [SourceNode.Entry] = []
+        _ node: ParsedInventoryNode?, _ settings: [SettingDefinition], _ shape: SettingType, _ path: String, _ place: SourcePosition
+    ) -> ResolvedSetting {
+        var entries: [ParsedInventoryNode.Entry] = []
         if let node, !node.isNull {
             guard case .mapping(let written) = node.content else {
-                complain(node.place, path, "\(node.kind) is not \(shape.allowed)")
-                return ResolvedValue(.absent, .file(node.place))
+                addProblem(node.place, path, "\(node.kind) is not \(shape.allowed)")
+                return ResolvedSetting(.absent, .file(node.place))
             }
             entries = unique(written, path)
         }
@@ -38,89 +38,92 @@ struct SchemaResolver {
             let entry = entries.first { keyText($0.key) == setting.name }
             let value = member(
                 entry?.value, setting, join(path, setting.name), entry?.key.place ?? node?.place ?? place)
-            return ResolvedValue.Member(name: setting.name, value: value)
+            return ResolvedSetting.Member(name: setting.name, value: value)
         }
-        return ResolvedValue(.record(members), node.map { .file($0.place) } ?? .defaults)
+        return ResolvedSetting(.record(members), node.map { .file($0.place) } ?? .defaults)
     }
 
-    private mutating func member(_ node: SourceNode?, _ setting: Setting, _ path: String, _ place: SourcePosition) -> ResolvedValue {
+    private mutating func member(_ node: ParsedInventoryNode?, _ setting: SettingDefinition, _ path: String, _ place: SourcePosition)
+        -> ResolvedSetting
+    {
         let isGiven = node.map { !$0.isNull } ?? false
         if setting.isRequired && !isGiven {
-            complain(place, path, "is missing", "it must be \(setting.shape.allowed)")
-            return ResolvedValue(.absent, .defaults)
+            addProblem(place, path, "is missing", "it must be \(setting.shape.allowed)")
+            return ResolvedSetting(.absent, .defaults)
         }
         if isGiven && setting.isPending && setting.shape.settings == nil {
             problems.append(
                 InventoryProblem(.warning, at: node?.place ?? place, path, "has no effect in this version"))
         }
         if isGiven || setting.shape.settings != nil { return resolve(node, setting.shape, at: path, place: place) }
-        if case .table = setting.shape { return ResolvedValue(.table([]), .defaults) }
-        if case .list = setting.shape { return ResolvedValue(.list([]), .defaults) }
-        guard let text = setting.defaultText else { return ResolvedValue(.absent, .defaults) }
-        var value = scalar(SourceNode(.scalar(text, plain: true), at: place), setting.shape, path, place)
+        if case .table = setting.shape { return ResolvedSetting(.table([]), .defaults) }
+        if case .list = setting.shape { return ResolvedSetting(.list([]), .defaults) }
+        guard let text = setting.defaultText else { return ResolvedSetting(.absent, .defaults) }
+        var value = scalar(ParsedInventoryNode(.scalar(text, plain: true), at: place), setting.shape, path, place)
         value.origin = .defaults
         return value
     }
 
     private mutating func short(
-        _ node: SourceNode?, _ key: String, _ settings: [Setting], _ shape: SettingType, _ path: String, _ place: SourcePosition
-    ) -> ResolvedValue {
+        _ node: ParsedInventoryNode?, _ key: String, _ settings: [SettingDefinition], _ shape: SettingType, _ path: String,
+        _ place: SourcePosition
+    ) -> ResolvedSetting {
         guard let node, case .scalar = node.content, !node.isNull else {
             return record(node, settings, shape, path, place)
         }
-        let name = SourceNode(.scalar(key, plain: true), at: node.place)
-        let group = SourceNode(.mapping([SourceNode.Entry(name, node)]), at: node.place)
+        let name = ParsedInventoryNode(.scalar(key, plain: true), at: node.place)
+        let group = ParsedInventoryNode(.mapping([ParsedInventoryNode.Entry(name, node)]), at: node.place)
         return record(group, settings, shape, path, place)
     }
 
     private mutating func table(
-        _ node: SourceNode?, _ rule: TextRule, _ value: SettingType, _ count: ClosedRange<Int>, _ shape: SettingType,
+        _ node: ParsedInventoryNode?, _ rule: StringValidationRule, _ value: SettingType, _ count: ClosedRange<Int>, _ shape: SettingType,
         _ path: String,
         _ place: SourcePosition
-    ) -> ResolvedValue {
-        guard let node, !node.isNull else { return ResolvedValue(.table([]), .defaults) }
+    ) -> ResolvedSetting {
+        guard let node, !node.isNull else { return ResolvedSetting(.table([]), .defaults) }
         guard case .mapping(let written) = node.content else {
-            complain(node.place, path, "\(node.kind) is not a group of keys", "keys: \(rule.allowed)")
-            return ResolvedValue(.table([]), .file(node.place))
+            addProblem(node.place, path, "\(node.kind) is not a group of keys", "keys: \(rule.allowed)")
+            return ResolvedSetting(.table([]), .file(node.place))
         }
-        var members: [ResolvedValue.Member] = []
+        var members: [ResolvedSetting.Member] = []
         for entry in unique(written, path) {
             guard let name = keyText(entry.key), rule.accepts(name) else {
-                complain(entry.key.place, path, "\(entry.key.kind) is not a \(rule.name)", "allowed: \(rule.allowed)")
+                addProblem(entry.key.place, path, "\(entry.key.kind) is not a \(rule.name)", "allowed: \(rule.allowed)")
                 continue
             }
             let resolved = resolve(entry.value, value, at: join(path, name), place: entry.key.place)
-            members.append(ResolvedValue.Member(name: name, value: resolved))
+            members.append(ResolvedSetting.Member(name: name, value: resolved))
         }
         if !count.contains(written.count) {
-            complain(
+            addProblem(
                 node.place, path, "has \(written.count) keys", "allowed: \(count.lowerBound) to \(count.upperBound)")
         }
-        return ResolvedValue(.table(members.sorted { $0.name < $1.name }), .file(node.place))
+        return ResolvedSetting(.table(members.sorted { $0.name < $1.name }), .file(node.place))
     }
 
     private mutating func list(
-        _ node: SourceNode?, _ element: SettingType, _ countMax: Int, _ path: String, _ place: SourcePosition
-    ) -> ResolvedValue {
-        guard let node, !node.isNull else { return ResolvedValue(.list([]), .defaults) }
+        _ node: ParsedInventoryNode?, _ element: SettingType, _ countMax: Int, _ path: String, _ place: SourcePosition
+    ) -> ResolvedSetting {
+        guard let node, !node.isNull else { return ResolvedSetting(.list([]), .defaults) }
         guard case .sequence(let items) = node.content else {
-            complain(node.place, path, "\(node.kind) is not a list", "write [a, b], or one `- value` per line")
-            return ResolvedValue(.list([]), .file(node.place))
+            addProblem(node.place, path, "\(node.kind) is not a list", "write [a, b], or one `- value` per line")
+            return ResolvedSetting(.list([]), .file(node.place))
         }
         if items.count > countMax {
-            complain(node.place, path, "has \(items.count) values", "allowed: at most \(countMax)")
+            addProblem(node.place, path, "has \(items.count) values", "allowed: at most \(countMax)")
         }
         let values = items.enumerated().map { resolve($1, element, at: "\(path)[\($0)]", place: $1.place) }
-        return ResolvedValue(.list(values), .file(node.place))
+        return ResolvedSetting(.list(values), .file(node.place))
     }
 
     /// Keeps the first of several equal keys and reports the others.
-    private mutating func unique(_ entries: [SourceNode.Entry], _ path: String) -> [SourceNode.Entry] {
+    private mutating func unique(_ entries: [ParsedInventoryNode.Entry], _ path: String) -> [ParsedInventoryNode.Entry] {
         var first: [String: SourcePosition] = [:]
         return entries.filter { entry in
             guard let name = keyText(entry.key) else { return true }
             if let earlier = first[name] {
-                complain(entry.key.place, join(path, name), "is given twice", "the first is in line \(earlier.line)")
+                addProblem(entry.key.place, join(path, name), "is given twice", "the first is in line \(earlier.line)")
                 return false
             }
             first[name] = entry.key.place
@@ -128,22 +131,22 @@ struct SchemaResolver {
         }
     }
 
-    private mutating func unknown(_ key: SourceNode, _ names: [String], _ path: String) {
+    private mutating func unknown(_ key: ParsedInventoryNode, _ names: [String], _ path: String) {
         guard let name = keyText(key) else {
-            complain(key.place, path, "\(key.kind) cannot be a key")
+            addProblem(key.place, path, "\(key.kind) cannot be a key")
             return
         }
         let secret = ["password", "secret", "token", "privateKey", "key"].contains {
             name.lowercased().hasSuffix($0.lowercased())
         }
         if secret {
-            complain(
+            addProblem(
                 key.place, join(path, name), "there is no such key, and an inventory holds no secrets",
                 allowedKeys(names))
         } else if let near = nearest(name, names) {
-            complain(key.place, join(path, name), "there is no such key", "did you mean \(near)?")
+            addProblem(key.place, join(path, name), "there is no such key", "did you mean \(near)?")
         } else {
-            complain(key.place, join(path, name), "there is no such key", allowedKeys(names))
+            addProblem(key.place, join(path, name), "there is no such key", allowedKeys(names))
         }
     }
 
@@ -152,7 +155,7 @@ struct SchemaResolver {
     /// The known key that was probably meant.
     private func nearest(_ name: String, _ names: [String]) -> String? {
         let typed = name.lowercased()
-        let ranked = names.map { candidate in (candidate, Suggestions.distance(typed, candidate.lowercased())) }
+        let ranked = names.map { candidate in (candidate, TypoSuggestions.distance(typed, candidate.lowercased())) }
             .sorted { ($0.1, $0.0) < ($1.1, $1.0) }
         guard let best = ranked.first else { return nil }
         if best.1 <= max(2, name.count / 3) { return best.0 }
@@ -161,26 +164,28 @@ struct SchemaResolver {
 
     // MARK: Values
 
-    private mutating func scalar(_ node: SourceNode?, _ shape: SettingType, _ path: String, _ place: SourcePosition) -> ResolvedValue {
+    private mutating func scalar(_ node: ParsedInventoryNode?, _ shape: SettingType, _ path: String, _ place: SourcePosition)
+        -> ResolvedSetting
+    {
         guard let node, !node.isNull, case .scalar(let text, let plain) = node.content else {
-            complain(
+            addProblem(
                 node?.place ?? place, path, "\(node?.kind ?? "nothing") is not a value", "allowed: \(shape.allowed)")
-            return ResolvedValue(.absent, .file(node?.place ?? place))
+            return ResolvedSetting(.absent, .file(node?.place ?? place))
         }
         if looksSecret(text) {
-            complain(
+            addProblem(
                 node.place, path, "appears to contain a secret",
                 "an inventory is meant to be shared and must not contain secrets")
-            return ResolvedValue(.absent, .file(node.place))
+            return ResolvedSetting(.absent, .file(node.place))
         }
         guard let content = read(text, plain, shape) else {
-            complain(node.place, path, "\(node.kind) is not \(article(shape))", "allowed: \(shape.allowed)")
-            return ResolvedValue(.absent, .file(node.place))
+            addProblem(node.place, path, "\(node.kind) is not \(article(shape))", "allowed: \(shape.allowed)")
+            return ResolvedSetting(.absent, .file(node.place))
         }
-        return ResolvedValue(content, .file(node.place))
+        return ResolvedSetting(content, .file(node.place))
     }
 
-    private func read(_ text: String, _ plain: Bool, _ shape: SettingType) -> ResolvedValue.Content? {
+    private func read(_ text: String, _ plain: Bool, _ shape: SettingType) -> ResolvedSetting.Content? {
         switch shape {
         case .text(let rule): rule.accepts(text) ? .text(text) : nil
         case .choice(let words): words.contains(text) ? .text(text) : nil
@@ -220,13 +225,13 @@ struct SchemaResolver {
         return upper.contains("PRIVATE KEY-----") || upper.hasPrefix("AGE-SECRET-KEY-")
     }
 
-    private func keyText(_ node: SourceNode) -> String? {
+    private func keyText(_ node: ParsedInventoryNode) -> String? {
         if case .scalar(let text, _) = node.content { text } else { nil }
     }
 
     private func join(_ path: String, _ name: String) -> String { path.isEmpty ? name : "\(path).\(name)" }
 
-    private mutating func complain(_ place: SourcePosition, _ path: String, _ what: String, _ remedy: String = "") {
+    private mutating func addProblem(_ place: SourcePosition, _ path: String, _ what: String, _ remedy: String = "") {
         problems.append(InventoryProblem(at: place, path, what, remedy: remedy))
     }
 }

@@ -38,7 +38,7 @@ package struct SettingExplanation: Sendable, Equatable {
         let found = exact.isEmpty ? all.filter { $0.path.hasSuffix("." + key) } : exact
         guard let one = found.first else {
             let last = key.split(separator: ".").last.map(String.init) ?? key
-            let near = all.filter { Suggestion.isNear(last, to: $0.path) }.map(\.path)
+            let near = all.filter { SpellingSuggestion.isNear(last, to: $0.path) }.map(\.path)
             throw .unknown(key: key, near: Array(near.prefix(3)))
         }
         if found.count > 1 { throw .ambiguous(key: key, paths: found.map(\.path)) }
@@ -46,7 +46,7 @@ package struct SettingExplanation: Sendable, Equatable {
     }
 
     private static func explain(
-        _ path: String, _ setting: Setting, _ value: ResolvedValue, _ inventory: Inventory, _ file: String
+        _ path: String, _ setting: SettingDefinition, _ value: ResolvedSetting, _ inventory: Inventory, _ file: String
     ) -> SettingExplanation {
         var lines: [(label: String, text: String)] = [("purpose", setting.summary), ("allowed", setting.shape.allowed)]
         if let text = setting.defaultText { lines.append(("default", text)) }
@@ -68,9 +68,9 @@ package struct SettingExplanation: Sendable, Equatable {
         return SettingExplanation(path: path, value: shown, lines: lines)
     }
 
-    private static func everySetting(_ root: ResolvedValue) -> [(path: String, setting: Setting, value: ResolvedValue)] {
-        var found: [(path: String, setting: Setting, value: ResolvedValue)] = []
-        func visit(_ settings: [Setting], _ resolved: ResolvedValue, _ prefix: String) {
+    private static func everySetting(_ root: ResolvedSetting) -> [(path: String, setting: SettingDefinition, value: ResolvedSetting)] {
+        var found: [(path: String, setting: SettingDefinition, value: ResolvedSetting)] = []
+        func visit(_ settings: [SettingDefinition], _ resolved: ResolvedSetting, _ prefix: String) {
             for setting in settings {
                 guard let value = resolved.members.first(where: { $0.name == setting.name })?.value else { continue }
                 let path = prefix + setting.name
@@ -80,15 +80,15 @@ package struct SettingExplanation: Sendable, Equatable {
                 for member in value.members { visit(inner, member.value, "\(path).\(member.name).") }
             }
         }
-        visit(Schema.root, root, "")
+        visit(InventorySchema.root, root, "")
         return found
     }
 }
 
-private enum Suggestion {
+private enum SpellingSuggestion {
     static func isNear(_ word: String, to path: String) -> Bool {
         let last = path.split(separator: ".").last.map(String.init) ?? path
         return last.lowercased().contains(word.lowercased())
-            || Suggestions.distance(word.lowercased(), last.lowercased()) <= 2
+            || TypoSuggestions.distance(word.lowercased(), last.lowercased()) <= 2
     }
 }

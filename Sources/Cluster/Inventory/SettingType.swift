@@ -3,7 +3,7 @@
 import CLI
 
 package indirect enum SettingType: Sendable {
-    case text(TextRule)
+    case text(StringValidationRule)
     case choice([String])
     case flag
     case integer(ClosedRange<Int64>)
@@ -14,10 +14,10 @@ package indirect enum SettingType: Sendable {
     case fraction(ClosedRange<Double>)
     case list(SettingType, countMax: Int)
     /// A mapping whose keys the user chooses, such as the hosts by name.
-    case table(key: TextRule, SettingType, count: ClosedRange<Int>)
-    case record([Setting])
+    case table(key: StringValidationRule, SettingType, count: ClosedRange<Int>)
+    case record([SettingDefinition])
     /// A record that may be written as just the value of one of its settings: `kv1: 10.0.0.11`.
-    case shorthand(String, [Setting])
+    case shorthand(String, [SettingDefinition])
 
     /// The allowed values, for messages and explanations: `1 to 65535`, `one of: a, b`.
     package var allowed: String {
@@ -39,7 +39,7 @@ package indirect enum SettingType: Sendable {
         }
     }
 
-    var settings: [Setting]? {
+    var settings: [SettingDefinition]? {
         switch self {
         case .record(let settings), .shorthand(_, let settings): settings
         default: nil
@@ -48,7 +48,7 @@ package indirect enum SettingType: Sendable {
 }
 
 /// One key: the values it takes, its default, and what it does.
-package struct Setting: Sendable {
+package struct SettingDefinition: Sendable {
     package var name: String
     package var shape: SettingType
     /// The default as a person would write it; nil when there is none.
@@ -78,7 +78,7 @@ package struct Setting: Sendable {
 }
 
 /// A validation rule for string values: its name, and what it accepts, both as a function and as a JSON Schema pattern.
-package struct TextRule: Sendable {
+package struct StringValidationRule: Sendable {
     package var name: String
     package var allowed: String
     package var pattern: String?
@@ -91,10 +91,10 @@ package struct TextRule: Sendable {
         self.accepts = accepts
     }
 
-    static let any = TextRule("text", allowed: "text of at most 1024 characters") { $0.utf8.count <= 1024 }
+    static let any = StringValidationRule("text", allowed: "text of at most 1024 characters") { $0.utf8.count <= 1024 }
 
     /// For the names of clusters, hosts and zones, which become parts of file names, unit names and certificate names.
-    static let name = TextRule(
+    static let name = StringValidationRule(
         "name", allowed: "lower-case letters, digits and dashes, a letter first, at most 40 characters",
         pattern: "^[a-z][a-z0-9-]{0,38}[a-z0-9]$|^[a-z]$"
     ) { text in
@@ -104,11 +104,11 @@ package struct TextRule: Sendable {
     }
 
     /// An IP address or a DNS name, without a port.
-    static let address = TextRule("address", allowed: "an IP address or a DNS name, without a port") {
+    static let address = StringValidationRule("address", allowed: "an IP address or a DNS name, without a port") {
         AddressText.isIP($0) || AddressText.isDNSName($0)
     }
 
-    static let path = TextRule(
+    static let path = StringValidationRule(
         "path", allowed: "an absolute path below /, without . and .. parts", pattern: "^/[^/].*"
     ) { text in
         let parts = text.dropFirst().split(separator: "/", omittingEmptySubsequences: false)
@@ -117,7 +117,7 @@ package struct TextRule: Sendable {
             && !text.unicodeScalars.contains { $0.value < 0x21 || $0 == "%" || $0 == "\"" || $0 == "\\" || $0 == "$" }
     }
 
-    static let cidr = TextRule("network", allowed: "an IP network such as 10.0.0.0/24") { text in
+    static let cidr = StringValidationRule("network", allowed: "an IP network such as 10.0.0.0/24") { text in
         let parts = text.split(separator: "/", omittingEmptySubsequences: false).map(String.init)
         guard parts.count == 2, AddressText.isIP(parts[0]), let bits = UInt8(parts[1]) else { return false }
         return bits <= (parts[0].contains(":") ? 128 : 32)

@@ -69,7 +69,7 @@ package struct AccessLogResult: Sendable, Equatable {
 /// Combines the key's current state with the results from all access logs.
 package struct LastChangeReport: Sendable {
     /// A key as it is now.
-    package struct Current: Sendable {
+    package struct CurrentValue: Sendable {
         package var revision: Int64
         package var created: Int64
         package var version: Int64
@@ -82,13 +82,13 @@ package struct LastChangeReport: Sendable {
 
     package var name: String
     /// Nil if the key does not exist or could not be read.
-    package var current: Current?
+    package var current: CurrentValue?
     /// Why the key could not be read.
     package var readFailure: String?
     /// The result from each host, in inventory order.
     package var findings: [(host: String, finding: AccessLogResult)]
 
-    package init(name: String, current: Current?, readFailure: String?, findings: [(host: String, finding: AccessLogResult)]) {
+    package init(name: String, current: CurrentValue?, readFailure: String?, findings: [(host: String, finding: AccessLogResult)]) {
         self.name = name
         self.current = current
         self.readFailure = readFailure
@@ -122,13 +122,13 @@ package struct LastChangeReport: Sendable {
     private func describeChange(_ host: String, _ line: JSONValue) -> String {
         func text(_ name: String) -> String { line[name]?.string ?? "" }
         let isDeletion = line["keys"]?.array?.contains { $0["delete"] != nil } ?? false
-        let deed = current != nil ? "written" : readFailure != nil ? "last changed" : isDeletion ? "deleted" : "last written"
+        let verb = current != nil ? "written" : readFailure != nil ? "last changed" : isDeletion ? "deleted" : "last written"
         let names = [("user", text("user")), ("certificate", text("certificate"))].filter { !$0.1.isEmpty }.map { "\($0) \($1)" }
         let who =
             text("call") == "LeaseExpired" ? "lease expiry" : names.isEmpty ? "an unnamed client" : names.joined(separator: ", ")
-        var out = "\(deed) by \(who), from \(text("from"))\n"
+        var out = "\(verb) by \(who), from \(text("from"))\n"
         out += "  \(text("ts")), revision \(line["revision"]?.int64 ?? 0), \(text("call")) through \(host)\n"
-        if deed == "last written" { out += "  The deletion is not recorded.\n" }
+        if verb == "last written" { out += "  The deletion is not recorded.\n" }
         return out
     }
 

@@ -66,10 +66,10 @@ package struct ArtifactManifest: Sendable, Equatable {
     /// The name of the directory in which this release is installed on a host.
     package var directoryName: String { "\(version)-\(sha256.prefix(12))" }
 
-    package static func version(ofSlot name: String) -> String { String(name[..<(name.lastIndex(of: "-") ?? name.endIndex)]) }
+    package static func version(ofRelease name: String) -> String { String(name[..<(name.lastIndex(of: "-") ?? name.endIndex)]) }
 
     /// Parses engine and version from the first line of `BINARY --version`; nil if it is neither Covey nor etcd.
-    package static func engine(saying line: Substring) -> (engine: String, version: String)? {
+    package static func engine(fromVersionLine line: Substring) -> (engine: String, version: String)? {
         if line.hasPrefix("covey ") {
             let version = String(line.dropFirst(6).prefix { $0 != " " })
             return isVersion(version) ? ("covey", version) : nil

@@ -34,7 +34,7 @@ package struct AuditChain: Sendable {
     }
 
     /// The host and cluster that a log belongs to.
-    package struct Owner: Sendable, Equatable {
+    package struct LogOwner: Sendable, Equatable {
         package var host: String
         package var cluster: String
 
@@ -61,10 +61,10 @@ package struct AuditChain: Sendable {
     package private(set) var journal: Int64 = -1
     private var anchor: Anchor?
     private var pruned: UInt64?
-    private var owner: Owner?
+    private var owner: LogOwner?
 
     /// `owner`: nil if unknown, in which case the first record determines it.
-    package init(of owner: Owner? = nil, anchor: Anchor? = nil) {
+    package init(of owner: LogOwner? = nil, anchor: Anchor? = nil) {
         self.owner = owner
         self.anchor = anchor
     }
@@ -119,7 +119,7 @@ package struct AuditChain: Sendable {
             return false
         }
         // Records of older versions name no cluster.
-        let found = Owner(host: json["host"]?.string ?? "", cluster: json["cluster"]?.string ?? owner?.cluster ?? "")
+        let found = LogOwner(host: json["host"]?.string ?? "", cluster: json["cluster"]?.string ?? owner?.cluster ?? "")
         if let owner, owner != found, !owner.cluster.isEmpty || owner.host != found.host {
             fail(
                 place,

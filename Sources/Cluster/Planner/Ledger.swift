@@ -39,8 +39,9 @@ package struct Ledger: Sendable, Equatable {
         }
     }
 
-    /// An earlier incarnation of the cluster, which this one replaced according to an operator's signed notice (`IncarnationRecord`).
-    package struct Predecessor: Sendable, Equatable {
+    /// An earlier incarnation of the cluster, which this one replaced according to an operator's signed notice
+    /// (`ClusterIncarnationRecord`).
+    package struct PreviousIncarnation: Sendable, Equatable {
         package var token: String
         package var notice: String
         package var certificate: String
@@ -80,7 +81,7 @@ package struct Ledger: Sendable, Equatable {
     /// Clients are not admitted yet, because the cluster is still being rebuilt from a copy of its data.
     package var isClosed = false
     /// Earlier incarnations of this cluster. A host with one of their ledgers missed the recovery and is no longer a member.
-    package var replaced: [Predecessor] = []
+    package var replaced: [PreviousIncarnation] = []
 
     /// The ledger of a cluster that is about to be created.
     package static func pending(_ inventory: Inventory, token: String) -> Ledger {
@@ -153,7 +154,7 @@ package struct Ledger: Sendable, Equatable {
             cluster: cluster, state: state, token: token, clusterID: clusterID, bootstrapped: bootstrapped,
             generation: generation, digest: InventoryDigest(hex: digest), members: members)
         isClosed = json["closed"]?.bool ?? false
-        replaced = (json["replaced"]?.array ?? []).compactMap { Predecessor($0) }
+        replaced = (json["replaced"]?.array ?? []).compactMap { PreviousIncarnation($0) }
     }
 
     package init(

@@ -37,7 +37,7 @@ package struct OfflineMemberState: Sendable, Equatable {
     }
 
     /// An ack watermark: the member has acknowledged this entry and all before it. Recorded by a peer or in its own watermark file.
-    package struct Acknowledged: Sendable, Equatable {
+    package struct AckWatermark: Sendable, Equatable {
         package var member: MemberID
         /// The last term in which the member took part, and its vote there.
         package var term: Term
@@ -67,7 +67,7 @@ package struct OfflineMemberState: Sendable, Equatable {
     package var revision: Int64?
     /// The members according to the store.
     package var members: [Member]
-    package var acknowledged: [Acknowledged]
+    package var acknowledged: [AckWatermark]
     /// The last term in which the member recorded that it was leader; 0 if never.
     package var lastLeaderTerm: Term
     /// The member is fenced: it lost entries that it had acknowledged, and does not vote until it has them again.
@@ -82,7 +82,7 @@ package struct OfflineMemberState: Sendable, Equatable {
     package init(
         engine: String, member: MemberID, cluster: ClusterID, term: Term, vote: MemberID, commit: LogIndex, end: LogPosition,
         applied: LogIndex,
-        revision: Int64?, members: [Member], acknowledged: [Acknowledged] = [], lastLeaderTerm: Term = 0, isFenced: Bool = false,
+        revision: Int64?, members: [Member], acknowledged: [AckWatermark] = [], lastLeaderTerm: Term = 0, isFenced: Bool = false,
         changed: Int64 = 0, bytes: UInt64 = 0
     ) {
         self.engine = engine
@@ -162,13 +162,13 @@ extension OfflineMemberState {
             else { return nil }
             members.append(Member(id: MemberID(number), name: name, peerURLs: urls.compactMap(\.string), isLearner: isLearner))
         }
-        var acknowledged: [Acknowledged] = []
+        var acknowledged: [AckWatermark] = []
         for one in watermarks {
             guard let number = id(one, "member"), let term = one["term"]?.uint64, let vote = id(one, "vote"), let end = LogPosition(one)
             else {
                 return nil
             }
-            acknowledged.append(Acknowledged(member: MemberID(number), term: term, vote: MemberID(vote), end: end))
+            acknowledged.append(AckWatermark(member: MemberID(number), term: term, vote: MemberID(vote), end: end))
         }
         self.init(
             engine: engine, member: MemberID(member), cluster: ClusterID(cluster), term: term, vote: MemberID(vote), commit: commit,

@@ -9,7 +9,7 @@
 import Primitives
 
 /// One voter's state, as its agent and its member report it.
-package struct VoterReport: Sendable, Equatable {
+package struct VoterRecoveryState: Sendable, Equatable {
     package var name: String
     package var hasAgent: Bool
     /// The member's server runs, even if it cannot serve alone.
@@ -39,12 +39,12 @@ package struct RecoveryAssessment: Sendable, Equatable {
         case noData
     }
 
-    package let voters: [VoterReport]
+    package let voters: [VoterRecoveryState]
     /// The members with data of this cluster, the best first.
-    package let ranked: [VoterReport]
+    package let ranked: [VoterRecoveryState]
 
     /// `reports` has one entry for each voter. `cluster` is the ID of the cluster to recover; nil selects the ID that most voters have.
-    package init(_ reports: [VoterReport], cluster: ClusterID? = nil) {
+    package init(_ reports: [VoterRecoveryState], cluster: ClusterID? = nil) {
         let wanted = cluster ?? Self.commonCluster(reports)
         self.voters = reports.map { voter in
             guard let offlineState = voter.offlineState, offlineState.cluster != wanted else { return voter }
@@ -57,10 +57,10 @@ package struct RecoveryAssessment: Sendable, Equatable {
     }
 
     package var needed: Int { voters.count / 2 + 1 }
-    package var best: VoterReport? { ranked.first }
+    package var best: VoterRecoveryState? { ranked.first }
 
     /// Voters that are unreachable.
-    package var unreachable: [VoterReport] { voters.filter { $0.offlineState == nil && !$0.hasAgent && !$0.isRunning } }
+    package var unreachable: [VoterRecoveryState] { voters.filter { $0.offlineState == nil && !$0.hasAgent && !$0.isRunning } }
 
     package var verdict: Verdict {
         // A fenced member cannot vote. A running member whose data cannot be inspected counts as present.
@@ -70,14 +70,14 @@ package struct RecoveryAssessment: Sendable, Equatable {
         return .lacks(needed - present.count, of: unreachable.map(\.name))
     }
 
-    private static func commonCluster(_ reports: [VoterReport]) -> ClusterID? {
+    private static func commonCluster(_ reports: [VoterRecoveryState]) -> ClusterID? {
         var counts: [ClusterID: Int] = [:]
         for offlineState in reports.compactMap(\.offlineState) { counts[offlineState.cluster, default: 0] += 1 }
         return counts.max { ($0.value, $1.key.rawValue) < ($1.value, $0.key.rawValue) }?.key
     }
 
     /// Damaged stores rank last. Otherwise ranks by the end of the log, then unfenced before fenced, then by applied index.
-    private static func isBetter(_ a: VoterReport, _ b: VoterReport) -> Bool {
+    private static func isBetter(_ a: VoterRecoveryState, _ b: VoterRecoveryState) -> Bool {
         guard let first = a.offlineState, let second = b.offlineState else { return a.offlineState != nil }
         if first.isDamaged != second.isDamaged { return !first.isDamaged }
         if first.end != second.end { return first.end > second.end }

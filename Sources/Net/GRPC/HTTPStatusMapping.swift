@@ -3,12 +3,12 @@
 
 extension GRPCCode {
     /// The etcd release (3.4, 3.5 or 3.6) whose JSON gateway is emulated. The mappings differ for two codes.
-    package enum GatewayGeneration: Sendable {
+    package enum JSONGatewayVersion: Sendable {
         case g34, g35, g36
     }
 
     /// The HTTP status for a failed JSON call.
-    package func httpStatus(_ generation: GatewayGeneration = .g35) -> Int {
+    package func httpStatus(_ generation: JSONGatewayVersion = .g35) -> Int {
         switch self {
         case .ok: 200
         case .cancelled: generation == .g36 ? 499 : 408

@@ -1,6 +1,6 @@
 // Percent-encoding for the grpc-message header: `%` and all bytes outside printable ASCII are written as %XX.
 
-package enum GRPCMessageText {
+package enum GRPCMessageHeaderEncoding {
     package static func encode(_ text: String) -> [UInt8] {
         var out: [UInt8] = []
         out.reserveCapacity(text.utf8.count)

@@ -7,7 +7,7 @@ package enum HTTPVersion: Sendable, Equatable {
 }
 
 /// How the receiver finds the end of a body.
-package enum HTTPFraming: Sendable, Equatable {
+package enum HTTPBodyFraming: Sendable, Equatable {
     case none
     case length(Int)
     case chunked
@@ -17,15 +17,15 @@ package enum HTTPFraming: Sendable, Equatable {
 
 package struct HTTPRequestHead: Equatable, Sendable {
     package var method: String
-    /// The request target (path and query), exactly as it was sent. `HTTPTarget` parses it.
+    /// The request target (path and query), exactly as it was sent. `HTTPRequestTarget` parses it.
     package var target: String
     package var version: HTTPVersion
     package var fields: HTTPFields
-    package var framing: HTTPFraming
+    package var framing: HTTPBodyFraming
 
     package init(
         _ method: String, _ target: String, version: HTTPVersion = .http11, fields: HTTPFields = [],
-        framing: HTTPFraming = .none
+        framing: HTTPBodyFraming = .none
     ) {
         self.method = method
         self.target = target
@@ -34,7 +34,7 @@ package struct HTTPRequestHead: Equatable, Sendable {
         self.framing = framing
     }
 
-    package var keepsAlive: Bool { HTTPConnection.keepsAlive(version, fields) }
+    package var keepsAlive: Bool { HTTPKeepAlive.keepsAlive(version, fields) }
 
     /// Whether the client waits for `100 Continue` before it sends the body.
     package var expectsContinue: Bool {
@@ -52,11 +52,11 @@ package struct HTTPResponseHead: Equatable, Sendable {
     package var reason: String
     package var version: HTTPVersion
     package var fields: HTTPFields
-    package var framing: HTTPFraming
+    package var framing: HTTPBodyFraming
 
     package init(
         _ status: Int, reason: String? = nil, version: HTTPVersion = .http11, fields: HTTPFields = [],
-        framing: HTTPFraming = .none
+        framing: HTTPBodyFraming = .none
     ) {
         self.status = status
         self.reason = reason ?? HTTPStatus.reason(status)
@@ -66,12 +66,12 @@ package struct HTTPResponseHead: Equatable, Sendable {
     }
 
     /// Whether the connection can be used for another request after this response.
-    package var keepsAlive: Bool { framing != .untilClose && HTTPConnection.keepsAlive(version, fields) }
+    package var keepsAlive: Bool { framing != .untilClose && HTTPKeepAlive.keepsAlive(version, fields) }
 
     package var isInformational: Bool { status < 200 && status != 101 }
 }
 
-enum HTTPConnection {
+enum HTTPKeepAlive {
     static func keepsAlive(_ version: HTTPVersion, _ fields: HTTPFields) -> Bool {
         keepsAlive(version) { fields.list($0) }
     }

@@ -32,10 +32,10 @@ package struct HTTPRequest: Sendable, Equatable {
     }
 
     /// The decoded path without the query. A malformed target is returned as it was sent, so that it matches no route.
-    package var path: String { HTTPTarget(target)?.path ?? target }
+    package var path: String { HTTPRequestTarget(target)?.path ?? target }
 
     /// The decoded names and values of the query, in order.
-    package var query: [(name: String, value: String)] { HTTPTarget(target)?.query ?? [] }
+    package var query: [(name: String, value: String)] { HTTPRequestTarget(target)?.query ?? [] }
 
     package func queryValues(_ name: String) -> [String] { query.filter { $0.name == name }.map(\.value) }
 
@@ -43,7 +43,7 @@ package struct HTTPRequest: Sendable, Equatable {
     package func header(_ name: String) -> String? { headers.first { $0.name == name }?.value }
 
     package var keepsConnection: Bool {
-        HTTPConnection.keepsAlive(isHTTP10 ? .http10 : .http11) { name in
+        HTTPKeepAlive.keepsAlive(isHTTP10 ? .http10 : .http11) { name in
             headers.filter { $0.name == name }.flatMap { HTTPGrammar.commaList($0.value) }
         }
     }

@@ -67,12 +67,12 @@ package struct HTTPRequestParser: Sendable {
 }
 
 /// Detects from the first bytes of a cleartext connection whether it uses HTTP/1 or HTTP/2.
-package enum HTTPPreface {
-    package enum Verdict: Equatable { case http1, http2, undecided }
+package enum HTTPProtocolDetector {
+    package enum DetectedProtocol: Equatable { case http1, http2, undecided }
 
     package static let http2 = Array("PRI * HTTP/2.0\r\n\r\nSM\r\n\r\n".utf8)
 
-    package static func examine(_ bytes: RawSpan) -> Verdict {
+    package static func examine(_ bytes: RawSpan) -> DetectedProtocol {
         for i in 0..<min(bytes.byteCount, http2.count) where bytes[byte: i] != http2[i] { return .http1 }
         return bytes.byteCount >= http2.count ? .http2 : .undecided
     }

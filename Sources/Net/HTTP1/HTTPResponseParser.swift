@@ -62,7 +62,7 @@ package struct HTTPResponseParser {
             framing: try framing(status, version, fields))
     }
 
-    private func framing(_ status: Int, _ version: HTTPVersion, _ fields: HTTPFields) throws(HTTPError) -> HTTPFraming {
+    private func framing(_ status: Int, _ version: HTTPVersion, _ fields: HTTPFields) throws(HTTPError) -> HTTPBodyFraming {
         let announced = try MessageParser.framing(version, fields)
         if status < 200 || status == 204 || status == 304 || requestMethod == "HEAD" { return .none }
         return announced ?? .untilClose

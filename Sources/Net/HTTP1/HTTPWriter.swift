@@ -54,7 +54,7 @@ package enum HTTPWriter {
         append(trailers, .none, to: &bytes)
     }
 
-    private static func append(_ fields: HTTPFields, _ framing: HTTPFraming, to bytes: inout [UInt8]) {
+    private static func append(_ fields: HTTPFields, _ framing: HTTPBodyFraming, to bytes: inout [UInt8]) {
         for field in fields {
             invariant(HTTPGrammar.isToken(field.name.utf8), "field name \(field.name)")
             invariant(

@@ -8,7 +8,7 @@ struct MessageParser: Sendable {
         case startLine
         case fields
         /// The head has been delivered, and the body is being decoded.
-        case body(BodyDecoder)
+        case body(HTTPBodyDecoder)
     }
 
     enum Event: Equatable {
@@ -55,7 +55,7 @@ struct MessageParser: Sendable {
     }
 
     /// Must be called after `head`, with the framing of the body.
-    mutating func startBody(_ framing: HTTPFraming) { state = .body(BodyDecoder(framing)) }
+    mutating func startBody(_ framing: HTTPBodyFraming) { state = .body(HTTPBodyDecoder(framing)) }
 
     /// Ends the body without an event, for 1xx responses and upgrades.
     mutating func skipBody() { reset() }
@@ -107,7 +107,7 @@ struct MessageParser: Sendable {
 
     /// Nil if the head declares neither a length nor chunked encoding. Anything that two parsers could interpret differently is rejected,
     /// to prevent request smuggling.
-    static func framing(_ version: HTTPVersion, _ fields: HTTPFields) throws(HTTPError) -> HTTPFraming? {
+    static func framing(_ version: HTTPVersion, _ fields: HTTPFields) throws(HTTPError) -> HTTPBodyFraming? {
         let encodings = fields.values("transfer-encoding")
         let lengths = fields.values("content-length")
         if !encodings.isEmpty {

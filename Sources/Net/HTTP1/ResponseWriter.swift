@@ -13,7 +13,7 @@ package enum ResponseWriter {
         fields.append("Date", date)
         if close { fields.append("Connection", "close") }
         let hasBody = status >= 200 && status != 204 && status != 304
-        let framing: HTTPFraming = hasBody ? length.map { .length($0) } ?? .chunked : .none
+        let framing: HTTPBodyFraming = hasBody ? length.map { .length($0) } ?? .chunked : .none
         HTTPWriter.append(HTTPResponseHead(status, fields: fields, framing: framing), to: &output)
     }
 

@@ -60,7 +60,7 @@ package protocol ClientSessionOwner: AnyObject {
         unsafe nghttp2_option_set_no_http_messaging(options, 1)
         unsafe nghttp2_option_set_no_closed_streams(options, 1)
         let result = unsafe nghttp2_session_client_new2(
-            &session, ClientCallbacks.shared.pointer, Unmanaged.passUnretained(self).toOpaque(), options)
+            &session, Nghttp2ClientCallbacks.shared.pointer, Unmanaged.passUnretained(self).toOpaque(), options)
         invariant(result == 0, "nghttp2_session_client_new2: \(result)")
         unsafe nghttp2_option_del(options)
         var settings = [
@@ -329,9 +329,9 @@ extension ClientStream {
 }
 
 /// The nghttp2 callback table, shared by all sessions. Each callback forwards its event to the `ClientSession`.
-@safe private final class ClientCallbacks: @unchecked Sendable {
+@safe private final class Nghttp2ClientCallbacks: @unchecked Sendable {
     // Written once in init and only read afterwards, so it is safe to share.
-    static let shared = ClientCallbacks()
+    static let shared = Nghttp2ClientCallbacks()
     let pointer: OpaquePointer?
 
     private init() {

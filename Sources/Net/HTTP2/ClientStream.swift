@@ -13,7 +13,7 @@ package struct ClientStream {
     package var grpcStatus: [UInt8] = []
     package var grpcMessage: [UInt8] = []
     package var contentType: [UInt8] = []
-    package var fields = FieldList()
+    package var fields = HeaderFieldList()
     var headBytes = 0
     package internal(set) var headSeen = false
     /// The peer has ended its side of the stream (END_STREAM).

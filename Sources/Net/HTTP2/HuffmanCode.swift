@@ -21,7 +21,7 @@ package struct HuffmanCode: Sendable {
     private static let longest = 30
 
     private init() {
-        let lengths = HuffmanCode.lengths + [HuffmanCode.lengthOfEnd]
+        let lengths = HuffmanCode.lengths + [HuffmanCode.eosCodeLength]
         var short = [UInt16](repeating: 0, count: 1 << HuffmanCode.shortBits)
         var ends = [UInt64](repeating: 0, count: HuffmanCode.longest + 1)
         var offsets = [Int](repeating: 0, count: HuffmanCode.longest + 1)
@@ -105,5 +105,5 @@ package struct HuffmanCode: Sendable {
         20, 24, 20, 21, 22, 21, 21, 23, 22, 22, 25, 25, 24, 24, 26, 23,
         26, 27, 26, 26, 27, 27, 27, 27, 27, 28, 27, 27, 27, 27, 27, 26,
     ]
-    private static let lengthOfEnd: UInt8 = 30
+    private static let eosCodeLength: UInt8 = 30
 }

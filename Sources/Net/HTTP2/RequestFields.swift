@@ -18,7 +18,7 @@ func named(_ name: RawSpan, _ text: StaticString) -> Bool {
     }
 }
 
-/// The parsed head of a request: the offsets of the relevant values in the `FieldList`, and the flags derived from them.
+/// The parsed head of a request: the offsets of the relevant values in the `HeaderFieldList`, and the flags derived from them.
 package struct ParsedRequestHead: Sendable {
     var method: Range<Int32> = 0..<0
     var path: Range<Int32> = 0..<0
@@ -40,13 +40,13 @@ package struct ParsedRequestHead: Sendable {
     init() {}
 
     /// Parses and validates a request's complete header list.
-    init(_ fields: FieldList) {
+    init(_ fields: HeaderFieldList) {
         let bytes = fields.bytes.rawSpan
         var at = 0
         while at < bytes.byteCount {
-            let name = at + FieldList.headerBytes
-            let value = name + FieldList.word(bytes, at)
-            let end = value + FieldList.word(bytes, at + 4)
+            let name = at + HeaderFieldList.headerBytes
+            let value = name + HeaderFieldList.word(bytes, at)
+            let end = value + HeaderFieldList.word(bytes, at + 4)
             parseField(
                 bytes.extracting(name..<value), bytes.extracting(value..<end),
                 Int32(truncatingIfNeeded: value)..<Int32(truncatingIfNeeded: end))
@@ -125,7 +125,7 @@ package struct ParsedRequestHead: Sendable {
     }
 }
 
-extension FieldList {
+extension HeaderFieldList {
     /// Whether the fields are valid trailers: no name is empty, and none is a pseudo-header.
     var areTrailers: Bool {
         var isGood = true

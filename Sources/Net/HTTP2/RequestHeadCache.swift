@@ -8,8 +8,8 @@ struct RequestHeadCache {
         /// The HPACK table's generation when the block was decoded. The entry is valid only while that is unchanged.
         var generation: UInt64 = .max
         var block: [UInt8] = []
-        var fields = FieldList()
-        var places = ParsedRequestHead()
+        var fields = HeaderFieldList()
+        var parsedHead = ParsedRequestHead()
 
         func isFor(_ other: RawSpan) -> Bool { block.rawSpan.elementsEqual(other) }
     }
@@ -17,24 +17,24 @@ struct RequestHeadCache {
     /// The cache size: about the number of distinct methods that one connection typically calls.
     private static let entriesMax = 4
     private static let blockBytesMax = 512
-    private static let fieldBytesMax = FieldList.largeBytes
+    private static let fieldBytesMax = HeaderFieldList.largeBytes
 
     private var entries: [Entry] = []
     private var oldest = 0
 
     /// Copies the cached result for `block` into `fields` and `places`. Returns false on a cache miss.
     @inline(__always)
-    func find(_ block: RawSpan, _ generation: UInt64, _ fields: inout FieldList, _ places: inout ParsedRequestHead) -> Bool {
+    func find(_ block: RawSpan, _ generation: UInt64, _ fields: inout HeaderFieldList, _ places: inout ParsedRequestHead) -> Bool {
         for i in 0..<entries.count where entries[i].generation == generation && entries[i].isFor(block) {
             fields.assign(entries[i].fields)
-            places = entries[i].places
+            places = entries[i].parsedHead
             return true
         }
         return false
     }
 
     /// Caches a valid request head. Decoding its block must not have changed the HPACK table.
-    mutating func insert(_ block: RawSpan, _ generation: UInt64, _ fields: FieldList, _ places: ParsedRequestHead) {
+    mutating func insert(_ block: RawSpan, _ generation: UInt64, _ fields: HeaderFieldList, _ places: ParsedRequestHead) {
         guard block.byteCount <= RequestHeadCache.blockBytesMax, fields.bytes.count <= RequestHeadCache.fieldBytesMax else { return }
         let at: Int
         if let useless = entries.firstIndex(where: { $0.generation != generation }) {
@@ -50,6 +50,6 @@ struct RequestHeadCache {
         entries[at].block.removeAll(keepingCapacity: true)
         entries[at].block.append(block)
         entries[at].fields.assign(fields)
-        entries[at].places = places
+        entries[at].parsedHead = places
     }
 }

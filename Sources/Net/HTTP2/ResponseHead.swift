@@ -3,12 +3,12 @@
 import GRPC
 
 package struct ResponseHead: Sendable {
-    private enum Form: Sendable {
+    private enum Contents: Sendable {
         case grpc
         case fields([(String, String)])
     }
 
-    private var form: Form
+    private var form: Contents
 
     /// Status 200 with the content type application/grpc.
     package static let grpc = ResponseHead(form: .grpc)
@@ -36,7 +36,7 @@ package struct ResponseHead: Sendable {
     private static func statusFields(_ code: UInt32, _ message: String) -> [(String, String)] {
         var fields = [("grpc-status", String(code))]
         if !message.isEmpty {
-            fields.append(("grpc-message", String(decoding: GRPCMessageText.encode(message), as: UTF8.self)))
+            fields.append(("grpc-message", String(decoding: GRPCMessageHeaderEncoding.encode(message), as: UTF8.self)))
         }
         return fields
     }
@@ -51,7 +51,7 @@ package struct ResponseHead: Sendable {
         switch form {
         case .grpc: ResponseHead.fields([(":status", "200"), ("content-type", "application/grpc")]).appendBlock(to: &block)
         case .fields(let fields):
-            for (name, value) in fields { HeaderEncoder.append(name, value, to: &block) }
+            for (name, value) in fields { HPACKEncoder.append(name, value, to: &block) }
         }
     }
 }

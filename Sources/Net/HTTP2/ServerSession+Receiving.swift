@@ -237,7 +237,7 @@ extension ServerSession {
             return
         }
         highestSeenID = streamID
-        guard openStreams < granted || reserveMoreStreams() else {
+        guard openStreams < reservedStreams || reserveMoreStreams() else {
             if decodeTrailers(block) != nil {
                 control.appendFrame(FrameHeader.Kind.reset, stream: streamID, word: HTTP2ErrorCode.refusedStream)
             }
@@ -259,9 +259,9 @@ extension ServerSession {
     private func decodeHead(_ slot: Int, _ block: RawSpan) -> Bool {
         let stream = unsafe streams.pointer(slot)
         let generation = decoder.table.generation
-        if unsafe heads.find(block, generation, &stream.pointee.head, &stream.pointee.places) { return true }
+        if unsafe heads.find(block, generation, &stream.pointee.head, &stream.pointee.parsedHead) { return true }
         unsafe stream.pointee.head.removeAll()
-        unsafe stream.pointee.places = ParsedRequestHead()
+        unsafe stream.pointee.parsedHead = ParsedRequestHead()
         do throws(HPACKError) {
             guard try unsafe decoder.decode(block, into: &stream.pointee.head, bytesMax: limits.maxHeadBytes) else {
                 resetForPeerError(slot, HTTP2ErrorCode.internalError)
@@ -271,28 +271,28 @@ extension ServerSession {
             fail(HTTP2ErrorCode.compressionError, "header block")
             return false
         }
-        unsafe stream.pointee.places = ParsedRequestHead(stream.pointee.head)
-        if unsafe stream.pointee.places.malformed {
+        unsafe stream.pointee.parsedHead = ParsedRequestHead(stream.pointee.head)
+        if unsafe stream.pointee.parsedHead.malformed {
             resetForPeerError(slot, HTTP2ErrorCode.protocolError)
             return false
         }
-        if unsafe stream.pointee.head.bytes.count > FieldList.largeBytes, unsafe !admitLargeHead(stream) {
+        if unsafe stream.pointee.head.bytes.count > HeaderFieldList.largeBytes, unsafe !admitLargeHead(stream) {
             resetStream(slot, HTTP2ErrorCode.refusedStream)
             return false
         }
         if decoder.table.generation == generation {
-            unsafe heads.insert(block, generation, stream.pointee.head, stream.pointee.places)
+            unsafe heads.insert(block, generation, stream.pointee.head, stream.pointee.parsedHead)
         }
         return true
     }
 
     /// Trims a large head to the metadata that handlers read. Returns false if it does not fit the memory budget.
     private func admitLargeHead(_ stream: UnsafeMutablePointer<ServerStream>) -> Bool {
-        if let read = limits.metadataRead, unsafe stream.pointee.places.isGRPC {
+        if let read = limits.metadataRead, unsafe stream.pointee.parsedHead.isGRPC {
             unsafe stream.pointee.head.keep(read)
-            unsafe stream.pointee.places = ParsedRequestHead(stream.pointee.head)
+            unsafe stream.pointee.parsedHead = ParsedRequestHead(stream.pointee.head)
         }
-        return unsafe stream.pointee.head.bytes.count <= FieldList.largeBytes || reserveLargeHead(stream)
+        return unsafe stream.pointee.head.bytes.count <= HeaderFieldList.largeBytes || reserveLargeHead(stream)
     }
 
     private func handleTrailers(_ slot: Int, _ block: RawSpan, _ ends: Bool) {
@@ -526,7 +526,7 @@ extension ServerSession {
             return
         }
         guard header.length % 6 == 0 else { return fail(HTTP2ErrorCode.frameSizeError, "SETTINGS") }
-        guard header.length <= 6 * limits.settingsMax, settingsLeft.tryConsume() else {
+        guard header.length <= 6 * limits.settingsMax, settingsLimiter.tryConsume() else {
             return fail(HTTP2ErrorCode.enhanceYourCalm, "too many settings")
         }
         for at in stride(from: 0, to: header.length, by: 6) {

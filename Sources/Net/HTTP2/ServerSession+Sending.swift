@@ -57,7 +57,7 @@ extension ServerSession {
     /// Adds the stream to the send queue, unless it is already queued.
     @inline(__always)
     func schedule(_ slot: Int, _ stream: UnsafeMutablePointer<ServerStream>) {
-        if unsafe stream.pointee.waits == .notQueued { unsafe readyToSend.append(slot, .readyToSend, &streams) }
+        if unsafe stream.pointee.sendQueue == .notQueued { unsafe readyToSend.append(slot, .readyToSend, &streams) }
     }
 
     /// Requests a `canSendMore` callback. If the queue is already at or below the low watermark, it comes during the next `send`.
@@ -106,7 +106,7 @@ extension ServerSession {
     }
 
     /// The maximum size of the frame headers, response head and trailers around one DATA payload.
-    private static let aroundBytes = 3 * FrameHeader.size + 2 * GRPCResponseHeaderEncoder.bytesMax
+    private static let overheadBytes = 3 * FrameHeader.size + 2 * GRPCResponseHeaderEncoder.bytesMax
 
     /// Serves one stream: sends its head if necessary, one DATA frame, and the trailers if that was the end of the body.
     @inline(__always)
@@ -120,13 +120,13 @@ extension ServerSession {
         let start = unsafe stream.pointee.outboundStart
         let waiting = unsafe stream.pointee.queuedBytes
         let count = unsafe max(0, min(waiting, stream.pointee.sendWindow, sendWindow, FrameHeader.payloadMax))
-        let end: End = if count < waiting { .open } else { unsafe End(stream.pointee.trailers) }
+        let end: StreamEnding = if count < waiting { .open } else { unsafe StreamEnding(stream.pointee.trailers) }
         let needsHead = unsafe stream.pointee.pendingHead == .grpc
         unsafe stream.pointee.pendingHead = .none
         let id = unsafe stream.pointee.streamID
         unsafe stream.pointee.outbound.withUnsafeBytes { bytes in
             let chunk = unsafe UnsafeRawBufferPointer(rebasing: bytes[start..<start + count]).bytes
-            output.append(addingCapacity: count + ServerSession.aroundBytes) { output in
+            output.append(addingCapacity: count + ServerSession.overheadBytes) { output in
                 if needsHead {
                     output.appendFrame(
                         FrameHeader.Kind.headers, flags: FrameHeader.endHeaders, stream: id, length: responseHeaders.headBytes)
@@ -156,7 +156,7 @@ extension ServerSession {
     }
 
     /// How the stream ends after its queued body bytes have been sent.
-    private enum End {
+    private enum StreamEnding {
         /// More data may come.
         case open
         case ok
@@ -209,7 +209,7 @@ extension ServerSession {
         if unsafe stream.pointee.outbound.capacity < ResponseBufferPool.bufferBytes.lowerBound {
             unsafe stream.pointee.outbound.removeAll(keepingCapacity: true)
         } else {
-            unsafe spares.recycle(&stream.pointee.outbound)
+            unsafe bufferPool.recycle(&stream.pointee.outbound)
         }
         unsafe stream.pointee.outboundStart = 0
     }

@@ -71,11 +71,11 @@ package final class ServerSession {
     package internal(set) var isFinished = false
 
     @exclusivity(unchecked) var streams = StreamSlab<ServerStream> { ServerStream() }
-    var index = StreamIndex()
-    private(set) var spares: ResponseBufferPool
+    var index = StreamIDTable()
+    private(set) var bufferPool: ResponseBufferPool
     /// Limits the number of open streams, and the memory of their large heads, for all sessions together.
     private(set) var streamBudget: StreamMemoryBudget
-    var granted = 0
+    var reservedStreams = 0
     var largeHeads = 0
     package private(set) var nextSerial: UInt64
     package private(set) var openStreams = 0
@@ -87,14 +87,14 @@ package final class ServerSession {
 
     // Receiving.
     var reading = FrameReaderState()
-    var decoder = HeaderDecoder()
+    var decoder = HPACKDecoder()
     var heads = RequestHeadCache()
-    var trailers = FieldList()
+    var trailers = HeaderFieldList()
     /// Connection-level flow control: the bytes received and the bytes processed that have not been credited back to the peer.
     var received: Int32 = 0
     var consumed: Int32 = 0
     var resets: FrameRateLimiter
-    var settingsLeft: FrameRateLimiter
+    var settingsLimiter: FrameRateLimiter
     var receivedGoAway = false
     var sentGoAway = false
 
@@ -121,12 +121,12 @@ package final class ServerSession {
         streamBudget: StreamMemoryBudget = StreamMemoryBudget()
     ) {
         unsafe self.owner = owner
-        self.spares = spares
+        self.bufferPool = spares
         self.streamBudget = streamBudget
         nextSerial = firstSerial
         self.limits = limits
         resets = FrameRateLimiter(burst: limits.resetBurst, perSecond: limits.resetsPerSecond)
-        settingsLeft = FrameRateLimiter(burst: limits.settingsBurst, perSecond: limits.settingsPerSecond)
+        settingsLimiter = FrameRateLimiter(burst: limits.settingsBurst, perSecond: limits.settingsPerSecond)
         let settings: [(id: UInt8, value: UInt32)] = [
             (3, limits.maxConcurrentStreams), (4, UInt32(limits.streamWindow)), (6, UInt32(limits.maxHeadBytes)),
         ]
@@ -141,15 +141,15 @@ package final class ServerSession {
         if more > 0 { control.appendFrame(FrameHeader.Kind.windowUpdate, word: UInt32(more)) }
     }
 
-    deinit { streamBudget.release(granted + largeHeads) }
+    deinit { streamBudget.release(reservedStreams + largeHeads) }
 
     /// Detaches the session from its loop's shared buffers and memory budget, before it moves to another thread.
     package func leaveLoop() { joinLoop(ResponseBufferPool(), StreamMemoryBudget()) }
 
     package func joinLoop(_ spares: ResponseBufferPool, _ streamBudget: StreamMemoryBudget) {
-        self.streamBudget.release(granted + largeHeads)
-        streamBudget.adopt(granted + largeHeads)
-        (self.spares, self.streamBudget) = (spares, streamBudget)
+        self.streamBudget.release(reservedStreams + largeHeads)
+        streamBudget.adopt(reservedStreams + largeHeads)
+        (self.bufferPool, self.streamBudget) = (spares, streamBudget)
     }
 
     // MARK: Streams
@@ -167,14 +167,14 @@ package final class ServerSession {
     /// Calls `body` with the request's `:path`, without copying it.
     package func withPath<R>(_ slot: Int, _ body: (RawSpan) -> R) -> R {
         let stream = unsafe streams.pointer(slot)
-        let path = unsafe stream.pointee.places.path
+        let path = unsafe stream.pointee.parsedHead.path
         return unsafe body(stream.pointee.head.bytes.rawSpan.extracting(Int(path.lowerBound)..<Int(path.upperBound)))
     }
 
     /// Call this before queuing a large response, to reuse a pooled buffer.
     package func expectLargeResponse(_ slot: Int) {
         let stream = unsafe streams.pointer(slot)
-        if unsafe stream.pointee.outbound.isEmpty { unsafe stream.pointee.outbound = spares.take() }
+        if unsafe stream.pointee.outbound.isEmpty { unsafe stream.pointee.outbound = bufferPool.take() }
     }
 
     /// Call this before queuing the next chunk of a large response. It compacts the stream's buffer, so that the same memory is reused.
@@ -222,12 +222,12 @@ package final class ServerSession {
             reading.dataSlot = -1
         }
         if left > 0 { consumeOfConnection(left) }
-        switch unsafe stream.pointee.waits {
+        switch unsafe stream.pointee.sendQueue {
         case .notQueued: break
         case .readyToSend: unsafe readyToSend.remove(slot, &streams)
         case .blockedOnConnection: unsafe blockedOnConnection.remove(slot, &streams)
         }
-        if unsafe stream.pointee.head.bytes.count > FieldList.largeBytes { unsafe releaseLargeHead(stream) }
+        if unsafe stream.pointee.head.bytes.count > HeaderFieldList.largeBytes { unsafe releaseLargeHead(stream) }
         index.remove(unsafe stream.pointee.streamID)
         unsafe stream.pointee.reset()
         openStreams &-= 1
@@ -236,16 +236,16 @@ package final class ServerSession {
 
     /// Reserves budget for sixteen more streams, a kilobyte each. Returns false if the budget or the stream limit is exhausted.
     func reserveMoreStreams() -> Bool {
-        let more = min(16, Int(limits.maxConcurrentStreams) - granted)
-        guard more > 0, streamBudget.reserve(more, held: granted + largeHeads) else { return false }
-        granted += more
+        let more = min(16, Int(limits.maxConcurrentStreams) - reservedStreams)
+        guard more > 0, streamBudget.reserve(more, held: reservedStreams + largeHeads) else { return false }
+        reservedStreams += more
         return true
     }
 
     /// Reserves budget for a head that exceeds a stream's standard allowance. Returns false if the budget is exhausted.
     func reserveLargeHead(_ stream: UnsafeMutablePointer<ServerStream>) -> Bool {
         let kilobytes = unsafe stream.pointee.head.bytes.count >> 10
-        guard streamBudget.reserve(kilobytes, held: granted + largeHeads) else { return false }
+        guard streamBudget.reserve(kilobytes, held: reservedStreams + largeHeads) else { return false }
         unsafe stream.pointee.headKilobytes = kilobytes
         largeHeads += kilobytes
         return true
@@ -253,7 +253,7 @@ package final class ServerSession {
 
     private func releaseLargeHead(_ stream: UnsafeMutablePointer<ServerStream>) {
         let kilobytes = unsafe stream.pointee.headKilobytes
-        unsafe stream.pointee.head = FieldList()
+        unsafe stream.pointee.head = HeaderFieldList()
         unsafe stream.pointee.headKilobytes = 0
         largeHeads -= kilobytes
         streamBudget.release(kilobytes)
@@ -261,10 +261,10 @@ package final class ServerSession {
 
     /// Frees the stream slots left over from a burst of streams. Does nothing while a stream is open.
     package func shrink() {
-        guard openStreams == 0, granted > 64 else { return }
+        guard openStreams == 0, reservedStreams > 64 else { return }
         unsafe streams.removeAll()
-        streamBudget.release(granted)
-        granted = 0
+        streamBudget.release(reservedStreams)
+        reservedStreams = 0
     }
 
     package func resetStream(_ slot: Int, _ errorCode: UInt32) {

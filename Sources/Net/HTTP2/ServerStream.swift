@@ -14,10 +14,10 @@ package struct ServerStream {
     package internal(set) var remoteEnded = false
 
     // The head of the request: all fields in the order of arrival, including pseudo-headers.
-    package internal(set) var head = FieldList()
+    package internal(set) var head = HeaderFieldList()
     /// The parsed request headers. Other modules read its fields directly, because getters on `ServerStream` would make the compiler copy
     /// the whole stream several times per call.
-    package internal(set) var places = ParsedRequestHead()
+    package internal(set) var parsedHead = ParsedRequestHead()
     /// The kilobytes charged to the memory budget for a large head.
     var headKilobytes = 0
     /// The head was valid, and the owner has been notified of the request.
@@ -35,11 +35,11 @@ package struct ServerStream {
     var sendWindow = 0
 
     // The send queue that the stream is in, and its neighbours there.
-    var waits = SendQueue.notQueued
+    var sendQueue = SendQueueKind.notQueued
     var previous: Int32 = -1
     var next: Int32 = -1
 
-    enum SendQueue { case notQueued, readyToSend, blockedOnConnection }
+    enum SendQueueKind { case notQueued, readyToSend, blockedOnConnection }
 
     /// State for the session's owner: the handler's index, its progress, the call's deadline, and an attached object.
     package var route: Int32 = -1
@@ -89,12 +89,12 @@ package struct ServerStream {
     /// The number of body bytes that have not been sent yet.
     package var queuedBytes: Int { outbound.count - outboundStart }
 
-    package var method: ArraySlice<UInt8> { slice(places.method) }
-    package var path: ArraySlice<UInt8> { slice(places.path) }
-    package var authority: ArraySlice<UInt8> { slice(places.authority) }
-    package var contentType: ArraySlice<UInt8> { slice(places.contentType) }
-    package var timeout: ArraySlice<UInt8> { slice(places.timeout) }
-    package var encoding: ArraySlice<UInt8> { slice(places.encoding) }
+    package var method: ArraySlice<UInt8> { slice(parsedHead.method) }
+    package var path: ArraySlice<UInt8> { slice(parsedHead.path) }
+    package var authority: ArraySlice<UInt8> { slice(parsedHead.authority) }
+    package var contentType: ArraySlice<UInt8> { slice(parsedHead.contentType) }
+    package var timeout: ArraySlice<UInt8> { slice(parsedHead.timeout) }
+    package var encoding: ArraySlice<UInt8> { slice(parsedHead.encoding) }
 
     private func slice(_ range: Range<Int32>) -> ArraySlice<UInt8> {
         head.bytes[Int(range.lowerBound)..<Int(range.upperBound)]
@@ -112,7 +112,7 @@ package struct ServerStream {
 
     /// Whether the body length equals content-length or, before the end, does not exceed it.
     func matchesContentLength(ended: Bool) -> Bool {
-        places.announcedBytes < 0 || (ended ? bodyBytes == places.announcedBytes : bodyBytes <= places.announcedBytes)
+        parsedHead.announcedBytes < 0 || (ended ? bodyBytes == parsedHead.announcedBytes : bodyBytes <= parsedHead.announcedBytes)
     }
 
     /// Prepares the slot for another stream. Only small buffers are kept.

@@ -11,9 +11,9 @@ import Primitives
     var isEmpty: Bool { first < 0 }
 
     @inline(__always)
-    mutating func append(_ slot: Int, _ waits: ServerStream.SendQueue, _ streams: inout StreamSlab<ServerStream>) {
+    mutating func append(_ slot: Int, _ waits: ServerStream.SendQueueKind, _ streams: inout StreamSlab<ServerStream>) {
         let stream = unsafe streams.pointer(slot)
-        unsafe stream.pointee.waits = waits
+        unsafe stream.pointee.sendQueue = waits
         unsafe stream.pointee.previous = last
         unsafe stream.pointee.next = -1
         if last < 0 {
@@ -29,7 +29,7 @@ import Primitives
     mutating func remove(_ slot: Int, _ streams: inout StreamSlab<ServerStream>) {
         let stream = unsafe streams.pointer(slot)
         let (before, after) = unsafe (stream.pointee.previous, stream.pointee.next)
-        unsafe stream.pointee.waits = .notQueued
+        unsafe stream.pointee.sendQueue = .notQueued
         if before < 0 { first = after } else { unsafe streams.pointer(Int(before)).pointee.next = after }
         if after < 0 { last = before } else { unsafe streams.pointer(Int(after)).pointee.previous = before }
     }

@@ -1,7 +1,7 @@
 // Translates Go's cipher suite names, which --cipher-suites accepts, to OpenSSL's.
 
 package enum CipherSuiteNames {
-    package struct Unknown: Error, Equatable, CustomStringConvertible {
+    package struct UnknownSuiteError: Error, Equatable, CustomStringConvertible {
         package var name: String
         package init(name: String) { self.name = name }
         package var description: String { "unexpected TLS cipher suite \"\(name)\"" }
@@ -9,10 +9,10 @@ package enum CipherSuiteNames {
 
     /// Returns OpenSSL's names for the TLS 1.2 suites in `names`, in order. TLS 1.3 suites are accepted but ignored, because all three are
     /// always enabled. RC4 suites are ignored too, because OpenSSL does not provide them.
-    package static func openSSLNames(_ names: [String]) throws(Unknown) -> [String] {
+    package static func openSSLNames(_ names: [String]) throws(UnknownSuiteError) -> [String] {
         var result: [String] = []
         for name in names {
-            guard let known = table[name] else { throw Unknown(name: name) }
+            guard let known = table[name] else { throw UnknownSuiteError(name: name) }
             if !known.isEmpty { result.append(known) }
         }
         return result

@@ -14,7 +14,7 @@ enum PeerCertificateVerifier {
         // None of these rules apply if verification is disabled, for example with `insecureSkipVerify`.
         guard material.configuration.verification == .required else { return 1 }
         let purpose = material.configuration.role == .server ? X509_PURPOSE_SSL_CLIENT : X509_PURPOSE_SSL_SERVER
-        guard unsafe SelfIssuedVerifier.verify(store, purpose: purpose) == 1 else {
+        guard unsafe SelfIssuedCertificateVerifier.verify(store, purpose: purpose) == 1 else {
             let code = unsafe X509_STORE_CTX_get_error(store)
             session?.refuse(reason(code, session))
             return 0
@@ -33,7 +33,7 @@ enum PeerCertificateVerifier {
 
     /// Checks the rules other than chain validity. A client that resumes a session also applies them to the certificate from the original
     /// handshake.
-    static func checkLeaf(_ leaf: Certificate, _ material: TLSMaterial) -> TLSFailure.Certificate? {
+    static func checkLeaf(_ leaf: Certificate, _ material: TLSMaterial) -> TLSFailure.CertificateError? {
         let configuration = material.configuration
         if let revocation = material.revocation, revocation.contains(leaf.serial) {
             return .revoked(serial: Hexadecimal.encode(leaf.serial))
@@ -47,7 +47,7 @@ enum PeerCertificateVerifier {
         return nil
     }
 
-    private static func reason(_ code: Int32, _ session: TLSSession?) -> TLSFailure.Certificate {
+    private static func reason(_ code: Int32, _ session: TLSSession?) -> TLSFailure.CertificateError {
         switch code {
         case X509_V_ERR_UNABLE_TO_GET_ISSUER_CERT, X509_V_ERR_UNABLE_TO_GET_ISSUER_CERT_LOCALLY,
             X509_V_ERR_DEPTH_ZERO_SELF_SIGNED_CERT, X509_V_ERR_SELF_SIGNED_CERT_IN_CHAIN,

@@ -5,15 +5,15 @@ import Crypto
 package enum TLSVersion: String, Sendable, Comparable {
     case tls12 = "TLS1.2", tls13 = "TLS1.3"
 
-    package struct Unknown: Error, Equatable, CustomStringConvertible {
+    package struct UnknownVersionError: Error, Equatable, CustomStringConvertible {
         package var name: String
         package var description: String { "unexpected TLS version \"\(name)\" (must be one of: TLS1.2, TLS1.3)" }
     }
 
     /// Returns nil for an empty string, which selects the library's default.
-    package static func parse(_ name: String) throws(Unknown) -> TLSVersion? {
+    package static func parse(_ name: String) throws(UnknownVersionError) -> TLSVersion? {
         if name.isEmpty { return nil }
-        guard let version = TLSVersion(rawValue: name) else { throw Unknown(name: name) }
+        guard let version = TLSVersion(rawValue: name) else { throw UnknownVersionError(name: name) }
         return version
     }
 
@@ -94,7 +94,9 @@ package struct TLSConfiguration: Sendable, Equatable {
         if minimumVersion == .tls13 && !cipherSuites.isEmpty {
             throw .configuration("cipher suites cannot be configured when only TLS1.3 is enabled")
         }
-        do throws(CipherSuiteNames.Unknown) { _ = try CipherSuiteNames.openSSLNames(cipherSuites) } catch { throw .cipherSuite(error) }
+        do throws(CipherSuiteNames.UnknownSuiteError) { _ = try CipherSuiteNames.openSSLNames(cipherSuites) } catch {
+            throw .cipherSuite(error)
+        }
         if role == .server && applicationProtocols.contains("h2") && maximumVersion != .tls13
             && !CipherSuiteNames.allowsHTTP2(cipherSuites)
         {
@@ -109,7 +111,7 @@ package struct TLSConfiguration: Sendable, Equatable {
 package enum TLSError: Error, Equatable, Sendable, CustomStringConvertible {
     case configuration(String)
     case files(PKIError)
-    case cipherSuite(CipherSuiteNames.Unknown)
+    case cipherSuite(CipherSuiteNames.UnknownSuiteError)
     case library(String)
 
     package var description: String {

@@ -10,15 +10,15 @@ import Primitives
 
 package final class TLSContext: Sendable {
     /// The inode, size and timestamps of each file, used to detect changes.
-    private struct FileState: Equatable, Sendable {
+    private struct FileStats: Equatable, Sendable {
         var parts: [Int64] = []
     }
 
     private struct State: Sendable {
         var material: TLSMaterial
-        var stamp: FileState
+        var stamp: FileStats
         /// The state of files that could not be used. They are not read again until they change.
-        var rejected: FileState?
+        var rejected: FileStats?
         /// Why the last reload failed; nil after a successful one.
         var failure: TLSError?
         var reloads = 0
@@ -29,11 +29,11 @@ package final class TLSContext: Sendable {
     package let configuration: TLSConfiguration
     private let files: [String]
     private let state: Mutex<State>
-    private let report: @Sendable (TLSContextEvent) -> Void
+    private let report: @Sendable (TLSReloadEvent) -> Void
 
     /// Loads the files; errors name the affected file. `report` is called after each reload attempt, on the thread that triggered it.
     package init(
-        _ configuration: TLSConfiguration, report: @escaping @Sendable (TLSContextEvent) -> Void = { _ in }
+        _ configuration: TLSConfiguration, report: @escaping @Sendable (TLSReloadEvent) -> Void = { _ in }
     ) throws(TLSError) {
         self.configuration = configuration
         self.report = report
@@ -53,7 +53,7 @@ package final class TLSContext: Sendable {
     }
 
     /// Creates a session for a connection to `host`, a name or an address for which the server's certificate must be valid.
-    package func makeClientSession(host: String, ticket: TLSTicket? = nil) -> TLSSession {
+    package func makeClientSession(host: String, ticket: TLSSessionTicket? = nil) -> TLSSession {
         invariant(configuration.role == .client, "a client's context")
         return TLSSession(current(), host: configuration.serverName.isEmpty ? host : configuration.serverName, ticket: ticket)
     }
@@ -106,13 +106,13 @@ package final class TLSContext: Sendable {
         return state.withLock { $0.material }
     }
 
-    private func refresh(_ state: inout State) -> TLSContextEvent? {
+    private func refresh(_ state: inout State) -> TLSReloadEvent? {
         let stamp = Self.stamp(files)
         guard stamp != state.stamp, stamp != state.rejected else { return nil }
         do throws(TLSError) {
             let material = try TLSMaterial(configuration, after: state.material)
             // Files that changed while they were being read may be inconsistent, so they are read again at the next check.
-            state.stamp = Self.stamp(files) == stamp ? stamp : FileState()
+            state.stamp = Self.stamp(files) == stamp ? stamp : FileStats()
             state.material = material
             state.rejected = nil
             state.failure = nil
@@ -125,8 +125,8 @@ package final class TLSContext: Sendable {
         }
     }
 
-    private static func stamp(_ files: [String]) -> FileState {
-        var stamp = FileState()
+    private static func stamp(_ files: [String]) -> FileStats {
+        var stamp = FileStats()
         for file in files {
             // Loading the files reports the error.
             guard let status = bestEffort({ try FileSystem.status(file) }) else {
@@ -139,7 +139,7 @@ package final class TLSContext: Sendable {
     }
 }
 
-package enum TLSContextEvent: Sendable, CustomStringConvertible {
+package enum TLSReloadEvent: Sendable, CustomStringConvertible {
     case reloaded
     /// The files have changed but cannot be used, so the old ones stay in use.
     case rejected(TLSError)

@@ -6,14 +6,14 @@ package enum TLSFailure: Error, Equatable, Sendable, CustomStringConvertible {
     /// The two sides have no version, suite or application protocol in common.
     case negotiationFailed(String)
     case noCertificate
-    case certificate(Certificate)
+    case certificate(CertificateError)
     /// The peer rejected the connection with a TLS alert.
     case refusedByPeer(alert: String)
     /// The connection ended during the handshake.
     case ended
     case `protocol`(String)
 
-    package enum Certificate: Error, Equatable, Sendable, CustomStringConvertible {
+    package enum CertificateError: Error, Equatable, Sendable, CustomStringConvertible {
         case unknownCA
         case expired
         case notYetValid
@@ -59,6 +59,6 @@ package enum TLSFailure: Error, Equatable, Sendable, CustomStringConvertible {
 
     /// Whether a `description` means that a certificate has expired, either the peer's or (according to its alert) our own.
     package static func indicatesExpiry(_ text: String) -> Bool {
-        text.contains(Certificate.expired.description) || text.contains("remote error: tls: certificate expired")
+        text.contains(CertificateError.expired.description) || text.contains("remote error: tls: certificate expired")
     }
 }

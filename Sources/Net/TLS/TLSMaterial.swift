@@ -15,7 +15,7 @@ import Primitives
     let caSet: Set<[UInt8]>
     /// How many reloads so far have removed a CA. Sessions compare it to detect that their peer's CA may no longer be trusted.
     let caRemovals: Int
-    private let owned: OwnedContext
+    private let owned: OwnedSSLContext
     var context: OpaquePointer { unsafe owned.pointer }
     /// The ALPN protocol list in wire format, with a length prefix before each name.
     private let protocols: [UInt8]
@@ -28,8 +28,8 @@ import Primitives
             revocation = configuration.revocationFile.isEmpty ? nil : try RevocationList.load(configuration.revocationFile)
         } catch { throw .files(error) }
         let method = unsafe configuration.role == .server ? TLS_server_method() : TLS_client_method()
-        guard let context = unsafe SSL_CTX_new(method) else { throw .library(OpenSSLErrors.take()) }
-        owned = unsafe OwnedContext(context)
+        guard let context = unsafe SSL_CTX_new(method) else { throw .library(OpenSSLErrorQueue.take()) }
+        owned = unsafe OwnedSSLContext(context)
         protocols = configuration.applicationProtocols.flatMap { [UInt8($0.utf8.count)] + Array($0.utf8) }
         certificate = unsafe try Self.loadPair(configuration, context)
         let caSet = unsafe try Self.loadCAs(configuration, context)
@@ -52,7 +52,7 @@ import Primitives
             guard unsafe SSL_CTX_use_certificate(context, chain[0].pointer) == 1,
                 unsafe SSL_CTX_use_PrivateKey(context, key.pointer) == 1
             else {
-                throw .malformedCertificate(source: configuration.certificateFile, reason: OpenSSLErrors.take())
+                throw .malformedCertificate(source: configuration.certificateFile, reason: OpenSSLErrorQueue.take())
             }
             for certificate in chain.dropFirst() { unsafe covey_add_chain(context, certificate.pointer) }
         } catch { throw .files(error) }
@@ -86,7 +86,7 @@ import Primitives
 
     private static func chooseCiphers(_ configuration: TLSConfiguration, _ context: OpaquePointer) throws(TLSError) {
         let chosen: [String]
-        do throws(CipherSuiteNames.Unknown) {
+        do throws(CipherSuiteNames.UnknownSuiteError) {
             chosen =
                 configuration.cipherSuites.isEmpty
                 ? CipherSuiteNames.defaults : try CipherSuiteNames.openSSLNames(configuration.cipherSuites)
@@ -101,7 +101,7 @@ import Primitives
         let lowest = configuration.minimumVersion == .tls13 ? TLS1_3_VERSION : TLS1_2_VERSION
         let highest = configuration.maximumVersion == .tls12 ? TLS1_2_VERSION : TLS1_3_VERSION
         guard unsafe covey_min_version(context, lowest) == 1, unsafe covey_max_version(context, highest) == 1 else {
-            throw .library(OpenSSLErrors.take())
+            throw .library(OpenSSLErrorQueue.take())
         }
     }
 
@@ -152,7 +152,7 @@ import Primitives
 }
 
 /// Owns an SSL_CTX and frees it with the last reference, even when creating the material fails halfway.
-@safe private final class OwnedContext {
+@safe private final class OwnedSSLContext {
     let pointer: OpaquePointer
     init(_ pointer: OpaquePointer) { unsafe self.pointer = pointer }
     deinit { unsafe SSL_CTX_free(pointer) }
@@ -191,6 +191,6 @@ private func selectProtocol(
 /// Stores a new ticket in the client's session. Returning 1 takes ownership of the reference.
 private func keepTicket(_ ssl: OpaquePointer?, _ ticket: OpaquePointer?) -> Int32 {
     guard let session = unsafe TLSSession.of(ssl), let ticket = unsafe ticket else { return 0 }
-    unsafe session.ticket = TLSTicket(owned: ticket)
+    unsafe session.ticket = TLSSessionTicket(owned: ticket)
     return 1
 }

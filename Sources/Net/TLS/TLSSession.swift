@@ -18,7 +18,7 @@ import Primitives
     package private(set) var state = State.handshaking
     package private(set) var reason: TLSFailure?
     /// The latest session ticket, with which a client can resume the session on its next connection to the same server.
-    package internal(set) var ticket: TLSTicket?
+    package internal(set) var ticket: TLSSessionTicket?
     /// For a client: the host name or address for which the server's certificate must be valid.
     let wantedHost: String?
 
@@ -27,19 +27,19 @@ import Primitives
     private let context: TLSContext?
     /// Freed in deinit together with its BIO.
     private let ssl: OpaquePointer
-    private var refusal: TLSFailure.Certificate?
+    private var refusal: TLSFailure.CertificateError?
 
     // The buffers that the BIO reads and writes. They are valid only during a call to one of this session's methods.
     private var input: UnsafeRawBufferPointer?
     private var inputStart = 0
     private var pending: [UInt8] = []
 
-    init(_ material: TLSMaterial, host: String?, ticket: TLSTicket?, context: TLSContext? = nil) {
+    init(_ material: TLSMaterial, host: String?, ticket: TLSSessionTicket?, context: TLSContext? = nil) {
         self.material = material
         self.context = context
         wantedHost = host
         guard let ssl = unsafe SSL_new(material.context), let bio = unsafe BIO_new(SessionBIO.shared.method) else {
-            unreachable("no memory for a TLS session: \(OpenSSLErrors.take())")
+            unreachable("no memory for a TLS session: \(OpenSSLErrorQueue.take())")
         }
         unsafe self.ssl = ssl
         let me = unsafe Unmanaged.passUnretained(self).toOpaque()
@@ -72,7 +72,7 @@ import Primitives
     }
 
     /// A server presents no certificate when a session is resumed. So resume only if its earlier certificate is still valid.
-    private func mayResume(_ ticket: TLSTicket) -> Bool {
+    private func mayResume(_ ticket: TLSSessionTicket) -> Bool {
         guard material.configuration.verification == .required else { return true }
         guard let leaf = ticket.certificate, !ticket.isExpired(now: Int64(Clock.wall() / 1_000_000_000)) else { return false }
         return PeerCertificateVerifier.checkLeaf(leaf, material) == nil
@@ -183,7 +183,7 @@ import Primitives
         if let refusal { return .certificate(refusal) }
         let code = ERR_get_error()
         let reason = Int32(code & 0x7fffff)
-        let text = code == 0 ? "connection failed" : OpenSSLErrors.text(code)
+        let text = code == 0 ? "connection failed" : OpenSSLErrorQueue.text(code)
         switch reason {
         case SSL_R_HTTP_REQUEST, SSL_R_HTTPS_PROXY_REQUEST, SSL_R_WRONG_VERSION_NUMBER, SSL_R_UNKNOWN_PROTOCOL,
             SSL_R_PACKET_LENGTH_TOO_LONG, SSL_R_BAD_PACKET_LENGTH, SSL_R_RECORD_LENGTH_MISMATCH:
@@ -201,7 +201,7 @@ import Primitives
         unsafe String(cString: SSL_alert_desc_string_long(number))
     }
 
-    func refuse(_ reason: TLSFailure.Certificate) { refusal = reason }
+    func refuse(_ reason: TLSFailure.CertificateError) { refusal = reason }
 
     // MARK: Session properties
 
@@ -339,7 +339,7 @@ import Primitives
 }
 
 /// A TLS session ticket, for resuming a session. Sendable because it is never modified, and OpenSSL's reference counting is thread-safe.
-@safe package final class TLSTicket: @unchecked Sendable {
+@safe package final class TLSSessionTicket: @unchecked Sendable {
     let pointer: OpaquePointer
     init(owned pointer: OpaquePointer) { unsafe self.pointer = pointer }
     deinit { unsafe SSL_SESSION_free(pointer) }

@@ -15,7 +15,7 @@ package final class ClientAPI {
     package let member: ReplicaServer
     package let server: HTTPServer
     package let methods: MethodTable
-    package let clientVersions = ClientVersions()
+    package let clientVersions = ClientVersionCounter()
     package let longReads: LongReadScheduler
     package let limiter: ClientLimiter
     package let tracing: CallTracing
@@ -25,17 +25,17 @@ package final class ClientAPI {
     package let leases: LeaseService
     package let cluster: ClusterService
     package let maintenance: MaintenanceService
-    package let servingStatus: ServingStatusService
+    package let servingStatus: HealthCheckService
     private let watches: WatchService
     private let auth: AuthService
     private let elections: ElectionService
     private let locks: LockService
-    private let changes: ChangesService
+    private let changes: ChangeFeedService
     private let quotas: QuotaService
 
     /// These boxes replace weak references to this object and to the member, which would slow down retain and release on every call.
-    package let tether = UnsafeWeakBox<ClientAPI>()
-    private let memberTether = UnsafeWeakBox<ReplicaServer>()
+    package let weakSelf = UnsafeWeakBox<ClientAPI>()
+    private let weakMember = UnsafeWeakBox<ReplicaServer>()
     /// The streams that require a leader. The server owns their handlers, and releases each one when its call ends.
     private var leaderStreams: [GRPCOutlet] = []
     private var leaderlessChecks = 0
@@ -60,29 +60,29 @@ package final class ClientAPI {
         leases = LeaseService(member: member, forwarder: forwarder, longReads: longReads, limiter: limiter, waiters: waiters, scans: scans)
         cluster = ClusterService(member: member, waiters: waiters, forwarder: forwarder)
         maintenance = MaintenanceService(member: member, scans: scans)
-        servingStatus = ServingStatusService(member: member)
+        servingStatus = HealthCheckService(member: member)
         watches = WatchService(member: member, longReads: longReads)
         auth = AuthService(member: member, server: server, hasher: hasher)
-        changes = ChangesService(member: member, scans: scans)
-        let client = LocalClient(member: member, watches: watches, methods: methods, leases: leases)
+        changes = ChangeFeedService(member: member, scans: scans)
+        let client = InProcessClient(member: member, watches: watches, methods: methods, leases: leases)
         elections = ElectionService(member: member, server: server, client: client)
         locks = LockService(member: member, server: server, client: client)
 
-        tether.set(to: self)
-        memberTether.set(to: member)
+        weakSelf.set(to: self)
+        weakMember.set(to: member)
         connectMember()
         registerServices()
         if let accessLog { AccessLogInterceptor(member: member, methods: methods).install(accessLog) }
         // Serve reads on I/O threads only if there is no access log, tracing or rate limit, because those must see every call.
         if accessLog == nil, tracer == nil, limits.isEmpty {
-            server.makeLoopService = { [unowned self] in IOThreadReadService(self.member, memberTether, times: kv.rangeTimes, $0) }
+            server.makeLoopService = { [unowned self] in IOThreadReadService(self.member, weakMember, times: kv.rangeTimes, $0) }
         }
         route()
     }
 
     deinit {
-        tether.clear()
-        memberTether.clear()
+        weakSelf.clear()
+        weakMember.clear()
         member.watches = nil
         member.sendLarge = { _, _, _ in }
     }
@@ -140,9 +140,9 @@ package final class ClientAPI {
                 clientVersions.stream(context)
                 let caller = Caller(context)
                 let outlet = GRPCOutlet(server, context.call)
-                if isRestricted, !isForLearners { return RefusedStream(outlet, EtcdError.notSupportedForLearner) }
-                if limiter.isEnabled, let refusal = limiter.overLimit(caller, context.call) { return RefusedStream(outlet, refusal) }
-                if caller.requiresLeader, !member.hasLeader { return RefusedStream(outlet, EtcdError.noLeader) }
+                if isRestricted, !isForLearners { return RejectedStream(outlet, EtcdError.notSupportedForLearner) }
+                if limiter.isEnabled, let refusal = limiter.overLimit(caller, context.call) { return RejectedStream(outlet, refusal) }
+                if caller.requiresLeader, !member.hasLeader { return RejectedStream(outlet, EtcdError.noLeader) }
                 let stream = open(caller, outlet)
                 if caller.requiresLeader { leaderStreams.append(outlet) }
                 return tracing.tracer == nil ? stream : tracing.traced(stream, method, context, outlet)
@@ -173,7 +173,7 @@ package final class ClientAPI {
 
     /// Starts the periodic check that ends leader-requiring streams after three election timeouts without a leader.
     private func watchLeader() {
-        member.loop.schedule(after: member.settings.electionTimeout) { [tether] in tether.owner?.checkLeader() }
+        member.loop.schedule(after: member.settings.electionTimeout) { [weakSelf] in weakSelf.owner?.checkLeader() }
     }
 
     private func checkLeader() {
@@ -194,7 +194,7 @@ package final class ClientAPI {
 }
 
 /// A rejected stream. It ends at its first event, because the call is still being dispatched when this object is created.
-private final class RefusedStream: StreamHandler {
+private final class RejectedStream: StreamHandler {
     private let outlet: GRPCOutlet
     private let status: GRPCStatus
     private var isOver = false

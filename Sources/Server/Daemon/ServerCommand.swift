@@ -34,7 +34,7 @@ package enum ServerCommand {
             let logger = (try? LogSettings().open()) ?? .silent
             for notice in notices { logger.log(notice.level, notice.message, list: notice.fields) }
             return 1
-        case .other(let name, let words): return runProxy([name] + words, program)
+        case .proxyCommand(let name, let words): return runProxy([name] + words, program)
         case .start(let configuration, _, let notices):
             return start(configuration, notices, takeOver)
         }
@@ -43,10 +43,11 @@ package enum ServerCommand {
     /// Handles `--check-config`, which validates a configuration before it is used, for example one written for etcd. Returns nil without
     /// that flag. Unlike at startup, an unknown setting is an error.
     private static func check(_ words: [String], calledAs program: String) -> Int32? {
-        guard words.contains(where: asksForCheck) else { return nil }
+        guard words.contains(where: isCheckConfigFlag) else { return nil }
         var unknown: [String] = []
         let outcome = ServerCommandLine.read(
-            words.filter { !asksForCheck($0) }, program: program, environment: EnvironmentVariables(lines: ProcessControl.environment()),
+            words.filter { !isCheckConfigFlag($0) }, program: program,
+            environment: EnvironmentVariables(lines: ProcessControl.environment()),
             file: { path in
                 let result = readFile(path)
                 // A parse error is ignored here; `ServerCommandLine.read` reports it.
@@ -63,7 +64,7 @@ package enum ServerCommand {
         return reason == nil ? 0 : 1
     }
 
-    private static func asksForCheck(_ word: String) -> Bool {
+    private static func isCheckConfigFlag(_ word: String) -> Bool {
         let (flag, text) = ("check-config", word.drop { $0 == "-" })
         return word.hasPrefix("-") && (text == flag || text == flag + "=true")
     }
@@ -78,9 +79,9 @@ package enum ServerCommand {
                 ["--config-file=server.yaml"], program: "covey server", environment: none, file: { _ in .success(bytes) }))
     }
 
-    private static func reason(_ outcome: ServerCommandLine.Outcome) -> String? {
+    private static func reason(_ outcome: ServerCommandLine.ParseResult) -> String? {
         switch outcome {
-        case .start, .print, .other: return nil
+        case .start, .print, .proxyCommand: return nil
         case .usageError(let text), .plainError(let text): return text
         case .refused(let notices):
             guard let last = notices.last, case .text(let reason)? = last.fields.first(where: { $0.name == "error" })?.value else {
@@ -100,7 +101,7 @@ package enum ServerCommand {
     package static func printError(_ text: String) { ProcessControl.printError(text) }
 
     private static func start(
-        _ configuration: ServerConfiguration, _ notices: [ServerCommandLine.Notice], _ takeOver: @escaping EtcdDataImporter
+        _ configuration: ServerConfiguration, _ notices: [ServerCommandLine.StartupLogMessage], _ takeOver: @escaping EtcdDataImporter
     ) -> Int32 {
         let logger: Logger
         do throws(SystemError) { logger = try configuration.log.open() } catch {
@@ -114,7 +115,7 @@ package enum ServerCommand {
             logger.log(.fatal, .startFailed, list: [("error", .error(error))])
             return 1
         }
-        if let side = configuration.sideWithoutValidity {
+        if let side = configuration.listenerWithZeroCertificateValidity {
             let error = "selfSignedCertValidity is invalid,it should be greater than 0"
             logger.warn("cannot generate cert", ["error": .text(error)])
             logger.log(.fatal, "failed to get \(side) self-signed certs", list: [("error", .text(error))])
@@ -140,7 +141,7 @@ package enum ServerCommand {
         }
         if let signal = running.endedBySignal, getpid() != 1 {
             logger.finish()
-            ProcessControl.endBy(signal)
+            ProcessControl.terminateWithSignal(signal)
         }
         return running.exitCode
     }

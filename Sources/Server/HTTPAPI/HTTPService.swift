@@ -33,7 +33,7 @@ package final class HTTPService {
     /// Renders /metrics. `showsKeys`: include the metric families whose labels contain key prefixes.
     package var metrics: (_ showsKeys: Bool, _ done: @escaping (String) -> Void) -> Void = { $1("") }
     /// Called with the result of each check: the endpoint, the check, and whether it passed.
-    package var checked: (_ type: String, _ check: String, _ ok: Bool) -> Void = { _, _, _ in }
+    package var onCheckResult: (_ type: String, _ check: String, _ ok: Bool) -> Void = { _, _, _ in }
     package private(set) var healthSuccesses: UInt64 = 0
     package private(set) var healthFailures: UInt64 = 0
 
@@ -44,25 +44,25 @@ package final class HTTPService {
         gateway = JSONGateway(api)
         server.router.http = { [unowned self] request, call, peer in serve(request, call, peer) }
         server.router.httpBodies = { [unowned self] request, call, peer in
-            if settings.gateway, api.state.auth.isEnabled, let refusal = gateway.refusalUnread(request) {
+            if settings.gateway, api.state.auth.isEnabled, let refusal = gateway.rejectionBeforeBody(request) {
                 gateway.fail(call, refusal, crossOrigin(request))
             }
             return nil
         }
     }
 
-    private func serve(_ request: HTTPRequest, _ call: Call, _ peer: PeerIdentity) {
+    private func serve(_ request: HTTPRequest, _ call: ServerCall, _ peer: PeerIdentity) {
         if !peer.isTLS, !settings.hosts.contains("*"), !settings.hosts.isEmpty {
             let host = HTTPService.hostName(request.header("host") ?? "")
             if !settings.hosts.contains(host) { return respond(call, .misdirected(host: host), []) }
         }
         if let operators, request.path.hasPrefix(OperatorEndpoints.prefix) { return respond(call, operators.serve(request, peer), []) }
         let common = crossOrigin(request)
-        if request.method == "OPTIONS" { return respond(call, PlainResponse(200, [], ""), common) }
+        if request.method == "OPTIONS" { return respond(call, PlainHTTPResponse(200, [], ""), common) }
         let path = request.path
-        if path.hasPrefix("/"), case let clean = HTTPTarget.cleaned(path), clean != path {
-            let query = HTTPTarget(request.target).map { $0.rawQuery.isEmpty ? "" : "?" + $0.rawQuery } ?? ""
-            return respond(call, .moved(to: HTTPPercent.encode(clean.utf8, keeping: "/:@!$&'()*+,;=") + query, request.method), common)
+        if path.hasPrefix("/"), case let clean = HTTPRequestTarget.cleaned(path), clean != path {
+            let query = HTTPRequestTarget(request.target).map { $0.rawQuery.isEmpty ? "" : "?" + $0.rawQuery } ?? ""
+            return respond(call, .moved(to: PercentEncoding.encode(clean.utf8, keeping: "/:@!$&'()*+,;=") + query, request.method), common)
         }
         if settings.gateway {
             if JSONGateway.isGatewayPath(path) { return gateway.serve(request, call, peer, common) }
@@ -72,7 +72,7 @@ package final class HTTPService {
     }
 
     /// Serves the metrics listeners, which only offer health and metrics.
-    package func serveObservability(_ request: HTTPRequest, _ call: Call, from peer: PeerIdentity, on server: HTTPServer) {
+    package func serveObservability(_ request: HTTPRequest, _ call: ServerCall, from peer: PeerIdentity, on server: HTTPServer) {
         observability(request, request.path, peer) { response in
             let response = response ?? .notFound
             server.respond(call, status: response.status, headers: response.headers, body: Bytes(response.body.utf8))
@@ -80,23 +80,24 @@ package final class HTTPService {
     }
 
     /// Completes with nil if there is no such endpoint.
-    private func observability(_ request: HTTPRequest, _ path: String, _ peer: PeerIdentity, _ done: @escaping (PlainResponse?) -> Void) {
-        func get(_ body: () -> PlainResponse) -> PlainResponse { request.method == "GET" ? body() : .methodNotAllowed() }
+    private func observability(_ request: HTTPRequest, _ path: String, _ peer: PeerIdentity, _ done: @escaping (PlainHTTPResponse?) -> Void)
+    {
+        func get(_ body: () -> PlainHTTPResponse) -> PlainHTTPResponse { request.method == "GET" ? body() : .methodNotAllowed() }
         switch path {
         case "/version": return done(get { .json(api.maintenance.versions) })
         case "/metrics":
             return metrics(maySeeKeys(request, peer)) {
-                done(PlainResponse(200, [("Content-Type", "text/plain; version=0.0.4; charset=utf-8")], $0))
+                done(PlainHTTPResponse(200, [("Content-Type", "text/plain; version=0.0.4; charset=utf-8")], $0))
             }
         case "/debug/vars": return done(get { variables(showsKeys: maySeeKeys(request, peer)) })
         case "/health":
             guard request.method == "GET" else { return done(.methodNotAllowed()) }
             return health(request, done)
-        case "/livez": return checks("livez", ProbeCheck.live, request, done)
-        case "/readyz": return checks("readyz", ProbeCheck.ready, request, done)
+        case "/livez": return checks("livez", LivezReadyzCheck.live, request, done)
+        case "/readyz": return checks("readyz", LivezReadyzCheck.ready, request, done)
         default:
-            for (prefix, all) in [("/livez/", ProbeCheck.live), ("/readyz/", ProbeCheck.ready)] where path.hasPrefix(prefix) {
-                guard let check = ProbeCheck(rawValue: String(path.dropFirst(prefix.count))), all.contains(check) else {
+            for (prefix, all) in [("/livez/", LivezReadyzCheck.live), ("/readyz/", LivezReadyzCheck.ready)] where path.hasPrefix(prefix) {
+                guard let check = LivezReadyzCheck(rawValue: String(path.dropFirst(prefix.count))), all.contains(check) else {
                     return done(nil)
                 }
                 return checks(String(prefix.dropFirst().dropLast()), [check], request, done)
@@ -114,12 +115,12 @@ package final class HTTPService {
         do throws(GRPCStatus) { return api.state.auth.allowsEverything(try api.state.identify(caller), .read) } catch { return false }
     }
 
-    private func health(_ request: HTTPRequest, _ done: @escaping (PlainResponse?) -> Void) {
+    private func health(_ request: HTTPRequest, _ done: @escaping (PlainHTTPResponse?) -> Void) {
         let serializable = request.queryValues("serializable").last == "true"
         let exclude = request.queryValues("exclude")
         // Skip the linearizable read if another check already fails.
         let early = HealthEndpoint.reason(facts(nil), serializable: serializable, exclude: exclude)
-        gather(linearizable: !serializable && early == nil) { [unowned self] facts in
+        collectInputs(linearizable: !serializable && early == nil) { [unowned self] facts in
             let reason = HealthEndpoint.reason(facts, serializable: serializable, exclude: exclude)
             if reason == nil { healthSuccesses += 1 } else { healthFailures += 1 }
             done(HealthEndpoint.response(reason: reason))
@@ -127,29 +128,29 @@ package final class HTTPService {
     }
 
     private func checks(
-        _ type: String, _ checks: [ProbeCheck], _ request: HTTPRequest, _ done: @escaping (PlainResponse?) -> Void
+        _ type: String, _ checks: [LivezReadyzCheck], _ request: HTTPRequest, _ done: @escaping (PlainHTTPResponse?) -> Void
     ) {
         guard request.method == "GET" else { return done(.methodNotAllowed()) }
         let excluded = request.queryValues("exclude")
         let left = checks.filter { !excluded.contains($0.rawValue) }
         let verbose = !request.queryValues("verbose").isEmpty
-        gather(linearizable: left.contains(.linearizableRead)) { [unowned self] facts in
-            for check in left { checked(type, check.rawValue, check.failure(facts) == nil) }
-            done(ProbeCheck.response(left, facts, verbose: verbose))
+        collectInputs(linearizable: left.contains(.linearizableRead)) { [unowned self] facts in
+            for check in left { onCheckResult(type, check.rawValue, check.failure(facts) == nil) }
+            done(LivezReadyzCheck.response(left, facts, verbose: verbose))
         }
     }
 
-    private func gather(linearizable: Bool, _ done: @escaping (HealthFacts) -> Void) {
+    private func collectInputs(linearizable: Bool, _ done: @escaping (HealthCheckInputs) -> Void) {
         guard linearizable else { return done(facts(nil)) }
         api.member.linearizable { [unowned self] failure in done(facts(failure?.message)) }
     }
 
-    private func facts(_ linearizableRead: String?) -> HealthFacts {
-        let alarms: [HealthFacts.AlarmKind] = api.state.alarms.list().map { alarm in
+    private func facts(_ linearizableRead: String?) -> HealthCheckInputs {
+        let alarms: [HealthCheckInputs.AlarmKind] = api.state.alarms.list().map { alarm in
             alarm.type == .nospace ? .noSpace : alarm.type == .corrupt ? .corrupt : .unknown
         }
         let stopped = api.member.isStopped ? EtcdError.stopped.message : nil
-        return HealthFacts(
+        return HealthCheckInputs(
             alarms: alarms, hasLeader: api.member.hasLeader, isLearner: api.member.isLearner, serializableRead: stopped,
             linearizableRead: stopped ?? linearizableRead)
     }
@@ -163,7 +164,7 @@ package final class HTTPService {
         }
     }
 
-    private func variables(showsKeys: Bool) -> PlainResponse {
+    private func variables(showsKeys: Bool) -> PlainHTTPResponse {
         var writer = JSONWriter()
         writer.beginArray()
         for argument in showsKeys ? settings.arguments : Self.redactingKeys(settings.arguments) { writer.string(argument) }
@@ -184,9 +185,9 @@ package final class HTTPService {
             "{\"id\":\"\(id)\",\"term\":\(api.member.term),\"vote\":\"\(api.member.vote)\",\"commit\":\(api.member.committed),"
             + "\"lead\":\"\(api.member.leader)\",\"raftState\":\"\(role)\",\"applied\":\(api.state.appliedIndex),"
             + "\"progress\":{\(progress.joined(separator: ","))}}"
-        return PlainResponse(
+        return PlainHTTPResponse(
             200, [("Content-Type", "application/json; charset=utf-8")],
-            "{\n\"cmdline\": \(arguments),\n\"file_descriptor_limit\": \(DescriptorLimit.current),\n"
+            "{\n\"cmdline\": \(arguments),\n\"file_descriptor_limit\": \(FileDescriptorLimit.current),\n"
                 + "\"memstats\": {\"Sys\":\(CurrentProcess.bytes(.resident) ?? 0)},\n\"raft.status\": \(raft)\n}\n")
     }
 
@@ -206,7 +207,7 @@ package final class HTTPService {
         ]
     }
 
-    private func respond(_ call: Call, _ response: PlainResponse, _ common: [(name: String, value: String)]) {
+    private func respond(_ call: ServerCall, _ response: PlainHTTPResponse, _ common: [(name: String, value: String)]) {
         server.respond(
             call, status: response.status, headers: common + response.headers, body: Bytes(response.body.utf8))
     }

@@ -5,7 +5,7 @@ import HTTP1
 import Primitives
 
 /// The member's state, as input to the health checks.
-package struct HealthFacts: Equatable, Sendable {
+package struct HealthCheckInputs: Equatable, Sendable {
     package enum AlarmKind: String, Equatable, Sendable { case noSpace = "NOSPACE", corrupt = "CORRUPT", unknown = "UNKNOWN" }
 
     package var alarms: [AlarmKind]
@@ -30,14 +30,14 @@ package struct HealthFacts: Equatable, Sendable {
 
 package enum HealthEndpoint {
     /// Why `/health` reports false; nil when it reports true.
-    package static func reason(_ facts: HealthFacts, serializable: Bool, exclude: [String]) -> String? {
+    package static func reason(_ facts: HealthCheckInputs, serializable: Bool, exclude: [String]) -> String? {
         if let alarm = facts.alarms.first(where: { !exclude.contains($0.rawValue) }) { return "ALARM \(alarm.rawValue)" }
         if !serializable && !facts.hasLeader { return "RAFT NO LEADER" }
         let failure = serializable ? facts.serializableRead : facts.linearizableRead
         return failure.map { "RANGE ERROR:\($0)" }
     }
 
-    package static func response(reason: String?) -> PlainResponse {
+    package static func response(reason: String?) -> PlainHTTPResponse {
         guard let reason else { return .text(200, #"{"health":"true","reason":""}"#, sniffable: true) }
         return .text(503, #"{"health":"false","reason":""# + escaped(reason) + "\"}\n")
     }
@@ -55,17 +55,17 @@ package enum HealthEndpoint {
 }
 
 /// The checks behind `/livez` and `/readyz`. Each can also be requested alone, as a sub-path.
-package enum ProbeCheck: String, CaseIterable, Sendable {
+package enum LivezReadyzCheck: String, CaseIterable, Sendable {
     case dataCorruption = "data_corruption"
     case serializableRead = "serializable_read"
     case linearizableRead = "linearizable_read"
     case nonLearner = "non_learner"
 
-    package static let live: [ProbeCheck] = [.serializableRead]
-    package static let ready: [ProbeCheck] = [.dataCorruption, .serializableRead, .linearizableRead, .nonLearner]
+    package static let live: [LivezReadyzCheck] = [.serializableRead]
+    package static let ready: [LivezReadyzCheck] = [.dataCorruption, .serializableRead, .linearizableRead, .nonLearner]
 
     /// Why the check fails; nil when it passes.
-    package func failure(_ facts: HealthFacts) -> String? {
+    package func failure(_ facts: HealthCheckInputs) -> String? {
         switch self {
         case .dataCorruption: facts.alarms.contains(.corrupt) ? "alarm activated: CORRUPT" : nil
         case .serializableRead: facts.serializableRead
@@ -74,7 +74,7 @@ package enum ProbeCheck: String, CaseIterable, Sendable {
         }
     }
 
-    package static func response(_ checks: [ProbeCheck], _ facts: HealthFacts, verbose: Bool) -> PlainResponse {
+    package static func response(_ checks: [LivezReadyzCheck], _ facts: HealthCheckInputs, verbose: Bool) -> PlainHTTPResponse {
         var lines = ""
         var failed = false
         for check in checks {

@@ -9,27 +9,27 @@ import Primitives
 import Replica
 import Transport
 
-package final class OperatorEndpoints: CertificateObserver {
+package final class OperatorEndpoints: ClientCertificateObserver {
     package static let prefix = "/covey/"
 
-    private var clients: ClientCertificates
+    private var clients: ClientCertificateTracker
     private let now: () -> Int64
     /// Returns the storage format, after upgrading it to `raisedTo` if that is not nil. Set once the member exists.
-    package var format: (_ raisedTo: Int?) -> Result<DataFormatVersions, StorageFormatRefusal> = { _ in
-        .failure(StorageFormatRefusal(description: "the member has no data yet"))
+    package var format: (_ raisedTo: Int?) -> Result<DataFormatVersions, StorageFormatError> = { _ in
+        .failure(StorageFormatError(description: "the member has no data yet"))
     }
 
     /// Per-client load since the previous call. Set as soon as clients are served.
-    package var load: () -> (nanoseconds: UInt64, clients: [ClientLoad]) = { (0, []) }
+    package var load: () -> (nanoseconds: UInt64, clients: [ClientTrafficStats]) = { (0, []) }
 
-    package struct StorageFormatRefusal: Error, Equatable, CustomStringConvertible {
+    package struct StorageFormatError: Error, Equatable, CustomStringConvertible {
         package var description: String
         package init(description: String) { self.description = description }
     }
 
     package init(now: @escaping () -> Int64 = { Int64(Clock.wall() / 1_000_000_000) }) {
         self.now = now
-        clients = ClientCertificates(since: now())
+        clients = ClientCertificateTracker(since: now())
     }
 
     // MARK: Client certificates
@@ -44,7 +44,7 @@ package final class OperatorEndpoints: CertificateObserver {
 
     // MARK: Requests
 
-    package func serve(_ request: HTTPRequest, _ peer: PeerIdentity) -> PlainResponse {
+    package func serve(_ request: HTTPRequest, _ peer: PeerIdentity) -> PlainHTTPResponse {
         guard peer.isTLS, peer.commonName == "root", !peer.isHost else {
             return .text(403, "this endpoint requires a client certificate with the common name root\n")
         }
@@ -63,7 +63,7 @@ package final class OperatorEndpoints: CertificateObserver {
         }
     }
 
-    private static func json(_ load: (nanoseconds: UInt64, clients: [ClientLoad])) -> JSONValue {
+    private static func json(_ load: (nanoseconds: UInt64, clients: [ClientTrafficStats])) -> JSONValue {
         let clients = load.clients.map { client in
             JSONValue.object([
                 .init("name", .string(client.name)), .init("address", .string(client.host)),
@@ -74,7 +74,7 @@ package final class OperatorEndpoints: CertificateObserver {
         return .object([.init("nanoseconds", .number(load.nanoseconds)), .init("clients", .array(clients))])
     }
 
-    private func formatResponse(_ result: Result<DataFormatVersions, StorageFormatRefusal>) -> PlainResponse {
+    private func formatResponse(_ result: Result<DataFormatVersions, StorageFormatError>) -> PlainHTTPResponse {
         switch result {
         case .failure(let refusal): .text(409, "\(refusal)\n")
         case .success(let format): .json("{\"format\":\(format.current),\"newest\":\(format.newest)}\n")

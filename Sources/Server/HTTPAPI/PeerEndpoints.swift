@@ -129,7 +129,7 @@ package final class PeerEndpoints {
     private func sendTimeToLive(_ request: LeaseTimeToLiveRequest, _ reply: @escaping (PeerEndpointResponse) -> Void) {
         guard let found = leases.timeToLive(LeaseID(request.id)) else { return reply(Self.notLeader) }
         guard found.ttl >= 0 else { return reply(.error(404, "lease not found")) }
-        let keys = (request.keys ? state.lessor.keys(of: LeaseID(request.id)) : nil) ?? SortedKeys()
+        let keys = (request.keys ? state.lessor.keys(of: LeaseID(request.id)) : nil) ?? SortedLeaseKeys()
         leases.list(keys.count) {
             var response = LeasePB.LeaseInternalResponse()
             response.leaseTimeToLiveResponse = found

@@ -14,15 +14,15 @@ final class Peer {
     let id: MemberID
     unowned let transport: PeerTransport
     let isRemote: Bool
-    var urls: URLRotation
+    var urls: PeerURLPicker
     let counters: PeerCounters?
 
-    private var appendWriter: StreamWriter?
-    private var messageWriter: StreamWriter?
-    private var readers: [StreamReader] = []
-    private var pipeline: Pipeline!
+    private var appendWriter: RaftStreamWriter?
+    private var messageWriter: RaftStreamWriter?
+    private var readers: [RaftStreamReader] = []
+    private var pipeline: PeerPipeline!
     private var snapshot: SnapshotSender?
-    private var prober: Prober?
+    private var prober: PeerProber?
 
     /// The URLs that have refused connections since the member disconnected. Nil while it is connected, and once it has been reported as
     /// gone.
@@ -34,19 +34,19 @@ final class Peer {
         self.id = id
         self.transport = transport
         self.isRemote = isRemote
-        self.urls = URLRotation(urls)
+        self.urls = PeerURLPicker(urls)
         counters = transport.settings.metrics.map { PeerCounters($0, local: transport.identity.member, remote: id) }
-        pipeline = Pipeline(self)
+        pipeline = PeerPipeline(self)
         guard !isRemote else { return }
         counters?.known.set(1)
-        readers = StreamKind.allCases.map { StreamReader($0, self) }
-        prober = Prober(self)
+        readers = RaftStreamKind.allCases.map { RaftStreamReader($0, self) }
+        prober = PeerProber(self)
         for reader in readers { reader.start() }
     }
 
     func update(_ texts: [String]) {
         guard texts != urls.texts else { return }
-        urls = URLRotation(texts)
+        urls = PeerURLPicker(texts)
         for reader in readers { reader.urlsChanged() }
     }
 
@@ -71,28 +71,28 @@ final class Peer {
             if write(message, writer) { return }
         }
         if let writer = messageWriter, write(message, writer) { return }
-        if !pipeline.send(message) { lost() }
+        if !pipeline.send(message) { messageDropped() }
     }
 
     /// Returns false if the stream is closed and the message must use another channel.
-    private func write(_ message: Message, _ writer: StreamWriter) -> Bool {
+    private func write(_ message: Message, _ writer: RaftStreamWriter) -> Bool {
         switch writer.send(message) {
         case .sent(let bytes):
             counters?.sentBytes.increment(by: bytes)
             return true
         case .full:
-            lost()
+            messageDropped()
             return true
         case .gone: return false
         }
     }
 
-    private func lost() {
+    private func messageDropped() {
         counters?.sentFailures.increment()
         if !isRemote { transport.reportUnreachable(id) }
     }
 
-    func sendSnapshot(_ message: Message, _ database: any DatabaseSource) {
+    func sendSnapshot(_ message: Message, _ database: any SnapshotDatabaseSource) {
         guard snapshot == nil, let origin = urls.current else { return transport.reportSnapshot(id, ok: false) }
         let sender = SnapshotSender(self, message, database, origin)
         snapshot = sender
@@ -110,9 +110,9 @@ final class Peer {
 
     // MARK: Streams opened by the peer
 
-    func attach(_ kind: StreamKind, _ call: Call) {
-        let writer = StreamWriter(kind, call, transport.server) { [weak self] in self?.detached($0) }
-        let old: StreamWriter?
+    func attach(_ kind: RaftStreamKind, _ call: ServerCall) {
+        let writer = RaftStreamWriter(kind, call, transport.server) { [weak self] in self?.detached($0) }
+        let old: RaftStreamWriter?
         switch kind {
         case .append: (old, appendWriter) = (appendWriter, writer)
         case .message: (old, messageWriter) = (messageWriter, writer)
@@ -122,7 +122,7 @@ final class Peer {
         transport.reportUnreachable(id)
     }
 
-    private func detached(_ writer: StreamWriter) {
+    private func detached(_ writer: RaftStreamWriter) {
         if appendWriter === writer {
             appendWriter = nil
         } else if messageWriter === writer {
@@ -148,7 +148,7 @@ final class Peer {
 
     // MARK: Connectivity
 
-    func readerChanged(_ reader: StreamReader, problem: String?) {
+    func readerChanged(_ reader: RaftStreamReader, problem: String?) {
         if let problem {
             if !readers.contains(where: { $0.isConnected }) { becameInactive() }
             transport.logRateLimited("stream \(reader.kind.rawValue): \(problem)", id)

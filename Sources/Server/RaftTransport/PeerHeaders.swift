@@ -14,7 +14,7 @@ struct PeerHeaders {
         static let version = "X-Server-Version"
         static let minimum = "X-Min-Cluster-Version"
         static let urls = "X-Peerurls"
-        /// Covey only: where each bucket is in the snapshot image that follows, encoded by `BoltTree.text`.
+        /// Covey only: where each bucket is in the snapshot image that follows, encoded by `BoltBucketPageRange.text`.
         static let trees = "X-Covey-Image-Trees"
     }
 
@@ -22,12 +22,12 @@ struct PeerHeaders {
     static let minimumVersion = ClusterVersion(3, 0)
     private static let absent = ClusterVersion(2, 0)
 
-    let identity: LogIdentity
+    let identity: WALMemberIdentity
     let versionText: String
     private let version: ClusterVersion
     private let urls: String
 
-    init(_ identity: LogIdentity, version text: String, urls: [String]) {
+    init(_ identity: WALMemberIdentity, version text: String, urls: [String]) {
         guard let version = ClusterVersion(text) else { unreachable("server version \(text)") }
         self.identity = identity
         versionText = text
@@ -45,7 +45,7 @@ struct PeerHeaders {
         return fields
     }
 
-    enum Verdict: Equatable {
+    enum HeaderCheckResult: Equatable {
         case good
         /// Respond with status 412 and this text.
         case refused(String)
@@ -56,7 +56,7 @@ struct PeerHeaders {
     static let incompatible = "incompatible version"
     static let otherCluster = "cluster ID mismatch"
 
-    func check(_ request: HTTPRequest) -> Verdict {
+    func check(_ request: HTTPRequest) -> HeaderCheckResult {
         guard let server = Self.version(request.header("x-server-version")),
             let minimum = Self.version(request.header("x-min-cluster-version"))
         else { return .abort }

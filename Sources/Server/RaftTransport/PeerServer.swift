@@ -17,12 +17,12 @@ extension PeerTransport {
     var clusterHeader: [(name: String, value: String)] { [(PeerHeaders.Name.cluster, "\(identity.cluster)")] }
 
     /// Called when a request's headers have arrived. Either responds immediately, or returns the receiver for the body.
-    func serve(_ request: HTTPRequest, _ call: Call) -> (any HTTPBodyReceiver)? {
+    func serve(_ request: HTTPRequest, _ call: ServerCall) -> (any HTTPBodyReceiver)? {
         let path = request.path
         switch path {
         case "/raft":
             guard allow("POST", request, call), check(request, call, clusterHeader) else { return nil }
-            return gather(call, max: PeerTransport.messageBytesMax) { [self] in posted($0, call) }
+            return bufferBody(call, max: PeerTransport.messageBytesMax) { [self] in posted($0, call) }
         case "/raft/snapshot":
             guard allow("POST", request, call), check(request, call, clusterHeader) else { return nil }
             return openSnapshot(request, call)
@@ -40,14 +40,14 @@ extension PeerTransport {
 
     // MARK: Checks
 
-    private func allow(_ method: String, _ request: HTTPRequest, _ call: Call, says: Bool = true) -> Bool {
+    private func allow(_ method: String, _ request: HTTPRequest, _ call: ServerCall, says: Bool = true) -> Bool {
         if request.method == method { return true }
         server.respond(call, .error(405, "Method Not Allowed"), says ? [("Allow", method)] : [])
         return false
     }
 
     /// Checks the version and cluster ID headers. An unknown sender that passes is added as a remote, so that Raft can respond to it.
-    private func check(_ request: HTTPRequest, _ call: Call, _ headers: [(name: String, value: String)]) -> Bool {
+    private func check(_ request: HTTPRequest, _ call: ServerCall, _ headers: [(name: String, value: String)]) -> Bool {
         switch self.headers.check(request) {
         case .abort:
             server.abort(call)
@@ -67,7 +67,7 @@ extension PeerTransport {
         addRemote(sender.id, urls: sender.urls)
     }
 
-    private func gather(_ call: Call, max: Int, _ done: @escaping (Bytes) -> Void) -> any HTTPBodyReceiver {
+    private func bufferBody(_ call: ServerCall, max: Int, _ done: @escaping (Bytes) -> Void) -> any HTTPBodyReceiver {
         BufferedBody(max: max, done) { [self] in
             server.respond(call, .error(413, "request body is larger than \(max) bytes"), [])
         }
@@ -75,15 +75,15 @@ extension PeerTransport {
 
     // MARK: Messages
 
-    private func posted(_ body: Bytes, _ call: Call) {
+    private func posted(_ body: Bytes, _ call: ServerCall) {
         let message: Message
         do throws(PeerWireError) {
-            message = try MessageCodec.decode(body.rawSpan)
-        } catch .foreignKind {
+            message = try RaftMessageCodec.decode(body.rawSpan)
+        } catch .unknownMessageKind {
             return server.respond(call, .error(500, "error processing raft message"), clusterHeader)
         } catch { return server.respond(call, .error(400, "error unmarshalling raft message"), clusterHeader) }
         peers[message.from]?.counters?.receivedBytes.increment(by: body.count)
-        if let problem = problem(message) {
+        if let problem = rejection(message) {
             let response: PeerEndpointResponse =
                 problem == .removed ? .error(403, problem.text) : .error(500, "error processing raft message")
             return server.respond(call, response, clusterHeader)
@@ -96,14 +96,14 @@ extension PeerTransport {
         server.respond(call, status: 204, headers: clusterHeader, body: [])
     }
 
-    private func openSnapshot(_ request: HTTPRequest, _ call: Call) -> (any HTTPBodyReceiver)? {
+    private func openSnapshot(_ request: HTTPRequest, _ call: ServerCall) -> (any HTTPBodyReceiver)? {
         guard snapshotsUnderWay.count < SnapshotReceiver.concurrencyMax else {
             server.respond(call, .error(500, "failed to save KV snapshot (too many at once)"), clusterHeader)
             return nil
         }
         snapshotsSeen += 1
         let sink: any SnapshotSink
-        if let store = settings.storePath, let trees = request.header("x-covey-image-trees").flatMap({ BoltTree.parse($0) }) {
+        if let store = settings.storePath, let trees = request.header("x-covey-image-trees").flatMap({ BoltBucketPageRange.parse($0) }) {
             sink = SnapshotStoreSink(
                 "\(store).incoming-\(snapshotsSeen)", trees, sums: settings.storeHasChecksums, checks: settings.checksDatabases)
         } else {
@@ -118,13 +118,13 @@ extension PeerTransport {
 
     // MARK: Streams
 
-    private func openStream(_ path: String, _ request: HTTPRequest, _ call: Call) {
+    private func openStream(_ path: String, _ request: HTTPRequest, _ call: ServerCall) {
         guard allow("GET", request, call) else { return }
         let own = [(name: PeerHeaders.Name.version, value: headers.versionText)] + clusterHeader
         guard check(request, call, own) else { return }
         func refuse(_ status: Int, _ text: String) { server.respond(call, .error(status, text), own) }
         let parts = path.split(separator: "/", omittingEmptySubsequences: false)
-        guard parts.count == 5, let kind = StreamKind(rawValue: String(parts[3])) else { return refuse(404, "invalid path") }
+        guard parts.count == 5, let kind = RaftStreamKind(rawValue: String(parts[3])) else { return refuse(404, "invalid path") }
         guard let id = MemberID(hexadecimal: parts[4]) else { return refuse(404, "invalid from") }
         if owner?.isRemoved(id) == true { return refuse(410, "removed member") }
         guard let peer = peers[id], !peer.isRemote else {
@@ -138,7 +138,7 @@ extension PeerTransport {
 
     // MARK: Other endpoints
 
-    private func routeEndpoint(_ path: String, _ request: HTTPRequest, _ call: Call) -> (any HTTPBodyReceiver)? {
+    private func routeEndpoint(_ path: String, _ request: HTTPRequest, _ call: ServerCall) -> (any HTTPBodyReceiver)? {
         switch path {
         case "/members":
             if allow("GET", request, call) { dispatch(.members, call, clusterHeader) }
@@ -147,20 +147,21 @@ extension PeerTransport {
         case "/downgrade/enabled":
             guard allow("GET", request, call) else { return nil }
             // The response may be asynchronous, so return a body receiver to keep the call open.
-            return gather(call, max: PeerTransport.endpointBodyBytesMax) { [self] _ in dispatch(.downgradeEnabled, call, clusterHeader) }
+            return bufferBody(call, max: PeerTransport.endpointBodyBytesMax) { [self] _ in dispatch(.downgradeEnabled, call, clusterHeader)
+            }
         case "/members/hashkv":
             guard allow("GET", request, call) else { return nil }
             if let cluster = request.header("x-etcd-cluster-id"), !cluster.isEmpty, cluster != "\(identity.cluster)" {
                 server.respond(call, .error(412, PeerHeaders.otherCluster), clusterHeader)
                 return nil
             }
-            return gather(call, max: PeerTransport.endpointBodyBytesMax) { [self] in dispatch(.hashKV(body: $0), call, clusterHeader) }
+            return bufferBody(call, max: PeerTransport.endpointBodyBytesMax) { [self] in dispatch(.hashKV(body: $0), call, clusterHeader) }
         case "/leases":
             guard allow("POST", request, call, says: false) else { return nil }
-            return gather(call, max: PeerTransport.endpointBodyBytesMax) { [self] in dispatch(.leaseKeepAlive(body: $0), call, []) }
+            return bufferBody(call, max: PeerTransport.endpointBodyBytesMax) { [self] in dispatch(.leaseKeepAlive(body: $0), call, []) }
         case "/leases/internal":
             guard allow("POST", request, call, says: false) else { return nil }
-            return gather(call, max: PeerTransport.endpointBodyBytesMax) { [self] body in
+            return bufferBody(call, max: PeerTransport.endpointBodyBytesMax) { [self] body in
                 // Reject an empty body explicitly. Old etcd members drop the connection on it.
                 if body.isEmpty { return server.respond(call, .error(400, "error unmarshalling request"), []) }
                 dispatch(.leaseTimeToLive(body: body), call, [])
@@ -171,7 +172,7 @@ extension PeerTransport {
                 server.respond(call, .error(412, PeerHeaders.otherCluster), clusterHeader)
                 return nil
             }
-            return gather(call, max: 256) { [self] body in
+            return bufferBody(call, max: 256) { [self] body in
                 let page: PeerEndpoint =
                     switch path {
                     case "/covey/revisions": .revisions(body: body)
@@ -187,7 +188,8 @@ extension PeerTransport {
                 server.respond(call, .error(404, "member \(text) not found in cluster"), clusterHeader)
                 return nil
             }
-            return gather(call, max: PeerTransport.endpointBodyBytesMax) { [self] _ in dispatch(.promote(MemberID(id)), call, clusterHeader)
+            return bufferBody(call, max: PeerTransport.endpointBodyBytesMax) { [self] _ in
+                dispatch(.promote(MemberID(id)), call, clusterHeader)
             }
         default: server.respond(call, .error(404, "404 page not found"), [])
         }
@@ -195,14 +197,14 @@ extension PeerTransport {
     }
 
     /// Passes a request to the owner, which may respond asynchronously. The response is dropped if the transport no longer exists.
-    private func dispatch(_ page: PeerEndpoint, _ call: Call, _ headers: [(name: String, value: String)]) {
+    private func dispatch(_ page: PeerEndpoint, _ call: ServerCall, _ headers: [(name: String, value: String)]) {
         guard let owner else { return server.abort(call) }
         owner.serveEndpoint(page) { [weak self] in self?.server.respond(call, $0, headers) }
     }
 }
 
 extension HTTPServer {
-    func respond(_ call: Call, _ response: PeerEndpointResponse, _ headers: [(name: String, value: String)]) {
+    func respond(_ call: ServerCall, _ response: PeerEndpointResponse, _ headers: [(name: String, value: String)]) {
         var all = [(name: "Content-Type", value: response.contentType)]
         if response.contentType == PeerEndpointResponse.errorType { all.append(("X-Content-Type-Options", "nosniff")) }
         respond(call, status: response.status, headers: all + headers, body: response.body)

@@ -53,7 +53,7 @@ package final class PeerTransport {
     package static let heartbeatInterval: UInt64 = 1_666_000_000
 
     package let loop: EventLoop
-    package let identity: LogIdentity
+    package let identity: WALMemberIdentity
     let settings: Settings
     /// The server on the peer port. gRPC services that should be available there too must be registered before `listen`.
     package let server: HTTPServer
@@ -65,7 +65,7 @@ package final class PeerTransport {
 
     let headers: PeerHeaders
     let client: HTTP1Client
-    weak var owner: (any PeerTransportOwner)?
+    weak var owner: (any PeerTransportDelegate)?
     private let tlsServer: TLSContext?
     private let resolver: DNSResolver
     private var listeners: [Listener] = []
@@ -79,9 +79,9 @@ package final class PeerTransport {
     private var unreachables: [MemberID] = []
     private var removalReported = false
     /// When each message was last logged; see `logRateLimited`.
-    private var notes: [String: UInt64] = [:]
-    private static let noteInterval: UInt64 = 30_000_000_000
-    private static let notesMax = 256
+    private var lastLoggedAt: [String: UInt64] = [:]
+    private static let logInterval: UInt64 = 30_000_000_000
+    private static let loggedMessagesMax = 256
 
     /// The threads that read outgoing snapshots and write incoming ones, created on first use.
     lazy var scans = Worker(name: "peer-scan")
@@ -92,8 +92,8 @@ package final class PeerTransport {
     package var largestSnapshotAhead = 0
 
     package init(
-        loop: EventLoop, identity: LogIdentity, settings: Settings, tlsServer: TLSContext? = nil,
-        tlsClient: TLSContext? = nil, owner: any PeerTransportOwner
+        loop: EventLoop, identity: WALMemberIdentity, settings: Settings, tlsServer: TLSContext? = nil,
+        tlsClient: TLSContext? = nil, owner: any PeerTransportDelegate
     ) {
         self.loop = loop
         self.identity = identity
@@ -130,7 +130,7 @@ package final class PeerTransport {
         for address in try target.addresses() {
             let listener = try Listener(
                 address, loop: loop, share: .peers,
-                makeRoom: { [weak self] newcomer in
+                freeDescriptor: { [weak self] newcomer in
                     self.map { HTTPServer.evictConnections(in: [$0.server] + $0.otherServers(), for: newcomer) } ?? false
                 },
                 report: { [weak self] in self?.report(.warn, $0, []) },
@@ -224,7 +224,7 @@ package final class PeerTransport {
     }
 
     /// Sends a snapshot. `owner.snapshotSent` is always called afterwards, on success or failure.
-    package func sendSnapshot(_ message: Message, database: any DatabaseSource) {
+    package func sendSnapshot(_ message: Message, database: any SnapshotDatabaseSource) {
         invariant(message.kind == .snapshot && message.snapshot != nil, "a snapshot to \(message.to)")
         guard !isStopped else { return }
         guard let peer = peers[message.to] else { return reportSnapshot(message.to, ok: false) }
@@ -233,7 +233,7 @@ package final class PeerTransport {
 
     /// Sends a small request to a member's peer URL, for example about a promotion, a lease or a hash.
     package func fetch(_ request: PeerRequest, _ done: @escaping (PeerResult) -> Void) {
-        PeerFetch.start(request, client, done)
+        PeerHTTPClient.start(request, client, done)
     }
 
     private func scheduleHeartbeats() {
@@ -246,7 +246,7 @@ package final class PeerTransport {
 
     // MARK: Delivery to the owner
 
-    enum Problem: Equatable {
+    enum MessageRejection: Equatable {
         case removed, notForUs, noSender
 
         var text: String {
@@ -259,7 +259,7 @@ package final class PeerTransport {
     }
 
     /// Why a message must not be passed to Raft; nil if it is acceptable.
-    func problem(_ message: Message) -> Problem? {
+    func rejection(_ message: Message) -> MessageRejection? {
         if message.from == .none { return .noSender }
         if message.to != identity.member { return .notForUs }
         return owner?.isRemoved(message.from) == true ? .removed : nil
@@ -269,11 +269,11 @@ package final class PeerTransport {
     func deliver(_ message: Message) {
         guard !isStopped else { return }
         if message.kind == .snapshot { return logRateLimited("a snapshot without its database", message.from) }
-        if let problem = problem(message) { return logRateLimited("message dropped: \(problem.text)", message.from) }
+        if let problem = rejection(message) { return logRateLimited("message dropped: \(problem.text)", message.from) }
         owner?.received(message)
     }
 
-    func handOver(_ message: Message, _ database: ReceivedDatabase) { owner?.receivedSnapshot(message, database) }
+    func deliverSnapshot(_ message: Message, _ database: ReceivedSnapshotDatabase) { owner?.receivedSnapshot(message, database) }
 
     /// Reports to the owner that messages to a member were lost: in the next loop iteration, and once for all losses in this one.
     func reportUnreachable(_ id: MemberID) {
@@ -317,9 +317,9 @@ package final class PeerTransport {
     /// Logs the same text at most every half minute, because problems between members tend to repeat ten times a second.
     func logRateLimited(_ text: String, _ id: String?) {
         let key = "\(id ?? "") \(text)"
-        if let last = notes[key], loop.now < last + PeerTransport.noteInterval { return }
-        if notes.count >= PeerTransport.notesMax { notes = [:] }
-        notes[key] = loop.now
+        if let last = lastLoggedAt[key], loop.now < last + PeerTransport.logInterval { return }
+        if lastLoggedAt.count >= PeerTransport.loggedMessagesMax { lastLoggedAt = [:] }
+        lastLoggedAt[key] = loop.now
         report(.warn, text, id.map { [("remote-peer-id", $0)] } ?? [])
     }
 

@@ -12,7 +12,7 @@ protocol SnapshotSink: AnyObject, Sendable {
     func finish() throws(PeerFailure)
     func remove()
     /// The finished database; valid after `finish`.
-    var result: ReceivedDatabase { get }
+    var result: ReceivedSnapshotDatabase { get }
 }
 
 /// Writes the image to a file as it arrives, because the pages from etcd members come in no useful order.
@@ -51,9 +51,9 @@ final class SnapshotFileSink: SnapshotSink, @unchecked Sendable {
         descriptor = -1
         // Validate the image now: once Raft has accepted the snapshot, the member cannot go back to its own store.
         guard checks else { return }
-        var check = RecordCheck()
-        do throws(ImageLoadError) {
-            try ImageLoad.verify(path) { table, key, value in check.problem(table, key, value) }
+        var check = StoreRecordValidator()
+        do throws(BoltImageImportError) {
+            try BoltImageImporter.verify(path) { table, key, value in check.problem(table, key, value) }
         } catch { throw PeerFailure(description: "\(error)") }
     }
 
@@ -63,7 +63,7 @@ final class SnapshotFileSink: SnapshotSink, @unchecked Sendable {
         FileSystem.removeBestEffort(path)
     }
 
-    var result: ReceivedDatabase { .image(path: path) }
+    var result: ReceivedSnapshotDatabase { .image(path: path) }
 
     private func failed(_ call: String) -> PeerFailure { PeerFailure(description: "\(SystemError(call, path))") }
 

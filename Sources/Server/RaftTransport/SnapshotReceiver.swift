@@ -19,7 +19,7 @@ package final class SnapshotReceiver: HTTPBodyReceiver {
     static let aheadLow = 2 << 20
 
     private unowned let transport: PeerTransport
-    private let call: Call
+    private let call: ServerCall
     private let sink: any SnapshotSink
     private var prefix: Bytes = []
     private var message: Message?
@@ -33,7 +33,7 @@ package final class SnapshotReceiver: HTTPBodyReceiver {
     private var chunk: Bytes = []
     private static let chunkBytes = 256 << 10
 
-    init(_ transport: PeerTransport, _ call: Call, _ sink: any SnapshotSink) {
+    init(_ transport: PeerTransport, _ call: ServerCall, _ sink: any SnapshotSink) {
         self.transport = transport
         self.call = call
         self.sink = sink
@@ -74,13 +74,13 @@ package final class SnapshotReceiver: HTTPBodyReceiver {
         let message: Message
         let prefix = prefix
         do throws(PeerWireError) {
-            message = try MessageCodec.decode(prefix.rawSpan.extracting(8..<prefix.count))
-        } catch .foreignKind {
+            message = try RaftMessageCodec.decode(prefix.rawSpan.extracting(8..<prefix.count))
+        } catch .unknownMessageKind {
             return refuse(400, "wrong raft message type")
         } catch { return refuse(400, "failed to decode raft message (\(error))") }
         self.prefix = []
         guard message.kind == .snapshot else { return refuse(400, "wrong raft message type") }
-        if let problem = transport.problem(message) {
+        if let problem = transport.rejection(message) {
             return refuse(problem == .removed ? 403 : 500, "failed to process raft message (\(problem.text))")
         }
         self.message = message
@@ -124,7 +124,7 @@ package final class SnapshotReceiver: HTTPBodyReceiver {
             end()
             counters?.successes.increment()
             counters?.duration.observe(nanoseconds: transport.loop.now - startedAt)
-            transport.handOver(message, sink.result)
+            transport.deliverSnapshot(message, sink.result)
             transport.server.respond(call, status: 204, headers: transport.clusterHeader, body: [])
         }
     }

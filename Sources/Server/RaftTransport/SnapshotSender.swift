@@ -19,7 +19,7 @@ final class SnapshotSender: HTTP1ResponseHandler, HTTP1BodySource {
 
     private unowned let peer: Peer
     /// The database being sent. Set to nil once it has been read, so that the store can reuse its pages.
-    private var database: (any DatabaseSource)?
+    private var database: (any SnapshotDatabaseSource)?
     private var prefix: Bytes
     private let origin: HTTPOrigin
     private var call: HTTP1ClientCall?
@@ -33,7 +33,7 @@ final class SnapshotSender: HTTP1ResponseHandler, HTTP1BodySource {
     private let startedAt: UInt64
     private var lastTaken: UInt64
 
-    init(_ peer: Peer, _ message: Message, _ database: any DatabaseSource, _ origin: HTTPOrigin) {
+    init(_ peer: Peer, _ message: Message, _ database: any SnapshotDatabaseSource, _ origin: HTTPOrigin) {
         self.peer = peer
         self.database = database
         self.origin = origin
@@ -47,7 +47,7 @@ final class SnapshotSender: HTTP1ResponseHandler, HTTP1BodySource {
     func start() {
         var fields = peer.transport.headers.outgoing
         fields.append("Content-Type", "application/octet-stream")
-        if let trees = database?.trees { fields.append(PeerHeaders.Name.trees, BoltTree.text(trees)) }
+        if let trees = database?.trees { fields.append(PeerHeaders.Name.trees, BoltBucketPageRange.text(trees)) }
         var request = HTTP1ClientRequest("POST", "/raft/snapshot", fields: fields, body: .source(self))
         request.usesPool = false
         request.inactivityTimeout = SnapshotSender.responseTimeout
@@ -104,7 +104,7 @@ final class SnapshotSender: HTTP1ResponseHandler, HTTP1BodySource {
         }
     }
 
-    private static func readChunks(_ database: any DatabaseSource, _ count: Int) -> Result<[Bytes], PeerFailure> {
+    private static func readChunks(_ database: any SnapshotDatabaseSource, _ count: Int) -> Result<[Bytes], PeerFailure> {
         var chunks: [Bytes] = []
         do {
             while chunks.count < count, let chunk = try database.next(chunkBytes) { chunks.append(chunk) }

@@ -1,5 +1,5 @@
 // Builds a store directly from an incoming snapshot image. The data is thus written once, instead of being written to a file, synced, read,
-// and written again. This needs the locations of the buckets in advance (`BoltTree`), which only Covey members send.
+// and written again. This needs the locations of the buckets in advance (`BoltBucketPageRange`), which only Covey members send.
 
 import Formats
 import LMDB
@@ -13,23 +13,23 @@ import WAL
 final class SnapshotStoreSink: SnapshotSink, @unchecked Sendable {
     private let directory: String
     private let sums: Bool
-    private var stream: BoltStream
-    private var load: BulkLoad?
-    private var check: RecordCheck?
+    private var stream: BoltStreamReader
+    private var load: StoreBulkLoader?
+    private var check: StoreRecordValidator?
 
     /// `sums`: whether its records get checksums.
-    init(_ directory: String, _ trees: [BoltTree], sums: Bool, checks: Bool) {
-        check = checks ? RecordCheck() : nil
+    init(_ directory: String, _ trees: [BoltBucketPageRange], sums: Bool, checks: Bool) {
+        check = checks ? StoreRecordValidator() : nil
         self.directory = directory
         self.sums = sums
-        stream = BoltStream(trees)
+        stream = BoltStreamReader(trees)
     }
 
-    var result: ReceivedDatabase { .store(directory: directory) }
+    var result: ReceivedSnapshotDatabase { .store(directory: directory) }
 
     func write(_ bytes: Bytes) throws(PeerFailure) {
         try mappingErrors { () throws in
-            let load = try self.load ?? BulkLoad(directory, sums: sums)
+            let load = try self.load ?? StoreBulkLoader(directory, sums: sums)
             self.load = load
             var failure: StoreError?
             try stream.feed(bytes.rawSpan) { bucket, key, value throws(BoltDamage) in

@@ -34,15 +34,15 @@ package struct AppendStreamEncoder {
             bytes.append(1)
             bytes.appendBigEndian64(UInt64(message.entries.count))
             for entry in message.entries {
-                bytes.appendBigEndian64(UInt64(MessageCodec.size(entry)))
-                MessageCodec.append(entry, to: &bytes)
+                bytes.appendBigEndian64(UInt64(RaftMessageCodec.size(entry)))
+                RaftMessageCodec.append(entry, to: &bytes)
             }
             bytes.appendBigEndian64(message.commit)
             position.index += LogIndex(message.entries.count)
         } else {
             bytes.append(2)
-            bytes.appendBigEndian64(UInt64(MessageCodec.size(message)))
-            MessageCodec.append(message, to: &bytes)
+            bytes.appendBigEndian64(UInt64(RaftMessageCodec.size(message)))
+            RaftMessageCodec.append(message, to: &bytes)
             position.note(message)
         }
     }
@@ -69,7 +69,7 @@ package struct AppendStreamDecoder {
     private let from: MemberID
     private let to: MemberID
     private let frameBytesMax: Int
-    private var gatherer = FrameAssembler()
+    private var assembler = FrameAssembler()
     private var need = 1
     private var state = State.type
     private var position = AppendPosition()
@@ -88,11 +88,11 @@ package struct AppendStreamDecoder {
         if bytes.byteCount == 0 { return }
         // Move the frame assembler out of `self` during the call, so that `step` can mutate the other properties.
         var gatherer = FrameAssembler()
-        swap(&gatherer, &self.gatherer)
+        swap(&gatherer, &self.assembler)
         var need = self.need
         try gatherer.feed(bytes, need: &need) { chunk throws(PeerWireError) in try step(chunk, deliver) }
         self.need = need
-        swap(&gatherer, &self.gatherer)
+        swap(&gatherer, &self.assembler)
     }
 
     /// Reads one chunk, and returns the length of the next.
@@ -110,7 +110,7 @@ package struct AppendStreamDecoder {
             state = .entry(rest: rest)
             return size
         case .entry(let rest):
-            entries.append(try MessageCodec.decodeEntry(chunk))
+            entries.append(try RaftMessageCodec.decodeEntry(chunk))
             return expectEntry(rest: rest - 1)
         case .commit:
             try finishFast(commit: chunk.bigEndian64, deliver)
@@ -121,7 +121,7 @@ package struct AppendStreamDecoder {
             state = .message
             return size
         case .message:
-            let message = try MessageCodec.decode(chunk)
+            let message = try RaftMessageCodec.decode(chunk)
             guard message.kind == .append else { throw .notAnAppend }
             position.note(message)
             deliver(message)
@@ -157,7 +157,7 @@ package struct AppendStreamDecoder {
             .append, to: to, from: from, term: position.term, logTerm: position.term, index: position.index,
             entries: entries, commit: commit)
         entries = []
-        try MessageCodec.checkOrder(message)
+        try RaftMessageCodec.checkOrder(message)
         position.note(message)
         deliver(message)
     }

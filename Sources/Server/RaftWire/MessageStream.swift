@@ -7,8 +7,8 @@ import Raft
 
 package enum MessageStreamEncoder {
     package static func append(_ message: Message, to bytes: inout Bytes) {
-        bytes.appendBigEndian64(UInt64(MessageCodec.size(message)))
-        MessageCodec.append(message, to: &bytes)
+        bytes.appendBigEndian64(UInt64(RaftMessageCodec.size(message)))
+        RaftMessageCodec.append(message, to: &bytes)
     }
 
     package static func appendLinkHeartbeat(to bytes: inout Bytes) {
@@ -19,7 +19,7 @@ package enum MessageStreamEncoder {
 package struct MessageStreamDecoder {
     package static let frameBytesMax = 512 << 20
 
-    private var gatherer = FrameAssembler()
+    private var assembler = FrameAssembler()
     private var need = 8
     private var inBody = false
     private let frameBytesMax: Int
@@ -32,7 +32,7 @@ package struct MessageStreamDecoder {
         _ bytes: RawSpan, foreign: (PeerWireError) -> Void = { _ in }, _ deliver: (Message) -> Void
     ) throws(PeerWireError) {
         if bytes.byteCount == 0 { return }
-        try gatherer.feed(bytes, need: &need) { chunk throws(PeerWireError) in
+        try assembler.feed(bytes, need: &need) { chunk throws(PeerWireError) in
             if !inBody {
                 let length = chunk.bigEndian64
                 guard length <= UInt64(frameBytesMax) else { throw .tooLarge(length, limit: frameBytesMax) }
@@ -41,10 +41,10 @@ package struct MessageStreamDecoder {
             }
             inBody = false
             do throws(PeerWireError) {
-                let message = try MessageCodec.decode(chunk)
-                if !MessageCodec.isLinkHeartbeat(message) { deliver(message) }
+                let message = try RaftMessageCodec.decode(chunk)
+                if !RaftMessageCodec.isLinkHeartbeat(message) { deliver(message) }
             } catch {
-                guard case .foreignKind = error else { throw error }
+                guard case .unknownMessageKind = error else { throw error }
                 foreign(error)
             }
             return 8

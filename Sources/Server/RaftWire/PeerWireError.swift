@@ -5,7 +5,7 @@ import Protobuf
 package enum PeerWireError: Error, Equatable, CustomStringConvertible {
     case malformed(WireError)
     /// A message of an unknown kind, or of one that is never sent. The frame is complete, so the stream can continue.
-    case foreignKind(UInt64)
+    case unknownMessageKind(UInt64)
     case entryKind(UInt64)
     /// The entries of an append are not consecutive, or one has a later term than the message.
     case entryOrder
@@ -20,7 +20,7 @@ package enum PeerWireError: Error, Equatable, CustomStringConvertible {
     package var description: String {
         switch self {
         case .malformed(let error): "\(error)"
-        case .foreignKind(let kind): "message of type \(kind), which is not valid between members"
+        case .unknownMessageKind(let kind): "message of type \(kind), which is not valid between members"
         case .entryKind(let kind): "entry of unknown type \(kind)"
         case .entryOrder: "entries are not consecutive"
         case .snapshotMissing: "snapshot message without a snapshot"

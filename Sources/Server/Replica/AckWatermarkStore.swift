@@ -64,7 +64,7 @@ final class AckWatermarkStore {
     }
 
     /// The watermark that a restarting member recorded earlier; nil if there is no file or it belongs to another member.
-    static func read(_ path: String, _ identity: LogIdentity) throws(BootError) -> AckWatermark? {
+    static func read(_ path: String, _ identity: WALMemberIdentity) throws(BootError) -> AckWatermark? {
         guard !path.isEmpty, let line = try lines(of: path).first, line.count == 6, line[0] == identity.cluster.rawValue,
             line[1] == identity.member.rawValue
         else { return nil }
@@ -162,7 +162,7 @@ final class AckWatermarkStore {
     func begin() {
         let all = others
         // A sole voter campaigns without waiting for the watermarks that its learners hold.
-        guard !all.isEmpty, !member.isAlone, member.transport != nil else { return }
+        guard !all.isEmpty, !member.isOnlyVoter, member.transport != nil else { return }
         member.raft.isCampaignPaused = true
         for other in all { exchange(other) }
         member.loop.schedule(after: member.settings.electionTimeout) { [weak self] in self?.stopWaiting() }
@@ -203,7 +203,7 @@ final class AckWatermarkStore {
 
     /// Defers a vote request until watermarks have been exchanged with the candidate, which may know that this member has lost data.
     /// Returns true if the message was deferred.
-    func holds(_ message: Message) -> Bool {
+    func defersVote(_ message: Message) -> Bool {
         guard message.kind == .vote || message.kind == .preVote, !responded.contains(message.from),
             let candidate = others.first(where: { $0.id == message.from })
         else { return false }

@@ -22,7 +22,7 @@ package struct DataOwnershipCheck: Sendable {
     package init() {}
 
     /// Nil when the data belongs to this member.
-    package func mismatch(_ found: LogIdentity, _ members: Membership) -> String? {
+    package func mismatch(_ found: WALMemberIdentity, _ members: Membership) -> String? {
         let owner = members[found.member]
         guard isForeign(found, owner, members) else { return nil }
         return "\(directory) holds the data of \(Self.describe(found.member, owner)) in cluster \(found.cluster), and this server is to be "
@@ -30,7 +30,7 @@ package struct DataOwnershipCheck: Sendable {
             + "fetch everything from the others: covey member rebuild \(name), or remove it and add it again with an empty directory"
     }
 
-    private func isForeign(_ found: LogIdentity, _ owner: MemberRecord?, _ members: Membership) -> Bool {
+    private func isForeign(_ found: WALMemberIdentity, _ owner: MemberRecord?, _ members: Membership) -> Bool {
         if let cluster, cluster != found.cluster { return true }
         if let member { return member != found.member }
         guard let owner, owner.name != name, !owner.peerURLs.contains(where: peerURLs.contains) else { return false }

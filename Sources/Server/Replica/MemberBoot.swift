@@ -19,15 +19,15 @@ package enum BootError: Error, CustomStringConvertible {
     case directory(DataDirectoryError)
     case log(LogError)
     case store(StoreError)
-    case restore(RestoreError)
-    case image(ImageLoadError)
-    case document(SnapshotDocumentError)
+    case restore(StoreLoadError)
+    case image(BoltImageImportError)
+    case document(SnapshotMembershipError)
     case disk(SystemError)
     case refused(String)
     /// The data belongs to another member; the text says what to do.
-    case foreign(String)
+    case wrongMember(String)
     /// Acknowledged data is missing, and no other member can supply it.
-    case lost(String)
+    case dataLoss(String)
 
     package var description: String {
         switch self {
@@ -38,13 +38,13 @@ package enum BootError: Error, CustomStringConvertible {
         case .image(let error): "\(error)"
         case .document(let error): "\(error)"
         case .disk(let error): "\(error)"
-        case .refused(let reason), .foreign(let reason), .lost(let reason): reason
+        case .refused(let reason), .wrongMember(let reason), .dataLoss(let reason): reason
         }
     }
 }
 
 /// The names and peer URLs of a new cluster, as given by --initial-cluster.
-package struct BootstrapCluster: Sendable {
+package struct BootstrapClusterConfiguration: Sendable {
     package var token: String
     package var members: [(name: String, peerURLs: [String])]
     package var ownName: String
@@ -61,19 +61,19 @@ package struct BootstrapCluster: Sendable {
 }
 
 /// Everything a member needs to run, opened and consistent.
-struct OpenedMember {
-    var identity: LogIdentity
+struct OpenedMemberStorage {
+    var identity: WALMemberIdentity
     var directory: DataDirectory
     var lock: DirectoryLock
     var log: DiskLog
     var store: LMDBStore
     var state: StateMachine
-    var restart: RaftNode.Restart
+    var restart: RaftNode.InitialState
     var fencedAfter: Term?
     var peerWatermarks: [MemberID: AckWatermark]
     var snapshotIndex: LogIndex
     var snapshotIndexes: [LogIndex]
-    var makeState: (LMDBStore) throws(RestoreError) -> StateMachine
+    var makeState: (LMDBStore) throws(StoreLoadError) -> StateMachine
     var openStore: (_ generation: Int) throws(StoreError) -> LMDBStore
     /// The yield point shared by every state machine that `makeState` creates.
     var yieldPoint: YieldPoint
@@ -81,7 +81,7 @@ struct OpenedMember {
 }
 
 /// The inputs for creating a state machine, which is recreated whenever a snapshot replaces the store.
-package struct StateMachineInputs {
+package struct StateMachineDependencies {
     package var settings: (inout StateMachine.Settings) -> Void
     package var hasher: any PasswordHasher
     package var signer: (any TokenSigner)?
@@ -105,7 +105,7 @@ package struct DataFormatVersions: Sendable, Equatable {
 }
 
 /// A data directory that is locked by this process, but whose member has not been opened yet.
-package struct BootDirectory {
+package struct LockedDataDirectory {
     package let directory: DataDirectory
     let lock: DirectoryLock
     let logOptions: LogOptions
@@ -132,12 +132,12 @@ package struct BootDirectory {
 
     /// Creates a member of a new cluster. Its log begins with one membership entry per member. All members with the same compatibility
     /// version, including etcd members, write exactly the same bytes.
-    package func create(_ cluster: BootstrapCluster, level: CompatibilityVersion = .standard) throws(BootError) {
+    package func create(_ cluster: BootstrapClusterConfiguration, level: CompatibilityVersion = .standard) throws(BootError) {
         let ids = cluster.ids
         guard let own = cluster.members.firstIndex(where: { $0.name == cluster.ownName }) else {
             throw .refused("couldn't find local name \"\(cluster.ownName)\" in the initial cluster configuration")
         }
-        var records: [LogEntry] = []
+        var records: [WALEntry] = []
         for (number, i) in ids.indices.sorted(by: { ids[$0] < ids[$1] }).enumerated() {
             let member = MemberRecord(id: ids[i], peerURLs: cluster.members[i].peerURLs, name: cluster.members[i].name)
             var change = RaftPB.ConfChange()
@@ -147,22 +147,22 @@ package struct BootDirectory {
             var data = change.encoded()
             // Remove the ConfChange's `id` field, which is encoded first as two bytes: its tag and a zero.
             if level.omitsBootstrapID { data.removeFirst(2) }
-            records.append(LogEntry(term: 1, index: LogIndex(number + 1), kind: 1, data: data))
+            records.append(WALEntry(term: 1, index: LogIndex(number + 1), kind: 1, data: data))
         }
         try create(
-            LogIdentity(member: ids[own], cluster: cluster.clusterID), records,
-            LogState(term: 1, vote: .none, commit: LogIndex(ids.count)))
+            WALMemberIdentity(member: ids[own], cluster: cluster.clusterID), records,
+            WALHardState(term: 1, vote: .none, commit: LogIndex(ids.count)))
     }
 
     /// Creates a member that joins an existing cluster. It only knows its identity, and gets everything else from the leader.
-    package func create(joining identity: LogIdentity) throws(BootError) { try create(identity, [], nil) }
+    package func create(joining identity: WALMemberIdentity) throws(BootError) { try create(identity, [], nil) }
 
-    private func create(_ identity: LogIdentity, _ entries: [LogEntry], _ state: LogState?) throws(BootError) {
+    private func create(_ identity: WALMemberIdentity, _ entries: [WALEntry], _ state: WALHardState?) throws(BootError) {
         var encoder = WALEncoder()
         var head: Bytes = []
         WALEncoder.appendChecksum(0, to: &head)
         encoder.append(identity, to: &head)
-        encoder.append(LogSnapshot(), to: &head)
+        encoder.append(WALSnapshotRecord(), to: &head)
         for entry in entries { encoder.append(entry, to: &head) }
         if let state { encoder.append(state, to: &head) }
         do throws(LogError) { try DiskLog.create(directory.wal, firstSegment: head, logOptions) } catch { throw .log(error) }
@@ -172,10 +172,10 @@ package struct BootDirectory {
 package enum MemberBoot {
     /// Opens the existing member in a directory.
     package static func open(
-        _ boot: BootDirectory, settings: ReplicaServer.Settings, parts: StateMachineInputs, owner: DataOwnershipCheck? = nil,
+        _ boot: LockedDataDirectory, settings: ReplicaServer.Settings, parts: StateMachineDependencies, owner: DataOwnershipCheck? = nil,
         forceNewCluster: Bool = false, damage: DamageReporter = DamageReporter(), loop: EventLoop, note: (String) -> Void = { _ in }
     ) throws(BootError) -> ReplicaServer {
-        let relay = CompletionRelay()
+        let relay = DiskCompletionRelay()
         let opened = try open(boot, parts, owner, settings.ackWatermarkFile, forceNewCluster, damage, loop, relay)
         for text in opened.notes { note(text) }
         let member = ReplicaServer(opened: opened, loop: loop, settings: settings)
@@ -184,10 +184,10 @@ package enum MemberBoot {
     }
 
     private static func open(
-        _ boot: BootDirectory, _ parts: StateMachineInputs, _ owner: DataOwnershipCheck?, _ ackWatermarkFile: String,
+        _ boot: LockedDataDirectory, _ parts: StateMachineDependencies, _ owner: DataOwnershipCheck?, _ ackWatermarkFile: String,
         _ forceNewCluster: Bool,
-        _ damage: DamageReporter, _ loop: EventLoop, _ relay: CompletionRelay
-    ) throws(BootError) -> OpenedMember {
+        _ damage: DamageReporter, _ loop: EventLoop, _ relay: DiskCompletionRelay
+    ) throws(BootError) -> OpenedMemberStorage {
         let directory = boot.directory
         var notes: [String] = []
         let log: DiskLog
@@ -212,7 +212,7 @@ package enum MemberBoot {
             if let repair = recovered.repair { notes.append("\(repair)") }
             snapshotIndexes = try directory.snap.names().map(\.index).reversed()
         } catch { throw .log(error) }
-        let mark = snapshot.map { LogSnapshot(index: $0.index, term: $0.term, confState: $0.confState) } ?? LogSnapshot()
+        let mark = snapshot.map { WALSnapshotRecord(index: $0.index, term: $0.term, confState: $0.confState) } ?? WALSnapshotRecord()
 
         var storeOptions = StoreOptions()
         storeOptions.damage = damage
@@ -225,13 +225,13 @@ package enum MemberBoot {
         parts.settings(&ownSettings)
         let stateSettings = ownSettings
         let yieldPoint = YieldPoint()
-        let makeState = { (store: LMDBStore) throws(RestoreError) -> StateMachine in
+        let makeState = { (store: LMDBStore) throws(StoreLoadError) -> StateMachine in
             try StateMachine(store, settings: stateSettings, hasher: parts.hasher, signer: parts.signer, yieldPoint: yieldPoint)
         }
         do throws(StoreError) { try LMDBStore.removeUnfinishedCopy(directory.store) } catch { throw .store(error) }
-        addSums(directory, &notes)
+        addChecksums(directory, &notes)
         let (store, state) = try openState(directory, snapshot, mark, openStore, makeState, &notes)
-        if let objection = owner?.mismatch(recovered.identity, state.membership) { throw .foreign(objection) }
+        if let objection = owner?.mismatch(recovered.identity, state.membership) { throw .wrongMember(objection) }
         do throws(SystemError) { try directory.removeLeftovers() } catch { throw .disk(error) }
         if let cluster = state.membership.version, cluster.release > stateSettings.serverVersion.release {
             throw .refused("\(HaltReason.clusterVersionAboveOwn(cluster: cluster, own: stateSettings.serverVersion))")
@@ -240,18 +240,18 @@ package enum MemberBoot {
         let entries = recovered.entries.map {
             Entry(term: $0.term, index: $0.index, kind: Entry.Kind(rawValue: UInt8(clamping: $0.kind)) ?? .normal, data: $0.data)
         }
-        var restart = RaftNode.Restart(
+        var restart = RaftNode.InitialState(
             mark: (mark.index, mark.term),
             hardState: recovered.state.map { HardState(term: $0.term, vote: $0.vote, commit: $0.commit) }, entries: entries, state)
         guard !restart.lacksCommitted else {
-            throw .lost(
+            throw .dataLoss(
                 "\(directory.wal) ends at entry \(restart.lastIndex), but entry \(restart.hardState.commit) was committed: "
                     + "the log was restored without the rest of the data, or its disk lost writes. Nothing was changed. Restore the whole "
                     + "directory, or let the member fetch all data from the others: covey member rebuild, or remove it and add it "
                     + "again with an empty directory")
         }
         guard restart.hardState.term <= RaftNode.counterMax else {
-            throw .lost(
+            throw .dataLoss(
                 "\(directory.wal) has the impossible term \(restart.hardState.term), which an earlier release took from a malformed "
                     + "message. Rebuild the member (covey member rebuild), or restore the cluster from a backup")
         }
@@ -259,12 +259,12 @@ package enum MemberBoot {
         let peerWatermarks = try AckWatermarkStore.readPeers(directory)
         if forceNewCluster {
             // --force-new-cluster deliberately discards the ack watermark and any fence.
-            try makeAlone(&restart, recovered.identity.member, state, log)
+            try applyForceNewCluster(&restart, recovered.identity.member, state, log)
         } else {
             restart.ackWatermark = try AckWatermarkStore.read(ackWatermarkFile, recovered.identity)
             restart.fencedAfter = fencedAfter
         }
-        return OpenedMember(
+        return OpenedMemberStorage(
             identity: recovered.identity, directory: directory, lock: boot.lock, log: log, store: store, state: state,
             restart: restart, fencedAfter: fencedAfter, peerWatermarks: peerWatermarks, snapshotIndex: mark.index,
             snapshotIndexes: snapshotIndexes, makeState: makeState,
@@ -273,7 +273,7 @@ package enum MemberBoot {
 
     /// After `covey finalize` has raised the format of an older directory, its store is copied once to add checksums. The store stays
     /// unchanged until there is enough free space for the copy.
-    private static func addSums(_ directory: DataDirectory, _ notes: inout [String]) {
+    private static func addChecksums(_ directory: DataDirectory, _ notes: inout [String]) {
         // Other problems with the store are reported when it is opened. It must be closed while it is copied.
         guard directory.storeHasChecksums, FileSystem.mayExist(directory.store), LMDBStore.lacksChecksums(directory.store) else { return }
         do {
@@ -288,8 +288,8 @@ package enum MemberBoot {
 
     /// Opens the store or, after a crash during snapshot installation, the received store that was about to replace it.
     private static func openState(
-        _ directory: DataDirectory, _ snapshot: SnapFile?, _ mark: LogSnapshot,
-        _ openStore: (Int) throws(StoreError) -> LMDBStore, _ makeState: (LMDBStore) throws(RestoreError) -> StateMachine,
+        _ directory: DataDirectory, _ snapshot: SnapFile?, _ mark: WALSnapshotRecord,
+        _ openStore: (Int) throws(StoreError) -> LMDBStore, _ makeState: (LMDBStore) throws(StoreLoadError) -> StateMachine,
         _ notes: inout [String]
     ) throws(BootError) -> (LMDBStore, StateMachine) {
         let image = directory.snap.imagePath(mark.index)
@@ -302,9 +302,9 @@ package enum MemberBoot {
             let store: LMDBStore
             do throws(StoreError) {
                 store = try openStore(0)
-                try LMDBStore.checkBookkeeping(directory.store)
+                try LMDBStore.checkFreeListAndTables(directory.store)
             } catch { throw .store(error) }
-            do throws(RestoreError) { return (store, try makeState(store)) } catch { throw .restore(error) }
+            do throws(StoreLoadError) { return (store, try makeState(store)) } catch { throw .restore(error) }
         }
         if FileSystem.mayExist(directory.store) {
             let opened = try open()
@@ -327,8 +327,8 @@ package enum MemberBoot {
         if FileSystem.mayExist(image) {
             new = directory.store + ".new"
             notes.append("restoring the store from the received snapshot \(image)")
-            do throws(ImageLoadError) {
-                try ImageLoad.load(image, into: new, sums: directory.storeHasChecksums)
+            do throws(BoltImageImportError) {
+                try BoltImageImporter.load(image, into: new, sums: directory.storeHasChecksums)
             } catch { throw .image(error) }
         } else {
             notes.append("replacing the store with the one received in a snapshot")
@@ -338,7 +338,7 @@ package enum MemberBoot {
             try StoreSwap.removeOld(directory.store)
         } catch { throw .disk(error) }
         let opened = try open()
-        do throws(SnapshotDocumentError) {
+        do throws(SnapshotMembershipError) {
             try opened.1.adopt(
                 snapshotDocument: snapshot.data ?? [], index: snapshot.index, term: snapshot.term)
         } catch { throw .document(error) }
@@ -355,8 +355,8 @@ package enum MemberBoot {
     }
 
     /// --force-new-cluster: turns one survivor of a cluster without a quorum into a cluster of its own, with its whole log.
-    private static func makeAlone(
-        _ restart: inout RaftNode.Restart, _ own: MemberID, _ state: StateMachine, _ log: DiskLog
+    private static func applyForceNewCluster(
+        _ restart: inout RaftNode.InitialState, _ own: MemberID, _ state: StateMachine, _ log: DiskLog
     ) throws(BootError) {
         var known = Set(state.membership.members.map(\.id))
         for entry in restart.entries where entry.kind == .confChange {
@@ -381,14 +381,14 @@ package enum MemberBoot {
             log.append(term: entry.term, index: entry.index, kind: UInt64(entry.kind.rawValue), data: entry.data)
         }
         let hard = restart.hardState
-        log.set(LogState(term: hard.term, vote: hard.vote, commit: hard.commit))
+        log.set(WALHardState(term: hard.term, vote: hard.vote, commit: hard.commit))
         do throws(LogError) { try log.sync() } catch { throw .log(error) }
     }
 }
 
 /// Forwards WAL and store completions to the member, which is created after them. None is lost, because nothing is written before the
 /// member exists.
-final class CompletionRelay: @unchecked Sendable {
+final class DiskCompletionRelay: @unchecked Sendable {
     // Set once on the main thread before the loop runs, and only read there afterwards.
     weak var member: ReplicaServer?
 }

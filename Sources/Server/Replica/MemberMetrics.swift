@@ -14,7 +14,7 @@ package struct MemberMetrics {
     package var defragmentsUnderWay = 0
     package var lateHeartbeats: UInt64 = 0
     /// The number of writes rejected with "too many requests", by the backlog that was full.
-    package var refusedWrites: [WriteBacklog: UInt64] = [:]
+    package var refusedWrites: [WriteBacklogKind: UInt64] = [:]
     /// The number of appends from the leader that were dropped because of the write backlog.
     package var refusedAppends: UInt64 = 0
     package var storeCheckedBytes: UInt64 = 0

@@ -9,7 +9,7 @@ package struct PendingProposals<Waiter> {
         var deadline: UInt64
     }
 
-    private var ids: RequestIDs
+    private var ids: RequestIDGenerator
     private var slots: [Slot?] = Array(repeating: nil, count: 1024)
     /// The id of the slot at `head`; valid while `length` > 0.
     private var firstID: UInt64 = 0
@@ -18,7 +18,7 @@ package struct PendingProposals<Waiter> {
     /// The number of requests that still have a waiter.
     package private(set) var count = 0
 
-    package init(ids: RequestIDs) { self.ids = ids }
+    package init(ids: RequestIDGenerator) { self.ids = ids }
 
     /// Registers a waiter and returns the id for its request. `deadline` uses the same clock as `expire`.
     package mutating func add(_ waiter: Waiter, deadline: UInt64) -> UInt64 {
@@ -82,7 +82,7 @@ package struct PendingProposals<Waiter> {
 
     private func index(of id: UInt64) -> Int? {
         guard length > 0 else { return nil }
-        let distance = RequestIDs.distance(from: firstID, to: id)
+        let distance = RequestIDGenerator.distance(from: firstID, to: id)
         return distance < UInt64(length) ? (head + Int(distance)) & (slots.count - 1) : nil
     }
 

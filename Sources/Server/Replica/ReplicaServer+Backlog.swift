@@ -6,7 +6,7 @@ import Linux
 import Primitives
 import Raft
 
-package enum WriteBacklog: String, CaseIterable {
+package enum WriteBacklogKind: String, CaseIterable {
     /// Proposals whose callers wait for the result.
     case proposals
     /// Bytes that are not in the log yet.
@@ -32,32 +32,32 @@ package enum WriteBacklog: String, CaseIterable {
 
 extension ReplicaServer {
     /// The backlog that is over its limit, if any. Checked on every write.
-    var backlog: WriteBacklog? {
-        if waiters.count > WriteBacklog.proposalsMax { return .proposals }
+    var backlog: WriteBacklogKind? {
+        if waiters.count > WriteBacklogKind.proposalsMax { return .proposals }
         if log.isBacklogged { return .log }
         if store.isBacklogged { return .store }
-        if raft.log.committed > state.appliedIndex + WriteBacklog.entriesMax || raft.log.waitingBytes > WriteBacklog.entryBytesMax {
+        if raft.log.committed > state.appliedIndex + WriteBacklogKind.entriesMax || raft.log.waitingBytes > WriteBacklogKind.entryBytesMax {
             return .entries
         }
         return nil
     }
 
-    func refuse(_ reply: Reply, _ backlog: WriteBacklog) {
+    func refuse(_ reply: Reply, _ backlog: WriteBacklogKind) {
         metrics.refusedWrites[backlog, default: 0] += 1
-        warnOf(backlog)
+        warnAboutBacklog(backlog)
         respond(reply, .failure(EtcdError.tooManyRequests))
     }
 
     /// Whether to ignore entries from the leader for now. It will send them again.
     func shouldDropAppend(_ message: Message) -> Bool {
-        guard message.kind == .append, !message.entries.isEmpty, raft.waitingBytes > WriteBacklog.entryBytesMax else { return false }
+        guard message.kind == .append, !message.entries.isEmpty, raft.waitingBytes > WriteBacklogKind.entryBytesMax else { return false }
         metrics.refusedAppends += 1
-        warnOf(store.isBacklogged ? .store : .entries)
+        warnAboutBacklog(store.isBacklogged ? .store : .entries)
         return true
     }
 
     /// Warns at most once in ten seconds, because the cause stays the same.
-    private func warnOf(_ backlog: WriteBacklog) {
+    private func warnAboutBacklog(_ backlog: WriteBacklogKind) {
         guard backlogLoggedAt == 0 || loop.now &- backlogLoggedAt > 10_000_000_000 else { return }
         backlogLoggedAt = loop.now
         warn(

@@ -14,7 +14,7 @@ extension ReplicaServer {
     var snapshotNeeded: LogIndex { max(snapshotNeededAt, hasNoV34Members ? legacyIndex : 0) }
 
     /// Whether the cluster has no 3.4 members and cannot get any.
-    private var hasNoV34Members: Bool { state.membership.version?.knowsMembershipRequests ?? false }
+    private var hasNoV34Members: Bool { state.membership.version?.supportsV3MembershipRequests ?? false }
 
     func versionChanged(to version: ClusterVersion, from former: ClusterVersion?, at index: LogIndex) {
         report(
@@ -43,7 +43,7 @@ extension ReplicaServer {
 
     /// Called at every heartbeat. Drops v2 entries, which crash 3.7 members, from memory so that a leader cannot send them to a new member.
     /// Active followers already have them, so this does not force a snapshot transfer.
-    func forgetLegacyEntries() {
+    func compactLegacyEntries() {
         guard legacyIndex >= raft.firstIndex, hasNoV34Members, !keepsLog, legacyIndex <= min(storedIndex, raft.appliedIndex),
             raft.peerStatus.allSatisfy({ $0.match >= legacyIndex || !$0.isRecentlyActive })
         else { return }
@@ -52,5 +52,5 @@ extension ReplicaServer {
 }
 
 extension Entry {
-    var isLegacy: Bool { kind == .normal && (data.map { LegacyEntry.isLegacy($0.rawSpan) } ?? false) }
+    var isLegacy: Bool { kind == .normal && (data.map { V2RequestEntry.isLegacy($0.rawSpan) } ?? false) }
 }

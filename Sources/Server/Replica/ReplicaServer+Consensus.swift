@@ -1,6 +1,6 @@
 // Executes the actions that `MemberCore` returns, in order: WAL writes, sends and applies.
 //
-// A leader sends entries before its own sync, so that its disk works in parallel with its followers'. SyncPolicy decides which
+// A leader sends entries before its own sync, so that its disk works in parallel with its followers'. WALSyncPolicy decides which
 // thread syncs.
 
 import Formats
@@ -29,7 +29,7 @@ extension ReplicaServer {
     private func perform(_ action: MemberCore.Action) {
         switch action {
         case .persistFencing: do throws(SystemError) { try ackWatermarks.persistFence() } catch { halt("\(error)") }
-        case .followLeader(let leader): leadershipChanged(leader)
+        case .leadershipChanged(let leader): leadershipChanged(leader)
         case .accept(let snapshot): accept(snapshot)
         case .write(let entries, let hardState): write(entries, hardState)
         case .send(let messages): send(messages)
@@ -43,7 +43,7 @@ extension ReplicaServer {
         for entry in entries {
             log.append(term: entry.term, index: entry.index, kind: UInt64(entry.kind.rawValue), data: entry.data)
         }
-        if let hardState { log.set(LogState(term: hardState.term, vote: hardState.vote, commit: hardState.commit)) }
+        if let hardState { log.set(WALHardState(term: hardState.term, vote: hardState.vote, commit: hardState.commit)) }
     }
 
     /// Writes what must be durable, and sends the messages.
@@ -63,7 +63,7 @@ extension ReplicaServer {
         let hadLeader = metrics.leader != .none
         metrics.leader = soft.leader
         if hasStopped { report("stopped leading", [("term", "\(raft.term)")]) }
-        formerOffered = core.proposals.first?.started ?? loop.now &+ 1
+        formerLeaderCutoff = core.proposals.first?.started ?? loop.now &+ 1
         if soft.leader == .none {
             if leaderlessSince == 0 { leaderlessSince = loop.now }
             if hadLeader { journal(.warn, .lostLeader, [("term", "\(raft.term)")]) }
@@ -82,7 +82,7 @@ extension ReplicaServer {
     /// Fails the proposals that were sent to former leaders, so that their callers need not wait for the whole timeout. Called when the
     /// first entry of a new term is applied. It waits half an election timeout first, for proposals that are still in transit.
     private func expireProposalsOfFormerLeaders() {
-        let bound = formerOffered
+        let bound = formerLeaderCutoff
         guard bound > 0, waiters.count > 0 else { return }
         loop.schedule(after: settings.electionTimeout / 2) { [weak self] in
             guard let self, !isStopped else { return }
@@ -107,7 +107,7 @@ extension ReplicaServer {
         let start = Linux.Clock.monotonic()
         do throws(LogError) { try log.sync() } catch { return halt("\(error)") }
         let took = Linux.Clock.monotonic() - start
-        lastSync = SyncTiming(took: took, ended: start + took)
+        lastSync = WALSyncTiming(took: took, ended: start + took)
         iterationTimes.note("fdatasync of the log", took)
         syncPolicy.note(took)
         checkSyncDuration(took)
@@ -121,11 +121,11 @@ extension ReplicaServer {
 
     /// Logs every sync that takes over a second, and at most once a minute that the average is over 50 ms.
     private func checkSyncDuration(_ took: UInt64) {
-        usualSync = (usualSync * 15 + took) / 16
+        averageSyncDuration = (averageSyncDuration * 15 + took) / 16
         if took > 1_000_000_000 { return logSlowSync(took, "1s") }
-        guard usualSync > 50_000_000, slowDiskLoggedAt == 0 || loop.now &- slowDiskLoggedAt > 60_000_000_000 else { return }
+        guard averageSyncDuration > 50_000_000, slowDiskLoggedAt == 0 || loop.now &- slowDiskLoggedAt > 60_000_000_000 else { return }
         slowDiskLoggedAt = loop.now
-        logSlowSync(usualSync, "50ms")
+        logSlowSync(averageSyncDuration, "50ms")
     }
 
     private func logSlowSync(_ took: UInt64, _ expected: String) {
@@ -178,7 +178,7 @@ extension ReplicaServer {
         for place in entries.indices where !core.hasApplied(entries[place]) {
             let entry = entries[place]
             if entry.kind == .normal {
-                let request = LoggedRequest(in: entry.data ?? [])
+                let request = LogEntrySummary(in: entry.data ?? [])
                 let isLong = request.map { $0.mayVisitMany && beginIncrementalApply(entry, $0) } ?? false
                 if !isLong { apply(entry, request) }
             } else {
@@ -196,7 +196,7 @@ extension ReplicaServer {
         if isMembershipDirty { syncPeers() }
     }
 
-    private func apply(_ entry: Entry, _ request: LoggedRequest?) {
+    private func apply(_ entry: Entry, _ request: LogEntrySummary?) {
         output.removeAll(keepingCapacity: output.capacity <= 1 << 20)
         let waiter = request.flatMap { waiters.take($0.id) }
         let applied = core.apply(entry, entry.data ?? [], isAwaited: waiter != nil, output: &output)
@@ -204,7 +204,7 @@ extension ReplicaServer {
     }
 
     /// Completes an applied entry: responds to its caller, notifies watchers and runs its side effects. The response is in `output`.
-    func finish(_ entry: Entry, _ request: LoggedRequest?, _ waiter: Waiter?, _ applied: Applied, isLong: Bool = false) {
+    func finish(_ entry: Entry, _ request: LogEntrySummary?, _ waiter: ProposalWaiter?, _ applied: ApplyResult, isLong: Bool = false) {
         var waiter = waiter
         let data = entry.data ?? []
         if case .halt(let reason) = applied.effect {
@@ -231,7 +231,7 @@ extension ReplicaServer {
         }
     }
 
-    private func completeProposal(_ waiter: Waiter, _ applied: Applied) {
+    private func completeProposal(_ waiter: ProposalWaiter, _ applied: ApplyResult) {
         switch applied.outcome {
         case .failed(let status):
             respond(waiter.reply, .failure(status))
@@ -270,7 +270,7 @@ extension ReplicaServer {
             respond(waiter.reply, applied.failure.map { .failure($0) } ?? .success([]))
         }
         if applied.removesSelf {
-            expel()
+            markRemoved()
             // The delay lets the other members learn of the removal first. A removed leader still has to replicate the entry.
             loop.schedule(after: 1_000_000_000) { [weak self] in
                 self?.onRemoved("the member has been permanently removed from the cluster")
@@ -278,7 +278,7 @@ extension ReplicaServer {
         }
     }
 
-    private func perform(_ effect: Applied.Effect, _ entry: Entry) {
+    private func perform(_ effect: ApplyResult.SideEffect, _ entry: Entry) {
         switch effect {
         case .none, .leaseRevoked: break
         case .compactionScheduled:

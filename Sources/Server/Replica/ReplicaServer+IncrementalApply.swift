@@ -22,10 +22,10 @@ package final class IncrementalApply {
     static let sliceNanoseconds: UInt64 = 800_000
 
     let entry: Entry
-    let request: LoggedRequest
-    let waiter: ReplicaServer.Waiter?
+    let request: LogEntrySummary
+    let waiter: ReplicaServer.ProposalWaiter?
     fileprivate var work: ThreadCoroutine!
-    fileprivate var result = Applied()
+    fileprivate var result = ApplyResult()
     fileprivate var output: Bytes = []
     fileprivate var quotasChanged = false
     fileprivate var deferredReads: [() -> Void] = []
@@ -34,14 +34,14 @@ package final class IncrementalApply {
     /// allocation, which took 30 ms after all keys of a large lease had been freed.
     fileprivate var largeBlock: Bytes = []
 
-    fileprivate init(_ entry: Entry, _ request: LoggedRequest, _ waiter: ReplicaServer.Waiter?) {
+    fileprivate init(_ entry: Entry, _ request: LogEntrySummary, _ waiter: ReplicaServer.ProposalWaiter?) {
         (self.entry, self.request, self.waiter) = (entry, request, waiter)
     }
 }
 
 extension ReplicaServer {
     /// Prepares to apply the entry incrementally if it visits many keys. Returns false otherwise.
-    func beginIncrementalApply(_ entry: Entry, _ request: LoggedRequest) -> Bool {
+    func beginIncrementalApply(_ entry: Entry, _ request: LogEntrySummary) -> Bool {
         guard let data = entry.data, state.keysVisited(by: data.rawSpan) >= IncrementalApply.keysMin else { return false }
         // Earlier entries go into their own batch, so that they can be committed while this one is in progress.
         submitBatch(force: true)

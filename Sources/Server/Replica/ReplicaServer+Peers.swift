@@ -6,11 +6,11 @@ import Raft
 import RaftTransport
 import StateMachine
 
-extension ReplicaServer: PeerTransportOwner {
+extension ReplicaServer: PeerTransportDelegate {
     package func received(_ message: Message) {
         guard !isStopped, !shouldDropAppend(message) else { return }
         var message = message
-        if ackWatermarks.holds(message) { return }
+        if ackWatermarks.defersVote(message) { return }
         if message.kind == .propose {
             dropInvalidProposals(&message)
             if raft.isLeader { holdOwnRemoval(&message) }
@@ -25,7 +25,7 @@ extension ReplicaServer: PeerTransportOwner {
         }
     }
 
-    private static func explanation(_ rejection: Rejection) -> String {
+    private static func explanation(_ rejection: MessageRejectionReason) -> String {
         switch rejection {
         case .malformed: "ignored a malformed Raft message"
         case .secondLeader: "ignored a message from a second leader in the same term"
@@ -108,7 +108,7 @@ extension ReplicaServer: PeerTransportOwner {
     package func isRemoved(_ id: MemberID) -> Bool { state.membership.removed.contains(id) }
 
     package func selfRemoved(_ reason: String) {
-        expel()
+        markRemoved()
         onRemoved(reason)
     }
 
@@ -123,9 +123,9 @@ extension ReplicaServer: PeerTransportOwner {
     }
 
     /// How stable the connection to a member is. The strict reconfiguration check uses this.
-    package func reach(_ id: MemberID) -> Membership.Connectivity {
+    package func connectivity(_ id: MemberID) -> Membership.Connectivity {
         if id == identity.member { return .steady }
-        guard let since = transport?.activeSince(id) else { return .away }
+        guard let since = transport?.activeSince(id) else { return .disconnected }
         return loop.now &- since >= 5_000_000_000 ? .steady : .recent
     }
 

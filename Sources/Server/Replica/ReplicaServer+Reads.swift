@@ -10,11 +10,11 @@ extension ReplicaServer {
     private static let retryInterval: UInt64 = 500_000_000
 
     @inline(__always)
-    package var canReadLocally: Bool { core.readsAtOnce }
+    package var canReadLocally: Bool { core.canReadLocally }
 
     /// Runs `body` once the applied state includes everything that was acknowledged before this call, or with an error.
     package func linearizable(_ body: @escaping (GRPCStatus?) -> Void) {
-        guard !isStopped, !isExpelled else { return body(EtcdError.stopped) }
+        guard !isStopped, !isRemovedFromCluster else { return body(EtcdError.stopped) }
         if canReadLocally { return body(nil) }
         guard core.reads.waitingCount < ReplicaServer.waitingMax else { return body(EtcdError.tooManyRequests) }
         core.reads.add((loop.now, body))
@@ -44,7 +44,7 @@ extension ReplicaServer {
 
     func runConfirmedReads() { run(core.reads.takeReady(applied: state.appliedIndex)) }
 
-    func run(_ ready: [PendingReads.Confirmed]) {
+    func run(_ ready: [PendingReads.ConfirmedBatch]) {
         for group in ready {
             // The first read of a group has waited longest.
             if let first = group.reads.first {

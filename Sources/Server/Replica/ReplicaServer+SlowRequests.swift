@@ -8,7 +8,7 @@ import Raft
 import StateMachine
 
 /// The timing of the most recent WAL sync.
-package struct SyncTiming {
+package struct WALSyncTiming {
     var took: UInt64 = 0
     package var ended: UInt64 = 0
 }
@@ -39,7 +39,7 @@ struct SlowRequestLogLimiter {
 
 extension ReplicaServer {
     /// Logs the request in `data` if it was slow. `response` is the size of its response.
-    func noteSlowRequest(_ waiter: Waiter, _ data: Bytes, response: Int) {
+    func noteSlowRequest(_ waiter: ProposalWaiter, _ data: Bytes, response: Int) {
         // Every put comes through here, so the clock is read only when the request may have been slow.
         let limit = min(settings.slowRequest, settings.slowApply)
         guard
@@ -79,7 +79,7 @@ extension ReplicaServer {
     /// Splits the time until commit into queueing, the local WAL sync, and waiting for the quorum. On a follower, forwarding to the leader
     /// counts as queueing.
     private func partsUntilCommitted(started: UInt64, committed: UInt64) -> [(String, String)] {
-        guard let disk = written(since: started) else { return [("last-fdatasync", "before it")] }
+        guard let disk = syncInterval(since: started) else { return [("last-fdatasync", "before it")] }
         return [
             ("queue", RequestLogFormat.duration(disk.begin - started)), ("log", RequestLogFormat.duration(disk.end - disk.begin)),
             ("majority", RequestLogFormat.duration(committed - min(committed, disk.end))),
@@ -88,7 +88,7 @@ extension ReplicaServer {
     }
 
     /// The start and end of the WAL sync for a request made at `started`; nil if the last sync ended before that.
-    package func written(since started: UInt64) -> (begin: UInt64, end: UInt64)? {
+    package func syncInterval(since started: UInt64) -> (begin: UInt64, end: UInt64)? {
         guard lastSync.ended >= started else { return nil }
         return (max(started, lastSync.ended &- min(lastSync.took, lastSync.ended)), lastSync.ended)
     }

@@ -15,10 +15,10 @@ import WAL
 
 extension ReplicaServer {
     /// Reports the times of writes and commits to the metrics. Must be called again when the store was replaced.
-    func watchDisk() {
+    func observeDiskDurations() {
         guard let families else { return }
         let (writes, syncs) = (families.disk.walWriteDurationSeconds, families.disk.walFsyncDurationSeconds)
-        log.observe(DiskLog.DiskTimes(write: { writes.observe(nanoseconds: $0) }, sync: { syncs.observe(nanoseconds: $0) }))
+        log.observe(DiskLog.LatencyObserver(write: { writes.observe(nanoseconds: $0) }, sync: { syncs.observe(nanoseconds: $0) }))
         // A commit of LMDB only writes pages and syncs. Unlike bbolt, it has nothing to rebalance or spill.
         let (commits, pages) = (
             families.disk.backendCommitDurationSeconds, families.debugging.diskBackendCommitWriteDurationSeconds
@@ -64,15 +64,15 @@ extension ReplicaServer {
     func batchCommitted(_ number: UInt64, generation: Int, _ error: StoreError?) {
         guard !isStopped, generation == storeGeneration else { return }
         if let error { return halt("\(error)") }
-        forgetStored(number)
+        releaseStoredRevisions(number)
         for body in core.batches.committed(number) { body() }
         if raft.isApplyPaused && !store.isBacklogged && unapplied == nil { raft.isApplyPaused = false }
-        forgetEntries()
+        compactRaftLog()
         if let file = snapshots.take(storedThrough: storedIndex) { write(file) }
     }
 
     /// Drops the in-memory copies of revisions that the store has committed.
-    private func forgetStored(_ number: UInt64) {
+    private func releaseStoredRevisions(_ number: UInt64) {
         // The store's thread also references these buffers. The last owner frees them, and that should not be the main thread.
         if let memory = state.batchCommitted(number) { store.free(memory) }
     }
@@ -94,7 +94,7 @@ extension ReplicaServer {
         report("starting defragment", [("current-db-size-bytes", "\(before)"), ("current-db-size-in-use-bytes", "\(store.usedBytes)")])
         metrics.defragmentsUnderWay += 1
         let mailbox = loop.mailbox
-        let box = LoopBound<(DefragmentationError?) -> Void> { [weak self] error in
+        let box = EventLoopBound<(DefragmentationError?) -> Void> { [weak self] error in
             guard let self else { return }
             metrics.defragmentsUnderWay -= 1
             families?.disk.backendDefragDurationSeconds.observe(nanoseconds: loop.now &- started)
@@ -124,11 +124,11 @@ extension ReplicaServer {
     private static let unsentBytesMost = 4 << 20
 
     /// Drops stored entries from raft's in-memory log, keeping some so that briefly disconnected followers can catch up.
-    private func forgetEntries() {
+    private func compactRaftLog() {
         guard !keepsLog else { return }
-        let kept = isAlone ? 64 : settings.catchUpEntries
+        let kept = isOnlyVoter ? 64 : settings.catchUpEntries
         // Compact the log in steps of up to 1,000 entries, or fewer if --snapshot-catchup-entries is smaller.
-        let step = isAlone ? 1_000 : min(1_000, settings.catchUpEntries)
+        let step = isOnlyVoter ? 1_000 : min(1_000, settings.catchUpEntries)
         let bytes = connectedPeers.isEmpty ? ReplicaServer.unsentBytesMost : ReplicaServer.catchUpBytesMost
         if let index = core.batches.compactableIndex(core.raft, kept: kept, atLeast: step, bytesMost: bytes) { raft.compact(to: index) }
     }
@@ -141,7 +141,7 @@ extension ReplicaServer {
         let directory = directory.snap
         transfers.run(
             loop,
-            { () -> Result<SnapFileManager.Times, LogError> in
+            { () -> Result<SnapFileManager.SaveDurations, LogError> in
                 do throws(LogError) { return .success(try directory.save(file)) } catch { return .failure(error) }
             },
             { [weak self] result in
@@ -163,15 +163,15 @@ extension ReplicaServer {
     /// Saves a snapshot received from another member, synchronously.
     func saveReceived(_ file: SnapFile) throws(LogError) {
         observe(try directory.snap.save(file))
-        let mark = LogSnapshot(index: file.index, term: file.term, confState: file.confState)
+        let mark = WALSnapshotRecord(index: file.index, term: file.term, confState: file.confState)
         log.append(mark)
-        log.set(LogState(term: raft.term, vote: raft.vote, commit: max(raft.commitIndex, file.index)))
+        log.set(WALHardState(term: raft.term, vote: raft.vote, commit: max(raft.commitIndex, file.index)))
         try log.sync()
         raft.persisted(through: lastTicket)
         try snapshots.marked(mark, keepingSegments: keepsLog)
     }
 
-    private func observe(_ times: SnapFileManager.Times) {
+    private func observe(_ times: SnapFileManager.SaveDurations) {
         guard let families else { return }
         families.debugging.snapSaveMarshallingDurationSeconds.observe(nanoseconds: times.encoding)
         families.snap.fsyncDurationSeconds.observe(nanoseconds: times.writing)

@@ -25,9 +25,9 @@ import Telemetry
 import WAL
 
 /// An image of the store with its index and term, all read in one transaction.
-final class StoreImage: DatabaseSource, @unchecked Sendable {
+final class StoreSnapshotImage: SnapshotDatabaseSource, @unchecked Sendable {
     // Created on the transfer thread, and then used by one thread of the transport at a time.
-    private let image: SnapshotImage
+    private let image: SnapshotFileStream
     let index: LogIndex
     let term: Term
     let conf: Raft.ConfState
@@ -52,7 +52,7 @@ final class StoreImage: DatabaseSource, @unchecked Sendable {
     deinit { times?.observe(nanoseconds: Linux.Clock.monotonic() - madeAt) }
 
     var byteCount: Int { image.imageBytes }
-    var trees: [BoltTree]? { image.trees }
+    var trees: [BoltBucketPageRange]? { image.trees }
 
     func next(_ bytesMax: Int) -> Bytes? { image.next(bytesMax) }
 }
@@ -69,14 +69,14 @@ extension ReplicaServer {
             let (store, times) = (store, families?.disk.backendSnapshotDurationSeconds)
             transfers.run(
                 loop,
-                { () -> Result<StoreImage, StoreError> in
-                    do throws(StoreError) { return .success(try StoreImage(store, times: times)) } catch { return .failure(error) }
+                { () -> Result<StoreSnapshotImage, StoreError> in
+                    do throws(StoreError) { return .success(try StoreSnapshotImage(store, times: times)) } catch { return .failure(error) }
                 },
                 { [weak self] result in self?.send(result, message) })
         }
     }
 
-    private func send(_ result: Result<StoreImage, StoreError>, _ message: Message) {
+    private func send(_ result: Result<StoreSnapshotImage, StoreError>, _ message: Message) {
         guard !isStopped, let transport else { return }
         let needed = message.snapshot?.metadata.index ?? 0
         guard case .success(let image) = result, image.index >= needed, raft.term == message.term else {
@@ -99,13 +99,13 @@ extension ReplicaServer {
 
     // MARK: Receiving
 
-    package func receivedSnapshot(_ message: Message, _ database: ReceivedDatabase) {
+    package func receivedSnapshot(_ message: Message, _ database: ReceivedSnapshotDatabase) {
         guard !isStopped, let snapshot = message.snapshot else { return }
         // A snapshot requested for a repair is obsolete once the member is running.
         if message.context == Self.repairMarker || !raft.isWellFormed(message) { return discard(database) }
         // Accept only one snapshot at a time. The leader notices that this one was not installed, and sends it again.
         if isInstalling || received != nil { return discard(database) }
-        let kept: ReceivedDatabase =
+        let kept: ReceivedSnapshotDatabase =
             switch database {
             case .image: .image(path: directory.snap.imagePath(snapshot.metadata.index))
             case .store: .store(directory: directory.receivedStore)
@@ -132,7 +132,7 @@ extension ReplicaServer {
     }
 
     /// Deletes a received database. Errors are ignored, because the next start removes leftovers.
-    private func discard(_ database: ReceivedDatabase) {
+    private func discard(_ database: ReceivedSnapshotDatabase) {
         switch database {
         case .image(let path): FileSystem.removeBestEffort(path)
         case .store(let directory): bestEffort { try FileSystem.removeFlatDirectory(directory) }
@@ -164,9 +164,9 @@ extension ReplicaServer {
         let new = directory.store + ".new", sums = directory.storeHasChecksums
         transfers.run(
             loop,
-            { () -> Result<Void, ImageLoadError> in
-                do throws(ImageLoadError) {
-                    try ImageLoad.load(path, into: new, sums: sums)
+            { () -> Result<Void, BoltImageImportError> in
+                do throws(BoltImageImportError) {
+                    try BoltImageImporter.load(path, into: new, sums: sums)
                     return .success(())
                 } catch { return .failure(error) }
             },
@@ -192,7 +192,7 @@ extension ReplicaServer {
             try core.install(makeState(opened), snapshot)
         } catch { return halt("cannot restore the received snapshot: \(error)") }
         store = opened
-        watchDisk()
+        observeDiskDurations()
         setClock()
         let waiting = core.batches.takeWaiters()
         for waiter in compactionWaiters { respond(waiter.reply, .failure(EtcdError.timeout)) }

@@ -31,7 +31,7 @@ extension ReplicaServer {
         guard now &- max(lastRaftService, loop.now) > settings.heartbeat / 4, !isStopped, !isServicingRaft else { return }
         lastRaftService = now
         // Do not run Raft while a received snapshot is pending, because it cannot be installed at a yield point.
-        guard let transport, !isAlone, received == nil else { return }
+        guard let transport, !isOnlyVoter, received == nil else { return }
         isServicingRaft = true
         loop.serveUrgent()
         if now &- lastTick >= settings.heartbeat {
@@ -77,7 +77,7 @@ extension ReplicaServer {
     func observeIterations() {
         // The first iteration opens the data, and no client waits for it.
         var isStarting = true
-        var long = SlowIterationLimiter()
+        var long = SlowIterationLogLimiter()
         loop.observeIteration = { [unowned self] took in
             let parts = iterationTimes.end(took)
             if isStarting {
@@ -87,11 +87,12 @@ extension ReplicaServer {
             // Do not log the last iteration, which saves the index at shutdown while no client is waiting.
             guard !isStopped, let suppressedCount = long.note(took, now: loop.now) else { return }
             let what = parts.map { "\($0.what) \(RequestLogFormat.duration($0.took))" }.joined(separator: ", ")
-            let emit = took > SlowIterationLimiter.alarming ? warn : report
+            let emit = took > SlowIterationLogLimiter.warningThreshold ? warn : report
             emit(
                 "event loop was blocked",
                 [
-                    ("took", RequestLogFormat.duration(took)), ("expected-duration", RequestLogFormat.duration(SlowIterationLimiter.least)),
+                    ("took", RequestLogFormat.duration(took)),
+                    ("expected-duration", RequestLogFormat.duration(SlowIterationLogLimiter.threshold)),
                     ("what", what.isEmpty ? "many small tasks, or waiting for the CPU" : what), ("suppressed", "\(suppressedCount)"),
                 ])
         }

@@ -61,7 +61,7 @@ package final class ReplicaServer {
     }
 
     /// A proposed request whose caller is waiting for the result.
-    struct Waiter {
+    struct ProposalWaiter {
         var reply: Reply
         var started: UInt64
         var compactsTo: Int64 = 0
@@ -70,10 +70,10 @@ package final class ReplicaServer {
     /// The size of one chunk of a large response; see `RangeOptions.weight`.
     package static var largeChunkWeight: Int { 256 << 10 }
 
-    typealias Proposal = WaitingProposals.Proposal
+    typealias Proposal = ProposalQueue.Proposal
 
     package let settings: Settings
-    package let identity: LogIdentity
+    package let identity: WALMemberIdentity
     package let loop: EventLoop
     let directory: DataDirectory
     let lock: DirectoryLock
@@ -82,7 +82,7 @@ package final class ReplicaServer {
     /// The backend store. It is replaced, together with the state machine, when a snapshot is installed.
     package internal(set) var store: LMDBStore
     package let hub: WatchHub
-    let makeState: (LMDBStore) throws(RestoreError) -> StateMachine
+    let makeState: (LMDBStore) throws(StoreLoadError) -> StateMachine
     let openStore: (_ generation: Int) throws(StoreError) -> LMDBStore
     /// Incremented when the store is replaced, so that late completions from the old store can be ignored.
     var storeGeneration = 0
@@ -118,11 +118,11 @@ package final class ReplicaServer {
     /// The metric families for durations. Plain counts are read from `metrics` on request.
     package var families: ServerMetrics? {
         didSet {
-            applyTimes = families.map { ApplyTimes($0.server) }
-            watchDisk()
+            applyTimes = families.map { ApplyDurationRecorder($0.server) }
+            observeDiskDurations()
         }
     }
-    var applyTimes: ApplyTimes?
+    var applyTimes: ApplyDurationRecorder?
     /// The number of bytes written to the WAL since startup.
     package var writtenLogBytes: Int { log.writtenBytes }
     package var waitingProposals: Int { waiters.count }
@@ -130,7 +130,7 @@ package final class ReplicaServer {
     /// The member stopped for a reason that a restart does not fix. An operator has to act.
     package private(set) var needsOperator = false
     /// The member was removed from the cluster and is about to stop.
-    package private(set) var isExpelled = false
+    package private(set) var isRemovedFromCluster = false
 
     /// The last heartbeat, in monotonic nanoseconds.
     var lastTick: UInt64 = 0
@@ -146,15 +146,15 @@ package final class ReplicaServer {
     var unapplied: (entries: ArraySlice<Entry>, after: LogIndex)?
     /// The time that the current loop iteration spent on requests.
     private(set) var requestsTook: UInt64 = 0
-    package var iterationTimes = IterationTimes()
-    package var publishedViews = PublishedViews()
+    package var iterationTimes = LoopIterationTimes()
+    package var publishedViews = IOThreadReadViews()
     /// When the current compaction was accepted; 0 when there is none.
     var compactionStarted: UInt64 = 0
 
     // Proposals
     /// Proposals from other members to remove this member while it is the leader; see `holdOwnRemoval`.
     var heldRemovals: [Proposal] = []
-    var waiters: PendingProposals<Waiter>
+    var waiters: PendingProposals<ProposalWaiter>
     var output: Bytes = []
     package let quotas = PrefixQuotas()
     var compactionWaiters: [(revision: Int64, reply: Reply, response: Bytes)] = []
@@ -165,23 +165,23 @@ package final class ReplicaServer {
     /// Since when there has been no leader, in monotonic nanoseconds; 0 while there is one.
     package internal(set) var leaderlessSince: UInt64
     /// Proposals that began before this time were sent to former leaders.
-    var formerOffered: UInt64 = 0
+    var formerLeaderCutoff: UInt64 = 0
     var lastTicket: WriteTicket = 0
-    package var lastSync = SyncTiming()
+    package var lastSync = WALSyncTiming()
     var slowRequestLimit = SlowRequestLogLimiter()
     var syncStarted: UInt64 = 0
-    var syncPolicy = SyncPolicy()
+    var syncPolicy = WALSyncPolicy()
     /// Long reads are in progress, so the main thread has work to do while the WAL syncs.
     package var hasLongReads = false
     /// The moving average of sync times in nanoseconds, and when it was last reported as too high.
-    var usualSync: UInt64 = 0
+    var averageSyncDuration: UInt64 = 0
     var slowDiskLoggedAt: UInt64 = 0
     /// When refused writes were last reported.
     var backlogLoggedAt: UInt64 = 0
     var isMembershipDirty = true
     var connectedPeers: [MemberID] = []
 
-    var readIDs: RequestIDs
+    var readIDs: RequestIDGenerator
 
     // Store
     var submitTimer: TimerID?
@@ -194,7 +194,7 @@ package final class ReplicaServer {
     /// Whether this member is a candidate.
     var isCandidate = false
     private(set) var ackWatermarks: AckWatermarkStore!
-    private var beats = 0
+    private var heartbeatCount = 0
 
     // Transfers
     package let transfers = Worker(name: "transfers")
@@ -202,10 +202,10 @@ package final class ReplicaServer {
     /// entries.
     var transferGrace: UInt64 = 0
     var transfersUnderWay = 0
-    var received: (index: LogIndex, database: ReceivedDatabase)?
+    var received: (index: LogIndex, database: ReceivedSnapshotDatabase)?
     package internal(set) var isInstalling = false
 
-    init(opened: OpenedMember, loop: EventLoop, settings: Settings) {
+    init(opened: OpenedMemberStorage, loop: EventLoop, settings: Settings) {
         self.settings = settings
         self.loop = loop
         identity = opened.identity
@@ -221,8 +221,8 @@ package final class ReplicaServer {
             indexes: opened.snapshotIndexes, bytesRead: opened.restart.entries.reduce(0) { $0 + $1.weight })
         hub = WatchHub(seed: Linux.Clock.monotonic())
         let milliseconds = Linux.Clock.wall() / 1_000_000
-        waiters = PendingProposals(ids: RequestIDs(member: opened.identity.member, startMilliseconds: milliseconds))
-        readIDs = RequestIDs(member: opened.identity.member, startMilliseconds: milliseconds + (1 << 30))
+        waiters = PendingProposals(ids: RequestIDGenerator(member: opened.identity.member, startMilliseconds: milliseconds))
+        readIDs = RequestIDGenerator(member: opened.identity.member, startMilliseconds: milliseconds + (1 << 30))
         var raftSettings = Raft.Settings(id: opened.identity.member)
         raftSettings.electionTicks = settings.electionTicks
         raftSettings.preVote = settings.preVote
@@ -272,7 +272,7 @@ package final class ReplicaServer {
 
     /// Why this member cannot recover lost data; nil when it can, or when nothing was lost.
     package var unrecoverableLoss: String? {
-        guard isAlone, let term = raft.fencedAfter else { return nil }
+        guard isOnlyVoter, let term = raft.fencedAfter else { return nil }
         return
             "\(settings.dataDirectory) is older than what this member has acknowledged in term \(term); it ends at entry \(raft.lastIndex)."
             + " It is the only voter, so no other member has the missing data. Restore the newest data or, to accept the loss of the "
@@ -280,7 +280,7 @@ package final class ReplicaServer {
     }
 
     /// Whether this member is the only voter, in which case nothing was acknowledged that it has not applied.
-    var isAlone: Bool { raft.isOnlyVoter }
+    var isOnlyVoter: Bool { raft.isOnlyVoter }
 
     /// Starts to take part in the cluster. `transport` must be connected already.
     package func start(_ transport: PeerTransport?) {
@@ -291,7 +291,7 @@ package final class ReplicaServer {
         driveToTheEnd()
         if isStopped { return }
         ackWatermarks.begin()
-        if isAlone {
+        if isOnlyVoter {
             raft.campaign()
         } else if settings.advancesFirstElection {
             // When a whole cluster starts there is no leader, so skip most of the first election timeout. Pre-vote keeps this from
@@ -306,21 +306,21 @@ package final class ReplicaServer {
 
     /// Proposes a request. The reply receives the encoded response or an error.
     package func propose(
-        _ request: some LoggedMessage, identity who: Identity = .anonymous, compactsTo: Int64 = 0, _ reply: Reply
+        _ request: some ProposableRequest, identity who: AuthIdentity = .anonymous, compactsTo: Int64 = 0, _ reply: Reply
     ) {
         propose(type(of: request).requestKind, request.encoded().rawSpan, who, compactsTo, reply)
     }
 
     /// Proposes an encoded request that has already been validated.
-    package func propose(_ request: borrowing CheckedRequest, identity who: Identity, _ reply: Reply) {
+    package func propose(_ request: borrowing CheckedRequest, identity who: AuthIdentity, _ reply: Reply) {
         request.withBody { propose(request.kind, $0, who, 0, reply) }
     }
 
     /// `onlyIn`: if not 0, the proposal is dropped unless this member is still the leader of that term.
     private func propose(
-        _ kindField: UInt32, _ body: RawSpan, _ who: Identity, _ compactsTo: Int64, _ reply: Reply, onlyIn term: Term = 0
+        _ kindField: UInt32, _ body: RawSpan, _ who: AuthIdentity, _ compactsTo: Int64, _ reply: Reply, onlyIn term: Term = 0
     ) {
-        guard !isStopped, !isExpelled else { return respond(reply, .failure(EtcdError.stopped)) }
+        guard !isStopped, !isRemovedFromCluster else { return respond(reply, .failure(EtcdError.stopped)) }
         if let backlog { return refuse(reply, backlog) }
         if case .fail = Failpoint.memberPropose.hit() { return respond(reply, .failure(EtcdError.timeout)) }
         let now = loop.now
@@ -329,7 +329,7 @@ package final class ReplicaServer {
             id = waiters.anonymousID()
         } else {
             id = waiters.add(
-                Waiter(reply: reply, started: now, compactsTo: compactsTo), deadline: now &+ settings.requestTimeout)
+                ProposalWaiter(reply: reply, started: now, compactsTo: compactsTo), deadline: now &+ settings.requestTimeout)
         }
         var header = RequestHeader()
         header.id = id
@@ -350,7 +350,7 @@ package final class ReplicaServer {
     package func propose(_ change: RaftPB.ConfChange) { proposeEntry(kind: .confChange, change.encoded()) }
 
     /// Proposes a v2 entry, for clusters with members that do not understand the v3 form of the request.
-    package func propose(_ entry: LegacyEntry) { proposeEntry(kind: .normal, entry.data) }
+    package func propose(_ entry: V2RequestEntry) { proposeEntry(kind: .normal, entry.data) }
 
     private func proposeEntry(kind: Entry.Kind, _ data: Bytes) {
         guard !isStopped else { return }
@@ -359,7 +359,7 @@ package final class ReplicaServer {
 
     /// Registers `reply` as a waiter, and returns the request ID to put into an entry that the caller encodes itself.
     package func registerID(_ reply: Reply) -> UInt64 {
-        waiters.add(Waiter(reply: reply, started: loop.now), deadline: loop.now &+ settings.requestTimeout)
+        waiters.add(ProposalWaiter(reply: reply, started: loop.now), deadline: loop.now &+ settings.requestTimeout)
     }
 
     package func respond(_ reply: Reply, _ result: Result<Bytes, GRPCStatus>) {
@@ -414,21 +414,21 @@ package final class ReplicaServer {
         guard !isStopped else { return }
         setClock()
         // Report a late heartbeat, because it may make followers elect another leader.
-        if raft.isLeader, !isAlone, lastTick > 0, loop.now > lastTick, loop.now &- lastTick > 2 * settings.heartbeat {
+        if raft.isLeader, !isOnlyVoter, lastTick > 0, loop.now > lastTick, loop.now &- lastTick > 2 * settings.heartbeat {
             metrics.lateHeartbeats += 1
             noteLateHeartbeat(by: loop.now &- lastTick &- 2 * settings.heartbeat)
         }
         lastTick = loop.now
         raft.tick()
-        beats += 1
-        ackWatermarks.tick(isSecond: beats % max(1, Int(1_000_000_000 / settings.heartbeat)) == 0)
+        heartbeatCount += 1
+        ackWatermarks.tick(isSecond: heartbeatCount % max(1, Int(1_000_000_000 / settings.heartbeat)) == 0)
         let now = loop.now
         for waiter in waiters.expire(now: now) {
             metrics.proposalsFailed += 1
             respond(waiter.reply, .failure(timeoutReason(started: waiter.started)))
         }
         releaseRemovals()
-        forgetLegacyEntries()
+        compactLegacyEntries()
         noteDowngrade()
         core.proposals.expire(before: now - min(now, settings.requestTimeout))
         expireReads(now)
@@ -476,12 +476,12 @@ package final class ReplicaServer {
     }
 
     /// The identity for the server's own requests, which passes all permission checks.
-    package var rootIdentity: Identity {
-        state.auth.isEnabled ? Identity(user: Bytes("root".utf8), authRevision: state.auth.revision) : .anonymous
+    package var rootIdentity: AuthIdentity {
+        state.auth.isEnabled ? AuthIdentity(user: Bytes("root".utf8), authRevision: state.auth.revision) : .anonymous
     }
 
     /// See `MemberCore.renew` for when the result may be sent to a client.
-    package func renew(_ lease: LeaseID, isCounted: Bool = true) -> Lessor.Renewal {
+    package func renew(_ lease: LeaseID, isCounted: Bool = true) -> Lessor.RenewalResult {
         let renewal = core.renew(lease, now: Nanoseconds(loop.now), isCounted: isCounted)
         // Clear the lease's checkpoint, or the next leader would restore the remaining TTL from before this renewal.
         if case .renewed(_, clearCheckpoint: true) = renewal { proposeCheckpoints([(lease, 0)]) }
@@ -568,8 +568,8 @@ package final class ReplicaServer {
     }
 
     /// Fails waiting requests and rejects new ones, because peers ignore a removed member and they would never complete.
-    func expel() {
-        isExpelled = true
+    func markRemoved() {
+        isRemovedFromCluster = true
         failAllWaiters()
     }
 
@@ -590,7 +590,9 @@ package final class ReplicaServer {
 
     /// Transfers leadership before a planned stop, if possible. Calls `done` when there is a new leader, or after the request timeout.
     package func transferLeadershipBeforeStop(_ done: @escaping () -> Void) {
-        guard raft.isLeader, !isAlone, !isStopped, !isExpelled, let target = successor(of: identity.member) else { return done() }
+        guard raft.isLeader, !isOnlyVoter, !isStopped, !isRemovedFromCluster, let target = successor(of: identity.member) else {
+            return done()
+        }
         report("leadership transfer starting", [("current-leader-member-id", "\(identity.member)"), ("transferee-member-id", "\(target)")])
         raft.transferLeader(to: target)
         loop.iterateAgain()

@@ -8,9 +8,9 @@ import StateMachine
 import Transport
 
 package enum Reply {
-    case call(Call)
+    case call(ServerCall)
     /// A gRPC call with an open access log record. A separate case, because allocating an interceptor would cost as much as logging.
-    case logged(Call, AccessLogHandle)
+    case logged(ServerCall, AccessLogHandle)
     case body((Result<Bytes, GRPCStatus>) -> Void)
     case chunks(ChunkedReply)
     case discard
@@ -18,7 +18,7 @@ package enum Reply {
     case intercepted(any CallInterceptor)
 
     /// The underlying gRPC call, if any.
-    package var call: Call? {
+    package var call: ServerCall? {
         switch self {
         case .call(let call), .logged(let call, _): call
         case .intercepted(let wrapped): wrapped.reply.call
@@ -59,7 +59,7 @@ package struct Caller {
     /// The call came through the JSON gateway, where certificates do not identify a user.
     package var isGateway = false
     /// The HTTP call of a gateway request, whose `Reply` does not carry it. Nil for gRPC calls.
-    package var call: Call?
+    package var call: ServerCall?
     /// The `traceparent` header of a gateway call. For gRPC calls it is read from the call's metadata.
     package var traceParent: Bytes?
     /// The user at the start of the call. A call that waits for a lock or an election can outlive its token.

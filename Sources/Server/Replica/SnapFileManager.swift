@@ -8,7 +8,7 @@ import ReplicaCore
 import WAL
 
 final class SnapFileManager {
-    typealias Times = (encoding: UInt64, writing: UInt64)
+    typealias SaveDurations = (encoding: UInt64, writing: UInt64)
 
     private let log: DiskLog
     private let directory: SnapDirectory
@@ -55,7 +55,7 @@ final class SnapFileManager {
     }
 
     /// Called when the WAL snapshot record of a `.snap` file is durable.
-    func marked(_ mark: LogSnapshot, keepingSegments: Bool) throws(LogError) {
+    func marked(_ mark: WALSnapshotRecord, keepingSegments: Bool) throws(LogError) {
         try directory.purge()
         if let index = marks.keep(mark), !keepingSegments { log.release(upTo: index) }
     }

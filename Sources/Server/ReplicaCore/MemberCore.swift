@@ -27,7 +27,7 @@ package final class MemberCore {
         /// anything else is written.
         case persistFencing(Term?)
         /// Call `leadershipChanged`.
-        case followLeader(SoftState)
+        case leadershipChanged(SoftState)
         /// The log continues from this snapshot, whose store was received with it: record it in the WAL, and `install` the store.
         case accept(Snapshot)
         /// Append the entries to the WAL, then the hard state. In this order, even a torn write cannot leave a commit index beyond the log.
@@ -45,7 +45,7 @@ package final class MemberCore {
 
     package var raft: RaftNode
     package private(set) var state: StateMachine
-    package var proposals = WaitingProposals()
+    package var proposals = ProposalQueue()
     package var reads = PendingReads()
     package var batches: StoreCommitTracker
     /// Whether this leader has applied an entry of its own term. Only then does it know what is committed, and may expire or renew leases.
@@ -82,7 +82,7 @@ package final class MemberCore {
                 }
             case .leader:
                 stage = .snapshot
-                if let leader = work.softState { return .followLeader(leader) }
+                if let leader = work.softState { return .leadershipChanged(leader) }
             case .snapshot:
                 stage = .write
                 if let snapshot = work.snapshot { return .accept(snapshot) }
@@ -122,23 +122,23 @@ package final class MemberCore {
 
     /// Whether linearizable reads need no ReadIndex round. That holds for a sole voter, which applies every write before acknowledging it,
     /// unless a membership change is pending: a newly added voter could acknowledge writes before this member applies them.
-    package var readsAtOnce: Bool { isEstablishedLeader && raft.isOnlyVoter && raft.pendingConfIndex <= raft.log.applied }
+    package var canReadLocally: Bool { isEstablishedLeader && raft.isOnlyVoter && raft.pendingConfIndex <= raft.log.applied }
 
     /// Sends a ReadIndex request for the waiting reads. Returns the reads that can run at once without one.
     package func requestReadIndex(id: @autoclosure () -> UInt64, now: UInt64) -> [PendingReads.Read] {
         guard reads.mayRequest else { return [] }
-        if readsAtOnce { return reads.takeWaiting() }
+        if canReadLocally { return reads.takeWaiting() }
         if raft.leader != .none { reads.requestIndex(&raft, id: id(), now: now) }
         return []
     }
 
     /// Renews a lease. Send the result to a client only after a linearizable read: this member may have been deposed, or may not have
     /// applied the grant or revocation yet. `now` is passed in because the state machine's clock may be a heartbeat old.
-    package func renew(_ lease: LeaseID, now: Nanoseconds, isCounted: Bool = true) -> Lessor.Renewal {
+    package func renew(_ lease: LeaseID, now: Nanoseconds, isCounted: Bool = true) -> Lessor.RenewalResult {
         state.lessor.renew(lease, now: max(now, state.clock.now), isCounted: isCounted)
     }
 
-    /// The leases to revoke now. The proposals are only valid during this leadership; see `WaitingProposals`.
+    /// The leases to revoke now. The proposals are only valid during this leadership; see `ProposalQueue`.
     package func takeExpiredLeases(max: Int) -> [LeaseID] {
         isEstablishedLeader ? state.lessor.takeExpired(now: state.clock.now, max: max) : []
     }
@@ -149,7 +149,7 @@ package final class MemberCore {
     package func hasApplied(_ entry: Entry) -> Bool { entry.index <= state.appliedIndex }
 
     /// Applies a normal entry. `isAwaited`: a client of this member waits for the response, which is appended to `output`.
-    package func apply(_ entry: Entry, _ data: Bytes, isAwaited: Bool, output: inout Bytes) -> Applied {
+    package func apply(_ entry: Entry, _ data: Bytes, isAwaited: Bool, output: inout Bytes) -> ApplyResult {
         let applied = state.apply(
             index: entry.index, term: entry.term, data: data.rawSpan, isAwaited: isAwaited, output: &output)
         if case .termBegan = applied.effect { termBegan(entry.term) }
@@ -177,7 +177,7 @@ package final class MemberCore {
     }
 
     /// Called when all entries up to this one are applied. Returns the reads that have waited for that.
-    package func applied(through index: LogIndex) -> [PendingReads.Confirmed] {
+    package func applied(through index: LogIndex) -> [PendingReads.ConfirmedBatch] {
         if raft.appliedIndex < index { raft.applied(to: index) }
         return reads.takeReady(applied: state.appliedIndex)
     }
@@ -185,7 +185,7 @@ package final class MemberCore {
     // MARK: Snapshots of other members
 
     /// `restored`: the state of a store that arrived with a snapshot. It replaces the current state.
-    package func install(_ restored: StateMachine, _ snapshot: Snapshot) throws(SnapshotDocumentError) {
+    package func install(_ restored: StateMachine, _ snapshot: Snapshot) throws(SnapshotMembershipError) {
         let metadata = snapshot.metadata
         try restored.adopt(snapshotDocument: snapshot.data, index: metadata.index, term: metadata.term)
         restored.kv.operations = state.kv.operations

@@ -17,11 +17,11 @@ package struct PendingReads {
         /// One token per attempt. A response to any of them is valid, because every attempt began after the reads arrived.
         var tokens: [Bytes]
         var started: UInt64
-        var lastAsked: UInt64
+        var lastSent: UInt64
         package var reads: [Read]
     }
 
-    package struct Confirmed {
+    package struct ConfirmedBatch {
         var index: LogIndex
         package var asked: UInt64
         package var confirmed: UInt64
@@ -29,16 +29,16 @@ package struct PendingReads {
     }
 
     /// The most ReadIndex requests in flight. A second one may start before the first has its response.
-    private static let askedMax = 2
+    private static let inFlightMax = 2
 
     private var waiting: [Read] = []
-    private var asked: [InFlightRequest] = []
-    private var confirmed: [Confirmed] = []
+    private var inFlight: [InFlightRequest] = []
+    private var confirmed: [ConfirmedBatch] = []
 
     package init() {}
 
     package var waitingCount: Int { waiting.count }
-    package var mayRequest: Bool { !waiting.isEmpty && asked.count < PendingReads.askedMax }
+    package var mayRequest: Bool { !waiting.isEmpty && inFlight.count < PendingReads.inFlightMax }
 
     package mutating func add(_ read: Read) { waiting.append(read) }
 
@@ -46,7 +46,7 @@ package struct PendingReads {
     package mutating func requestIndex(_ raft: inout RaftNode, id: UInt64, now: UInt64) {
         let token = Bytes(bigEndian: id)
         guard raft.readIndex(token) == .requested else { return }
-        asked.append(InFlightRequest(tokens: [token], started: now, lastAsked: now, reads: waiting))
+        inFlight.append(InFlightRequest(tokens: [token], started: now, lastSent: now, reads: waiting))
         waiting = []
     }
 
@@ -54,12 +54,12 @@ package struct PendingReads {
     @discardableResult
     package mutating func retry(_ raft: inout RaftNode, askedBefore moment: UInt64, now: UInt64, nextID: () -> UInt64) -> [Bytes] {
         var retried: [Bytes] = []
-        for i in asked.indices where asked[i].lastAsked < moment {
-            let previous = asked[i].tokens[asked[i].tokens.count - 1]
+        for i in inFlight.indices where inFlight[i].lastSent < moment {
+            let previous = inFlight[i].tokens[inFlight[i].tokens.count - 1]
             let token = raft.settings.injectedBugs.contains(.repeatsReadTokens) ? previous : Bytes(bigEndian: nextID())
             retried.append(previous)
-            asked[i].lastAsked = now
-            asked[i].tokens.append(token)
+            inFlight[i].lastSent = now
+            inFlight[i].tokens.append(token)
             raft.readIndex(token)
         }
         return retried
@@ -67,13 +67,13 @@ package struct PendingReads {
 
     /// Called for each response. Late and repeated ones are ignored.
     package mutating func confirm(_ state: ReadState, now: UInt64) {
-        guard let position = asked.firstIndex(where: { $0.tokens.contains(state.token) }) else { return }
-        let responded = asked.remove(at: position)
-        confirmed.append(Confirmed(index: state.index, asked: responded.started, confirmed: now, reads: responded.reads))
+        guard let position = inFlight.firstIndex(where: { $0.tokens.contains(state.token) }) else { return }
+        let responded = inFlight.remove(at: position)
+        confirmed.append(ConfirmedBatch(index: state.index, asked: responded.started, confirmed: now, reads: responded.reads))
     }
 
     /// Returns the reads that can run now that the state has everything up to `applied`.
-    package mutating func takeReady(applied: LogIndex) -> [Confirmed] {
+    package mutating func takeReady(applied: LogIndex) -> [ConfirmedBatch] {
         guard confirmed.contains(where: { $0.index <= applied }) else { return [] }
         let ready = confirmed.filter { $0.index <= applied }
         confirmed.removeAll { $0.index <= applied }
@@ -88,8 +88,8 @@ package struct PendingReads {
 
     /// Takes the reads whose request went to a member that no longer leads.
     package mutating func takeInFlight() -> [Read] {
-        defer { asked = [] }
-        return asked.flatMap(\.reads)
+        defer { inFlight = [] }
+        return inFlight.flatMap(\.reads)
     }
 
     package mutating func takeAll() -> [Read] {
@@ -104,8 +104,8 @@ package struct PendingReads {
             expired = waiting.filter { $0.started < moment }
             waiting.removeAll { $0.started < moment }
         }
-        for request in asked where request.started < moment { expired += request.reads }
-        asked.removeAll { $0.started < moment }
+        for request in inFlight where request.started < moment { expired += request.reads }
+        inFlight.removeAll { $0.started < moment }
         // Confirmed reads expire too, because their index may never be applied: the disk may have stalled, or the index may be wrong.
         for group in confirmed where group.asked < moment { expired += group.reads }
         confirmed.removeAll { $0.asked < moment }

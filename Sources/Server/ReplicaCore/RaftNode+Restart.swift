@@ -5,7 +5,7 @@ import Primitives
 import Raft
 import StateMachine
 
-extension RaftNode.Restart {
+extension RaftNode.InitialState {
     /// `mark`: the snapshot at the beginning of the log. `hardState`: nil when none was written after it.
     package init(mark: (index: LogIndex, term: Term), hardState: HardState?, entries: [Entry], _ state: StateMachine) {
         self.init()

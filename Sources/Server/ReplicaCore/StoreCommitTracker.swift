@@ -13,14 +13,14 @@ import StateMachine
 package struct StoreCommitTracker {
     /// The last entry that is durable in the store.
     package private(set) var storedIndex: LogIndex
-    private var underWay: [(batch: UInt64, index: LogIndex)] = []
+    private var uncommitted: [(batch: UInt64, index: LogIndex)] = []
     private var waiters: [(batch: UInt64, body: () -> Void)] = []
     private var lastTaken: UInt64 = 0
 
     init(storedIndex: LogIndex) { self.storedIndex = storedIndex }
 
     /// The number of batches that the store has not committed yet.
-    package var count: Int { underWay.count }
+    package var count: Int { uncommitted.count }
 
     /// Whether the current batch should be submitted now.
     package func isDue(_ state: StateMachine, now: UInt64, interval: UInt64, operationsMax: Int) -> Bool {
@@ -32,22 +32,22 @@ package struct StoreCommitTracker {
         lastTaken = now
         let index = state.appliedIndex
         let batch = state.takeBatch()
-        underWay.append((batch.number, index))
+        uncommitted.append((batch.number, index))
         return batch
     }
 
     /// Queues `body` until all batches taken so far are durable. Returns false if they already are.
     package mutating func wait(_ body: @escaping () -> Void) -> Bool {
-        guard let last = underWay.last else { return false }
+        guard let last = uncommitted.last else { return false }
         waiters.append((last.batch, body))
         return true
     }
 
     /// Called when everything up to this batch is durable. Returns the callers that have waited for that.
     package mutating func committed(_ number: UInt64) -> [() -> Void] {
-        while let first = underWay.first, first.batch <= number {
+        while let first = uncommitted.first, first.batch <= number {
             storedIndex = first.index
-            underWay.removeFirst()
+            uncommitted.removeFirst()
         }
         guard let first = waiters.first, first.batch <= number else { return [] }
         let ready = waiters.filter { $0.batch <= number }
@@ -58,7 +58,7 @@ package struct StoreCommitTracker {
     /// Called when another store has replaced the previous one, whose batches will never be reported.
     mutating func restart(storedIndex: LogIndex) {
         self.storedIndex = storedIndex
-        underWay = []
+        uncommitted = []
     }
 
     /// Removes and returns the waiters after the store was replaced. They can run immediately, because the new store is already durable.

@@ -19,7 +19,7 @@ package struct WALRetention {
         case described(SnapFile)
         case beingWritten
         /// The snapshot record was appended to the WAL, but may not be durable. The first sync after this ticket makes it durable.
-        case marked(LogSnapshot, after: WriteTicket)
+        case marked(WALSnapshotRecord, after: WriteTicket)
     }
 
     private let interval: LogIndex
@@ -63,16 +63,16 @@ package struct WALRetention {
     }
 
     /// Returns the snapshot record to append once a file is durable. Nil if a snapshot from another member has made the file obsolete.
-    package mutating func mark(_ file: SnapFile, after ticket: WriteTicket) -> LogSnapshot? {
+    package mutating func mark(_ file: SnapFile, after ticket: WriteTicket) -> WALSnapshotRecord? {
         stage = .idle
         guard file.index > lastIndex else { return nil }
-        let snapshot = LogSnapshot(index: file.index, term: file.term, confState: file.confState)
+        let snapshot = WALSnapshotRecord(index: file.index, term: file.term, confState: file.confState)
         stage = .marked(snapshot, after: ticket)
         return snapshot
     }
 
     /// Called when the WAL was synced up to `ticket`. Returns the snapshot record that is now durable, which must be passed to `keep`.
-    package mutating func synced(_ ticket: WriteTicket) -> LogSnapshot? {
+    package mutating func synced(_ ticket: WriteTicket) -> WALSnapshotRecord? {
         guard case .marked(let snapshot, let before) = stage, ticket > before else { return nil }
         stage = .idle
         return snapshot
@@ -80,7 +80,7 @@ package struct WALRetention {
 
     /// Called when a file's snapshot record is durable. Returns the index up to which the WAL can be released. The entries after the
     /// previous file are kept, because the newest file may turn out to be damaged.
-    package mutating func keep(_ snapshot: LogSnapshot) -> LogIndex? {
+    package mutating func keep(_ snapshot: WALSnapshotRecord) -> LogIndex? {
         lastIndex = max(lastIndex, snapshot.index)
         indexes.append(snapshot.index)
         indexes = Array(indexes.suffix(filesKept))

@@ -33,7 +33,7 @@ package struct ClusterVersion: Hashable, Comparable, Sendable, CustomStringConve
     package var short: String { "\(major).\(minor)" }
 
     /// The only release to which a cluster with this version can be downgraded.
-    package var oneBelow: ClusterVersion { ClusterVersion(major, minor - 1) }
+    package var previousMinor: ClusterVersion { ClusterVersion(major, minor - 1) }
 
     /// The cluster version that the leader should set; nil to leave it unchanged. `members`: the server version of each member, nil for
     /// those that did not respond.
@@ -54,7 +54,7 @@ package struct ClusterVersion: Hashable, Comparable, Sendable, CustomStringConve
         if let target = downgradeTarget?.release {
             // A requested downgrade takes effect only if the target is one minor version below both the cluster version and the oldest
             // member's version.
-            return target == current.release.oneBelow && target == candidate.oneBelow ? target : nil
+            return target == current.release.previousMinor && target == candidate.previousMinor ? target : nil
         }
         return current < candidate ? candidate : nil
     }

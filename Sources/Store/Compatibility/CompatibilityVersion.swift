@@ -19,7 +19,7 @@ package struct CompatibilityVersion: Hashable, Comparable, Sendable, CustomStrin
     /// Whether a downgrade response writes the version as 3.6 instead of 3.6.0.
     package let shortensVersions: Bool
     /// Whether the JSON gateway behaves like grpc-gateway v2, whose errors and rules differ from v1's.
-    package let hasSecondGateway: Bool
+    package let usesGatewayV2: Bool
     /// The default of --snapshot-count: how many entries are applied between two Raft snapshots.
     package let snapshotCount: UInt64
     /// Whether the bootstrap entries of a new cluster's log omit their id field, which is zero.
@@ -66,7 +66,7 @@ package struct CompatibilityVersion: Hashable, Comparable, Sendable, CustomStrin
         self.hasStorageVersion = hasStorageVersion
         self.initialVersionAPI = initialVersionAPI
         self.shortensVersions = shortensVersions
-        self.hasSecondGateway = hasSecondGateway
+        self.usesGatewayV2 = hasSecondGateway
         self.snapshotCount = snapshotCount
     }
 
@@ -77,7 +77,7 @@ package struct CompatibilityVersion: Hashable, Comparable, Sendable, CustomStrin
 extension ClusterVersion {
     /// Whether every member of a cluster with this version, including any that joins later, supports the v3 requests that publish member
     /// attributes and cluster versions. Older members crash on these requests, and 3.7 members crash on the v2 form.
-    package var knowsMembershipRequests: Bool { self >= CompatibilityVersion.v3_5.version }
+    package var supportsV3MembershipRequests: Bool { self >= CompatibilityVersion.v3_5.version }
 
     /// Whether all members of a cluster with this version validate a logged transaction's top-level ranges before applying its writes.
     package var checksLoggedRanges: Bool { self >= CompatibilityVersion.v3_7.version }

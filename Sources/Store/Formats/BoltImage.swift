@@ -36,7 +36,7 @@ package struct BoltImage {
     private static func chooseMeta(
         _ fileBytes: Int, _ read: (Int, Int) throws(BoltDamage) -> Bytes
     ) throws(BoltDamage) -> BoltMeta {
-        let wanted = Bolt.headerBytes + Bolt.metaBytes
+        let wanted = BoltFormat.headerBytes + BoltFormat.metaBytes
         let first = BoltMeta(try read(0, wanted))
         var candidates: [BoltMeta] = first.map { [$0] } ?? []
         let places = first.map { [$0.pageBytes] } ?? (9...16).map { 1 << $0 }
@@ -75,10 +75,10 @@ package struct BoltImage {
         }
     }
 
-    private typealias Visit = (BoltPage, Bool, Range<Int>, Range<Int>) throws(BoltDamage) -> Void
+    private typealias ElementVisitor = (BoltPage, Bool, Range<Int>, Range<Int>) throws(BoltDamage) -> Void
 
-    private func walk(_ bucket: BoltBucket, _ visit: Visit) throws(BoltDamage) {
-        var order = KeyOrder()
+    private func walk(_ bucket: BoltBucket, _ visit: ElementVisitor) throws(BoltDamage) {
+        var order = BoltKeyOrderCheck()
         var pagesLeft = meta.highWater
         if let inline = bucket.inline {
             try elements(of: BoltPage(inline, id: 0), &order, upper: nil, visit)
@@ -90,8 +90,8 @@ package struct BoltImage {
     /// Visits the subtree at page `id` in key order. `pagesLeft` limits the number of pages visited, so that a damaged tree with a cycle
     /// cannot cause an endless loop.
     private func walk(
-        page id: UInt64, depth: Int, _ order: inout KeyOrder, _ pagesLeft: inout UInt64, lower: Bytes?, upper: Bytes?,
-        _ visit: Visit
+        page id: UInt64, depth: Int, _ order: inout BoltKeyOrderCheck, _ pagesLeft: inout UInt64, lower: Bytes?, upper: Bytes?,
+        _ visit: ElementVisitor
     ) throws(BoltDamage) {
         guard depth < 64, pagesLeft > 0 else { throw BoltDamage(page: id, "the tree is too deep or has a cycle") }
         pagesLeft -= 1
@@ -116,7 +116,7 @@ package struct BoltImage {
     }
 
     private func elements(
-        of page: BoltPage, _ order: inout KeyOrder, upper: Bytes?, _ visit: Visit
+        of page: BoltPage, _ order: inout BoltKeyOrderCheck, upper: Bytes?, _ visit: ElementVisitor
     ) throws(BoltDamage) {
         guard page.isLeaf else { throw BoltDamage(page: page.id, "expected a leaf page, but its flags are \(page.flags)") }
         for i in 0..<page.count {
@@ -145,13 +145,13 @@ package struct BoltImage {
     package func check() throws(BoltDamage) {
         var seen = BoltPageSet(Int(meta.highWater))
         try mark(0, 2, in: &seen)
-        if meta.freelist != Bolt.noFreelist { try markFreelist(&seen) }
+        if meta.freelist != BoltFormat.noFreelist { try markFreelist(&seen) }
         try checkReachable(meta.root, depth: 0, &seen)
         for (_, bucket) in try buckets() {
             if bucket.inline == nil { try checkReachable(bucket.root, depth: 0, &seen) }
             try forEach(bucket) { _, _ in }
         }
-        guard meta.freelist != Bolt.noFreelist, let lost = seen.firstMissing else { return }
+        guard meta.freelist != BoltFormat.noFreelist, let lost = seen.firstMissing else { return }
         throw BoltDamage(page: UInt64(lost), "it is neither used nor free")
     }
 
@@ -168,11 +168,11 @@ package struct BoltImage {
 
     private func markFreelist(_ seen: inout BoltPageSet) throws(BoltDamage) {
         let page = try self.page(meta.freelist)
-        guard page.flags == Bolt.freelist else { throw BoltDamage(page: page.id, "it is not a freelist page") }
+        guard page.flags == BoltFormat.freelist else { throw BoltDamage(page: page.id, "it is not a freelist page") }
         try mark(page.id, page.overflow + 1, in: &seen)
         let bytes = page.bytes.rawSpan
         var count = page.count
-        var start = Bolt.headerBytes
+        var start = BoltFormat.headerBytes
         if count == 0xffff {
             guard let real = Int(exactly: bytes.littleEndian64(at: start)) else {
                 throw BoltDamage(page: page.id, "the freelist's length is invalid")
@@ -206,7 +206,7 @@ package struct BoltBucket: Sendable {
     }
 
     init(_ value: Bytes, in page: UInt64) throws(BoltDamage) {
-        guard value.count >= Bolt.bucketHeaderBytes else {
+        guard value.count >= BoltFormat.bucketHeaderBytes else {
             throw BoltDamage(page: page, "a bucket's record is truncated")
         }
         root = value.rawSpan.littleEndian64(at: 0)
@@ -214,14 +214,14 @@ package struct BoltBucket: Sendable {
             inline = nil
             return
         }
-        guard value.count >= Bolt.bucketHeaderBytes + Bolt.headerBytes else {
+        guard value.count >= BoltFormat.bucketHeaderBytes + BoltFormat.headerBytes else {
             throw BoltDamage(page: page, "an inline bucket is truncated")
         }
-        inline = Bytes(value[Bolt.bucketHeaderBytes...])
+        inline = Bytes(value[BoltFormat.bucketHeaderBytes...])
     }
 }
 
-struct KeyOrder {
+struct BoltKeyOrderCheck {
     private var last: Bytes = []
     private var any = false
 

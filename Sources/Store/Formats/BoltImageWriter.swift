@@ -2,9 +2,9 @@
 // is made.
 //
 // The meta pages at the start of the file contain the root page and the page count, so two passes over the same pairs are needed. The first
-// (`BoltPlan`) only counts pages; the second writes them, and checks that it produces the same layout.
+// (`BoltLayoutPlanner`) only counts pages; the second writes them, and checks that it produces the same layout.
 //
-//   var plan = BoltPlan()                                  var writer = BoltImageWriter(plan.finished())
+//   var plan = BoltLayoutPlanner()                                  var writer = BoltImageWriter(plan.finished())
 //   plan.open(bucket)                                      writer.open(bucket)
 //   plan.add(keyBytes, valueBytes) ...                     writer.add(key, value) ... take writer.output now and then
 //
@@ -13,21 +13,21 @@
 
 import Primitives
 
-/// The page layout of a bbolt file, computed by `BoltPlan` before the file is written.
+/// The page layout of a bbolt file, computed by `BoltLayoutPlanner` before the file is written.
 package struct BoltLayout: Equatable, Sendable {
     package var pages: UInt64
     package var root: UInt64
     package var pageBytes: Int
-    /// Where the pages of each bucket are, for `BoltStream`.
-    package var trees: [BoltTree]
+    /// Where the pages of each bucket are, for `BoltStreamReader`.
+    package var trees: [BoltBucketPageRange]
 
     package var imageBytes: Int { Int(pages) * pageBytes }
 }
 
-package struct BoltPlan: Sendable {
-    private var builder: BoltBuilder
+package struct BoltLayoutPlanner: Sendable {
+    private var builder: BoltTreeBuilder
 
-    package init(pageBytes: Int = 4096) { builder = BoltBuilder(pageBytes: pageBytes, writes: false) }
+    package init(pageBytes: Int = 4096) { builder = BoltTreeBuilder(pageBytes: pageBytes, writes: false) }
 
     /// Buckets must be opened in the order of their names.
     package mutating func open(_ bucket: String) { builder.open(bucket) }
@@ -40,7 +40,7 @@ package struct BoltPlan: Sendable {
 }
 
 package struct BoltImageWriter: Sendable {
-    private var builder: BoltBuilder
+    private var builder: BoltTreeBuilder
     private let layout: BoltLayout
 
     /// Output that is ready to send. The caller should drain it regularly.
@@ -51,10 +51,10 @@ package struct BoltImageWriter: Sendable {
 
     package init(_ layout: BoltLayout, transaction: UInt64 = 2) {
         self.layout = layout
-        builder = BoltBuilder(pageBytes: layout.pageBytes, writes: true)
+        builder = BoltTreeBuilder(pageBytes: layout.pageBytes, writes: true)
         for id in 0..<UInt64(2) {
             let meta = BoltMeta(
-                pageBytes: layout.pageBytes, root: layout.root, freelist: Bolt.noFreelist, highWater: layout.pages,
+                pageBytes: layout.pageBytes, root: layout.root, freelist: BoltFormat.noFreelist, highWater: layout.pages,
                 transaction: transaction - id)
             builder.output += meta.encoded(asPage: id)
         }
@@ -72,7 +72,7 @@ package struct BoltImageWriter: Sendable {
 }
 
 /// One page under construction. The counting pass stores only the sizes of keys and values.
-private struct BoltPageDraft: Sendable {
+private struct BoltPageBuilder: Sendable {
     struct Element: Sendable {
         var keyBytes: Int
         var valueBytes: Int
@@ -82,30 +82,30 @@ private struct BoltPageDraft: Sendable {
     var elements: [Element] = []
     var data: Bytes = []
     /// The encoded size of the page so far, including its header and element headers.
-    var bytes = Bolt.headerBytes
+    var bytes = BoltFormat.headerBytes
 
-    func size(with keyBytes: Int, _ valueBytes: Int) -> Int { bytes + Bolt.elementBytes + keyBytes + valueBytes }
+    func size(with keyBytes: Int, _ valueBytes: Int) -> Int { bytes + BoltFormat.elementBytes + keyBytes + valueBytes }
 
     mutating func append(_ element: Element) {
         elements.append(element)
-        bytes += Bolt.elementBytes + element.keyBytes + element.valueBytes
+        bytes += BoltFormat.elementBytes + element.keyBytes + element.valueBytes
     }
 
     mutating func removeAll() {
         elements.removeAll(keepingCapacity: true)
         data.removeAll(keepingCapacity: true)
-        bytes = Bolt.headerBytes
+        bytes = BoltFormat.headerBytes
     }
 
     var firstKey: Bytes { data.isEmpty ? [] : Bytes(data[..<elements[0].keyBytes]) }
 
     /// Moves the last element to the beginning of `next`.
-    mutating func giveLast(to next: inout BoltPageDraft) {
+    mutating func moveLast(to next: inout BoltPageBuilder) {
         let element = elements.removeLast()
         let size = element.keyBytes + element.valueBytes
-        bytes -= Bolt.elementBytes + size
+        bytes -= BoltFormat.elementBytes + size
         next.elements.insert(element, at: 0)
-        next.bytes += Bolt.elementBytes + size
+        next.bytes += BoltFormat.elementBytes + size
         if !data.isEmpty {
             next.data.insert(contentsOf: data[(data.count - size)...], at: 0)
             data.removeLast(size)
@@ -113,10 +113,10 @@ private struct BoltPageDraft: Sendable {
     }
 
     func encoded(id: UInt64, flags: UInt16, elementFlags: UInt32, overflow: Int, to output: inout Bytes) {
-        Bolt.appendHeader(id: id, flags: flags, count: elements.count, overflow: overflow, to: &output)
-        var position = Bolt.elementBytes * elements.count
+        BoltFormat.appendHeader(id: id, flags: flags, count: elements.count, overflow: overflow, to: &output)
+        var position = BoltFormat.elementBytes * elements.count
         for element in elements {
-            if flags == Bolt.leaf {
+            if flags == BoltFormat.leaf {
                 output.appendLittleEndian(elementFlags)
                 output.appendLittleEndian(UInt32(position))
                 output.appendLittleEndian(UInt32(element.keyBytes))
@@ -126,31 +126,31 @@ private struct BoltPageDraft: Sendable {
                 output.appendLittleEndian(UInt32(element.keyBytes))
                 output.appendLittleEndian(element.child)
             }
-            position += element.keyBytes + element.valueBytes - Bolt.elementBytes
+            position += element.keyBytes + element.valueBytes - BoltFormat.elementBytes
         }
         output += data
     }
 }
 
-private struct BoltBuilder: Sendable {
+private struct BoltTreeBuilder: Sendable {
     /// One level of the B+tree under construction. A full page is held back until the next page has two children, because it may have to
     /// give one of its own to that page.
-    struct Level: Sendable {
-        var held: BoltPageDraft?
-        var draft = BoltPageDraft()
+    struct TreeLevel: Sendable {
+        var held: BoltPageBuilder?
+        var draft = BoltPageBuilder()
     }
 
     let pageBytes: Int
     let writes: Bool
     var output: Bytes = []
     private var nextPage: UInt64 = 2
-    private var levels: [Level] = [Level()]
+    private var levels: [TreeLevel] = [TreeLevel()]
     /// The bbolt flags for the leaf elements being written: 0 for key-value pairs, `bucketFlag` for the bucket records in the root.
     private var elementFlags: UInt32 = 0
     private var openBucket: Bytes?
     private var treeStart: UInt64 = 0
     private var pairs: UInt64 = 0
-    private var trees: [BoltTree] = []
+    private var trees: [BoltBucketPageRange] = []
     private var buckets: [(name: Bytes, recordBytes: Int, record: Bytes)] = []
 
     init(pageBytes: Int, writes: Bool) {
@@ -179,7 +179,7 @@ private struct BoltBuilder: Sendable {
 
     mutating func finish() -> BoltLayout {
         closeBucket()
-        elementFlags = Bolt.bucketFlag
+        elementFlags = BoltFormat.bucketFlag
         for bucket in buckets {
             add(keyBytes: bucket.name.count, valueBytes: bucket.recordBytes)
             if writes {
@@ -200,14 +200,14 @@ private struct BoltBuilder: Sendable {
         if levels.count == 1, draft.bytes <= pageBytes / 4 {
             record.appendLittleEndian(UInt64(0))
             record.appendLittleEndian(UInt64(0))
-            draft.encoded(id: 0, flags: Bolt.leaf, elementFlags: 0, overflow: 0, to: &record)
-            buckets.append((name, Bolt.bucketHeaderBytes + draft.bytes, record))
+            draft.encoded(id: 0, flags: BoltFormat.leaf, elementFlags: 0, overflow: 0, to: &record)
+            buckets.append((name, BoltFormat.bucketHeaderBytes + draft.bytes, record))
             levels[0].draft.removeAll()
         } else {
             record.appendLittleEndian(finishTree())
             record.appendLittleEndian(UInt64(0))
-            buckets.append((name, Bolt.bucketHeaderBytes, record))
-            trees.append(BoltTree(bucket: String(decoding: name, as: UTF8.self), pages: treeStart..<nextPage, pairs: pairs))
+            buckets.append((name, BoltFormat.bucketHeaderBytes, record))
+            trees.append(BoltBucketPageRange(bucket: String(decoding: name, as: UTF8.self), pages: treeStart..<nextPage, pairs: pairs))
         }
     }
 
@@ -220,7 +220,7 @@ private struct BoltBuilder: Sendable {
 
     private mutating func emitLeaf() {
         let draft = levels[0].draft
-        let id = emit(draft, Bolt.leaf)
+        let id = emit(draft, BoltFormat.leaf)
         let first = draft.firstKey
         let firstBytes = draft.elements.first?.keyBytes ?? 0
         levels[0].draft.removeAll()
@@ -228,27 +228,27 @@ private struct BoltBuilder: Sendable {
     }
 
     private mutating func addChild(_ level: Int, _ key: Bytes, _ keyBytes: Int, _ child: UInt64) {
-        if levels.count == level { levels.append(Level()) }
+        if levels.count == level { levels.append(TreeLevel()) }
         let draft = levels[level].draft
         if draft.elements.count >= 2, draft.size(with: keyBytes, 0) > pageBytes {
             // The current page is full, so the page held back before it can be written now.
             if let held = levels[level].held { emitBranch(level, held) }
             levels[level].held = draft
-            levels[level].draft = BoltPageDraft()
+            levels[level].draft = BoltPageBuilder()
         }
         levels[level].draft.append(.init(keyBytes: keyBytes, valueBytes: 0, child: child))
         levels[level].draft.data += key
     }
 
-    private mutating func emitBranch(_ level: Int, _ draft: BoltPageDraft) {
-        let id = emit(draft, Bolt.branch)
+    private mutating func emitBranch(_ level: Int, _ draft: BoltPageBuilder) {
+        let id = emit(draft, BoltFormat.branch)
         addChild(level + 1, draft.firstKey, draft.elements[0].keyBytes, id)
     }
 
     /// Writes the rest of the tree and returns the number of its root page.
     private mutating func finishTree() -> UInt64 {
-        defer { levels = [Level()] }
-        if levels.count == 1 { return emit(levels[0].draft, Bolt.leaf) }
+        defer { levels = [TreeLevel()] }
+        if levels.count == 1 { return emit(levels[0].draft, BoltFormat.leaf) }
         if !levels[0].draft.elements.isEmpty { emitLeaf() }
         var level = 1
         while true {
@@ -256,9 +256,9 @@ private struct BoltBuilder: Sendable {
                 levels[level].held = nil
                 if levels[level].draft.elements.count < 2 {
                     if held.elements.count > 2 {
-                        held.giveLast(to: &levels[level].draft)
+                        held.moveLast(to: &levels[level].draft)
                     } else {
-                        held.giveAll(from: &levels[level].draft)
+                        held.moveAll(from: &levels[level].draft)
                     }
                 }
                 emitBranch(level, held)
@@ -270,11 +270,11 @@ private struct BoltBuilder: Sendable {
             let draft = levels[level].draft
             invariant(level + 1 == levels.count, "level \(level) of \(levels.count) has one page")
             if draft.elements.count == 1 { return draft.elements[0].child }
-            return emit(draft, Bolt.branch)
+            return emit(draft, BoltFormat.branch)
         }
     }
 
-    private mutating func emit(_ draft: BoltPageDraft, _ flags: UInt16) -> UInt64 {
+    private mutating func emit(_ draft: BoltPageBuilder, _ flags: UInt16) -> UInt64 {
         let id = nextPage
         let pages = max(1, (draft.bytes + pageBytes - 1) / pageBytes)
         nextPage += UInt64(pages)
@@ -287,8 +287,8 @@ private struct BoltBuilder: Sendable {
     }
 }
 
-extension BoltPageDraft {
-    mutating func giveAll(from next: inout BoltPageDraft) {
+extension BoltPageBuilder {
+    mutating func moveAll(from next: inout BoltPageBuilder) {
         for element in next.elements { append(element) }
         data += next.data
         next.removeAll()

@@ -23,7 +23,7 @@ package struct BoltDamage: Error, Equatable, Sendable, CustomStringConvertible {
     }
 }
 
-enum Bolt {
+enum BoltFormat {
     static let headerBytes = 16
     static let elementBytes = 16
     static let metaBytes = 64
@@ -76,14 +76,14 @@ package struct BoltMeta: Equatable, Sendable {
     /// Encodes this meta page as page `id` (0 or 1) of the file.
     func encoded(asPage id: UInt64) -> Bytes {
         var body: Bytes = []
-        body.appendLittleEndian(Bolt.magic)
-        body.appendLittleEndian(Bolt.version)
+        body.appendLittleEndian(BoltFormat.magic)
+        body.appendLittleEndian(BoltFormat.version)
         body.appendLittleEndian(UInt32(pageBytes))
         body.appendLittleEndian(UInt32(0))
         for number in [root, 0, freelist, highWater, transaction] { body.appendLittleEndian(number) }
-        body.appendLittleEndian(Bolt.fnv1a(body.rawSpan))
+        body.appendLittleEndian(BoltFormat.fnv1a(body.rawSpan))
         var page: Bytes = []
-        Bolt.appendHeader(id: id, flags: Bolt.meta, count: 0, overflow: 0, to: &page)
+        BoltFormat.appendHeader(id: id, flags: BoltFormat.meta, count: 0, overflow: 0, to: &page)
         page += body
         page += Bytes(repeating: 0, count: pageBytes - page.count)
         return page
@@ -91,10 +91,10 @@ package struct BoltMeta: Equatable, Sendable {
 
     /// Nil unless the magic number, the version and the checksum are right. `page` must begin with the page header.
     init?(_ page: Bytes) {
-        guard page.count >= Bolt.headerBytes + Bolt.metaBytes else { return nil }
-        let body = page.rawSpan.extracting(Bolt.headerBytes..<(Bolt.headerBytes + Bolt.metaBytes))
-        guard body.littleEndian32(at: 0) == Bolt.magic, body.littleEndian32(at: 4) == Bolt.version,
-            body.littleEndian64(at: 56) == Bolt.fnv1a(body.extracting(first: 56))
+        guard page.count >= BoltFormat.headerBytes + BoltFormat.metaBytes else { return nil }
+        let body = page.rawSpan.extracting(BoltFormat.headerBytes..<(BoltFormat.headerBytes + BoltFormat.metaBytes))
+        guard body.littleEndian32(at: 0) == BoltFormat.magic, body.littleEndian32(at: 4) == BoltFormat.version,
+            body.littleEndian64(at: 56) == BoltFormat.fnv1a(body.extracting(first: 56))
         else { return nil }
         let size = Int(body.littleEndian32(at: 8))
         guard size >= 512, size <= 1 << 20, size & (size - 1) == 0 else { return nil }
@@ -113,44 +113,44 @@ struct BoltPage {
     let overflow: Int
 
     init(_ bytes: Bytes, id expected: UInt64) throws(BoltDamage) {
-        guard bytes.count >= Bolt.headerBytes else { throw BoltDamage(page: expected, "it is truncated") }
+        guard bytes.count >= BoltFormat.headerBytes else { throw BoltDamage(page: expected, "it is truncated") }
         self.bytes = bytes
         id = bytes.rawSpan.littleEndian64(at: 0)
         flags = bytes.rawSpan.littleEndian16(at: 8)
         count = Int(bytes.rawSpan.littleEndian16(at: 10))
         overflow = Int(bytes.rawSpan.littleEndian32(at: 12))
         guard id == expected else { throw BoltDamage(page: expected, "its header has page number \(id)") }
-        guard flags == Bolt.leaf || flags == Bolt.branch else { return }
-        guard Bolt.headerBytes + count * Bolt.elementBytes <= bytes.count else {
+        guard flags == BoltFormat.leaf || flags == BoltFormat.branch else { return }
+        guard BoltFormat.headerBytes + count * BoltFormat.elementBytes <= bytes.count else {
             throw BoltDamage(page: expected, "\(count) elements do not fit")
         }
     }
 
-    var isLeaf: Bool { flags == Bolt.leaf }
-    var isBranch: Bool { flags == Bolt.branch }
+    var isLeaf: Bool { flags == BoltFormat.leaf }
+    var isBranch: Bool { flags == BoltFormat.branch }
 
     func leafElement(_ i: Int) throws(BoltDamage) -> (isBucket: Bool, key: Range<Int>, value: Range<Int>) {
-        let at = Bolt.headerBytes + i * Bolt.elementBytes
+        let at = BoltFormat.headerBytes + i * BoltFormat.elementBytes
         let span = bytes.rawSpan
         let flags = span.littleEndian32(at: at)
         let keyStart = at + Int(span.littleEndian32(at: at + 4))
         let keyEnd = keyStart + Int(span.littleEndian32(at: at + 8))
         let valueEnd = keyEnd + Int(span.littleEndian32(at: at + 12))
-        guard flags <= 1, keyStart >= Bolt.headerBytes + count * Bolt.elementBytes, valueEnd <= bytes.count else {
+        guard flags <= 1, keyStart >= BoltFormat.headerBytes + count * BoltFormat.elementBytes, valueEnd <= bytes.count else {
             throw BoltDamage(page: id, "element \(i) points outside the page")
         }
-        guard keyEnd > keyStart, keyEnd - keyStart <= Bolt.keyBytesMax else {
+        guard keyEnd > keyStart, keyEnd - keyStart <= BoltFormat.keyBytesMax else {
             throw BoltDamage(page: id, "element \(i) has a key of \(keyEnd - keyStart) bytes")
         }
-        return (flags == Bolt.bucketFlag, keyStart..<keyEnd, keyEnd..<valueEnd)
+        return (flags == BoltFormat.bucketFlag, keyStart..<keyEnd, keyEnd..<valueEnd)
     }
 
     func branchElement(_ i: Int) throws(BoltDamage) -> (key: Range<Int>, child: UInt64) {
-        let at = Bolt.headerBytes + i * Bolt.elementBytes
+        let at = BoltFormat.headerBytes + i * BoltFormat.elementBytes
         let span = bytes.rawSpan
         let keyStart = at + Int(span.littleEndian32(at: at))
         let keyEnd = keyStart + Int(span.littleEndian32(at: at + 4))
-        guard keyStart >= Bolt.headerBytes + count * Bolt.elementBytes, keyEnd <= bytes.count else {
+        guard keyStart >= BoltFormat.headerBytes + count * BoltFormat.elementBytes, keyEnd <= bytes.count else {
             throw BoltDamage(page: id, "element \(i) points outside the page")
         }
         return (keyStart..<keyEnd, span.littleEndian64(at: at + 8))

@@ -12,7 +12,7 @@ package struct LogDamage: Error, Equatable, CustomStringConvertible {
         case malformed(String)
         /// A record looks like a torn write, but data that was synced later follows it, so it must be corruption.
         case syncedDataAfter(offset: Int)
-        case identity(expected: LogIdentity, found: LogIdentity)
+        case identity(expected: WALMemberIdentity, found: WALMemberIdentity)
         case noIdentity
         case gap(after: LogIndex, found: LogIndex)
         /// The log overwrites a committed entry, or has two different entries with the same index and term.

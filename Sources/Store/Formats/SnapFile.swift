@@ -21,7 +21,7 @@ package struct SnapFile: Equatable, Sendable {
         self.confState = confState
     }
 
-    package var name: SnapName { SnapName(term: term, index: index) }
+    package var name: SnapFileName { SnapFileName(term: term, index: index) }
 
     package func encoded() -> Bytes {
         var metadata: Bytes = []
@@ -42,7 +42,7 @@ package struct SnapFile: Equatable, Sendable {
         if bytes.isEmpty { throw damaged("the snapshot file is empty") }
         var expected: UInt64 = 0
         var body: Range<Int>?
-        var fields = ProtoFields(bytes.rawSpan)
+        var fields = ProtobufFieldIterator(bytes.rawSpan)
         while let (field, value) = fields.next() {
             switch (field, value) {
             case (1, .number(let number)): expected = number
@@ -64,7 +64,7 @@ package struct SnapFile: Equatable, Sendable {
     }
 
     private mutating func parse(_ snapshot: Bytes) -> Bool {
-        var fields = ProtoFields(snapshot.rawSpan)
+        var fields = ProtobufFieldIterator(snapshot.rawSpan)
         var metadata: Bytes = []
         while let (field, value) = fields.next() {
             switch (field, value) {
@@ -73,7 +73,7 @@ package struct SnapFile: Equatable, Sendable {
             default: break
             }
         }
-        var inner = ProtoFields(metadata.rawSpan)
+        var inner = ProtobufFieldIterator(metadata.rawSpan)
         while let (field, value) = inner.next() {
             switch (field, value) {
             case (1, .bytes(let range)): confState = Array(metadata[range])

@@ -4,7 +4,7 @@
 import Primitives
 
 /// `<sequence>-<first index>.wal`: the first index is that of the first entry written after the segment was opened.
-package struct SegmentName: Hashable, Comparable, Sendable, CustomStringConvertible {
+package struct WALSegmentName: Hashable, Comparable, Sendable, CustomStringConvertible {
     package var sequence: UInt64
     package var firstIndex: LogIndex
 
@@ -19,7 +19,7 @@ package struct SegmentName: Hashable, Comparable, Sendable, CustomStringConverti
         self.init(sequence: numbers.0, firstIndex: numbers.1)
     }
 
-    package static func < (a: SegmentName, b: SegmentName) -> Bool {
+    package static func < (a: WALSegmentName, b: WALSegmentName) -> Bool {
         (a.sequence, a.firstIndex) < (b.sequence, b.firstIndex)
     }
 
@@ -27,7 +27,7 @@ package struct SegmentName: Hashable, Comparable, Sendable, CustomStringConverti
 }
 
 /// `<term>-<index>.snap`.
-package struct SnapName: Hashable, Comparable, Sendable, CustomStringConvertible {
+package struct SnapFileName: Hashable, Comparable, Sendable, CustomStringConvertible {
     package var term: Term
     package var index: LogIndex
 
@@ -41,7 +41,7 @@ package struct SnapName: Hashable, Comparable, Sendable, CustomStringConvertible
         self.init(term: numbers.0, index: numbers.1)
     }
 
-    package static func < (a: SnapName, b: SnapName) -> Bool { (a.term, a.index) < (b.term, b.index) }
+    package static func < (a: SnapFileName, b: SnapFileName) -> Bool { (a.term, a.index) < (b.term, b.index) }
 
     package var description: String { hex16(term) + "-" + hex16(index) + ".snap" }
 }

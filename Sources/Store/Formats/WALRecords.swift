@@ -19,7 +19,7 @@ package enum WALRecordKind: UInt64, Sendable {
 }
 
 /// The member and cluster a log belongs to. It is repeated at the head of each segment.
-package struct LogIdentity: Equatable, Sendable, CustomStringConvertible {
+package struct WALMemberIdentity: Equatable, Sendable, CustomStringConvertible {
     package var member: MemberID
     package var cluster: ClusterID
 
@@ -45,7 +45,7 @@ package struct LogIdentity: Equatable, Sendable, CustomStringConvertible {
 }
 
 /// One raft entry. `kind` is raftpb's EntryType: 0 normal, 1 conf change, 2 conf change v2.
-package struct LogEntry: Equatable, Sendable {
+package struct WALEntry: Equatable, Sendable {
     package var term: Term
     package var index: LogIndex
     package var kind: UInt64
@@ -60,7 +60,7 @@ package struct LogEntry: Equatable, Sendable {
 }
 
 /// Raft's hard state: term, vote and commit index.
-package struct LogState: Equatable, Sendable {
+package struct WALHardState: Equatable, Sendable {
     package var term: Term
     package var vote: MemberID
     package var commit: LogIndex
@@ -74,7 +74,7 @@ package struct LogState: Equatable, Sendable {
 
 /// A snapshot record: a snapshot covers everything up to this index. `confState` is an encoded raftpb.ConfState; it is nil in logs of etcd
 /// 3.4 and in the first record.
-package struct LogSnapshot: Equatable, Sendable {
+package struct WALSnapshotRecord: Equatable, Sendable {
     package var index: LogIndex
     package var term: Term
     package var confState: Bytes?
@@ -87,8 +87,8 @@ package struct LogSnapshot: Equatable, Sendable {
 }
 
 /// A random number, chosen per WAL, that is written at the start of each flush. Clients never see it, so they cannot forge a flush boundary
-/// inside a value and mislead crash recovery (see `WALTail`).
-package struct LogStamp: Equatable, Sendable {
+/// inside a value and mislead crash recovery (see `TornWriteDetector`).
+package struct WALFlushMarker: Equatable, Sendable {
     /// The protobuf tag of the marker (field 15, fixed64). It is stored inside a snapshot record's ConfState, where etcd skips unknown
     /// fields.
     private static let tag: UInt8 = 15 << 3 | 1
@@ -99,15 +99,15 @@ package struct LogStamp: Equatable, Sendable {
     package let bytes: Bytes
 
     package init(_ number: UInt64) {
-        bytes = [LogStamp.tag] + (0..<8).map { UInt8(truncatingIfNeeded: number >> (8 * UInt64($0))) }
+        bytes = [WALFlushMarker.tag] + (0..<8).map { UInt8(truncatingIfNeeded: number >> (8 * UInt64($0))) }
     }
 
     /// Extracts the flush marker from the data of a snapshot record; nil for an ordinary snapshot record.
     init?(recordData data: RawSpan) {
-        guard data.byteCount == LogStamp.head.count - 1 + LogStamp.byteCount else { return nil }
+        guard data.byteCount == WALFlushMarker.head.count - 1 + WALFlushMarker.byteCount else { return nil }
         let found = Bytes(data)
-        guard found.starts(with: LogStamp.head) else { return nil }
-        bytes = Bytes(found.suffix(LogStamp.byteCount))
+        guard found.starts(with: WALFlushMarker.head) else { return nil }
+        bytes = Bytes(found.suffix(WALFlushMarker.byteCount))
     }
 }
 
@@ -122,19 +122,19 @@ package struct WALEncoder: Sendable {
     /// `checksum`: 0 for a new log; to append to an existing log, the final checksum from replaying it.
     package init(continuing checksum: UInt32 = 0) { crc = CRC32C(checksum) }
 
-    /// Appends a checksum record, which begins every segment and every flush of Covey's own log (see `WALTail`).
+    /// Appends a checksum record, which begins every segment and every flush of Covey's own log (see `TornWriteDetector`).
     package static func appendChecksum(_ checksum: UInt32, to buffer: inout Bytes) {
         appendFrame(kind: .crc, checksum: checksum, head: [], payload: nil, hasData: false, to: &buffer)
     }
 
-    package mutating func append(_ identity: LogIdentity, to buffer: inout Bytes) {
+    package mutating func append(_ identity: WALMemberIdentity, to buffer: inout Bytes) {
         head.removeAll(keepingCapacity: true)
         head.appendField(1, number: identity.member.rawValue)
         head.appendField(2, number: identity.cluster.rawValue)
         append(.metadata, payload: nil, to: &buffer)
     }
 
-    package mutating func append(_ entry: LogEntry, to buffer: inout Bytes) {
+    package mutating func append(_ entry: WALEntry, to buffer: inout Bytes) {
         appendEntry(term: entry.term, index: entry.index, kind: entry.kind, data: entry.data, to: &buffer)
     }
 
@@ -152,7 +152,7 @@ package struct WALEncoder: Sendable {
         append(.entry, payload: data, to: &buffer)
     }
 
-    package mutating func append(_ state: LogState, to buffer: inout Bytes) {
+    package mutating func append(_ state: WALHardState, to buffer: inout Bytes) {
         head.removeAll(keepingCapacity: true)
         head.appendField(1, number: state.term)
         head.appendField(2, number: state.vote.rawValue)
@@ -160,7 +160,7 @@ package struct WALEncoder: Sendable {
         append(.state, payload: nil, to: &buffer)
     }
 
-    package mutating func append(_ snapshot: LogSnapshot, to buffer: inout Bytes) {
+    package mutating func append(_ snapshot: WALSnapshotRecord, to buffer: inout Bytes) {
         head.removeAll(keepingCapacity: true)
         head.appendField(1, number: snapshot.index)
         head.appendField(2, number: snapshot.term)
@@ -168,10 +168,10 @@ package struct WALEncoder: Sendable {
         append(.snapshot, payload: nil, to: &buffer)
     }
 
-    /// Appends the flush marker, which follows the checksum record at the start of a flush (see `WALTail`). etcd reads it as a harmless
-    /// snapshot record at index 0.
-    package mutating func append(_ stamp: LogStamp, to buffer: inout Bytes) {
-        append(LogSnapshot(confState: stamp.bytes), to: &buffer)
+    /// Appends the flush marker, which follows the checksum record at the start of a flush (see `TornWriteDetector`). etcd reads it as a
+    /// harmless snapshot record at index 0.
+    package mutating func append(_ stamp: WALFlushMarker, to buffer: inout Bytes) {
+        append(WALSnapshotRecord(confState: stamp.bytes), to: &buffer)
     }
 
     /// Appends one record whose data is `head` followed by `payload`, and updates the running checksum.

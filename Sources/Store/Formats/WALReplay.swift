@@ -5,28 +5,28 @@ import Primitives
 
 package struct WALReplay: Sendable {
     /// The snapshot from which the replay starts. Entries up to its index are skipped.
-    package let start: LogSnapshot
-    package private(set) var identity: LogIdentity?
-    package private(set) var state: LogState?
-    package private(set) var entries: [LogEntry] = []
+    package let start: WALSnapshotRecord
+    package private(set) var identity: WALMemberIdentity?
+    package private(set) var state: WALHardState?
+    package private(set) var entries: [WALEntry] = []
     /// The term of the entry at the snapshot's position, if the log still contains it.
     private var termAtStart: Term?
     /// All snapshot records so far, in order.
-    package private(set) var snapshots: [LogSnapshot] = []
+    package private(set) var snapshots: [WALSnapshotRecord] = []
     /// The index of the last entry read, even if the snapshot covers that entry.
     package private(set) var lastIndex: LogIndex = 0
     package private(set) var checksum: UInt32?
     /// The random marker that Covey writes with each flush, so that recovery can distinguish real flush boundaries from records forged
-    /// inside a client's value (see `LogStamp`). Nil if the WAL has none, as with etcd's.
-    package private(set) var stamp: LogStamp?
+    /// inside a client's value (see `WALFlushMarker`). Nil if the WAL has none, as with etcd's.
+    package private(set) var stamp: WALFlushMarker?
     /// How and where the last segment ended.
-    package private(set) var end = WALSegmentReader.End.clean
+    package private(set) var end = WALSegmentReader.EndState.clean
     package private(set) var validEnd = 0
     package private(set) var lastFile = ""
     private var startFound = false
     private var reader: WALSegmentReader?
 
-    package init(from start: LogSnapshot) { self.start = start }
+    package init(from start: WALSnapshotRecord) { self.start = start }
 
     /// Starts reading a segment of `count` bytes. Then call `advance`, and `supply` the byte range it returns, until it returns nil.
     package mutating func begin(_ file: String, count: Int, isLast: Bool, windowBytes: Int = WALSegmentReader.windowBytes) {
@@ -48,7 +48,7 @@ package struct WALReplay: Sendable {
         guard var reader else { unreachable("no segment was begun") }
         // Take the reader out of the property, so that its buffer is uniquely referenced and is not copied on write.
         self.reader = nil
-        while let record = try reader.next() { try take(record, reader) }
+        while let record = try reader.next() { try replayRecord(record, reader) }
         if let wanted = reader.wanted {
             self.reader = reader
             return wanted
@@ -61,7 +61,7 @@ package struct WALReplay: Sendable {
         return nil
     }
 
-    private mutating func take(_ record: WALRecord, _ reader: WALSegmentReader) throws(LogDamage) {
+    private mutating func replayRecord(_ record: WALRecord, _ reader: WALSegmentReader) throws(LogDamage) {
         switch record.kind {
         case .crc: break
         case .metadata: try note(reader.identity(record), reader.file, record.offset)
@@ -90,7 +90,7 @@ package struct WALReplay: Sendable {
         }
     }
 
-    private mutating func note(_ found: LogIdentity, _ file: String, _ offset: Int) throws(LogDamage) {
+    private mutating func note(_ found: WALMemberIdentity, _ file: String, _ offset: Int) throws(LogDamage) {
         if let identity, identity != found {
             throw LogDamage(.identity(expected: identity, found: found), file: file, offset: offset)
         }
@@ -98,7 +98,7 @@ package struct WALReplay: Sendable {
     }
 
     /// A later entry with the same index replaces the earlier one and everything after it, as in raft.
-    private mutating func note(_ entry: LogEntry, _ file: String, _ offset: Int) throws(LogDamage) {
+    private mutating func note(_ entry: WALEntry, _ file: String, _ offset: Int) throws(LogDamage) {
         lastIndex = entry.index
         guard entry.index > start.index else {
             termAtStart = entry.index == start.index ? entry.term : nil

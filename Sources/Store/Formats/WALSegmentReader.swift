@@ -7,7 +7,7 @@
 //   anything else                    damage
 //
 // Only unsynced data can be torn. A record that looks torn but is followed by synced data is therefore damage: truncating there would drop
-// acknowledged writes. `WALTail` distinguishes the two.
+// acknowledged writes. `TornWriteDetector` distinguishes the two.
 //
 // The caller supplies the segment in chunks, so a segment of any size takes little memory:
 //
@@ -41,7 +41,7 @@ package struct WALRecord: Equatable, Sendable {
 }
 
 package struct WALSegmentReader: Sendable {
-    package enum End: Equatable, Sendable {
+    package enum EndState: Equatable, Sendable {
         /// The rest of the segment is empty or contains only zeros.
         case clean
         /// A write at `validEnd` is incomplete, and nothing after it was ever synced.
@@ -54,12 +54,12 @@ package struct WALSegmentReader: Sendable {
     package let isLast: Bool
     /// The checksum so far; nil before the first record of the first segment.
     package private(set) var checksum: UInt32?
-    /// The WAL's random flush marker (see `LogStamp`); nil until a flush that has one has been read.
-    package private(set) var stamp: LogStamp?
+    /// The WAL's random flush marker (see `WALFlushMarker`); nil until a flush that has one has been read.
+    package private(set) var stamp: WALFlushMarker?
     /// The offset in the segment just after the last valid record.
     package private(set) var validEnd = 0
     /// How the segment ended; nil until `next` has reached the end.
-    package private(set) var end: End?
+    package private(set) var end: EndState?
     /// The byte range of the segment that the caller must pass to `supply` before calling `next` again.
     package private(set) var wanted: Range<Int>?
 
@@ -76,7 +76,7 @@ package struct WALSegmentReader: Sendable {
     static let sectorBytes = 512
 
     package init(
-        _ file: String, count: Int, isLast: Bool, continuing checksum: UInt32?, stamp: LogStamp? = nil,
+        _ file: String, count: Int, isLast: Bool, continuing checksum: UInt32?, stamp: WALFlushMarker? = nil,
         windowBytes: Int = WALSegmentReader.windowBytes
     ) {
         self.stamp = stamp
@@ -125,7 +125,7 @@ package struct WALSegmentReader: Sendable {
         if needed > left { return try torn(.truncated(needed: needed, have: left), claimedEnd: count) }
 
         guard ensureWindow(validEnd..<validEnd + needed) else { return nil }
-        guard let record = WALTail.record(in: window, at: validEnd - windowStart)?.moved(by: windowStart) else {
+        guard let record = TornWriteDetector.record(in: window, at: validEnd - windowStart)?.moved(by: windowStart) else {
             return try tornIfUnwritten(.malformed("not a log record"), recordBytes, needed)
         }
         if record.kind == .crc {
@@ -138,22 +138,24 @@ package struct WALSegmentReader: Sendable {
                 throw damage(.malformed("the segment does not begin with a checksum record"))
             }
             var chain = CRC32C(running)
-            chain.update(window.rawSpan.extracting(place(record.data)))
+            chain.update(window.rawSpan.extracting(windowRange(record.data)))
             guard chain.value == record.checksum else {
                 return try tornIfUnwritten(
                     .checksum(expected: chain.value, found: record.checksum), recordBytes, needed)
             }
             checksum = chain.value
-            if record.kind == .snapshot, let found = LogStamp(recordData: window.rawSpan.extracting(place(record.data))) { stamp = found }
+            if record.kind == .snapshot, let found = WALFlushMarker(recordData: window.rawSpan.extracting(windowRange(record.data))) {
+                stamp = found
+            }
         }
         validEnd = record.end
         return record
     }
 
     /// Converts a range of the segment to a range in the buffer `window`.
-    private func place(_ part: Range<Int>) -> Range<Int> { part.lowerBound - windowStart..<part.upperBound - windowStart }
+    private func windowRange(_ part: Range<Int>) -> Range<Int> { part.lowerBound - windowStart..<part.upperBound - windowStart }
 
-    private func isZero(_ part: Range<Int>) -> Bool { window.rawSpan.isZero(place(part)) }
+    private func isZero(_ part: Range<Int>) -> Bool { window.rawSpan.isZero(windowRange(part)) }
 
     /// Ends the segment if only zeros follow.
     private mutating func finish() throws(LogDamage) -> WALRecord? {
@@ -190,14 +192,14 @@ package struct WALSegmentReader: Sendable {
         // The check needs the rest of the segment. If that is not loaded yet, the next call resumes here.
         guard ensureWindow(validEnd..<count) else { return nil }
         let start = validEnd - windowStart
-        if let synced = WALTail.syncedMark(in: window, after: start, stamp) {
+        if let synced = TornWriteDetector.laterFlushOffset(in: window, after: start, stamp) {
             throw damage(.syncedDataAfter(offset: windowStart + synced))
         }
         let isDamaged =
             if stamp != nil, let checksum {
-                WALTail.hasWrongLength(window, at: start, continuing: checksum)
+                TornWriteDetector.hasWrongLength(window, at: start, continuing: checksum)
             } else {
-                WALTail.holdsRecords(window, in: (start + 8)..<max(claimedEnd - windowStart, start + 8))
+                TornWriteDetector.containsValidRecords(window, in: (start + 8)..<max(claimedEnd - windowStart, start + 8))
             }
         if isDamaged { throw damage(kind) }
         end = .torn
@@ -211,30 +213,30 @@ extension WALSegmentReader {
     // The checksum does not cover a record's type, so these decoders require exactly the fields of that type.
 
     /// Decodes the member and cluster IDs from a metadata record.
-    package func identity(_ record: WALRecord) throws(LogDamage) -> LogIdentity {
+    package func identity(_ record: WALRecord) throws(LogDamage) -> WALMemberIdentity {
         let fields = try fields(record, required: 2)
-        return LogIdentity(member: MemberID(fields.numbers.0), cluster: ClusterID(fields.numbers.1))
+        return WALMemberIdentity(member: MemberID(fields.numbers.0), cluster: ClusterID(fields.numbers.1))
     }
 
-    package func entry(_ record: WALRecord) throws(LogDamage) -> LogEntry {
+    package func entry(_ record: WALRecord) throws(LogDamage) -> WALEntry {
         // etcd 3.7 omits an entry's type field when it is 0. The term and the index are never 0, so they are always present.
         let fields = try fields(record, required: 3, mayLack: 1, bytesField: 4)
         guard fields.numbers.0 <= 2 else { throw undecodable(record) }
-        return LogEntry(
+        return WALEntry(
             term: fields.numbers.1, index: fields.numbers.2, kind: fields.numbers.0, data: fields.bytes)
     }
 
-    package func state(_ record: WALRecord) throws(LogDamage) -> LogState {
+    package func state(_ record: WALRecord) throws(LogDamage) -> WALHardState {
         let fields = try fields(record, required: 3)
-        return LogState(term: fields.numbers.0, vote: MemberID(fields.numbers.1), commit: fields.numbers.2)
+        return WALHardState(term: fields.numbers.0, vote: MemberID(fields.numbers.1), commit: fields.numbers.2)
     }
 
-    package func snapshot(_ record: WALRecord) throws(LogDamage) -> LogSnapshot {
+    package func snapshot(_ record: WALRecord) throws(LogDamage) -> WALSnapshotRecord {
         let fields = try fields(record, required: 2, bytesField: 3)
-        return LogSnapshot(index: fields.numbers.0, term: fields.numbers.1, confState: fields.bytes)
+        return WALSnapshotRecord(index: fields.numbers.0, term: fields.numbers.1, confState: fields.bytes)
     }
 
-    private struct Fields {
+    private struct DecodedFields {
         var numbers: (UInt64, UInt64, UInt64) = (0, 0, 0)
         var bytes: Bytes?
     }
@@ -243,11 +245,11 @@ extension WALSegmentReader {
     /// then 0.
     private func fields(
         _ record: WALRecord, required: Int, mayLack: Int = 0, bytesField: Int = 0
-    ) throws(LogDamage) -> Fields {
-        var found = Fields()
+    ) throws(LogDamage) -> DecodedFields {
+        var found = DecodedFields()
         var seen = mayLack > 0 ? 1 << mayLack : 0
-        let start = place(record.data).lowerBound
-        var walk = ProtoFields(window.rawSpan.extracting(place(record.data)))
+        let start = windowRange(record.data).lowerBound
+        var walk = ProtobufFieldIterator(window.rawSpan.extracting(windowRange(record.data)))
         while let (field, value) = walk.next() {
             switch (field, value) {
             case (1, .number(let number)): found.numbers.0 = number

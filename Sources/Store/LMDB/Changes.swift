@@ -26,7 +26,7 @@ extension LMDBEnvironment {
     }
 
     func put(_ txn: OpaquePointer, _ table: StoreTable, _ key: RawSpan, _ value: RawSpan, append: Bool) -> Int32 {
-        if key.byteCount >= LongKeys.prefixBytes { return unsafe change(txn, table, key, value) }
+        if key.byteCount >= LongKeyEncoding.prefixBytes { return unsafe change(txn, table, key, value) }
         invariant(key.byteCount > 0, "a key in table \(table) is empty")
         return unsafe write(txn, table, key, value, append ? UInt32(MDB_APPEND) : 0)
     }
@@ -48,15 +48,16 @@ extension LMDBEnvironment {
     }
 
     func delete(_ txn: OpaquePointer, _ table: StoreTable, _ key: RawSpan) -> Int32 {
-        if key.byteCount >= LongKeys.prefixBytes { return unsafe change(txn, table, key, nil) }
+        if key.byteCount >= LongKeyEncoding.prefixBytes { return unsafe change(txn, table, key, nil) }
         guard key.byteCount > 0 else { return MDB_SUCCESS }
         let code = unsafe withValue(key) { key in unsafe mdb_del(txn, dbi(table), &key, nil) }
         return code == MDB_NOTFOUND ? MDB_SUCCESS : code
     }
 
-    /// Puts or deletes (nil `value`) a key that is too long for LMDB. Such keys share one record (see `LongKeys`), which is rewritten.
+    /// Puts or deletes (nil `value`) a key that is too long for LMDB. Such keys share one record (see `LongKeyEncoding`), which is
+    /// rewritten.
     private func change(_ txn: OpaquePointer, _ table: StoreTable, _ key: RawSpan, _ value: RawSpan?) -> Int32 {
-        let prefix = key.extracting(first: LongKeys.prefixBytes)
+        let prefix = key.extracting(first: LongKeyEncoding.prefixBytes)
         var old = unsafe MDB_val()
         let found = unsafe withValue(prefix) { prefix in unsafe mdb_get(txn, dbi(table), &prefix, &old) }
         guard found == MDB_SUCCESS || found == MDB_NOTFOUND else { return found }
@@ -65,7 +66,7 @@ extension LMDBEnvironment {
             guard let content = RecordChecksum.verified(table, prefix, before) else { return MDB_CORRUPTED }
             before = content
         }
-        let list = LongKeys.changed(before, key, value)
+        let list = LongKeyEncoding.changed(before, key, value)
         guard list.isEmpty else { return unsafe write(txn, table, prefix, list.rawSpan, 0) }
         let code = unsafe withValue(prefix) { prefix in unsafe mdb_del(txn, dbi(table), &prefix, nil) }
         return code == MDB_NOTFOUND ? MDB_SUCCESS : code

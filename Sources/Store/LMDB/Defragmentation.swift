@@ -80,7 +80,7 @@ final class Defragmentation {
     // MARK: Copying
 
     /// Copies one slice and syncs it. Returns true when the copy is complete; nothing may be committed to the source after that.
-    func copySlice(index: SavedIndexRecord.State) throws(DefragmentationError) -> Bool {
+    func copySlice(index: SavedKeyIndexMetadata.State) throws(DefragmentationError) -> Bool {
         try Defragmentation.checkSpace(source)
         // Raise the budget by twice the bytes written since the last slice, so that the copy finishes under any write load.
         let budget = sliceBytes + 2 * missed.reduce(0) { $0 + $1.memoryBytes }
@@ -160,7 +160,7 @@ final class Defragmentation {
             let walk = TableScan(reader, table, from: from)
             while walk.next({ key, value in
                 // A damaged record must not be written, because it would get a valid checksum.
-                if reader.hasMetDamage { return false }
+                if reader.hasFoundDamage { return false }
                 if left <= 0 {
                     next = Bytes(key)
                     return false
@@ -170,7 +170,7 @@ final class Defragmentation {
                 return code == MDB_SUCCESS
             }) {}
             walk.finish()
-            if reader.hasMetDamage {
+            if reader.hasFoundDamage {
                 throw .damaged(path: source.path, what: "a record of table \(table.bucketName) is missing or does not match its checksum")
             }
             try check(code, "write", copyPath)
@@ -183,9 +183,9 @@ final class Defragmentation {
     }
 
     /// Finishes the copy: transfers the saved index's records, and compares record counts to detect records hidden by a damaged page.
-    private func complete(_ txn: OpaquePointer, index: SavedIndexRecord.State) throws(StoreError) {
-        let forgotten = try SavedIndexRecord.compactedTombstones(source)
-        try check(unsafe SavedIndexRecord.note(index, forgotten: forgotten, copy, txn), "write", copyPath)
+    private func complete(_ txn: OpaquePointer, index: SavedKeyIndexMetadata.State) throws(StoreError) {
+        let forgotten = try SavedKeyIndexMetadata.compactedTombstones(source)
+        try check(unsafe SavedKeyIndexMetadata.update(index, forgotten: forgotten, copy, txn), "write", copyPath)
         let reader = try source.acquireReader()
         defer { source.release(reader) }
         for table in StoreTable.allCases {

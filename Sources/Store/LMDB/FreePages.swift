@@ -6,7 +6,7 @@ import Primitives
 extension LMDBEnvironment {
     /// Calls `body` with the pages freed by each transaction from `first` on, until it returns false. `list` is LMDB's raw array: the page
     /// count, followed by the page numbers.
-    private func eachFreed(
+    private func forEachFreeListEntry(
         _ txn: OpaquePointer, from first: Int, _ body: (_ transaction: Int, _ list: RawSpan, _ count: Int) -> Bool
     ) throws(StoreError) {
         // LMDB keeps its free list in database 0, which read transactions may open.
@@ -41,7 +41,7 @@ extension LMDBEnvironment {
         // Pages freed by the newest commit can only be reused by the commit after the next one.
         guard oldest + 1 < Int(unsafe mdb_txn_id(txn)) else { return (0, 0) }
         var pages = 0
-        unsafe try eachFreed(txn, from: oldest) { _, _, count in
+        unsafe try forEachFreeListEntry(txn, from: oldest) { _, _, count in
             pages += count
             return true
         }

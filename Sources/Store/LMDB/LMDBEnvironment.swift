@@ -45,7 +45,7 @@ package struct StoreOptions: Sendable {
 
     private struct ReaderPool: ~Copyable {
         /// The transaction ID that each active reader sees.
-        var states: [Int] = []
+        var transactionIDs: [Int] = []
         var idle: [ReadTransaction] = []
         var mapBytes: Int
     }
@@ -101,7 +101,7 @@ package struct StoreOptions: Sendable {
     }
 
     /// The number of open read transactions.
-    var openReads: Int { readerPool.withLock { $0.states.count } }
+    var openReads: Int { readerPool.withLock { $0.transactionIDs.count } }
 
     // MARK: Opening
 
@@ -116,7 +116,7 @@ package struct StoreOptions: Sendable {
 
     /// Throws if the file is truncated. This uses `pread`, because reading a mapped page beyond the end of the file raises SIGBUS.
     private func checkLength(_ file: String) throws(StoreError) {
-        let pages = try StorePages(file, bypassingCache: false)
+        let pages = try LMDBPageReader(file, bypassingCache: false)
         do throws(PageDamage) { _ = try pages.newestCompleteMetaPage() } catch { throw .damaged(path: file, what: "\(error)") }
     }
 
@@ -189,22 +189,22 @@ package struct StoreOptions: Sendable {
         try readerPool.withLock { gate throws(StoreError) in
             while let reader = gate.idle.popLast() {
                 if reader.renew() {
-                    gate.states.append(reader.state)
+                    gate.transactionIDs.append(reader.transactionID)
                     return reader
                 }
                 reader.abort()
             }
             let reader = unsafe ReadTransaction(try begin(write: false), self)
-            gate.states.append(reader.state)
+            gate.transactionIDs.append(reader.transactionID)
             return reader
         }
     }
 
     func release(_ reader: ReadTransaction) {
-        let state = reader.state
+        let state = reader.transactionID
         reader.reset()
         readerPool.withLock { gate in
-            if let index = gate.states.lastIndex(of: state) { gate.states.remove(at: index) }
+            if let index = gate.transactionIDs.lastIndex(of: state) { gate.transactionIDs.remove(at: index) }
             if gate.idle.count < 16 { gate.idle.append(reader) } else { reader.abort() }
         }
     }
@@ -212,12 +212,12 @@ package struct StoreOptions: Sendable {
     var mapBytes: Int { readerPool.withLock { $0.mapBytes } }
 
     /// The transaction ID of the oldest active reader.
-    var oldestReader: Int? { readerPool.withLock { $0.states.min() } }
+    var oldestReader: Int? { readerPool.withLock { $0.transactionIDs.min() } }
 
     /// Doubles the size of the memory map. Returns false if a reader is active. There must be no open write transaction.
     func grow() throws(StoreError) -> Bool {
         try readerPool.withLock { gate throws(StoreError) in
-            guard gate.states.isEmpty else { return false }
+            guard gate.transactionIDs.isEmpty else { return false }
             unsafe try check(mdb_env_set_mapsize(handle, gate.mapBytes * 2), "grow", path)
             gate.mapBytes *= 2
             return true

@@ -25,12 +25,12 @@ package final class LMDBStore: OrderedStore, Sendable {
     package typealias DefragmentationCompletion = @Sendable (DefragmentationError?) -> Void
 
     package let path: String
-    private let committer: Committer
+    private let committer: BatchCommitter
     private let thread: BackgroundThread
 
     /// Creates an empty store. A crash leaves either no store or a complete one.
     package static func create(_ path: String, sums: Bool = true) throws(StoreError) {
-        let load = try BulkLoad(path, sums: sums)
+        let load = try StoreBulkLoader(path, sums: sums)
         try load.finish()
     }
 
@@ -44,7 +44,7 @@ package final class LMDBStore: OrderedStore, Sendable {
         _ path: String, _ options: StoreOptions = StoreOptions(), completion: @escaping Completion = { _, _ in }
     ) throws(StoreError) -> LMDBStore {
         let environment = try LMDBEnvironment(path, mapBytes: options.mapBytes, creating: false, damage: options.damage)
-        return LMDBStore(path, Committer(environment, options, completion))
+        return LMDBStore(path, BatchCommitter(environment, options, completion))
     }
 
     /// Removes what an interrupted defragmentation has left. The caller must hold the lock of the data directory.
@@ -52,8 +52,8 @@ package final class LMDBStore: OrderedStore, Sendable {
 
     /// Validates the free list and the list of tables. Ordinary reads never traverse them completely, and LMDB aborts during a commit if
     /// they are damaged. The store must have no writer.
-    package static func checkBookkeeping(_ path: String) throws(StoreError) {
-        let pages = try StorePages(path + "/" + LMDBEnvironment.dataFile, bypassingCache: false)
+    package static func checkFreeListAndTables(_ path: String) throws(StoreError) {
+        let pages = try LMDBPageReader(path + "/" + LMDBEnvironment.dataFile, bypassingCache: false)
         do throws(PageDamage) {
             let mark = try pages.newestCompleteMetaPage()
             _ = try pages.freePages(mark)
@@ -61,10 +61,10 @@ package final class LMDBStore: OrderedStore, Sendable {
         } catch { throw .damaged(path: path, what: "\(error)") }
     }
 
-    private init(_ path: String, _ committer: Committer) {
+    private init(_ path: String, _ committer: BatchCommitter) {
         self.path = path
         self.committer = committer
-        committer.noteSizes()
+        committer.updateSizes()
         thread = BackgroundThread(name: "store") { committer.run() }
     }
 
@@ -112,7 +112,7 @@ package final class LMDBStore: OrderedStore, Sendable {
     package func releaseMappedPages() { committer.queue.push(.releaseMappedPages) }
 
     /// Frees large buffers on the store's thread, between two commits, so that the member's thread does not pause for it.
-    package func free(_ memory: consuming RetiredBuffers) { committer.queue.push(.free(RetiredBuffersBox(memory))) }
+    package func free(_ memory: consuming BuffersToFree) { committer.queue.push(.free(BuffersToFreeBox(memory))) }
 
     /// Reports how long each commit took, in nanoseconds. The observer is called on the store's thread.
     package func observeCommits(_ observer: @escaping @Sendable (UInt64) -> Void) {
@@ -125,7 +125,7 @@ package final class LMDBStore: OrderedStore, Sendable {
     // MARK: The saved index
 
     /// Saves the key index for the next start; `body` writes its content. All batches must have been committed.
-    package func saveIndex(_ body: (any SavedIndexWriter) -> Void) throws(StoreError) {
+    package func saveIndex(_ body: (any SavedKeyIndexWriter) -> Void) throws(StoreError) {
         let file = try beginIndex()
         body(file)
         try file.finish()
@@ -133,25 +133,28 @@ package final class LMDBStore: OrderedStore, Sendable {
     }
 
     /// Creates the file for a key index that is saved while the store is in use. Any thread may write it, and must then call `finish`.
-    package func beginIndex() throws(StoreError) -> IndexFile { try IndexFile.create(path) }
+    package func beginIndex() throws(StoreError) -> SavedKeyIndexFile { try SavedKeyIndexFile.create(path) }
 
     /// Makes `index` the store's saved key index, and keeps it valid across later commits. All batches up to the index's revision must have
     /// been submitted. Calls `done` on the store's thread.
-    package func use(_ index: IndexFile, _ done: @escaping @Sendable (StoreError?) -> Void) { committer.queue.push(.index(index, done)) }
+    package func use(_ index: SavedKeyIndexFile, _ done: @escaping @Sendable (StoreError?) -> Void) {
+        committer.queue.push(.index(index, done))
+    }
 
-    package func savedIndex() -> SavedIndexFile? {
+    package func savedIndex() -> SavedKeyIndexSource? {
         // Errors are ignored, because the index can always be rebuilt from the revisions.
-        guard let number = try? SavedIndexRecord.number(environment), let file = IndexFile.open(path, number: number),
-            let forgotten = try? SavedIndexRecord.compactedTombstones(environment)
+        guard let number = try? SavedKeyIndexMetadata.number(environment), let file = SavedKeyIndexFile.open(path, number: number),
+            let forgotten = try? SavedKeyIndexMetadata.compactedTombstones(environment)
         else { return nil }
-        return SavedIndexFile(file, forgotten: forgotten)
+        return SavedKeyIndexSource(file, forgotten: forgotten)
     }
 
     /// Makes the next start rebuild the index from all revisions. The store must not be open.
-    package static func removeSavedIndex(_ path: String) { IndexFile.remove(path) }
+    package static func removeSavedIndex(_ path: String) { SavedKeyIndexFile.remove(path) }
 
     package func keepSavedIndex() -> Bool {
-        guard IndexFile.byteCount(path) >= committer.options.keptIndexBytesMin, let number = try? SavedIndexRecord.number(environment)
+        guard SavedKeyIndexFile.byteCount(path) >= committer.options.keptIndexBytesMin,
+            let number = try? SavedKeyIndexMetadata.number(environment)
         else {
             return false
         }
@@ -183,15 +186,15 @@ package final class LMDBStore: OrderedStore, Sendable {
     package var damage: [StoreDamage] { environment.damage.seen }
 
     /// Returns a scrubber, which verifies the store while it is in use.
-    package func scrub() throws(StoreError) -> StoreScrub { try StoreScrub(environment) }
+    package func scrub() throws(StoreError) -> ScrubReader { try ScrubReader(environment) }
 
     /// The error that stopped the store; nil while it works.
     package var failure: StoreError? { committer.failure.withLock { $0 } }
 
-    /// Returns the last committed state as a snapshot file that etcd's tools can restore (see `SnapshotImage`). Without `digest` the
+    /// Returns the last committed state as a snapshot file that etcd's tools can restore (see `SnapshotFileStream`). Without `digest` the
     /// trailing SHA-256 is omitted, as when members send snapshots to each other.
-    package func snapshot(digest: Bool = true) throws(StoreError) -> SnapshotImage {
-        try SnapshotImage(committer.environment, hashes: digest)
+    package func snapshot(digest: Bool = true) throws(StoreError) -> SnapshotFileStream {
+        try SnapshotFileStream(committer.environment, hashes: digest)
     }
 }
 
@@ -217,20 +220,20 @@ private struct DefragmentationRequests {
     }
 }
 
-private enum Task: Sendable {
+private enum CommitterTask: Sendable {
     case batch(StoreBatch)
     case defragment(LMDBStore.DefragmentationCompletion)
     case cancelDefragmentation
     case releaseMappedPages
-    case free(RetiredBuffersBox)
-    case index(IndexFile, _ done: @Sendable (StoreError?) -> Void)
+    case free(BuffersToFreeBox)
+    case index(SavedKeyIndexFile, _ done: @Sendable (StoreError?) -> Void)
 }
 
 /// Carries large buffers to the store's thread, which empties the box. They are thus freed there, whichever thread releases the box last.
-private final class RetiredBuffersBox: Sendable {
-    let memory: Mutex<RetiredBuffers?>
+private final class BuffersToFreeBox: Sendable {
+    let memory: Mutex<BuffersToFree?>
 
-    init(_ memory: consuming RetiredBuffers) { self.memory = Mutex(memory) }
+    init(_ memory: consuming BuffersToFree) { self.memory = Mutex(memory) }
 }
 
 /// Wraps the commit callback in a struct. A closure stored directly in a `Mutex` gains a reabstraction thunk on each `withLock`, until
@@ -240,18 +243,18 @@ private struct CommitObserver {
 }
 
 /// Runs on the store's thread: commits queued batches, and performs defragmentation and other queued tasks.
-private final class Committer: Sendable {
+private final class BatchCommitter: Sendable {
     /// The current environment. A defragmentation replaces it; readers that began earlier keep using the previous one.
     private let current: Mutex<LMDBEnvironment>
-    let queue = BlockingQueue<Task>()
+    let queue = BlockingQueue<CommitterTask>()
     let queuedBytes = Atomic<Int>(0)
     let committed = Atomic<UInt64>(0)
     let allocated = Atomic<Int>(0)
     let used = Atomic<Int>(0)
     /// As of the last commit: the size of the pages that cannot be reused, and the ID of the read transaction that pins them.
     private let pinned = Atomic<Int>(0)
-    private let pinnedState = Atomic<Int>(0)
-    let index = Mutex(SavedIndexRecord.State.unused)
+    private let pinningTransactionID = Atomic<Int>(0)
+    let index = Mutex(SavedKeyIndexMetadata.State.unused)
     /// Set while the committer waits for all readers to finish, because the map can only grow without readers.
     let waitsForReaders = Atomic<Bool>(false)
     let failure = Mutex<StoreError?>(nil)
@@ -272,11 +275,11 @@ private final class Committer: Sendable {
     /// The size of freed pages that an old reader keeps from being reused. Read for every write, so the usual case is one atomic load.
     var pinnedBytes: Int {
         let bytes = pinned.load(ordering: .relaxed)
-        guard bytes > 0, let oldest = environment.oldestReader, oldest <= pinnedState.load(ordering: .relaxed) else { return 0 }
+        guard bytes > 0, let oldest = environment.oldestReader, oldest <= pinningTransactionID.load(ordering: .relaxed) else { return 0 }
         return bytes
     }
 
-    func noteSizes() {
+    func updateSizes() {
         // The sizes are only reported, so a failure is harmless.
         guard let txn = unsafe try? environment.begin(write: false) else { return }
         unsafe used.store(environment.usedBytes(txn), ordering: .relaxed)
@@ -312,7 +315,7 @@ private final class Committer: Sendable {
         requests.cancel()
     }
 
-    private func nextTasks(isBusy: Bool, isPolling: Bool) -> [Task]? {
+    private func nextTasks(isBusy: Bool, isPolling: Bool) -> [CommitterTask]? {
         isBusy ? queue.takeAll(atMost: 0) : isPolling ? queue.takeAll(atMost: 100_000_000) : queue.takeAll()
     }
 
@@ -342,7 +345,7 @@ private final class Committer: Sendable {
             return requests.endPass(error)
         }
         pinned.store(0, ordering: .relaxed)
-        noteSizes()
+        updateSizes()
         requests.endPass(nil)
     }
 
@@ -365,7 +368,7 @@ private final class Committer: Sendable {
                 try commit(group)
                 if let last = group.last { committed.store(last.number, ordering: .releasing) }
             } catch let new {
-                if new.isDamage { environment.damage.found(StoreDamage(environment.path, what: "\(new)")) }
+                if new.isDamage { environment.damage.report(StoreDamage(environment.path, what: "\(new)")) }
                 error = new
                 failure.withLock { $0 = new }
             }
@@ -383,7 +386,7 @@ private final class Committer: Sendable {
         }
         let (bytes, state) = try environment.pinnedBytes()
         pinned.store(bytes, ordering: .relaxed)
-        pinnedState.store(state, ordering: .relaxed)
+        pinningTransactionID.store(state, ordering: .relaxed)
         // Grow the memory map once it is half full, if no reader is active, so that commits rarely find it full.
         allocated.store(environment.allocatedBytes(), ordering: .relaxed)
         if environment.extentBytes() > environment.mapBytes / 2 { _ = try environment.grow() }
@@ -391,7 +394,7 @@ private final class Committer: Sendable {
 
     // MARK: The saved index
 
-    private func begin(_ file: IndexFile) -> StoreError? {
+    private func begin(_ file: SavedKeyIndexFile) -> StoreError? {
         if let failure = failure.withLock({ $0 }) { return failure }
         do throws(StoreError) {
             try use(file)
@@ -404,19 +407,19 @@ private final class Committer: Sendable {
         }
     }
 
-    func use(_ file: IndexFile) throws(StoreError) {
+    func use(_ file: SavedKeyIndexFile) throws(StoreError) {
         try file.publish(in: environment.path)
-        try SavedIndexRecord.begin(file.number, environment)
+        try SavedKeyIndexMetadata.begin(file.number, environment)
         index.withLock { $0 = .kept(file.number) }
     }
 
-    private func noteIndex(_ txn: OpaquePointer, _ forgotten: Bytes) -> Int32 {
+    private func updateSavedIndexRecords(_ txn: OpaquePointer, _ forgotten: Bytes) -> Int32 {
         let state = index.withLock { state in
             defer { if case .unused = state { state = .none } }
             return state
         }
-        if case .unused = state { IndexFile.remove(environment.path) }
-        return unsafe SavedIndexRecord.note(state, forgotten: forgotten, environment, txn)
+        if case .unused = state { SavedKeyIndexFile.remove(environment.path) }
+        return unsafe SavedKeyIndexMetadata.update(state, forgotten: forgotten, environment, txn)
     }
 
     private func attempt(_ group: ArraySlice<StoreBatch>) throws(StoreError) -> Int32 {
@@ -431,7 +434,7 @@ private final class Committer: Sendable {
                 return code
             }
         }
-        let marked = unsafe noteIndex(txn, forgotten)
+        let marked = unsafe updateSavedIndexRecords(txn, forgotten)
         guard marked == MDB_SUCCESS else {
             unsafe mdb_txn_abort(txn)
             return marked

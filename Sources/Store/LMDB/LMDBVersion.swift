@@ -1,12 +1,12 @@
 // The versions of LMDB whose page layout Covey knows.
 //
-// `RecordFinder`, `LeafPrefetcher`, `PageLayout`, `StorePages` and the free-list reader parse LMDB's pages directly. That layout is not
-// part of LMDB's API, and the library is linked dynamically, so two checks protect them:
+// `BatchedRecordLookup`, `LeafPrefetcher`, `PageLayoutCheck`, `LMDBPageReader` and the free-list reader parse LMDB's pages directly. That
+// layout is not part of LMDB's API, and the library is linked dynamically, so two checks protect them:
 //
 //     the library   `LMDBEnvironment` refuses to create or open a store with a library that is not `isSupported`
-//     the file      `StorePages` refuses a meta page whose data format is not `dataFormat`; opening a store reads both meta pages
+//     the file      `LMDBPageReader` refuses a meta page whose data format is not `dataFormat`; opening a store reads both meta pages
 //
-// Before accepting another version, compare its MDB_page, MDB_node, MDB_db and MDB_meta with the description in `StorePages`.
+// Before accepting another version, compare its MDB_page, MDB_node, MDB_db and MDB_meta with the description in `LMDBPageReader`.
 
 import CLMDB
 

@@ -14,10 +14,10 @@ package final class LMDBView: StoreView {
     /// consecutive keys at a tenth of the cost of a search. Starts at 1, so that a view with a single lookup never tries it.
     private var step = 1
     private static let stepsAfterMiss = 16
-    /// Whether the last batched lookup found its keys scattered over the table. If so, the next one uses a `RecordFinder`.
+    /// Whether the last batched lookup found its keys scattered over the table. If so, the next one uses a `BatchedRecordLookup`.
     private var isScattered = false
-    private var finder: (table: StoreTable, finder: RecordFinder?)?
-    private static let foundTogetherMin = 4
+    private var finder: (table: StoreTable, finder: BatchedRecordLookup?)?
+    private static let batchedLookupMin = 4
 
     init(_ environment: LMDBEnvironment) throws(StoreError) {
         self.environment = environment
@@ -34,7 +34,7 @@ package final class LMDBView: StoreView {
     deinit { if ownsReader { environment.release(reader) } }
 
     package func get(_ table: StoreTable, _ key: RawSpan, _ body: (RawSpan?) -> Void) {
-        if key.byteCount >= LongKeys.prefixBytes { return getLong(table, key, body) }
+        if key.byteCount >= LongKeyEncoding.prefixBytes { return getLong(table, key, body) }
         guard key.byteCount > 0 else { return body(nil) }
         var value = unsafe MDB_val()
         // A cursor is faster, because it starts at its current page, and a range reads revisions that are close together.
@@ -52,16 +52,16 @@ package final class LMDBView: StoreView {
         body(reader.content(table, key, unsafe span(value)))
     }
 
-    /// Reads adjacent keys by advancing the cursor, and scattered keys with a `RecordFinder`.
+    /// Reads adjacent keys by advancing the cursor, and scattered keys with a `BatchedRecordLookup`.
     package func get(_ table: StoreTable, each keyBytes: Int, of keys: RawSpan, _ body: (RawSpan?) -> Void) {
-        invariant(keyBytes > 0 && keyBytes < LongKeys.prefixBytes, "keys of \(keyBytes) bytes are looked up together")
+        invariant(keyBytes > 0 && keyBytes < LongKeyEncoding.prefixBytes, "keys of \(keyBytes) bytes are looked up together")
         let cursor = unsafe reader.takeCursor(table)
         defer { unsafe reader.returnCursor(cursor, table) }
         var value = unsafe MDB_val()
         var start = 0
         while start < keys.byteCount {
-            if isScattered, keys.byteCount - start >= LMDBView.foundTogetherMin * keyBytes, let finder = finder(table) {
-                let end = min(keys.byteCount, start + RecordFinder.batchMax * keyBytes)
+            if isScattered, keys.byteCount - start >= LMDBView.batchedLookupMin * keyBytes, let finder = finder(table) {
+                let end = min(keys.byteCount, start + BatchedRecordLookup.batchMax * keyBytes)
                 let areNeighbours = finder.find(keys.extracting(start..<end), each: keyBytes) { i, stored in
                     let key = keys.extracting(start + i * keyBytes..<start + (i + 1) * keyBytes)
                     if let stored, let content = reader.intact(table, key, stored) { return body(content) }
@@ -94,7 +94,7 @@ package final class LMDBView: StoreView {
         body(reader.content(table, key, unsafe span(value)))
     }
 
-    private func finder(_ table: StoreTable) -> RecordFinder? {
+    private func finder(_ table: StoreTable) -> BatchedRecordLookup? {
         if let finder, finder.table == table { return finder.finder }
         let made = reader.finder(table)
         finder = (table, made)
@@ -127,7 +127,7 @@ package final class LMDBView: StoreView {
     package func count(_ table: StoreTable) -> Int {
         switch table {
         case .authUsers, .authRoles:
-            // In these tables several long keys can share one LMDB record (see `LongKeys`), so LMDB's record count would be wrong.
+            // In these tables several long keys can share one LMDB record (see `LongKeyEncoding`), so LMDB's record count would be wrong.
             var count = 0
             scan(table, from: [], to: nil) { _, _ in
                 count += 1
@@ -142,11 +142,11 @@ package final class LMDBView: StoreView {
 
     private func getLong(_ table: StoreTable, _ key: RawSpan, _ body: (RawSpan?) -> Void) {
         var value = unsafe MDB_val()
-        let prefix = key.extracting(first: LongKeys.prefixBytes)
+        let prefix = key.extracting(first: LongKeyEncoding.prefixBytes)
         let code = unsafe withValue(prefix) { prefix in unsafe mdb_get(reader.txn, reader.dbi(table), &prefix, &value) }
         if code == MDB_NOTFOUND { return body(nil) }
         reader.mustSucceed(code, "read")
-        let pairs = LongKeys.decode(reader.content(table, prefix, unsafe span(value)))
+        let pairs = LongKeyEncoding.decode(reader.content(table, prefix, unsafe span(value)))
         guard let pair = pairs.first(where: { $0.key.rawSpan.elementsEqual(key) }) else { return body(nil) }
         body(pair.value.rawSpan)
     }
@@ -168,10 +168,10 @@ package final class LMDBView: StoreView {
     private var checkedPath: [Int] = []
     /// Used to validate the path to each leaf. Nil except for the key table: other tables are always scanned whole and checked by their
     /// count.
-    private let finder: RecordFinder?
+    private let finder: BatchedRecordLookup?
     /// The mask that rounds an address down to the start of its LMDB page. Zero if LMDB's pages are larger than the OS's, and so unaligned.
     private let pageMask: UInt
-    private var pairs: [LongKeys.Pair] = []
+    private var pairs: [LongKeyEncoding.Pair] = []
     private var nextPair = 0
     /// The address range and total size of the values read since mapped pages were last released.
     private var touched: (low: UInt, high: UInt) = (.max, 0)
@@ -179,7 +179,7 @@ package final class LMDBView: StoreView {
     private var isLong = false
     private var leaves: LeafPrefetcher?
     /// The end of the address range for which read-ahead has been requested.
-    private var awaited: UInt = 0
+    private var readAheadEnd: UInt = 0
 
     /// A scan that reads more than this releases the pages it has passed, and prefetches the following ones.
     private static let residentBytesMax = 16 << 20
@@ -193,7 +193,7 @@ package final class LMDBView: StoreView {
         self.from = from
         cursor = unsafe reader.takeCursor(table)
         finder = table == .key ? reader.finder(table) : nil
-        pageMask = reader.pageBytes <= RecordFinder.systemPageBytes ? ~UInt(reader.pageBytes - 1) : 0
+        pageMask = reader.pageBytes <= BatchedRecordLookup.systemPageBytes ? ~UInt(reader.pageBytes - 1) : 0
     }
 
     func finish() {
@@ -217,10 +217,10 @@ package final class LMDBView: StoreView {
     /// Prefetches overflow pages. They are mostly sequential in the file, apart from backward jumps to reused pages. The kernel's own
     /// read-ahead is only 128 KiB around a fault, so the scan would wait for each such block.
     private func readAhead(_ place: UInt) {
-        guard place + TableScan.aheadBytes / 2 > awaited else { return }
-        let isNear = place < awaited + TableScan.aheadBytes
-        let start = isNear ? awaited : place / TableScan.aheadBytes * TableScan.aheadBytes
-        awaited = start + TableScan.aheadBytes
+        guard place + TableScan.aheadBytes / 2 > readAheadEnd else { return }
+        let isNear = place < readAheadEnd + TableScan.aheadBytes
+        let start = isNear ? readAheadEnd : place / TableScan.aheadBytes * TableScan.aheadBytes
+        readAheadEnd = start + TableScan.aheadBytes
         // After a jump to a distant address, do not prefetch yet: the scan may not continue from there.
         if isNear, let first = unsafe UnsafeMutableRawPointer(bitPattern: start) {
             _ = unsafe madvise(first, Int(TableScan.aheadBytes), MADV_WILLNEED)
@@ -257,8 +257,8 @@ package final class LMDBView: StoreView {
             if unsafe value.mv_size < 2048 { leaves?.advance(to: place) } else { readAhead(place) }
         }
         let content = reader.content(table, found, unsafe span(value))
-        if found.byteCount == LongKeys.prefixBytes {
-            pairs = LongKeys.decode(content).filter { !$0.key.lexicographicallyPrecedes(from) }
+        if found.byteCount == LongKeyEncoding.prefixBytes {
+            pairs = LongKeyEncoding.decode(content).filter { !$0.key.lexicographicallyPrecedes(from) }
             nextPair = 0
             return pairs.isEmpty ? next(body) : nextLong(body)
         }
@@ -281,7 +281,7 @@ package final class LMDBView: StoreView {
     private func enterLeaf(_ page: UInt, _ key: RawSpan) -> Bool {
         leaf = page
         guard let start = unsafe UnsafeRawPointer(bitPattern: page) else { return false }
-        return PageLayout.isConsistent(unsafe RawSpan(_unsafeStart: start, byteCount: reader.pageBytes)) && checkPath(to: key)
+        return PageLayoutCheck.isConsistent(unsafe RawSpan(_unsafeStart: start, byteCount: reader.pageBytes)) && checkPath(to: key)
     }
 
     private func reportBadPage() -> Bool {
@@ -305,7 +305,7 @@ package final class LMDBView: StoreView {
     private func start(_ key: inout MDB_val, _ value: inout MDB_val) -> Int32 {
         if from.isEmpty { return unsafe mdb_cursor_get(cursor, &key, &value, MDB_FIRST) }
         let start = from
-        return unsafe withValue(start.rawSpan.extracting(first: LongKeys.prefixBytes)) { prefix in
+        return unsafe withValue(start.rawSpan.extracting(first: LongKeyEncoding.prefixBytes)) { prefix in
             unsafe key = prefix
             return unsafe mdb_cursor_get(cursor, &key, &value, MDB_SET_RANGE)
         }

@@ -8,17 +8,17 @@ import Primitives
 
 final class LeafPrefetcher {
     /// The most leaf pages to prefetch ahead of the scan. 4,096 pages (16 MiB) are enough to keep a disk busy.
-    private static let most = 4_096
-    private static let atOnce = 1_024
+    private static let pagesAheadMax = 4_096
+    private static let pagesPerPrefetch = 1_024
 
-    private let finder: RecordFinder
+    private let finder: BatchedRecordLookup
     private var path: [(page: Int, next: Int)]
     /// The number of prefetched leaves that the scan has not reached yet.
     private var ahead = 0
     private var page: UInt = 0
 
     /// Starts prefetching after `key`, the scan's current position.
-    init(_ finder: RecordFinder, _ key: RawSpan) {
+    init(_ finder: BatchedRecordLookup, _ key: RawSpan) {
         self.finder = finder
         path = key.byteCount >= 8 ? finder.path(to: key) : []
     }
@@ -29,12 +29,12 @@ final class LeafPrefetcher {
         if page == self.page { return }
         self.page = page
         ahead -= 1
-        if ahead <= Self.most - Self.atOnce { prefetch() }
+        if ahead <= Self.pagesAheadMax - Self.pagesPerPrefetch { prefetch() }
     }
 
     private func prefetch() {
         var leaves: [Int] = []
-        while leaves.count < Self.atOnce, let leaf = next() { leaves.append(leaf) }
+        while leaves.count < Self.pagesPerPrefetch, let leaf = next() { leaves.append(leaf) }
         if leaves.isEmpty { return ahead = .max }
         ahead += leaves.count
         leaves.sort()

@@ -14,9 +14,9 @@ import Primitives
     private let damage: DamageReporter
     /// The environment outlives its readers.
     private unowned let environment: LMDBEnvironment
-    /// If set, damage only sets `hasMetDamage` and is not reported. The caller must then discard what it has read.
+    /// If set, damage only sets `hasFoundDamage` and is not reported. The caller must then discard what it has read.
     var suppressesDamageReports = false
-    private(set) var hasMetDamage = false
+    private(set) var hasFoundDamage = false
     /// One cached cursor per table. It is taken out while in use, so that a nested scan opens its own.
     @safe private var cursors: [OpaquePointer?]
     private var stale = [Bool](repeating: false, count: StoreTable.allCases.count)
@@ -32,13 +32,13 @@ import Primitives
     }
 
     /// The ID of the transaction that this reader sees.
-    var state: Int { Int(unsafe mdb_txn_id(txn)) }
+    var transactionID: Int { Int(unsafe mdb_txn_id(txn)) }
 
     func renew() -> Bool { unsafe mdb_txn_renew(txn) == MDB_SUCCESS }
 
     func reset() {
         suppressesDamageReports = false
-        hasMetDamage = false
+        hasFoundDamage = false
         unsafe mdb_txn_reset(txn)
         for i in stale.indices { stale[i] = true }
     }
@@ -51,10 +51,10 @@ import Primitives
         unsafe mdb_txn_abort(txn)
     }
 
-    /// Returns a `RecordFinder` for batched lookups in `table` within this transaction; nil if the table is empty.
-    func finder(_ table: StoreTable) -> RecordFinder? {
+    /// Returns a `BatchedRecordLookup` for batched lookups in `table` within this transaction; nil if the table is empty.
+    func finder(_ table: StoreTable) -> BatchedRecordLookup? {
         guard let main = unsafe try? environment.main(txn) else { return nil }
-        return unsafe RecordFinder(
+        return unsafe BatchedRecordLookup(
             txn, main, table, pageBytes: environment.pageBytes, pageCount: environment.extentBytes() / environment.pageBytes)
     }
 
@@ -69,8 +69,8 @@ import Primitives
 
     /// Reports damage other than a checksum mismatch. The damage handler may exit the process.
     func reportDamage(_ what: String) {
-        hasMetDamage = true
-        if !suppressesDamageReports { damage.found(StoreDamage(path, what: what)) }
+        hasFoundDamage = true
+        if !suppressesDamageReports { damage.report(StoreDamage(path, what: what)) }
     }
 
     func dbi(_ table: StoreTable) -> MDB_dbi { tables[Int(table.rawValue)] }
@@ -116,8 +116,8 @@ import Primitives
     @inline(never)
     @_lifetime(copy stored)
     private func damaged(_ table: StoreTable, _ key: RawSpan, _ stored: RawSpan) -> RawSpan {
-        hasMetDamage = true
-        if !suppressesDamageReports { damage.found(StoreDamage(path, table, Bytes(key))) }
+        hasFoundDamage = true
+        if !suppressesDamageReports { damage.report(StoreDamage(path, table, Bytes(key))) }
         return stored.extracting(first: max(0, stored.byteCount - RecordChecksum.byteCount))
     }
 
@@ -126,7 +126,7 @@ import Primitives
     func mustSucceed(_ code: Int32, _ call: String) {
         if code == MDB_SUCCESS { return }
         let error = StoreError.failed(call: call, path: path, code: code)
-        if error.isDamage { damage.found(StoreDamage(path, what: "\(error)")) }
+        if error.isDamage { damage.report(StoreDamage(path, what: "\(error)")) }
         invariantViolated("\(error)")
     }
 }

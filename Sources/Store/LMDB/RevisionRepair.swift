@@ -18,19 +18,19 @@ extension LMDBEnvironment {
         let reader = try acquireReader()
         defer { release(reader) }
         reader.suppressesDamageReports = true
-        var pairs: [LongKeys.Pair] = []
+        var pairs: [LongKeyEncoding.Pair] = []
         var (bytes, isUsable) = (0, true)
         let walk = TableScan(reader, .key, from: from)
         while walk.next({ key, value in
             // Stop at the first record past the range. It is not returned, so it may be damaged.
             if key.compare(to.rawSpan) >= 0 { return false }
             bytes += key.byteCount + value.byteCount
-            isUsable = bytes <= bytesMax && (takesDamaged || !reader.hasMetDamage)
-            if isUsable { pairs.append(LongKeys.Pair(key: Bytes(key), value: Bytes(value))) }
+            isUsable = bytes <= bytesMax && (takesDamaged || !reader.hasFoundDamage)
+            if isUsable { pairs.append(LongKeyEncoding.Pair(key: Bytes(key), value: Bytes(value))) }
             return isUsable
         }) {}
         walk.finish()
-        return isUsable ? LongKeys.encode(pairs) : nil
+        return isUsable ? LongKeyEncoding.encode(pairs) : nil
     }
 }
 
@@ -39,7 +39,7 @@ extension DamagedRevisions {
     package var range: (from: Bytes, to: Bytes) { ((after.map { $0 + [0] }) ?? [], before ?? (keys.last ?? []) + [0]) }
 
     /// Whether another member's records (`list`) are exactly the damaged revisions. False if only one member has compacted some of them.
-    package func isRepaired(by list: Bytes) -> Bool { LongKeys.decode(list.rawSpan).map(\.key) == keys }
+    package func isRepaired(by list: Bytes) -> Bool { LongKeyEncoding.decode(list.rawSpan).map(\.key) == keys }
 }
 
 /// Repairs revisions in a store that is not open. `StoreVerifier` must have found its page structure intact.
@@ -70,7 +70,7 @@ package enum RevisionRepair {
         let environment = try LMDBEnvironment(directory, mapBytes: StoreOptions().mapBytes, creating: false)
         let txn = unsafe try environment.begin(write: true)
         for list in lists {
-            for pair in LongKeys.decode(list.rawSpan) {
+            for pair in LongKeyEncoding.decode(list.rawSpan) {
                 let code = unsafe environment.put(txn, .key, pair.key.rawSpan, pair.value.rawSpan, append: false)
                 guard code == MDB_SUCCESS else {
                     unsafe mdb_txn_abort(txn)

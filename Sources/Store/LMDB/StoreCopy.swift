@@ -9,9 +9,10 @@ package enum StoreCopy {
     package static func write(_ path: String, to new: String, sums: Bool) throws(StoreError) {
         let store = try LMDBStore.open(path)
         let view = store.view()
-        let load = try BulkLoad(new, sums: sums)
+        let load = try StoreBulkLoader(new, sums: sums)
         for table in StoreTable.allCases {
-            // Append mode is unsafe for users and roles: long names share one record (see `LongKeys`), which a later pair may rewrite.
+            // Append mode is unsafe for users and roles: long names share one record (see `LongKeyEncoding`), which a later pair may
+            // rewrite.
             let appends = table != .authUsers && table != .authRoles
             var failure: StoreError?
             view.scan(table, from: [], to: nil) { key, value in

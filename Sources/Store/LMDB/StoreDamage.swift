@@ -37,7 +37,7 @@ package final class DamageReporter: Sendable {
     /// The first distinct findings, up to `seenMax`.
     var seen: [StoreDamage] { list.withLock { $0 } }
 
-    func found(_ damage: StoreDamage) {
+    func report(_ damage: StoreDamage) {
         list.withLock { list in
             if list.count < DamageReporter.seenMax, !list.contains(damage) { list.append(damage) }
         }

@@ -1,5 +1,5 @@
 // Verifies a whole store that is not open, and classifies the damage by its remedy: single revisions can be fetched from another member,
-// and anything else needs a whole new store. It never crashes on damage; see `StorePages`.
+// and anything else needs a whole new store. It never crashes on damage; see `LMDBPageReader`.
 
 import MVCC
 import Primitives
@@ -43,19 +43,19 @@ package struct StoreDamageReport: Sendable, Equatable {
 
 package enum StoreVerifier {
     /// With more damaged ranges than this, fetching a whole store is quicker and safer.
-    private static let placesMax = 1000
+    private static let damagedRangesMax = 1000
 
     /// Verifies the store in `directory`. `alive` is called periodically to signal progress, because a large store takes a while.
     package static func run(_ directory: String, alive: () -> Void = {}) -> StoreDamageReport {
         var findings = StoreDamageReport()
         do throws(StoreError) {
-            let pages = try StorePages(directory + "/" + LMDBEnvironment.dataFile, bypassingCache: false)
+            let pages = try LMDBPageReader(directory + "/" + LMDBEnvironment.dataFile, bypassingCache: false)
             do throws(PageDamage) { try examine(pages, &findings, alive) } catch { findings.otherDamage = "\(error)" }
         } catch { findings.otherDamage = "\(error)" }
         return findings
     }
 
-    private static func examine(_ pages: StorePages, _ findings: inout StoreDamageReport, _ alive: () -> Void) throws(PageDamage) {
+    private static func examine(_ pages: LMDBPageReader, _ findings: inout StoreDamageReport, _ alive: () -> Void) throws(PageDamage) {
         let mark = try pages.newestCompleteMetaPage()
         var taken = PageSet(mark.lastPage + 1)
         try markFree(pages, mark, &taken)
@@ -73,9 +73,9 @@ package enum StoreVerifier {
     }
 
     private static func decodingFailure(_ key: RawSpan, _ stored: RawSpan) -> String? {
-        var check = RevisionCheck()
+        var check = RevisionRecordValidator()
         let value = stored.extracting(first: max(0, stored.byteCount - RecordChecksum.byteCount))
-        do throws(RestoreError) { _ = try check.decode(key, value) } catch { return error.cause }
+        do throws(StoreLoadError) { _ = try check.decode(key, value) } catch { return error.cause }
         return nil
     }
 
@@ -85,7 +85,7 @@ package enum StoreVerifier {
         init(_ set: PageSet) { self.set = set }
     }
 
-    private static func hasChecksums(_ pages: StorePages, _ mark: StorePages.MetaPage) throws(PageDamage) -> Bool {
+    private static func hasChecksums(_ pages: LMDBPageReader, _ mark: LMDBPageReader.MetaPage) throws(PageDamage) -> Bool {
         var format: Bytes?
         try pages.walk(mark.tables) { key, value, _ in
             if Bytes(key) == LMDBEnvironment.formatKey { format = Bytes(value) }
@@ -98,14 +98,15 @@ package enum StoreVerifier {
     }
 
     /// Adds the free pages to `taken`, so that a page that is both free and in use is detected. The next commit would overwrite it.
-    private static func markFree(_ pages: StorePages, _ mark: StorePages.MetaPage, _ taken: inout PageSet) throws(PageDamage) {
+    private static func markFree(_ pages: LMDBPageReader, _ mark: LMDBPageReader.MetaPage, _ taken: inout PageSet) throws(PageDamage) {
         for page in try pages.freePages(mark) {
             guard page > 1, taken.add(page, 1) else { throw PageDamage(page: page, what: "appears twice in the list of free pages") }
         }
     }
 
     private static func examine(
-        _ table: StoreTable, _ tree: StorePages.Tree, _ pages: StorePages, _ findings: inout StoreDamageReport, _ alive: () -> Void
+        _ table: StoreTable, _ tree: LMDBPageReader.TreeRoot, _ pages: LMDBPageReader, _ findings: inout StoreDamageReport,
+        _ alive: () -> Void
     ) throws(PageDamage) {
         // The last intact key. Its buffer is reused for each record.
         var last: Bytes = []
@@ -116,7 +117,7 @@ package enum StoreVerifier {
             found.records += 1
             if found.records % 100_000 == 0 { alive() }
             guard !found.hasChecksums || RecordChecksum.verified(table, key, stored) != nil else {
-                if table != .key || found.revisions.count >= placesMax {
+                if table != .key || found.revisions.count >= damagedRangesMax {
                     wrong = Bytes(key)
                     return false
                 }
@@ -146,7 +147,7 @@ package enum StoreVerifier {
         findings.otherDamage =
             findings.otherDamage
             ?? (table == .key
-                ? "more than \(placesMax) damaged ranges in the key table"
+                ? "more than \(damagedRangesMax) damaged ranges in the key table"
                 : "record \(Hexadecimal.encode(wrong)) of table \(table.bucketName) does not match its checksum")
     }
 }

@@ -16,7 +16,7 @@ struct CompactedTombstone: Sendable {
 
         /// Adds to `run` the deletions older than the revision key `stored`, or all remaining ones if `stored` is nil. A deletion at
         /// exactly that revision is skipped, because its tombstone is still in the store.
-        mutating func move(before stored: RawSpan?, to run: inout RevisionRun) {
+        mutating func move(before stored: RawSpan?, to run: inout SortedRevisionChunk) {
             if next == items.count { return }
             var end: Revision?
             if let stored { end = RevisionKey.decode(stored)?.revision ?? Revision(main: 0) }

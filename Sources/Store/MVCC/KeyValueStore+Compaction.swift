@@ -13,7 +13,7 @@
 
 import Primitives
 
-enum MetaKey {
+enum MetaBucketKey {
     static let scheduledCompaction = Array("scheduledCompactRev".utf8)
     static let finishedCompaction = Array("finishedCompactRev".utf8)
 }
@@ -26,7 +26,7 @@ extension KeyValueStore {
         invariant(!isWriting, "a compaction is between transactions")
         beginCompactionHash(revision)
         compactedRevision = revision
-        batch.put(.meta, MetaKey.scheduledCompaction, RevisionKey.encode(Revision(main: revision)))
+        batch.put(.meta, MetaBucketKey.scheduledCompaction, RevisionKey.encode(Revision(main: revision)))
     }
 
     /// Whether anything below the compacted revision still has to be deleted.
@@ -40,7 +40,7 @@ extension KeyValueStore {
         if !compactionHashStep(budget: budget) { return false }
         retractIndex()
         var left = budget
-        while let (next, isTombstone) = nextGarbage(limit: min(compactedRevision, pinned.lowest)) {
+        while let (next, isTombstone) = nextToCompact(limit: min(compactedRevision, pinned.lowest)) {
             if left == 0 { return false }
             left -= 1
             operations.compacted += 1
@@ -53,12 +53,12 @@ extension KeyValueStore {
         }
         orphans.removeAll { $0.revision.main <= compactedRevision }
         finishedCompaction = compactedRevision
-        batch.put(.meta, MetaKey.finishedCompaction, RevisionKey.encode(Revision(main: compactedRevision)))
+        batch.put(.meta, MetaBucketKey.finishedCompaction, RevisionKey.encode(Revision(main: compactedRevision)))
         return true
     }
 
     /// Dequeues `garbage`, which must be first in its compaction queue, and removes its version from the index. Returns that version.
-    func drop(_ garbage: Garbage, _ isTombstone: Bool) -> KeyVersion {
+    func drop(_ garbage: CompactionQueueItem, _ isTombstone: Bool) -> KeyVersion {
         if isTombstone { tombstones.removeFirst() } else { superseded.removeFirst() }
         let index = index
         let latest = index.entries.latest(garbage.entry)
@@ -77,12 +77,12 @@ extension KeyValueStore {
     /// Whether the compaction is waiting for a long-running read that has pinned the remaining revisions. It continues when the read ends.
     package var isCompactionBlocked: Bool {
         guard isCompacting, compactionHash == nil, pinned.lowest < compactedRevision else { return false }
-        return nextGarbage(limit: pinned.lowest) == nil && nextGarbage(limit: compactedRevision) != nil
+        return nextToCompact(limit: pinned.lowest) == nil && nextToCompact(limit: compactedRevision) != nil
     }
 
     /// The next revision to delete: the older of the two compaction queues' heads; nil if neither may be deleted at revision `limit`. A
     /// deleted key is in both queues, and its last value is deleted before its tombstone.
-    func nextGarbage(limit: Int64) -> (Garbage, isTombstone: Bool)? {
+    func nextToCompact(limit: Int64) -> (CompactionQueueItem, isTombstone: Bool)? {
         let pair = superseded.first.flatMap { $0.main <= limit ? $0 : nil }
         let tombstone = tombstones.first.flatMap { $0.main < compactedRevision && $0.main <= limit ? $0 : nil }
         guard let tombstone else { return pair.map { ($0, false) } }

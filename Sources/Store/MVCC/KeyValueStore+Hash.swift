@@ -19,7 +19,7 @@ package struct StoreHash: Sendable, Equatable {
 }
 
 /// A hash that is being computed. Pass it to `hashStep` until there is a result.
-package struct HashJob: Sendable {
+package struct HashKVJob: Sendable {
     fileprivate var revision: Int64
     fileprivate var compacted: Int64
     /// Whether the hash is computed for a compaction. Later compactions cannot invalidate it, because deletion waits for it.
@@ -27,7 +27,7 @@ package struct HashJob: Sendable {
     fileprivate var crc = CRC32C()
     /// The revision key at which the next step resumes.
     fileprivate var position: [UInt8] = []
-    fileprivate var keepsNothing: Bool?
+    fileprivate var hasNoLiveKeys: Bool?
 
     fileprivate init(_ revision: Int64, compacted: Int64) {
         self.revision = revision
@@ -38,18 +38,18 @@ package struct HashJob: Sendable {
 
 extension KeyValueStore {
     /// Starts to hash the store at a revision; 0 means the current one. A negative revision matches no record.
-    package func beginHash(_ revision: Int64) throws(KeyValueError) -> HashJob {
+    package func beginHash(_ revision: Int64) throws(KeyValueError) -> HashKVJob {
         if revision > currentRevision { throw .future }
         if revision > 0 && revision < compactedRevision { throw .compacted }
-        return HashJob(revision == 0 ? currentRevision : revision, compacted: compactedRevision)
+        return HashKVJob(revision == 0 ? currentRevision : revision, compacted: compactedRevision)
     }
 
     /// Hashes about `budget` more small records. Returns the hash, or nil if there is more to do. After a compaction between two steps, the
     /// job restarts, or throws if its revision was compacted.
-    package func hashStep(_ job: inout HashJob, budget: Int) throws(KeyValueError) -> StoreHash? {
+    package func hashStep(_ job: inout HashKVJob, budget: Int) throws(KeyValueError) -> StoreHash? {
         if job.compacted != compactedRevision && !job.isForCompaction {
             if job.revision > 0 && job.revision < compactedRevision { throw .compacted }
-            job = HashJob(job.revision, compacted: compactedRevision)
+            job = HashKVJob(job.revision, compacted: compactedRevision)
         }
         if job.revision < 0 { return finished(job) }
         let keepAt = keepRevision(&job)
@@ -84,18 +84,18 @@ extension KeyValueStore {
         }
     }
 
-    private func finished(_ job: HashJob) -> StoreHash {
+    private func finished(_ job: HashKVJob) -> StoreHash {
         StoreHash(hash: job.crc.value, compactRevision: job.compacted, revision: job.revision)
     }
 
     /// The revision at which to decide whether a compacted record is its key's newest, and so is hashed. It is the requested revision, or
     /// the compacted one if no key exists at the requested revision.
-    private func keepRevision(_ job: inout HashJob) -> Int64 {
-        if job.keepsNothing == nil {
+    private func keepRevision(_ job: inout HashKVJob) -> Int64 {
+        if job.hasNoLiveKeys == nil {
             var scan = index.scanAll()
-            job.keepsNothing = next(&scan, at: job.revision >= currentRevision ? newest : job.revision) == nil
+            job.hasNoLiveKeys = next(&scan, at: job.revision >= currentRevision ? newest : job.revision) == nil
         }
-        return job.keepsNothing! ? job.compacted : job.revision
+        return job.hasNoLiveKeys! ? job.compacted : job.revision
     }
 
     private func isHashed(_ key: RawSpan, _ value: RawSpan, compacted: Int64, keepAt: Int64) -> Bool {
@@ -121,12 +121,12 @@ extension KeyValueStore {
             compactionHash = nil
             return
         }
-        var job = HashJob(revision, compacted: compactedRevision)
+        var job = HashKVJob(revision, compacted: compactedRevision)
         job.isForCompaction = true
         // When no key exists at this revision, etcd releases differ on whether to hash a tombstone at exactly this revision. Skip the hash
         // rather than risk a mismatch with a healthy member.
         _ = keepRevision(&job)
-        compactionHash = job.keepsNothing! ? nil : job
+        compactionHash = job.hasNoLiveKeys! ? nil : job
     }
 
     /// Advances the compaction's hash. Returns true when it is complete or there is none to compute.

@@ -9,7 +9,7 @@
 import Primitives
 
 /// The invalid record that prevents loading a store.
-package enum RestoreError: Error, Equatable, Sendable, CustomStringConvertible {
+package enum StoreLoadError: Error, Equatable, Sendable, CustomStringConvertible {
     case badRevisionKey([UInt8])
     case badKeyValue(Revision)
     case outOfOrder(Revision)
@@ -32,16 +32,20 @@ package enum RestoreError: Error, Equatable, Sendable, CustomStringConvertible {
 
 /// Collects the superseded revisions and tombstones found during a restore, and sorts them by revision for the compaction queues.
 struct CompactionQueueBuilder {
-    private var superseded: [KeyValueStore.Garbage] = []
-    private var tombstones: [KeyValueStore.Garbage] = []
+    private var superseded: [KeyValueStore.CompactionQueueItem] = []
+    private var tombstones: [KeyValueStore.CompactionQueueItem] = []
 
-    mutating func note(_ change: KeyIndex.Change, _ version: KeyVersion) {
-        if version.isTombstone { tombstones.append(KeyValueStore.Garbage(version.revision, change.entry)) }
-        if let before = change.before, !before.isTombstone { superseded.append(KeyValueStore.Garbage(version.revision, change.entry)) }
+    mutating func add(_ change: KeyIndex.WriteResult, _ version: KeyVersion) {
+        if version.isTombstone { tombstones.append(KeyValueStore.CompactionQueueItem(version.revision, change.entry)) }
+        if let before = change.before, !before.isTombstone {
+            superseded.append(KeyValueStore.CompactionQueueItem(version.revision, change.entry))
+        }
     }
 
     /// Sorts the collected revisions and appends them to the compaction queues. They must be newer than everything already queued.
-    consuming func move(to superseded: inout PagedList<KeyValueStore.Garbage>, _ tombstones: inout PagedList<KeyValueStore.Garbage>) {
+    consuming func move(
+        to superseded: inout PagedList<KeyValueStore.CompactionQueueItem>, _ tombstones: inout PagedList<KeyValueStore.CompactionQueueItem>
+    ) {
         for garbage in self.superseded.sorted(by: { $0.revision < $1.revision }) { superseded.append(garbage) }
         for garbage in self.tombstones.sorted(by: { $0.revision < $1.revision }) { tombstones.append(garbage) }
     }
@@ -51,19 +55,19 @@ extension KeyValueStore {
     /// Loads all revisions from the store, or only those after a saved index.
     /// - Parameter runsOf: how many revisions are sorted and inserted at a time.
     func restore(
-        _ saved: SavedIndex?, forgotten: [UInt8], runsOf: Int, _ attach: (_ key: [UInt8], _ lease: Int64) -> Void
-    ) throws(RestoreError) {
+        _ saved: SavedKeyIndex?, forgotten: [UInt8], runsOf: Int, _ attach: (_ key: [UInt8], _ lease: Int64) -> Void
+    ) throws(StoreLoadError) {
         let view = store.view()
-        let scheduled = try compactionRecord(MetaKey.scheduledCompaction, view) ?? -1
-        let finished = try compactionRecord(MetaKey.finishedCompaction, view) ?? -1
-        var reader = RevisionRunReader(revisionsMost: runsOf)
+        let scheduled = try compactionRecord(MetaBucketKey.scheduledCompaction, view) ?? -1
+        let finished = try compactionRecord(MetaBucketKey.finishedCompaction, view) ?? -1
+        var reader = RevisionChunkReader(revisionsPerChunk: runsOf)
         if let saved {
             load(saved)
             let revision = saved.currentRevision
             reader.begin(after: revision, CompactedTombstone.list(forgotten, after: revision, below: max(scheduled, finished)))
         }
 
-        var failure: RestoreError?
+        var failure: StoreLoadError?
         var leases: [[UInt8]: Int64]?
         store.read(reader, waiting: yieldPoint.onYield) { run in
             if run.count > 0 {
@@ -92,7 +96,7 @@ extension KeyValueStore {
         }
     }
 
-    private func load(_ saved: SavedIndex) {
+    private func load(_ saved: SavedKeyIndex) {
         currentRevision = saved.currentRevision
         (superseded, tombstones, orphans) = (saved.superseded, saved.tombstones, saved.orphans)
     }
@@ -100,14 +104,14 @@ extension KeyValueStore {
     /// Removes from the index what a compaction deleted from the store after the index was saved.
     private func dropCompacted(_ finished: Int64) {
         compactedRevision = finished
-        while let (garbage, isTombstone) = nextGarbage(limit: finished) {
+        while let (garbage, isTombstone) = nextToCompact(limit: finished) {
             _ = drop(garbage, isTombstone)
             yieldPoint.step()
         }
         orphans.removeAll { $0.revision.main <= finished }
     }
 
-    private func compactionRecord(_ name: [UInt8], _ view: any StoreView) throws(RestoreError) -> Int64? {
+    private func compactionRecord(_ name: [UInt8], _ view: any StoreView) throws(StoreLoadError) -> Int64? {
         var isThere = false
         var revision: Int64?
         view.get(.meta, name.rawSpan) { value in
@@ -119,12 +123,12 @@ extension KeyValueStore {
         return revision
     }
 
-    private func load(_ run: RevisionRun, _ leases: inout [[UInt8]: Int64]) {
+    private func load(_ run: SortedRevisionChunk, _ leases: inout [[UInt8]: Int64]) {
         var garbage = CompactionQueueBuilder()
         run.forEach { key, version, storedBytes, lease in
             let change = index.restore(key, version)
             if !version.isTombstone { index.entries.setStoredBytes(change.entry, storedBytes) }
-            garbage.note(change, version)
+            garbage.add(change, version)
             if lease != 0 {
                 leases[[UInt8](key)] = lease
             } else if !leases.isEmpty && change.before != nil {

@@ -12,7 +12,7 @@ extension KeyValueStore {
 
     /// The stored size of a version that is being superseded; zero for a tombstone.
     @inline(__always)
-    func bytesTaken(_ version: KeyVersion) -> Int { version.isTombstone ? 0 : bytesStored(version) }
+    func supersededBytes(_ version: KeyVersion) -> Int { version.isTombstone ? 0 : bytesStored(version) }
 
     /// The stored size of a key at a revision; zero if the key did not exist.
     func bytesStored(_ key: RawSpan, at main: Int64) -> Int { index.version(of: key, at: main).map { bytesStored($0) } ?? 0 }

@@ -13,8 +13,8 @@ extension KeyValueStore {
         retractIndex()
         isWriting = true
         operationsBefore = operations.sum
-        if changes.capacity > 65_536 { (spentChanges, changes) = (changes, []) } else { changes.removeAll(keepingCapacity: true) }
-        hasOwnChanges = false
+        if changes.capacity > 65_536 { (changesToFree, changes) = (changes, []) } else { changes.removeAll(keepingCapacity: true) }
+        changesCoveyKeys = false
     }
 
     /// Ends the write transaction. Returns true if it changed anything, in which case `currentRevision` was incremented.
@@ -43,17 +43,17 @@ extension KeyValueStore {
     package func put(_ key: RawSpan, _ value: RawSpan, lease: Int64) {
         invariant(isWriting, "puts are inside a transaction")
         yieldPoint.step()
-        noteOwn(key)
+        checkForCoveyKey(key)
         operations.puts += 1
         operations.putBytes += UInt64(key.byteCount + value.byteCount)
         let revision = Revision(main: currentRevision + 1, sub: Int64(changes.count))
         let change = index.put(key, revision)
-        if let before = change.before, !before.isTombstone { superseded.append(Garbage(revision, change.entry)) }
+        if let before = change.before, !before.isTombstone { superseded.append(CompactionQueueItem(revision, change.entry)) }
         let place = batch.putRevision(
             revision, key: key, value: value, create: change.after.createRevision, version: change.after.version,
             lease: lease)
         index.entries.setStoredBytes(change.entry, place.stored.count)
-        activity.note(key, before: change.before.map { bytesTaken($0) } ?? 0, after: place.stored.count)
+        activity.recordChange(key, before: change.before.map { supersededBytes($0) } ?? 0, after: place.stored.count)
         record(revision, change.after, lease, place)
     }
 
@@ -86,7 +86,7 @@ extension KeyValueStore {
             let ref = index.nextAlive(&scan)
             if ref == 0 { return changes.count - before }
             let (revision, place) = writeTombstone(index.key(ref))
-            noteDeleted(index.deleteLast(of: &scan, revision), revision, place)
+            recordDeletion(index.deleteLast(of: &scan, revision), revision, place)
         }
     }
 
@@ -101,31 +101,31 @@ extension KeyValueStore {
     /// Deletes an existing key.
     private func delete(_ key: RawSpan) {
         let (revision, place) = writeTombstone(key)
-        noteDeleted(index.delete(key, revision), revision, place)
+        recordDeletion(index.delete(key, revision), revision, place)
     }
 
     /// Adds a tombstone for `key` to the batch. Call this before updating the index, because `key` may be borrowed from the index.
     private func writeTombstone(_ key: RawSpan) -> (Revision, place: (key: Range<Int>, stored: Range<Int>)) {
         yieldPoint.step()
-        noteOwn(key)
+        checkForCoveyKey(key)
         let revision = Revision(main: currentRevision + 1, sub: Int64(changes.count))
         return (revision, batch.putTombstone(revision, key: key))
     }
 
-    private func noteDeleted(_ change: KeyIndex.Change, _ revision: Revision, _ place: (key: Range<Int>, stored: Range<Int>)) {
+    private func recordDeletion(_ change: KeyIndex.WriteResult, _ revision: Revision, _ place: (key: Range<Int>, stored: Range<Int>)) {
         let index = index
-        activity.note(index.key(change.entry), before: change.before.map { bytesTaken($0) } ?? 0, after: 0)
-        superseded.append(Garbage(revision, change.entry))
-        tombstones.append(Garbage(revision, change.entry))
+        activity.recordChange(index.key(change.entry), before: change.before.map { supersededBytes($0) } ?? 0, after: 0)
+        superseded.append(CompactionQueueItem(revision, change.entry))
+        tombstones.append(CompactionQueueItem(revision, change.entry))
         record(revision, change.after, 0, place)
     }
 
     /// Notes whether a change affects Covey's own configuration keys. Checking here costs two comparisons and saves a pass over all
     /// changes.
     @inline(__always)
-    private func noteOwn(_ key: RawSpan) {
+    private func checkForCoveyKey(_ key: RawSpan) {
         // The constant is "covey.io" as a little-endian integer.
-        if key.byteCount >= 8, key.eightBytes(at: 0).littleEndian == 0x6f69_2e79_6576_6f63 { hasOwnChanges = true }
+        if key.byteCount >= 8, key.eightBytes(at: 0).littleEndian == 0x6f69_2e79_6576_6f63 { changesCoveyKeys = true }
     }
 
     private func record(

@@ -60,7 +60,7 @@ package final class KeyValueStore {
     /// An item of a compaction queue; it stands for the oldest version of the key at `entry`. In `superseded`, that version was overwritten
     /// or deleted at revision `main`, and is removed once `main` is compacted. In `tombstones`, it is the tombstone written at `main`, and
     /// is removed once the compacted revision is above `main`.
-    struct Garbage {
+    struct CompactionQueueItem {
         var main: Int64
         var sub: UInt32
         var entry: KeyIndex.Ref
@@ -87,9 +87,9 @@ package final class KeyValueStore {
     /// The changes of the current or last write transaction, in the order of execution.
     package internal(set) var changes: [Change] = []
     /// A very large `changes` array of an earlier transaction. `batchCommitted` returns it, so that another thread can free it.
-    var spentChanges: [Change]?
+    var changesToFree: [Change]?
     /// Whether `changes` includes keys that start with covey.io, which the member itself interprets.
-    var hasOwnChanges = false
+    var changesCoveyKeys = false
     package internal(set) var isWriting = false
     /// Set while a long write transaction has yielded so that other requests can be served. Their reads do not see its changes.
     package var hidesUncommitted = false
@@ -107,24 +107,24 @@ package final class KeyValueStore {
     /// The number of operations since the start, for metrics.
     package var operations = OperationCounts()
     /// Write statistics by key prefix.
-    package var activity = PrefixActivity()
+    package var activity = PrefixWriteStatistics()
     var operationsBefore: UInt64 = 0
     let index: KeyIndex
     var pending = PendingRevisions()
     private var cachedView: (any StoreView)?
-    /// Set while the index is published to other threads (`IndexView`). Calling it retracts the view.
+    /// Set while the index is published to other threads (`SharedKeyIndexView`). Calling it retracts the view.
     var retractHandler: (() -> Void)?
 
     /// The compaction queues: overwritten or deleted versions, and tombstones, each sorted by the revision at which they become obsolete.
-    var superseded = PagedList<Garbage>()
-    var tombstones = PagedList<Garbage>()
+    var superseded = PagedList<CompactionQueueItem>()
+    var tombstones = PagedList<CompactionQueueItem>()
     /// Records without a key, as written by a restore with --bump-revision. A compaction at or above their revision deletes them.
     var orphans: [(revision: Revision, isTombstone: Bool)] = []
     /// The revisions pinned by long-running reads.
     let pinned = PinnedRevisions()
     let sortBudget = SortMemoryBudget()
     /// The hash that a compaction computes before it deletes anything.
-    var compactionHash: HashJob?
+    var compactionHash: HashKVJob?
     var isRestored = false
     /// The revision of the key index that is saved on disk and kept valid; .max if there is none.
     package internal(set) var savedRevision: Int64 = .max
@@ -143,20 +143,20 @@ package final class KeyValueStore {
     /// keys.
     package convenience init(
         _ store: any OrderedStore, yieldPoint: YieldPoint = YieldPoint(), attach: (_ key: [UInt8], _ lease: Int64) -> Void = { _, _ in }
-    ) throws(RestoreError) {
-        try self.init(store, yieldPoint: yieldPoint, runsOf: RevisionRunReader.revisionsMost, attach: attach)
+    ) throws(StoreLoadError) {
+        try self.init(store, yieldPoint: yieldPoint, runsOf: RevisionChunkReader.revisionsPerChunk, attach: attach)
     }
 
     /// Like the other initializer, with the number of revisions that are sorted and inserted at a time (`runsOf`). Tests lower it.
     init(
         _ store: any OrderedStore, yieldPoint: YieldPoint = YieldPoint(), runsOf: Int,
         attach: (_ key: [UInt8], _ lease: Int64) -> Void = { _, _ in }
-    ) throws(RestoreError) {
+    ) throws(StoreLoadError) {
         self.store = store
         self.yieldPoint = yieldPoint
         batch = StoreBatch(number: store.committedBatch + 1)
         let file = store.savedIndex()
-        let saved = file.flatMap { SavedIndex($0.reader, yieldPoint) }
+        let saved = file.flatMap { SavedKeyIndex($0.reader, yieldPoint) }
         hasReadAll = saved == nil
         index = saved?.index ?? KeyIndex()
         try restore(saved, forgotten: file?.compactedTombstones ?? [], runsOf: runsOf, attach)
@@ -188,19 +188,19 @@ package final class KeyValueStore {
 
     /// Called when all batches up to `number` are durable. Returns large buffers, if any, which the caller should free on another thread.
     @discardableResult
-    package func batchCommitted(_ number: UInt64) -> RetiredBuffers? {
+    package func batchCommitted(_ number: UInt64) -> BuffersToFree? {
         cachedView = nil
         retractIndex()
         let large = pending.drop(through: number)
-        guard let changes = spentChanges.take() else { return large }
-        return RetiredBuffers(bytes: large?.bytes ?? [], items: large?.items ?? [], changes: changes)
+        guard let changes = changesToFree.take() else { return large }
+        return BuffersToFree(bytes: large?.bytes ?? [], items: large?.items ?? [], changes: changes)
     }
 
     /// Releases the store view that the reads of this loop iteration have shared.
     package func releaseView() { cachedView = nil }
 
-    /// Withdraws the `IndexView` that other threads are reading, if any. Call this before changing the index or any state published with
-    /// it.
+    /// Withdraws the `SharedKeyIndexView` that other threads are reading, if any. Call this before changing the index or any state
+    /// published with it.
     package func retractIndex() { if retractHandler != nil { retractHandler.take()?() } }
 
     /// The store view shared by the reads of this loop iteration.
@@ -227,13 +227,13 @@ package final class KeyValueStore {
     func appendStored(_ revision: Revision, field tag: UInt8, to bytes: inout [UInt8]) {
         if let item = pending.find(revision) {
             if item.batch == batch.number {
-                FieldWriter.bytes(tag, item.stored, of: batch.bytes, &bytes)
+                ProtobufFieldWriter.bytes(tag, item.stored, of: batch.bytes, &bytes)
             } else {
-                FieldWriter.bytes(tag, item.stored, of: pending.bytes(item.batch), &bytes)
+                ProtobufFieldWriter.bytes(tag, item.stored, of: pending.bytes(item.batch), &bytes)
             }
             return
         }
-        fetch(revision) { FieldWriter.bytes(tag, $0, &bytes) }
+        fetch(revision) { ProtobufFieldWriter.bytes(tag, $0, &bytes) }
     }
 
     /// The oldest revision that may not be durable yet. It and all later revisions are read from memory (`pending`).
@@ -243,7 +243,7 @@ package final class KeyValueStore {
     func appendStored(keys: RawSpan, field tag: UInt8, to bytes: inout [UInt8]) {
         var missing = 0
         view.get(.key, each: RevisionKey.putCount, of: keys) {
-            if let stored = $0 { FieldWriter.bytes(tag, stored, &bytes) } else { missing += 1 }
+            if let stored = $0 { ProtobufFieldWriter.bytes(tag, stored, &bytes) } else { missing += 1 }
         }
         if missing > 0 { view.failMissing("\(missing) revisions") }
         yieldPoint.noteLookup()
@@ -299,16 +299,16 @@ package final class KeyValueStore {
     }
 
     /// The current version of a key.
-    package struct Current: Equatable {
+    package struct CurrentKeyVersion: Equatable {
         package var modRevision: Int64
         package var createRevision: Int64
         package var version: Int64
         var revision: Revision
     }
 
-    package func current(_ key: RawSpan) -> Current? {
+    package func current(_ key: RawSpan) -> CurrentKeyVersion? {
         guard let version = index.version(of: key, at: newest) else { return nil }
-        return Current(
+        return CurrentKeyVersion(
             modRevision: version.revision.main, createRevision: version.createRevision, version: version.version,
             revision: version.revision)
     }

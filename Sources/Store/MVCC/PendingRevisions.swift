@@ -9,7 +9,7 @@
 import Primitives
 
 /// Memory that is no longer needed and takes milliseconds to free. Any thread may free it.
-package struct RetiredBuffers: Sendable {
+package struct BuffersToFree: Sendable {
     static let bytesMin = 4 << 20
 
     let bytes: [UInt8]
@@ -46,13 +46,13 @@ struct PendingRevisions {
     }
 
     /// Drops the revisions of all batches up to `number`, which are now durable. Returns a large buffer for another thread to free, if any.
-    mutating func drop(through number: UInt64) -> RetiredBuffers? {
-        var large: RetiredBuffers?
+    mutating func drop(through number: UInt64) -> BuffersToFree? {
+        var large: BuffersToFree?
         while let first = submitted.first, first.number <= number {
             submittedBytes -= first.bytes.count
             submitted.removeFirst()
             let list = items.takeFirst(items.prefixCount { $0.batch <= first.number })
-            if first.bytes.count >= RetiredBuffers.bytesMin { large = RetiredBuffers(bytes: first.bytes, items: list) }
+            if first.bytes.count >= BuffersToFree.bytesMin { large = BuffersToFree(bytes: first.bytes, items: list) }
         }
         return large
     }
@@ -89,7 +89,7 @@ extension StoreBatch {
         StoredKeyValue.append(
             key: key, value: value, create: create, mod: revision.main, version: version, lease: lease, to: &bytes)
         operations.append(.put(.key, key: start..<stored, value: stored..<bytes.count, append: true))
-        let keyStart = stored + 1 + FieldWriter.varintCount(UInt64(key.byteCount))
+        let keyStart = stored + 1 + ProtobufFieldWriter.varintCount(UInt64(key.byteCount))
         return (keyStart..<keyStart + key.byteCount, stored..<bytes.count)
     }
 
@@ -97,7 +97,7 @@ extension StoreBatch {
         let start = bytes.count
         RevisionKey.append(revision, isTombstone: true, to: &bytes)
         let stored = bytes.count
-        FieldWriter.bytes(0x0a, key, &bytes)
+        ProtobufFieldWriter.bytes(0x0a, key, &bytes)
         operations.append(.put(.key, key: start..<stored, value: stored..<bytes.count, append: true))
         let keyStart = bytes.count - key.byteCount
         return (keyStart..<bytes.count, stored..<bytes.count)

@@ -37,7 +37,7 @@ final class RevisionPin {
 
 extension KeyValueStore {
     /// Pins revision `main` against compaction. `.max` pins the current state, including the changes so far of a running transaction.
-    func hold(_ main: Int64) -> RevisionPin {
+    func pinRevision(_ main: Int64) -> RevisionPin {
         RevisionPin(min(main, currentRevision), changes: main == .max && isInsideWrite ? changes.count : 0, pinned)
     }
 }

@@ -14,7 +14,7 @@ final class SortMemoryBudget {
     private var taken: [(search: ObjectIdentifier, pairs: Int)] = []
 
     /// Records the current number of pairs of a search. Returns false if the search is over budget.
-    func note(_ pairs: Int, of search: ObjectIdentifier) -> Bool {
+    func charge(_ pairs: Int, of search: ObjectIdentifier) -> Bool {
         guard pairs > Self.freePairs else { return true }
         if let place = taken.firstIndex(where: { $0.search == search }) {
             taken[place].pairs = pairs

@@ -6,11 +6,11 @@ import Primitives
 package enum Bootstrap {
     /// Returns the initial state of a new cluster's member: one AddNode entry per member, sorted by ID and committed in term 1. The caller
     /// encodes each `change`.
-    package static func restart(members: [(id: MemberID, change: Bytes)]) -> RaftNode.Restart {
+    package static func restart(members: [(id: MemberID, change: Bytes)]) -> RaftNode.InitialState {
         let sorted = members.sorted { $0.id < $1.id }
         invariant(!sorted.isEmpty, "a cluster has members")
         invariant(zip(sorted, sorted.dropFirst()).allSatisfy { $0.id != $1.id }, "a member occurs twice")
-        var restart = RaftNode.Restart()
+        var restart = RaftNode.InitialState()
         restart.entries = sorted.enumerated().map { position, member in
             Entry(term: 1, index: LogIndex(position) + 1, kind: .confChange, data: member.change)
         }
@@ -25,7 +25,7 @@ package enum Bootstrap {
     /// All uncommitted entries are committed. A member learns of a commit only after the fact, so its last entries may have been
     /// acknowledged to clients; the others are writes with an unknown outcome. (etcd drops them all.)
     package static func forceNewCluster(
-        _ restart: inout RaftNode.Restart, self id: MemberID, known: [MemberID], addSelf: () -> Bytes,
+        _ restart: inout RaftNode.InitialState, self id: MemberID, known: [MemberID], addSelf: () -> Bytes,
         remove: (MemberID) -> Bytes
     ) -> [Entry] {
         var index = max(restart.entries.last?.index ?? 0, restart.hardState.commit, restart.snapshotIndex)

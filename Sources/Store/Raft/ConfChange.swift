@@ -22,7 +22,7 @@ package struct ConfChange: Equatable, Sendable {
         case jointExplicit = 2
     }
 
-    package struct Step: Equatable, Sendable {
+    package struct SingleChange: Equatable, Sendable {
         package var kind: Kind
         package var node: MemberID
 
@@ -33,14 +33,14 @@ package struct ConfChange: Equatable, Sendable {
     }
 
     package var transition: Transition
-    package var steps: [Step]
+    package var steps: [SingleChange]
 
-    package init(_ steps: [Step], transition: Transition = .auto) {
+    package init(_ steps: [SingleChange], transition: Transition = .auto) {
         self.steps = steps
         self.transition = transition
     }
 
-    package init(_ kind: Kind, _ node: MemberID) { self.init([Step(kind, node)]) }
+    package init(_ kind: Kind, _ node: MemberID) { self.init([SingleChange(kind, node)]) }
 
     /// A no-op, applied in place of a committed change that turned out to be invalid. It advances the applied index, so that the next
     /// change can be proposed.
@@ -71,7 +71,7 @@ extension ConfState {
         return next
     }
 
-    private mutating func apply(_ step: ConfChange.Step) {
+    private mutating func apply(_ step: ConfChange.SingleChange) {
         guard step.node != .none else { return }
         switch step.kind {
         case .addNode:

@@ -30,7 +30,7 @@ struct Progress {
     /// below its commit index, so this stays set until it has acknowledged new entries in the `replicate` state.
     private(set) var needsChecksum = true
     /// Whether the next append must be sent even if it has no entries, to find the last index at which the two logs match.
-    var owesProbe = false
+    var needsProbe = false
     /// The commit index last sent to the member.
     private(set) var sentCommit: LogIndex = 0
     /// While probing: an append was sent, and the leader waits for its response or for a heartbeat response.
@@ -58,14 +58,14 @@ struct Progress {
         change(to: .probe)
         isRecentlyActive = false
         hasDiverged = false
-        owesProbe = false
+        needsProbe = false
         sentCommit = 0
     }
 
     // MARK: - Sending
 
     mutating func sentAppend(count: Int, bytes: Int, commit: LogIndex) {
-        owesProbe = false
+        needsProbe = false
         sentCommit = commit
         switch state {
         case .probe:
@@ -91,7 +91,7 @@ struct Progress {
         if hasAdvanced { match = index }
         if hasAdvanced, state == .replicate, index < next { needsChecksum = false }
         // Send another append even without new entries, so that the follower verifies the checksum of the entry that it acknowledged.
-        if hasAdvanced, needsChecksum { owesProbe = true }
+        if hasAdvanced, needsChecksum { needsProbe = true }
         if index >= next { next = index + 1 }
         switch state {
         case .probe:
@@ -120,7 +120,7 @@ struct Progress {
         case .snapshot:
             return false
         }
-        owesProbe = true
+        needsProbe = true
         check()
         return true
     }
@@ -144,7 +144,7 @@ struct Progress {
         change(to: .probe)
         next = succeeded ? max(match + 1, pending + 1) : match + 1
         isWaiting = true
-        owesProbe = true
+        needsProbe = true
     }
 
     private mutating func change(to newState: State) {
@@ -184,12 +184,12 @@ struct InflightWindow {
 
     mutating func free(through index: LogIndex) {
         while head < sent.count && sent[head].last <= index { dropFirst() }
-        tidy()
+        reclaimSpace()
     }
 
     mutating func freeFirst() {
         if head < sent.count { dropFirst() }
-        tidy()
+        reclaimSpace()
     }
 
     mutating func removeAll() {
@@ -203,7 +203,7 @@ struct InflightWindow {
         head += 1
     }
 
-    private mutating func tidy() {
+    private mutating func reclaimSpace() {
         if head == sent.count {
             removeAll()
         } else if head >= messagesMax {

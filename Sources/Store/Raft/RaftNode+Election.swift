@@ -149,7 +149,7 @@ extension RaftNode {
         leaderTransferee = transferee
         electionElapsed = 0
         completeTransferIfCaughtUp(slot)
-        peers[slot].owesProbe = true
+        peers[slot].needsProbe = true
         appendsDue = true
     }
 

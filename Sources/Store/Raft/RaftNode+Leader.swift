@@ -11,11 +11,11 @@ extension RaftNode {
         invariant(role == .leader, "only a leader appends by itself")
         log.append(Entry(term: term, index: log.lastIndex + 1, kind: kind, data: data))
         appendsDue = true
-        if settings.injectedBugs.contains(.countsUnsynced) { noteOwnProgress(log.lastIndex) }
+        if settings.injectedBugs.contains(.countsUnsynced) { updateOwnProgress(log.lastIndex) }
     }
 
     /// Records that the leader's own log is durable up to `index`. Only durable entries count towards the commit quorum.
-    mutating func noteOwnProgress(_ index: LogIndex) {
+    mutating func updateOwnProgress(_ index: LogIndex) {
         guard role == .leader, let slot = slot(of: id) else { return }
         if peers[slot].accepted(index) { advanceCommit() }
     }
@@ -58,7 +58,7 @@ extension RaftNode {
     private mutating func sendAppend(_ slot: Int, _ shared: inout (from: LogIndex, entries: [Entry])?) -> Bool {
         let peer = peers[slot]
         let hasEntries = peer.next <= log.lastIndex
-        guard !peer.isPaused, hasEntries || peer.owesProbe || peer.sentCommit < log.committed else { return false }
+        guard !peer.isPaused, hasEntries || peer.needsProbe || peer.sentCommit < log.committed else { return false }
         guard let previousTerm = log.term(at: peer.next - 1) else {
             sendSnapshot(slot)
             return false
@@ -125,10 +125,10 @@ extension RaftNode {
         guard role == .leader, let slot = slot(of: message.from), message.from != id else { return }
         peers[slot].heartbeatResponded()
         if peers[slot].match < log.lastIndex {
-            peers[slot].owesProbe = true
+            peers[slot].needsProbe = true
             appendsDue = true
         }
-        if !message.context.isEmpty { receiveEcho(message.context, from: message.from) }
+        if !message.context.isEmpty { receiveReadConfirmation(message.context, from: message.from) }
     }
 
     // MARK: - Reports of the driver

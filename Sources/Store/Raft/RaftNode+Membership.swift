@@ -15,7 +15,7 @@ extension RaftNode {
         confState = next
         updatePeers()
         if role == .leader {
-            continueLeading()
+            updateLeaderAfterConfChange()
         } else if hadVote && !confState.isVoter(id) && role != .follower {
             becomeFollower(term: term, leader: .none)  // A member that is no longer a voter abandons its campaign.
         }
@@ -31,14 +31,14 @@ extension RaftNode {
             var new = makeProgress(member)
             // A new member counts as active at first, so that the leader does not lose its quorum.
             new.isRecentlyActive = true
-            new.owesProbe = true
+            new.needsProbe = true
             return new
         }
     }
 
     /// Updates the leader after a configuration change: a smaller quorum may commit more entries and confirm more reads. A leader that has
     /// removed itself keeps leading until it is stopped.
-    private mutating func continueLeading() {
+    private mutating func updateLeaderAfterConfChange() {
         appendsDue = true
         if slot(of: leaderTransferee) == nil || !confState.isVoter(leaderTransferee) { leaderTransferee = .none }
         if leaderTransferee == .none { releaseHeld() }

@@ -2,7 +2,7 @@
 
 import Primitives
 
-package enum ReadOutcome: Equatable, Sendable {
+package enum ReadIndexOutcome: Equatable, Sendable {
     /// A `ReadState` with the token will follow, unless messages get lost or the leader changes. After a timeout, retry with a new token.
     case requested
     /// No leader is known.
@@ -15,7 +15,7 @@ extension RaftNode {
     /// Starts a ReadIndex request, for reads that have already arrived. `token` identifies it. The token must be unique across all members
     /// and never be reused, even for a retry, because older etcd leaders use it as the heartbeat context.
     @discardableResult
-    package mutating func readIndex(_ token: Bytes) -> ReadOutcome {
+    package mutating func readIndex(_ token: Bytes) -> ReadIndexOutcome {
         switch role {
         case .leader:
             return leaderRead(token, requester: .none)
@@ -38,10 +38,10 @@ extension RaftNode {
         }
     }
 
-    private mutating func leaderRead(_ token: Bytes, requester: MemberID) -> ReadOutcome {
+    private mutating func leaderRead(_ token: Bytes, requester: MemberID) -> ReadIndexOutcome {
         let isCurrent = log.term(at: log.committed) == term || settings.injectedBugs.contains(.readsBeforeFirstCommit)
         if (isOnlyVoter && isCurrent) || (settings.injectedBugs.contains(.readsUnconfirmed) && isCurrent) {
-            responseRead(token, requester, index: log.committed)
+            respondToRead(token, requester, index: log.committed)
             return .requested
         }
         guard reads.count < settings.readsMax else { return .busy }
@@ -65,12 +65,16 @@ extension RaftNode {
         let early = reads.early
         reads.early = []
         for read in early {
-            if isOnlyVoter { responseRead(read.token, read.requester, index: log.committed) } else { startRead(read.token, read.requester) }
+            if isOnlyVoter {
+                respondToRead(read.token, read.requester, index: log.committed)
+            } else {
+                startRead(read.token, read.requester)
+            }
         }
         if !isOnlyVoter { broadcastHeartbeat() }
     }
 
-    mutating func receiveEcho(_ context: Bytes, from member: MemberID) {
+    mutating func receiveReadConfirmation(_ context: Bytes, from member: MemberID) {
         let usesTokens = settings.injectedBugs.contains(.confirmsReadsByToken)
         guard let round = usesTokens ? reads.waiting.last(where: { $0.token == context })?.round : reads.round(in: context) else { return }
         reads.recordEcho(of: round, by: member)
@@ -80,10 +84,10 @@ extension RaftNode {
     /// Responds to the reads for which a quorum has confirmed the leadership. Called after heartbeat responses and configuration changes.
     mutating func completeConfirmedReads() {
         guard !reads.waiting.isEmpty else { return }
-        for read in reads.takeConfirmed(confState, leader: id) { responseRead(read.token, read.requester, index: read.index) }
+        for read in reads.takeConfirmed(confState, leader: id) { respondToRead(read.token, read.requester, index: read.index) }
     }
 
-    private mutating func responseRead(_ token: Bytes, _ requester: MemberID, index: LogIndex) {
+    private mutating func respondToRead(_ token: Bytes, _ requester: MemberID, index: LogIndex) {
         if requester == .none {
             readStates.append(ReadState(index: index, token: token))
         } else {

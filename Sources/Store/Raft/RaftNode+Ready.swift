@@ -114,7 +114,7 @@ extension RaftNode {
         }
         withheld.removeFirst(released)
         if fencedAfter != nil { unfenceIfCaughtUp() }
-        noteOwnProgress(log.stable)
+        updateOwnProgress(log.stable)
         countOwnVote(durableThrough: ticket)
     }
 

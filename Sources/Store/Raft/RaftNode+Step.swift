@@ -173,7 +173,7 @@ extension RaftNode {
         pendingConfIndex = 0
         leaderTransferee = .none
         uncommittedBytes = 0
-        reads = ReadQueue()
+        reads = ReadIndexQueue()
     }
 
     mutating func becomeFollower(term newTerm: Term, leader newLeader: MemberID) {

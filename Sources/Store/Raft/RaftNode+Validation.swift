@@ -4,7 +4,7 @@
 import Primitives
 
 /// Why a message was ignored. None of these happens in a healthy cluster.
-package enum Rejection: Equatable, Sendable {
+package enum MessageRejectionReason: Equatable, Sendable {
     case malformed
     case secondLeader
     /// A leader lacks entries that this member has committed. Only a majority that has lost data can elect such a leader.
@@ -20,7 +20,7 @@ extension RaftNode {
     /// behind catches up in several steps.
     static var termStepMax: Term { 1 << 32 }
 
-    mutating func reject(_ reason: Rejection) {
+    mutating func reject(_ reason: MessageRejectionReason) {
         rejections += 1
         lastRejection = reason
     }

@@ -39,7 +39,7 @@ import Primitives
 
 package struct RaftNode: ~Copyable {
     /// The persisted state from which a node starts. With the default values, the member joins with an empty log and configuration.
-    package struct Restart: Sendable {
+    package struct InitialState: Sendable {
         package var hardState = HardState()
         /// The index and term of the newest snapshot recorded in the WAL. `entries` start right after it.
         package var snapshotIndex: LogIndex = 0
@@ -112,7 +112,7 @@ package struct RaftNode: ~Copyable {
     /// Proposals forwarded by other members during a leadership transfer or an election, kept for the next leader.
     var held: [Message] = []
     var uncommittedBytes = 0
-    var reads = ReadQueue()
+    var reads = ReadIndexQueue()
 
     // Output that the next `ready()` returns.
     var outbox: [Message] = []
@@ -132,7 +132,7 @@ package struct RaftNode: ~Copyable {
 
     /// How many messages were ignored because they break the protocol, and why the last one was.
     package internal(set) var rejections = 0
-    package internal(set) var lastRejection = Rejection.malformed
+    package internal(set) var lastRejection = MessageRejectionReason.malformed
     /// Set when a leader's log contradicts committed entries. This member then neither follows that leader nor campaigns, because the
     /// others would adopt its history.
     var hasDiverged = false
@@ -140,7 +140,7 @@ package struct RaftNode: ~Copyable {
     /// While this is set, `ready()` returns no committed entries. The caller sets it when the state machine is falling behind.
     package var isApplyPaused = false
 
-    package init(settings: Settings, seed: UInt64, restart: Restart = Restart()) {
+    package init(settings: Settings, seed: UInt64, restart: InitialState = InitialState()) {
         invariant(settings.id != .none, "a member needs an id")
         invariant(
             settings.heartbeatTicks > 0 && settings.electionTicks > settings.heartbeatTicks,

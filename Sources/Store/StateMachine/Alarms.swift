@@ -43,9 +43,9 @@ package struct Alarms {
         return alarm
     }
 
-    package mutating func restore(_ view: any StoreView) throws(RestoreError) {
+    package mutating func restore(_ view: any StoreView) throws(StoreLoadError) {
         active = []
-        var failure: RestoreError?
+        var failure: StoreLoadError?
         view.scan(.alarm, from: [], to: nil) { key, _ in
             guard let stored = try? AlarmMember(decoding: key) else {
                 failure = .badRecord(.alarm, Bytes(key))

@@ -79,7 +79,7 @@ package struct DataDirectory: Sendable {
     package var damageFile: String { member + "/damaged" }
     /// A marker file that exists during the first minute after each start. If it is found at startup, store damage may have crashed the
     /// previous process.
-    package var trialFile: String { member + "/crash-marker" }
+    package var startupMarkerFile: String { member + "/crash-marker" }
 
     /// True when a member has used this directory before.
     package var isUsed: Bool { FileSystem.mayExist(wal) || FileSystem.mayExist(store) || FileSystem.mayExist(snap.path + "/db") }
@@ -200,13 +200,13 @@ package final class DirectoryLock: Sendable {
     private let descriptor: Int32
     /// True if the last process synced everything and the machine was not rebooted since. The page cache then matches the disk.
     package let wasShutDownCleanly: Bool
-    private let isRead = Atomic<Bool>(false)
+    private let isCacheEvicted = Atomic<Bool>(false)
 
     /// Whether the page cache may hold data that the disk does not have.
-    package var mayHaveStaleCache: Bool { !wasShutDownCleanly && !isRead.load(ordering: .relaxed) }
+    package var mayHaveStaleCache: Bool { !wasShutDownCleanly && !isCacheEvicted.load(ordering: .relaxed) }
 
     /// Called when this process has evicted all files from the page cache. Whatever is cached afterwards came from the disk.
-    package func notePageCacheEvicted() { isRead.store(true, ordering: .relaxed) }
+    package func notePageCacheEvicted() { isCacheEvicted.store(true, ordering: .relaxed) }
 
     package init(_ path: String) throws(DataDirectoryError) {
         do throws(SystemError) { descriptor = try FileSystem.openDescriptor(path, O_RDWR | O_CREAT) } catch { throw .disk(error) }
@@ -218,7 +218,7 @@ package final class DirectoryLock: Sendable {
         }
         var text = [UInt8](repeating: 0, count: 256)
         let count = unsafe pread(descriptor, &text, text.count, 0)
-        wasShutDownCleanly = count > 0 && text.prefix(count).elementsEqual(DirectoryLock.note(descriptor))
+        wasShutDownCleanly = count > 0 && text.prefix(count).elementsEqual(DirectoryLock.cleanShutdownMarker(descriptor))
         guard count == 0 || ftruncate(descriptor, 0) == 0 else {
             let code = errno
             close(descriptor)
@@ -231,13 +231,13 @@ package final class DirectoryLock: Sendable {
     /// Records a clean shutdown; call it after syncing everything. If the record is lost, the next process rereads the disk, which does no
     /// harm.
     package func recordCleanShutdown() {
-        let note = DirectoryLock.note(descriptor)
+        let note = DirectoryLock.cleanShutdownMarker(descriptor)
         _ = unsafe pwrite(descriptor, note, note.count, 0)
     }
 
     /// The content of the clean-shutdown marker: the boot ID and the lock file's inode. It is thus invalid after a reboot, or in a copy of
     /// the directory.
-    private static func note(_ descriptor: Int32) -> [UInt8] {
+    private static func cleanShutdownMarker(_ descriptor: Int32) -> [UInt8] {
         var status = stat()
         guard unsafe fstat(descriptor, &status) == 0 else { return [] }
         let boot = CurrentProcess.text("/proc/sys/kernel/random/boot_id").prefix { $0 != "\n" }

@@ -3,7 +3,7 @@
 //
 //   let (log, recovered) = try DiskLog.open(directory, from: snapshot, options) { ticket, error in mailbox.post(...) }
 //   log.append(term: 2, index: 7, kind: 0, data: bytes)      into a buffer, encoded and checksummed
-//   log.set(LogState(term: 2, vote: me, commit: 6))
+//   log.set(WALHardState(term: 2, vote: me, commit: 6))
 //   try log.sync()                                           one write, one fdatasync, for everything waiting
 //   log.syncInBackground(ticket: 7)                          the same on the log's thread
 //
@@ -35,19 +35,19 @@ package struct LogOptions: Sendable {
 
 package final class DiskLog {
     package let directory: String
-    package let identity: LogIdentity
+    package let identity: WALMemberIdentity
     /// Called on the log's thread after each background sync, in order, with the newest ticket that it covers. Without an error, everything
     /// up to that ticket is durable. After an error, nothing more becomes durable.
     package typealias Completion = @Sendable (_ ticket: UInt64, _ error: LogError?) -> Void
 
     private let options: LogOptions
     private var encoder: WALEncoder
-    /// The WAL's random marker (see `LogStamp`), written at the start of each flush after the checksum record.
-    private let stamp: LogStamp
-    private var state: LogState?
+    /// The WAL's random marker (see `WALFlushMarker`), written at the start of each flush after the checksum record.
+    private let stamp: WALFlushMarker
+    private var state: WALHardState?
     private var lastIndex: LogIndex
     /// The log's segments, oldest first, including those that queued writes have yet to create.
-    private var segments: [SegmentName]
+    private var segments: [WALSegmentName]
     private var segmentUsed: Int
     /// When the current segment has grown to this size, space for the next one is reserved. If that fails, it is tried again later.
     private var reservesAt: Int
@@ -56,24 +56,24 @@ package final class DiskLog {
     package private(set) var writtenBytes = 0
 
     private var buffer: Bytes = []
-    private var bufferOpens: SegmentName?
+    private var bufferOpens: WALSegmentName?
     /// Whether the buffer contains something that must be durable before it is acknowledged.
     package private(set) var needsSync = false
 
-    private let shared: Shared
+    private let shared: WALBackgroundWorker
     private let thread: BackgroundThread
 
     // MARK: Making and opening
 
     /// Creates an empty WAL, with only the member and cluster IDs and a snapshot record at index 0. The directory must be empty or missing.
-    package static func create(_ directory: String, identity: LogIdentity, _ options: LogOptions = LogOptions())
+    package static func create(_ directory: String, identity: WALMemberIdentity, _ options: LogOptions = LogOptions())
         throws(LogError)
     {
         var encoder = WALEncoder()
         var head: Bytes = []
         WALEncoder.appendChecksum(0, to: &head)
         encoder.append(identity, to: &head)
-        encoder.append(LogSnapshot(), to: &head)
+        encoder.append(WALSnapshotRecord(), to: &head)
         try create(directory, firstSegment: head, options)
     }
 
@@ -91,7 +91,7 @@ package final class DiskLog {
             if try !FileSystem.makeDirectory(building) {
                 for name in try FileSystem.names(in: building) { try FileSystem.remove(building + "/" + name) }
             }
-            let name = SegmentName(sequence: 0, firstIndex: 0)
+            let name = WALSegmentName(sequence: 0, firstIndex: 0)
             do {
                 let path = building + "/" + name.description
                 try prepare(path, options)
@@ -117,11 +117,11 @@ package final class DiskLog {
     }
 
     package static func exists(_ directory: String) throws(LogError) -> Bool {
-        try disk { () throws(SystemError) in try FileSystem.namesIfExists(in: directory) }.contains { SegmentName($0) != nil }
+        try disk { () throws(SystemError) in try FileSystem.namesIfExists(in: directory) }.contains { WALSegmentName($0) != nil }
     }
 
     /// Reads a log without changing it, for tools and checks. An incomplete last write is ignored.
-    package static func read(_ directory: String, from snapshot: LogSnapshot) throws(LogError) -> RecoveredLog {
+    package static func read(_ directory: String, from snapshot: WALSnapshotRecord) throws(LogError) -> RecoveredLog {
         let names = try LogSegments.select(try LogSegments.list(directory), from: snapshot.index, in: directory)
         let replay = try LogSegments.replay(names, in: directory, from: snapshot)
         return recovered(replay, nil)
@@ -130,17 +130,17 @@ package final class DiskLog {
     /// Opens a log for writing. Validates it from the snapshot on, cuts off an incomplete last write (keeping a copy), and makes
     /// sure that everything it returns is on the disk.
     package static func open(
-        _ directory: String, from snapshot: LogSnapshot, _ options: LogOptions = LogOptions(),
+        _ directory: String, from snapshot: WALSnapshotRecord, _ options: LogOptions = LogOptions(),
         completion: @escaping Completion = { _, _ in }
     ) throws(LogError) -> (log: DiskLog, recovered: RecoveredLog) {
         let all = try LogSegments.list(directory)
         let names = try LogSegments.select(all, from: snapshot.index, in: directory)
         let replay = try LogSegments.replay(names, in: directory, from: snapshot)
         let path = directory + "/" + all[all.count - 1].description
-        var repair: TailRepair?
+        var repair: TornWriteRepair?
         if replay.end == .torn { repair = try LogSegments.repair(path, keep: replay.validEnd) }
 
-        let next = NextSegment(directory, options)
+        let next = SegmentPreallocator(directory, options)
         let writer = try disk { () throws(SystemError) in
             // Remove leftover temporary segments first, because on a full disk the next steps need their space.
             try next.removeLeftovers()
@@ -153,7 +153,7 @@ package final class DiskLog {
                 directory, options, next, file: SegmentFile(file, at: replay.validEnd, bypassingCache: options.bypassesCache))
         }
         let result = recovered(replay, repair)
-        let log = DiskLog(directory, options, all, replay, result.identity, Shared(writer, next, completion))
+        let log = DiskLog(directory, options, all, replay, result.identity, WALBackgroundWorker(writer, next, completion))
         return (log, result)
     }
 
@@ -167,7 +167,7 @@ package final class DiskLog {
         let (snapshot, broken) = try snapshots.newest { file throws(LogError) in
             do throws(LogError) {
                 opened = try open(
-                    directory, from: LogSnapshot(index: file.index, term: file.term), options, completion: completion)
+                    directory, from: WALSnapshotRecord(index: file.index, term: file.term), options, completion: completion)
                 return true
             } catch {
                 guard case .damage(let damage) = error, case .snapshotNotFound = damage.kind else { throw error }
@@ -175,11 +175,11 @@ package final class DiskLog {
             }
         }
         if let opened { return (opened.log, opened.recovered, snapshot, broken) }
-        let (log, recovered) = try open(directory, from: LogSnapshot(), options, completion: completion)
+        let (log, recovered) = try open(directory, from: WALSnapshotRecord(), options, completion: completion)
         return (log, recovered, nil, broken)
     }
 
-    private static func recovered(_ replay: WALReplay, _ repair: TailRepair?) -> RecoveredLog {
+    private static func recovered(_ replay: WALReplay, _ repair: TornWriteRepair?) -> RecoveredLog {
         guard let identity = replay.identity else { unreachable("a replay that finished has an identity") }
         return RecoveredLog(
             identity: identity, state: replay.state, entries: replay.entries, snapshots: replay.snapshots,
@@ -187,8 +187,8 @@ package final class DiskLog {
     }
 
     private init(
-        _ directory: String, _ options: LogOptions, _ segments: [SegmentName], _ replay: WALReplay,
-        _ identity: LogIdentity, _ shared: Shared
+        _ directory: String, _ options: LogOptions, _ segments: [WALSegmentName], _ replay: WALReplay,
+        _ identity: WALMemberIdentity, _ shared: WALBackgroundWorker
     ) {
         self.directory = directory
         self.options = options
@@ -196,7 +196,7 @@ package final class DiskLog {
         self.identity = identity
         self.shared = shared
         encoder = WALEncoder(continuing: replay.checksum ?? 0)
-        stamp = replay.stamp ?? LogStamp(UInt64.random(in: .min ... .max))
+        stamp = replay.stamp ?? WALFlushMarker(UInt64.random(in: .min ... .max))
         state = replay.state
         lastIndex = max(replay.lastIndex, replay.snapshots.map(\.index).max() ?? 0)
         segmentUsed = replay.validEnd
@@ -218,13 +218,13 @@ package final class DiskLog {
         needsSync = true
     }
 
-    package func append(_ entry: LogEntry) {
+    package func append(_ entry: WALEntry) {
         append(term: entry.term, index: entry.index, kind: entry.kind, data: entry.data)
     }
 
     /// Appends the hard state if it has changed. Only a new term or vote needs a sync; a lost commit index is learned again from the
     /// leader.
-    package func set(_ new: LogState) {
+    package func set(_ new: WALHardState) {
         if let state, state == new { return }
         begin()
         if state?.term != new.term || state?.vote != new.vote { needsSync = true }
@@ -233,7 +233,7 @@ package final class DiskLog {
     }
 
     /// Records that a .snap file contains everything up to this snapshot. The file must be on the disk already.
-    package func append(_ snapshot: LogSnapshot) {
+    package func append(_ snapshot: WALSnapshotRecord) {
         begin()
         encoder.append(snapshot, to: &buffer)
         lastIndex = max(lastIndex, snapshot.index)
@@ -282,7 +282,7 @@ package final class DiskLog {
     }
 
     /// Callbacks that receive the duration of each WAL write and sync. They run on whichever thread performed it.
-    package struct DiskTimes: Sendable {
+    package struct LatencyObserver: Sendable {
         package var write: @Sendable (_ nanoseconds: UInt64) -> Void
         package var sync: @Sendable (_ nanoseconds: UInt64) -> Void
 
@@ -292,7 +292,7 @@ package final class DiskLog {
         }
     }
 
-    package func observe(_ times: DiskTimes) { shared.writer.withLock { $0.observer = times } }
+    package func observe(_ times: LatencyObserver) { shared.writer.withLock { $0.observer = times } }
 
     /// Whether writes use direct I/O, which not every file system supports.
     package var bypassesCache: Bool { shared.writer.withLock { $0.bypassesCache } }
@@ -303,7 +303,7 @@ package final class DiskLog {
     /// Deletes, in the background, the segments that contain no entry after `index`, but keeps at least `keeping` segments. Returns the
     /// names.
     @discardableResult
-    package func release(upTo index: LogIndex, keeping: Int = 1) -> [SegmentName] {
+    package func release(upTo index: LogIndex, keeping: Int = 1) -> [WALSegmentName] {
         guard let needed = segments.lastIndex(where: { $0.firstIndex <= index }) else { return [] }
         let count = min(needed, segments.count - max(1, keeping))
         guard count > 0 else { return [] }
@@ -325,10 +325,10 @@ package final class DiskLog {
     private func begin() {
         guard buffer.isEmpty else { return }
         WALEncoder.appendChecksum(encoder.checksum, to: &buffer)
-        invariant(buffer.count == LogWriter.markBytes, "a checksum record takes \(LogWriter.markBytes) bytes")
+        invariant(buffer.count == LogWriter.checksumRecordBytes, "a checksum record takes \(LogWriter.checksumRecordBytes) bytes")
         defer { encoder.append(stamp, to: &buffer) }
         guard segmentIsFull, let last = segments.last else { return }
-        bufferOpens = SegmentName(sequence: last.sequence + 1, firstIndex: lastIndex + 1)
+        bufferOpens = WALSegmentName(sequence: last.sequence + 1, firstIndex: lastIndex + 1)
         encoder.append(identity, to: &buffer)
         if let state { encoder.append(state, to: &buffer) }
     }
@@ -355,7 +355,7 @@ package final class DiskLog {
 }
 
 /// The state shared between `DiskLog` and its background thread, and that thread's main loop.
-private final class Shared: Sendable {
+private final class WALBackgroundWorker: Sendable {
     enum Task: Sendable {
         case write(LogChunk)
         case remove([String])
@@ -367,10 +367,10 @@ private final class Shared: Sendable {
     let queuedBytes = Atomic<Int>(0)
     /// The buffer of a written chunk, to be reused.
     let recycled = Mutex<Bytes?>(nil)
-    private let next: NextSegment
+    private let next: SegmentPreallocator
     private let completion: DiskLog.Completion
 
-    init(_ writer: consuming LogWriter, _ next: NextSegment, _ completion: @escaping DiskLog.Completion) {
+    init(_ writer: consuming LogWriter, _ next: SegmentPreallocator, _ completion: @escaping DiskLog.Completion) {
         self.writer = Mutex(writer)
         self.next = next
         self.completion = completion
@@ -381,7 +381,7 @@ private final class Shared: Sendable {
     func run() {
         while true {
             // Zero-fill the next segment only while no other task is queued.
-            var tasks = queue.takeWaiting()
+            var tasks = queue.takePending()
             if tasks.isEmpty {
                 if next.fillChunk() { continue }
                 guard let all = queue.takeAll() else { return }

@@ -7,18 +7,18 @@ import Primitives
 
 /// What was found in a log when it was opened.
 package struct RecoveredLog: Sendable {
-    package var identity: LogIdentity
+    package var identity: WALMemberIdentity
     /// The last hard state; nil when there is none.
-    package var state: LogState?
+    package var state: WALHardState?
     /// The entries after the snapshot from which the log was opened.
-    package var entries: [LogEntry]
+    package var entries: [WALEntry]
     /// The snapshot records in the segments that were read, oldest first.
-    package var snapshots: [LogSnapshot]
+    package var snapshots: [WALSnapshotRecord]
     /// Set if a torn last write was truncated. The caller should log it.
-    package var repair: TailRepair?
+    package var repair: TornWriteRepair?
 }
 
-package struct TailRepair: Equatable, Sendable, CustomStringConvertible {
+package struct TornWriteRepair: Equatable, Sendable, CustomStringConvertible {
     package var file: String
     package var keptBytes: Int
     /// The path of a backup copy of the segment from before it was truncated.
@@ -31,14 +31,14 @@ package struct TailRepair: Equatable, Sendable, CustomStringConvertible {
 
 enum LogSegments {
     /// All segments, oldest first.
-    static func list(_ directory: String) throws(LogError) -> [SegmentName] {
+    static func list(_ directory: String) throws(LogError) -> [WALSegmentName] {
         let names = try disk { () throws(SystemError) in try FileSystem.names(in: directory) }
-        return names.compactMap { SegmentName($0) }.sorted()
+        return names.compactMap { WALSegmentName($0) }.sorted()
     }
 
     /// The segments that are needed to replay from an index: the newest one that begins at or before it, and all later ones.
-    static func select(_ all: [SegmentName], from index: LogIndex, in directory: String) throws(LogError)
-        -> [SegmentName]
+    static func select(_ all: [WALSegmentName], from index: LogIndex, in directory: String) throws(LogError)
+        -> [WALSegmentName]
     {
         guard !all.isEmpty else { throw .missing(directory) }
         for (a, b) in zip(all, all.dropFirst()) where b.sequence != a.sequence + 1 {
@@ -52,7 +52,7 @@ enum LogSegments {
 
     /// Reads the segments without changing anything.
     static func replay(
-        _ names: [SegmentName], in directory: String, from snapshot: LogSnapshot
+        _ names: [WALSegmentName], in directory: String, from snapshot: WALSnapshotRecord
     ) throws(LogError) -> WALReplay {
         var replay = WALReplay(from: snapshot)
         for name in names {
@@ -69,7 +69,7 @@ enum LogSegments {
     }
 
     /// Cuts an incomplete write off the last segment, after copying the file.
-    static func repair(_ path: String, keep: Int) throws(LogError) -> TailRepair {
+    static func repair(_ path: String, keep: Int) throws(LogError) -> TornWriteRepair {
         let copy = path + ".broken"
         try disk { () throws(SystemError) in
             let bytes = try FileSystem.read(path, bytesMax: .max)
@@ -78,6 +78,6 @@ enum LogSegments {
             try file.truncate(to: keep)
             try file.syncData()
         }
-        return TailRepair(file: path, keptBytes: keep, copy: copy)
+        return TornWriteRepair(file: path, keptBytes: keep, copy: copy)
     }
 }

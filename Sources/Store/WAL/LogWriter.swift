@@ -11,31 +11,31 @@ import Primitives
 
 /// Encoded records that are waiting to be written.
 struct LogChunk: Sendable {
-    /// The encoded records. The first is always a checksum record of `LogWriter.markBytes` bytes.
+    /// The encoded records. The first is always a checksum record of `LogWriter.checksumRecordBytes` bytes.
     var bytes: Bytes
     /// The name of the new segment that this chunk starts, if any. `bytes` then begins with that segment's header records.
-    var opens: SegmentName?
+    var opens: WALSegmentName?
     /// The ticket passed to `syncInBackground`, which is reported once this chunk is durable.
     var ticket: UInt64
 }
 
 struct LogWriter: ~Copyable {
     /// The size of the checksum record at the beginning of a chunk.
-    static let markBytes = 16
+    static let checksumRecordBytes = 16
 
     private let directory: String
     private let options: LogOptions
-    private let next: NextSegment
+    private let next: SegmentPreallocator
     /// The WAL directory. It is kept open, so that syncing it cannot fail when the process runs out of file descriptors.
     private let directoryPath: DiskFile
     private var file: SegmentFile
     private(set) var failure: LogError?
     /// Called with the duration of each write and each sync, in nanoseconds.
-    var observer: DiskLog.DiskTimes?
+    var observer: DiskLog.LatencyObserver?
     /// When the first write began that has not been synced yet.
     private var unsyncedSince: UInt64?
 
-    init(_ directory: String, _ options: LogOptions, _ next: NextSegment, file: consuming SegmentFile) throws(SystemError) {
+    init(_ directory: String, _ options: LogOptions, _ next: SegmentPreallocator, file: consuming SegmentFile) throws(SystemError) {
         self.directory = directory
         self.options = options
         self.next = next
@@ -70,7 +70,7 @@ struct LogWriter: ~Copyable {
                 } else {
                     // Omit the leading checksum record of all but the first chunk: recovery takes it as proof that everything before it was
                     // synced.
-                    try writer.append(chunk.bytes, from: unsynced ? LogWriter.markBytes : 0)
+                    try writer.append(chunk.bytes, from: unsynced ? LogWriter.checksumRecordBytes : 0)
                     unsynced = true
                 }
             }
@@ -104,7 +104,7 @@ struct LogWriter: ~Copyable {
 
     /// Switches to a new segment that starts with `bytes`. The file is renamed into place only after they are synced, so every segment has
     /// a complete header.
-    private mutating func cut(to name: SegmentName, _ bytes: Bytes) throws(SystemError) {
+    private mutating func cut(to name: WALSegmentName, _ bytes: Bytes) throws(SystemError) {
         if case .fail(let errno) = Failpoint.logCut.hit() { throw SystemError("cut", file.path, code: errno) }
         let path = directory + "/" + name.description
         var segment = try SegmentFile(next.take(), at: 0, bypassingCache: options.bypassesCache)

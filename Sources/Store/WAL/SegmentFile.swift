@@ -34,7 +34,7 @@ struct SegmentFile: ~Copyable {
     var bypassesCache: Bool { file.bypassesCache }
 
     mutating func append(_ bytes: [UInt8], _ range: Range<Int>, _ failpoint: Failpoint) throws(SystemError) {
-        let injected = try InjectedWrite(failpoint, range, file.path)
+        let injected = try InjectedWriteFault(failpoint, range, file.path)
         let end = injected.range.upperBound
         var next = injected.range.lowerBound
         while next < end {

@@ -25,12 +25,12 @@ package struct SnapDirectory: Sendable {
     }
 
     /// The names of the `.snap` files, newest first.
-    package func names() throws(LogError) -> [SnapName] {
+    package func names() throws(LogError) -> [SnapFileName] {
         let names = try disk { () throws(SystemError) in try FileSystem.names(in: path) }
-        return names.compactMap { SnapName($0) }.sorted(by: >)
+        return names.compactMap { SnapFileName($0) }.sorted(by: >)
     }
 
-    package func read(_ name: SnapName) throws(LogError) -> SnapFile {
+    package func read(_ name: SnapFileName) throws(LogError) -> SnapFile {
         let file = path + "/\(name)"
         let bytes = try disk { () throws(SystemError) in try FileSystem.read(file, bytesMax: .max) }
         return try reading { () throws(LogDamage) in try SnapFile(decoding: bytes, file: file) }

@@ -11,17 +11,17 @@ import Compatibility
 
 package struct EmulatedRelease: Sendable, Equatable {
     /// The chosen release; nil for `auto`.
-    package let level: CompatibilityVersion?
+    package let version: CompatibilityVersion?
     /// Whether the binary was invoked as etcdctl or etcdutl. Help then lists only what that tool has.
     package let usesEtcdName: Bool
 
     package init(_ level: CompatibilityVersion?, isEtcds: Bool) {
-        self.level = level
+        self.version = level
         self.usesEtcdName = isEtcds
     }
 
     /// The release whose help is shown and that `version` reports.
-    package var shownLevel: CompatibilityVersion { level ?? .standard }
+    package var reportedVersion: CompatibilityVersion { version ?? .standard }
 
     // MARK: Commands and options by release
 
@@ -62,8 +62,8 @@ package struct EmulatedRelease: Sendable, Equatable {
         }
     }
 
-    private func has(_ levels: ClosedRange<CompatibilityVersion>) -> Bool { level.map(levels.contains) ?? true }
-    private func lists(_ first: CompatibilityVersion) -> Bool { level != nil || !usesEtcdName || first <= CompatibilityVersion.standard }
+    private func has(_ levels: ClosedRange<CompatibilityVersion>) -> Bool { version.map(levels.contains) ?? true }
+    private func lists(_ first: CompatibilityVersion) -> Bool { version != nil || !usesEtcdName || first <= CompatibilityVersion.standard }
 
     // MARK: Choosing
 
@@ -75,7 +75,7 @@ package struct EmulatedRelease: Sendable, Equatable {
     }
 
     /// The release to emulate for members or files with these versions. The lowest one wins, as for the cluster version.
-    package static func level(of versions: [String]) -> CompatibilityVersion {
+    package static func version(of versions: [String]) -> CompatibilityVersion {
         versions.compactMap { ClusterVersion($0) }.min().map(CompatibilityVersion.least(for:)) ?? .standard
     }
 
@@ -92,7 +92,7 @@ package struct EmulatedRelease: Sendable, Equatable {
         if text == "auto" { return EmulatedRelease(nil, isEtcds: isEtcds) }
         guard let level = CompatibilityVersion(named: text) else {
             let known = CompatibilityVersion.all.map(\.name).joined(separator: ", ")
-            throw .arguments("--\(optionName) \(GoText.quote(text)): allowed are \(known) and auto")
+            throw .arguments("--\(optionName) \(GoStrconv.quote(text)): allowed are \(known) and auto")
         }
         return EmulatedRelease(level, isEtcds: isEtcds)
     }

@@ -13,6 +13,6 @@ package enum RawArguments {
         else { return words }
         let all = bytes.split(separator: 0, omittingEmptySubsequences: false).dropLast()
         guard all.count >= words.count else { return words }
-        return all.suffix(words.count).map { ArgumentText.text(of: $0) }
+        return all.suffix(words.count).map { ArgumentBytesCodec.text(of: $0) }
     }
 }

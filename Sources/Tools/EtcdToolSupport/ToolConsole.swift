@@ -25,7 +25,7 @@ package struct ToolConsole: Sendable {
 
     /// `mark` is a trusted, possibly coloured prefix. `text` may come from a server, so its control characters are escaped.
     private func errorLine(_ mark: String, _ text: String) {
-        StandardStreams.write(2, Bytes((mark + PrintableText.of(text) + "\n").utf8))
+        StandardStreams.write(2, Bytes((mark + ControlCharacterEscaping.of(text) + "\n").utf8))
     }
 
     package func show(_ failure: ToolError) {
@@ -50,7 +50,7 @@ package struct ToolConsole: Sendable {
     package func logLine(_ level: String, _ message: String, _ fields: [(String, String)] = []) {
         var json = JSONWriter()
         json.beginObject()
-        for (name, value) in [("level", level), ("ts", LogTime.text(Clock.wall())), ("msg", message)] + fields {
+        for (name, value) in [("level", level), ("ts", LogTimestampFormatter.text(Clock.wall())), ("msg", message)] + fields {
             json.name(name)
             json.string(value)
         }

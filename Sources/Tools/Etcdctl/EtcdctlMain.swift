@@ -26,7 +26,7 @@ package enum EtcdctlMain {
             return error.code
         }
         // Since 3.6 etcdctl does not recognize this variable, and warns about it on every call.
-        if (release.level ?? .v3_5) == .v3_5 {
+        if (release.version ?? .v3_5) == .v3_5 {
             if let refusal = refusedVersion(environment.value("ETCDCTL_API")) {
                 console.errorLine(refusal)
                 return 1
@@ -63,13 +63,13 @@ package enum EtcdctlMain {
         _ parsed: ParsedCommand, _ help: CtlHelp, _ environment: EnvironmentVariables, _ console: ToolConsole
     ) -> Int32 {
         // Must come before any other thread is created, because threads inherit the blocked signals.
-        let signals = ["lock", "elect"].contains(parsed.name) ? StopSignals() : nil
+        let signals = ["lock", "elect"].contains(parsed.name) ? StopSignalWaiter() : nil
         let invocation = CtlInvocation(
             parsed: parsed.withDefaults(of: help.release), help: help, environment: environment, console: console, signals: signals)
         let done = BlockingQueue<Int32>()
         Task.detached {
             do throws(ToolError) {
-                try await CtlCommands.run(invocation)
+                try await CtlCommandDispatcher.run(invocation)
                 done.push(0)
             } catch {
                 console.show(error)

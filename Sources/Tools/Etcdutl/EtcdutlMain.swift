@@ -29,7 +29,7 @@ package enum EtcdutlMain {
             return error.code
         }
         let root = UtilCommandTree.root(named: name, release)
-        let usage = CobraUsage(root: root)
+        let usage = CobraHelpFormatter(root: root)
         do throws(CommandLineFailure) {
             switch try CommandLineParser(root, prefixMatching: true, isStrict: !isEtcdutl).parse(words) {
             case .help(let path, let command):
@@ -82,7 +82,7 @@ package enum EtcdutlMain {
 
     private static func version(_ invocation: UtilInvocation) {
         let name = invocation.root.name
-        let level = invocation.release.shownLevel
+        let level = invocation.release.reportedVersion
         invocation.console.line("\(name) version: \(invocation.console.isEtcdutl ? "\(level.release)" : ReleaseVersion.covey)")
         invocation.console.line("API version: \(level.name)")
     }
@@ -90,13 +90,13 @@ package enum EtcdutlMain {
     private static func completion(_ invocation: UtilInvocation) throws(ToolError) {
         let word = try invocation.singleArgument("completion needs one argument: bash, zsh or fish")
         guard let shell = Shell(rawValue: word) else {
-            throw .arguments("completion supports bash, zsh and fish, not \(GoText.quote(word))")
+            throw .arguments("completion supports bash, zsh and fish, not \(GoStrconv.quote(word))")
         }
-        invocation.console.out(Completion(root: invocation.root).script(for: shell))
+        invocation.console.out(ShellCompletion(root: invocation.root).script(for: shell))
     }
 
     /// Like cobra, prints the error, the usage, and the error again, all on standard error.
-    private static func explain(_ failure: CommandLineFailure, _ usage: CobraUsage, _ console: UtilConsole) {
+    private static func explain(_ failure: CommandLineFailure, _ usage: CobraHelpFormatter, _ console: UtilConsole) {
         console.errorLine("Error: \(failure)")
         switch failure {
         case .unknownCommand:
@@ -117,7 +117,7 @@ extension EtcdutlMain {
     /// Called by a server before it opens its data directory. Returns the reason why the server must not start, or nil. With `isWanted`,
     /// etcd's data is converted; otherwise only an interrupted conversion is completed or rolled back.
     package static func prepareDataDirectory(
-        _ directory: String, wal: String?, isWanted: Bool, objection: (LogIdentity, Membership) -> String?,
+        _ directory: String, wal: String?, isWanted: Bool, objection: (WALMemberIdentity, Membership) -> String?,
         report: (String, [(String, String)]) -> Void
     ) -> String? {
         let data = DataDirectory(directory, wal: wal)

@@ -59,7 +59,7 @@ enum UtilCommandTree {
                 """,
             options: [
                 // Since 3.6 the default is the member's name with `.etcd` appended.
-                Option("data-dir", .text, "Path to the output data directory", required: release.shownLevel == .v3_5),
+                Option("data-dir", .text, "Path to the output data directory", required: release.reportedVersion == .v3_5),
                 Option("wal-dir", .text, "Path to the WAL directory (use --data-dir if none given)"),
             ] + RestoreOptions.shared + [
                 Option(
@@ -86,7 +86,7 @@ enum UtilCommandTree {
             "hashkv", release.usesEtcdName ? "<filename>" : "<file or data directory>",
             "Prints the KV history hash of a given file" + (release.usesEtcdName ? "" : " or directory"),
             options: [Option("rev", .integer(bits: 64), "maximum revision to hash (default: latest revision)")])
-        if release.level != nil { command.argumentCount = 1 }
+        if release.version != nil { command.argumentCount = 1 }
         return command
     }
 

@@ -6,12 +6,12 @@ import Daemon
 import Operations
 
 enum ClusterCommands {
-    static let tree = SubcommandTree(OperatorCommands.all + AgentCommands.all(refusal: { ServerCommand.refusal(ofFile: $0) }))
+    static let tree = SubcommandTree(OperatorCommands.all + AgentSubcommands.all(refusal: { ServerCommand.refusal(ofFile: $0) }))
 
     /// Nil when the arguments name none of these commands.
     static func run(_ words: [String]) -> Int32? {
         // Internal commands, which only Covey itself invokes.
         if words.first == MemberProcess.subcommandName { return MemberProcess.execServer(Array(words.dropFirst())) }
-        return AgentCommands.runInternalCommand(words) ?? tree.run(words)
+        return AgentSubcommands.runInternalCommand(words) ?? tree.run(words)
     }
 }

@@ -14,7 +14,7 @@ import Proxies
 
 @main enum CoveyMain {
     static func main() {
-        OpenSSLExit.disableCleanup()
+        OpenSSLExitCleanup.disableCleanup()
         HardwareCRC32C.enable()
         var words = CommandLine.arguments
         let path = words.isEmpty ? "covey" : words.removeFirst()
@@ -36,7 +36,7 @@ import Proxies
         case "server":
             // Suggest a proxy command for a likely typo. Any other stray argument gets etcd's error.
             let proxies = ["gateway", "grpc-proxy"]
-            if let word = rest.first, !word.isEmpty, !proxies.contains(word), !Suggestions.intended(by: word, among: proxies).isEmpty {
+            if let word = rest.first, !word.isEmpty, !proxies.contains(word), !TypoSuggestions.intended(by: word, among: proxies).isEmpty {
                 return refuse(word, below: "covey server", among: proxies)
             }
             return server(rest, calledAs: "covey server")
@@ -63,7 +63,7 @@ import Proxies
     }
 
     private static func refuse(_ word: String, below command: String, among names: [String]) -> Int32 {
-        let failure = CommandLineFailure.unknownCommand(word, root: command, suggestions: Suggestions.intended(by: word, among: names))
+        let failure = CommandLineFailure.unknownCommand(word, root: command, suggestions: TypoSuggestions.intended(by: word, among: names))
         ServerCommand.printError("covey: \(failure)\nRun '\(command) --help' for usage.")
         return 2
     }

@@ -28,14 +28,14 @@ enum ManualAndCompletion {
             ServerCommand.printError("covey completion: specify a shell: bash, zsh or fish")
             return 2
         }
-        print(Completion(root: everything).script(for: shell), terminator: "")
+        print(ShellCompletion(root: everything).script(for: shell), terminator: "")
         return 0
     }
 
     /// Prints the help of `covey man` or `covey completion`.
     static func help(_ name: String) -> Int32 {
         guard let command = everything.find([name]) else { unreachable("no command is called \(name)") }
-        let usage = LegacyEtcdctlUsage(root: everything, version: ReleaseVersion.covey, apiVersion: ReleaseVersion.etcd)
+        let usage = LegacyEtcdctlHelpFormatter(root: everything, version: ReleaseVersion.covey, apiVersion: ReleaseVersion.etcd)
         print(usage.text([name], command), terminator: "")
         return 0
     }
@@ -59,7 +59,7 @@ enum ManualAndCompletion {
         ]
         for command in ClusterCommands.tree.command.visibleCommands {
             let section = daemons.contains(command.name) ? 8 : 1
-            pages.append(Page(name: "covey-\(command.name).\(section)") { verbPage(command, section) })
+            pages.append(Page(name: "covey-\(command.name).\(section)") { subcommandPage(command, section) })
         }
         return pages
     }
@@ -96,7 +96,7 @@ enum ManualAndCompletion {
         ManPage(program: root.name, summary: summary, description: root.summary, environmentPrefix: prefix).text(root)
     }
 
-    private static func verbPage(_ command: Command, _ section: Int) -> String {
+    private static func subcommandPage(_ command: Command, _ section: Int) -> String {
         let page = ManPage(
             program: "covey \(command.name)", section: section, summary: command.summary,
             description: command.description, sections: [("SEE ALSO", "covey(1)")])

@@ -162,7 +162,7 @@ struct PeerRequestGenerator: HTTPRequestGenerator {
         let data = maker.any(maker.random.chance(1, in: 8) ? RaftPB.ConfChange.descriptor : InternalRaftRequest.descriptor)
         message.entries = [Entry(kind: maker.random.chance(1, in: 8) ? .confChange : .normal, data: data)]
         var bytes: [UInt8] = []
-        MessageCodec.append(message, to: &bytes)
+        RaftMessageCodec.append(message, to: &bytes)
         return bytes
     }
 }

@@ -84,7 +84,7 @@ final class CrashWorkload {
     private let log: DiskLog
     private var random: SeededRandom
     private var last: LogIndex
-    private var state: LogState
+    private var state: WALHardState
     private var applied: LogIndex
     private var sum: UInt64
     private var batch: StoreBatch
@@ -101,7 +101,7 @@ final class CrashWorkload {
         if try !DiskLog.exists(directory.wal) {
             guard acknowledged == 0 else { throw CheckFailed(what: "the log is gone") }
             try DiskLog.create(
-                directory.wal, identity: LogIdentity(member: MemberID(1), cluster: ClusterID(2)), options)
+                directory.wal, identity: WALMemberIdentity(member: MemberID(1), cluster: ClusterID(2)), options)
         }
         var storeOptions = StoreOptions()
         storeOptions.mapBytes = 1 << 20
@@ -116,11 +116,11 @@ final class CrashWorkload {
             // An error will show again at the next sync.
             if error == nil { writeLine("\(ticket)") }
         }
-        let start = LogSnapshot(index: opened.snapshot?.index ?? 0, term: opened.snapshot?.term ?? 0)
+        let start = WALSnapshotRecord(index: opened.snapshot?.index ?? 0, term: opened.snapshot?.term ?? 0)
         log = opened.log
         let recovered = opened.recovered
         last = recovered.entries.last?.index ?? start.index
-        state = recovered.state ?? LogState()
+        state = recovered.state ?? WALHardState()
         marked = start.index
         batch = StoreBatch(number: 0)
 
@@ -158,7 +158,7 @@ final class CrashWorkload {
 
     func work() throws {
         if state.term == 0 {
-            state = LogState(term: 1, vote: MemberID(1), commit: 0)
+            state = WALHardState(term: 1, vote: MemberID(1), commit: 0)
             log.set(state)
             try log.sync()
         }
@@ -220,7 +220,7 @@ final class CrashWorkload {
         let index = store.committedBatch
         guard index > marked else { return }
         try directory.snap.save(SnapFile(data: Bytes("{}".utf8), index: index, term: 1, confState: [8, 1]))
-        log.append(LogSnapshot(index: index, term: 1, confState: [8, 1]))
+        log.append(WALSnapshotRecord(index: index, term: 1, confState: [8, 1]))
         do { try log.sync() } catch { try failed(error) }
         try directory.snap.purge(keeping: 2)
         log.release(upTo: marked)

@@ -47,7 +47,7 @@ private func encrypted(_ bytes: [UInt8], _ recipients: [AgeRecipient]) -> [UInt8
         #expect(first.secretText == "AGE-SECRET-KEY-1MKMM2DQ3J38KCHEJD5PZPNK6WSQF3XG2RXCH5KD280QTFY8SF6QQ26XL0X")
         #expect(AgeRecipient("age1wqtar8yudcl0xkuhlct43rze858j2cgdppwv4hzgzxmwj7vrz9lqz3qnsp") == nil)
         // An all-zero public key, which anyone could decrypt.
-        #expect(AgeRecipient(AgeRecipientText.text([UInt8](repeating: 0, count: 32))) == nil)
+        #expect(AgeRecipient(AgeRecipientEncoding.text([UInt8](repeating: 0, count: 32))) == nil)
         #expect("\(first)".contains("SECRET") == false)
     }
 
@@ -116,7 +116,7 @@ private func encrypted(_ bytes: [UInt8], _ recipients: [AgeRecipient]) -> [UInt8
 @Suite struct S3Tests {
     /// The examples of Amazon's own description of Signature V4.
     private let credentials = S3Credentials(accessKey: "AKIAIOSFODNN7EXAMPLE", secretKey: "wJalrXUtnFEMI/K7MDENG/bPxRfiCYEXAMPLEKEY")
-    private let moment = Moment.parse("2013-05-24T00:00:00Z")!
+    private let moment = BackupTimestamp.parse("2013-05-24T00:00:00Z")!
 
     private func signature(_ request: S3Request) -> String? {
         let fields = request.signed(credentials, host: "examplebucket.s3.amazonaws.com", region: "us-east-1", at: moment)

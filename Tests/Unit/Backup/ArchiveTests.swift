@@ -80,7 +80,7 @@ private struct KeyHistory {
             ("lease", [([0, 0, 0, 0, 0, 0, 0, 7], LeasePB.Lease(id: 7, ttl: 99).encoded())]),
             ("meta", [(Array("consistent_index".utf8), [0, 0, 0, 0, 0, 0, 0, 9])]),
         ]
-        var plan = BoltPlan()
+        var plan = BoltLayoutPlanner()
         for (name, pairs) in buckets {
             plan.open(name)
             for pair in pairs { plan.add(keyBytes: pair.key.count, valueBytes: pair.value.count) }
@@ -91,7 +91,7 @@ private struct KeyHistory {
             for pair in pairs { writer.add(pair.key.rawSpan, pair.value.rawSpan) }
         }
         writer.finish()
-        let file = try DigestedFile(path)
+        let file = try HashingFileWriter(path)
         try file.append(writer.output + SHA256Digest.hash(writer.output))
         _ = try file.finish()
     }
@@ -109,7 +109,7 @@ private func bucket(_ name: String, _ path: String) throws -> [[UInt8]: [UInt8]]
     private let timeline = BackupTimeline(cluster: "main", id: 7)
     private let story = KeyHistory(2...120)
     private let owner = AgeIdentity.generate()
-    private let start = Moment.parse("2026-12-18T14:00:00Z")!
+    private let start = BackupTimestamp.parse("2026-12-18T14:00:00Z")!
 
     /// A backup at revision 40 and changes up to 120, in a directory.
     private func filled(_ directory: ArchiveTestDirectory, encrypted: Bool = true) throws -> DirectoryTarget {
@@ -122,21 +122,21 @@ private func bucket(_ name: String, _ path: String) throws -> [[UInt8]: [UInt8]]
             path: directory("taken.db"), file: .init(bytes: Int64(facts.size), sha256: facts.sha256), facts: try file.facts(), taken: start)
         let backup = FullBackup(to: encrypted ? [owner.recipient] : [], rateBytesMax: 1 << 30)
         var manifest = try backup.take(
-            staged, in: timeline, into: target, host: "kv1", operatorFiles: [BundledFile("inventory.yaml", [65])]
+            staged, in: timeline, into: target, host: "kv1", operatorFiles: [OperatorBundleFile("inventory.yaml", [65])]
         ) { _ in }
         try backup.readBack(manifest, from: target)
         manifest.state = .verified(start)
         try FullBackup.write(manifest, target)
         // The segments overlap, as they do after the backup host changes.
         for revisions in [39...70, 66...100, 101...120] as [ClosedRange<Int64>] {
-            var writer = SegmentWriter(timeline, host: "kv1", programVersion: "1")
+            var writer = ChangeSegmentWriter(timeline, host: "kv1", coveyVersion: "1")
             for revision in revisions {
-                writer.add(story.changes.filter { $0.revision == revision }, timestamp: Moment(seconds: start.seconds + revision))
+                writer.add(story.changes.filter { $0.revision == revision }, timestamp: BackupTimestamp(seconds: start.seconds + revision))
             }
             writer.add(LeaseRecord(id: 49, grantedSeconds: 300))
             let name = ChangeSegmentName(
-                timeline, revisions, complete: Moment(seconds: start.seconds + revisions.upperBound), isEncrypted: encrypted)
-            let packed = try PackedWriter(target, "\(name)", to: encrypted ? [owner.recipient] : [])
+                timeline, revisions, complete: BackupTimestamp(seconds: start.seconds + revisions.upperBound), isEncrypted: encrypted)
+            let packed = try CompressingWriter(target, "\(name)", to: encrypted ? [owner.recipient] : [])
             try packed.append(writer.finish())
             _ = try packed.finish()
         }
@@ -161,15 +161,15 @@ private func bucket(_ name: String, _ path: String) throws -> [[UInt8]: [UInt8]]
         // One TTL comes from the backup, one from the changes, and one is unknown.
         #expect(
             leases.first { $0.id == 7 }?.ttl == 99 && leases.first { $0.id == 49 }?.ttl == 300 && leases.first { $0.id == 77 }?.ttl == 60)
-        #expect(try archive.operatorFiles(of: contents.manifests[0], with: [owner]) == [BundledFile("inventory.yaml", [65])])
+        #expect(try archive.operatorFiles(of: contents.manifests[0], with: [owner]) == [OperatorBundleFile("inventory.yaml", [65])])
     }
 
     @Test func `a point-in-time restore ends at the last change before that time`() throws {
         let directory = ArchiveTestDirectory()
         let archive = BackupArchive(try filled(directory, encrypted: false))
-        let moment = Moment(nanoseconds: start.nanoseconds + 77_500_000_000)
+        let moment = BackupTimestamp(nanoseconds: start.nanoseconds + 77_500_000_000)
         let restored = try archive.restore(try archive.contents().chain(.moment(moment)), with: [], to: directory("restored.db"))
-        #expect(restored.revision == 77 && restored.moment == Moment(seconds: start.seconds + 77))
+        #expect(restored.revision == 77 && restored.moment == BackupTimestamp(seconds: start.seconds + 77))
         #expect(try bucket("key", restored.path) == story.stored(77))
     }
 
@@ -202,7 +202,7 @@ private func bucket(_ name: String, _ path: String) throws -> [[UInt8]: [UInt8]]
         }
         func write(_ name: String) throws(TargetError) -> any TargetUpload { try target.write(name) }
         func remove(_ name: String) throws(TargetError) { try target.remove(name) }
-        func removeUnfinished(_ prefix: String, now: Moment) throws(TargetError) {}
+        func removeUnfinished(_ prefix: String, now: BackupTimestamp) throws(TargetError) {}
     }
 
     @Test func `reading back detects a truncated upload`() throws {
@@ -222,12 +222,12 @@ private func bucket(_ name: String, _ path: String) throws -> [[UInt8]: [UInt8]]
     }
 
     @Test func `truncated or mismatched segments are rejected`() throws {
-        var writer = SegmentWriter(timeline, host: "kv1", programVersion: "1")
+        var writer = ChangeSegmentWriter(timeline, host: "kv1", coveyVersion: "1")
         for revision in 5...9 as ClosedRange<Int64> { writer.add(story.changes.filter { $0.revision == revision }, timestamp: start) }
         let bytes = writer.finish()
         let name = ChangeSegmentName(timeline, 5...9, complete: start, isEncrypted: true)
         func read(_ bytes: [UInt8], _ name: ChangeSegmentName) throws -> Int {
-            var reader = SegmentReader(name)
+            var reader = ChangeSegmentReader(name)
             var count = 0
             // Byte by byte: a record may be cut anywhere.
             for byte in bytes {
@@ -238,9 +238,11 @@ private func bucket(_ name: String, _ path: String) throws -> [[UInt8]: [UInt8]]
             return count
         }
         #expect(try read(bytes, name) == story.changes.filter { (5...9).contains($0.revision) }.count)
-        #expect(throws: SegmentDamage.self) { try read(Array(bytes.dropLast()), name) }
-        #expect(throws: SegmentDamage.self) { try read(bytes, ChangeSegmentName(timeline, 5...10, complete: start, isEncrypted: true)) }
-        #expect(throws: SegmentDamage.self) {
+        #expect(throws: ChangeSegmentCorruption.self) { try read(Array(bytes.dropLast()), name) }
+        #expect(throws: ChangeSegmentCorruption.self) {
+            try read(bytes, ChangeSegmentName(timeline, 5...10, complete: start, isEncrypted: true))
+        }
+        #expect(throws: ChangeSegmentCorruption.self) {
             try read(bytes, ChangeSegmentName(BackupTimeline(cluster: "other", id: 7), 5...9, complete: start, isEncrypted: true))
         }
     }
@@ -248,15 +250,15 @@ private func bucket(_ name: String, _ path: String) throws -> [[UInt8]: [UInt8]]
     @Test func `stored changes and watch events produce the same segment`() throws {
         let changes = story.changes.filter { (5...60).contains($0.revision) }
         // The revision clock sampled the cluster at revisions 20, 30 and 44.
-        func moment(_ revision: Int64) -> (moment: Moment, through: Int64) {
+        func moment(_ revision: Int64) -> (moment: BackupTimestamp, through: Int64) {
             let end = ([20, 30, 44] as [Int64]).first { revision <= $0 } ?? .max
-            return (Moment(seconds: start.seconds + min(end, 99)), end)
+            return (BackupTimestamp(seconds: start.seconds + min(end, 99)), end)
         }
-        var watched = SegmentWriter(timeline, host: "kv1", programVersion: "1")
+        var watched = ChangeSegmentWriter(timeline, host: "kv1", coveyVersion: "1")
         for revision in 5...60 as ClosedRange<Int64> {
             watched.add(changes.filter { $0.revision == revision }, timestamp: moment(revision).moment)
         }
-        var (imported, leases) = (SegmentWriter(timeline, host: "kv1", programVersion: "1"), Set<Int64>())
+        var (imported, leases) = (ChangeSegmentWriter(timeline, host: "kv1", coveyVersion: "1"), Set<Int64>())
         for part in [5...17, 18...18, 19...60] as [ClosedRange<Int64>] {
             var records: [UInt8] = []
             for change in changes where part.contains(change.revision) {
@@ -270,8 +272,8 @@ private func bucket(_ name: String, _ path: String) throws -> [[UInt8]: [UInt8]]
         #expect(leases == [7, 14, 21, 28, 42, 49, 56])
         let damaged: [[UInt8]] = [[0x50], [0x50, 5, 0x0a], [0x51, 0], [0x50, 2, 0x18, 9], [0x50, 0xff, 0xff, 0xff, 0xff, 0xff]]
         for damaged in damaged {
-            var writer = SegmentWriter(timeline, host: "kv1", programVersion: "1")
-            #expect(throws: SegmentDamage.self) { try writer.add(records: damaged, leases: &leases, timestamp: moment) }
+            var writer = ChangeSegmentWriter(timeline, host: "kv1", coveyVersion: "1")
+            #expect(throws: ChangeSegmentCorruption.self) { try writer.add(records: damaged, leases: &leases, timestamp: moment) }
         }
     }
 
@@ -285,12 +287,12 @@ private func bucket(_ name: String, _ path: String) throws -> [[UInt8]: [UInt8]]
         let directory = ArchiveTestDirectory()
         let target = try filled(directory)
         try target.writeAll(
-            BackupName(timeline, revision: 3, taken: Moment(seconds: start.seconds - 200_000)).snapshot(isEncrypted: true), [1])
-        let retention = Retention(hourly: 1, daily: 1, monthly: 1, pointInTimeSeconds: 60)
-        let now = Moment(seconds: start.seconds + 500)
-        #expect(try Pruning.run(target, timeline, retention, now: now, reallyRemoves: false).backups == [])
+            BackupName(timeline, revision: 3, taken: BackupTimestamp(seconds: start.seconds - 200_000)).snapshot(isEncrypted: true), [1])
+        let retention = RetentionPolicy(hourly: 1, daily: 1, monthly: 1, pointInTimeSeconds: 60)
+        let now = BackupTimestamp(seconds: start.seconds + 500)
+        #expect(try BackupPruner.run(target, timeline, retention, now: now, reallyRemoves: false).backups == [])
         #expect(try BackupArchive(target).contents().incomplete.count == 1)
-        _ = try Pruning.run(target, timeline, retention, now: now)
+        _ = try BackupPruner.run(target, timeline, retention, now: now)
         let left = try BackupArchive(target).contents()
         #expect(left.incomplete.isEmpty && left.manifests.count == 1 && left.segments.count == 3)
     }

@@ -4,7 +4,7 @@ import BackupModel
 import Primitives
 import Testing
 
-private func at(_ text: String) -> Moment { Moment.parse(text)! }
+private func at(_ text: String) -> BackupTimestamp { BackupTimestamp.parse(text)! }
 
 @Suite struct ScheduleTests {
     struct Case: Sendable, CustomStringConvertible {
@@ -30,9 +30,9 @@ private func at(_ text: String) -> Moment { Moment.parse(text)! }
     ]
 
     @Test(arguments: cases) func `the next run matches systemd`(_ example: Case) throws {
-        let schedule = try Schedule(example.schedule)
+        let schedule = try BackupSchedule(example.schedule)
         let next = try #require(schedule.next(after: at(example.after).seconds))
-        #expect("\(Moment(seconds: next))" == example.next)
+        #expect("\(BackupTimestamp(seconds: next))" == example.next)
         #expect(schedule.last(until: next) == next)
         #expect(schedule.last(until: next - 1) ?? 0 <= at(example.after).seconds)
     }
@@ -48,8 +48,8 @@ private func at(_ text: String) -> Moment { Moment.parse(text)! }
             ("*-*~1", "days counted from the end of a month (~) are not supported"),
         ]) func `an invalid schedule is rejected with the reason`(_ text: String, _ why: String)
     {
-        #expect(throws: Schedule.Refusal.self) { try Schedule(text) }
-        do { _ = try Schedule(text) } catch { #expect("\(error)" == why) }
+        #expect(throws: BackupSchedule.ParseError.self) { try BackupSchedule(text) }
+        do { _ = try BackupSchedule(text) } catch { #expect("\(error)" == why) }
     }
 }
 
@@ -60,23 +60,23 @@ private func at(_ text: String) -> Moment { Moment.parse(text)! }
             ("2000-02-29T00:00:00-00:30", "2000-02-29T00:30:00Z"),
         ]) func `RFC 3339 times are parsed`(_ text: String, _ shown: String) throws
     {
-        let moment = try #require(Moment.parse(text))
+        let moment = try #require(BackupTimestamp.parse(text))
         #expect("\(moment)" == shown)
-        #expect(Moment.parse(compact: moment.compact)?.seconds == moment.seconds)
+        #expect(BackupTimestamp.parse(compact: moment.compact)?.seconds == moment.seconds)
     }
 
     @Test(arguments: [
         "9999-01-01T00:00:00Z", "2026-12-18", "2026-12-18T14:03:20", "2026-02-29T00:00:00Z", "2026-12-18T24:00:00Z", "yesterday",
     ])
-    func `invalid times and times without a zone are rejected`(_ text: String) { #expect(Moment.parse(text) == nil) }
+    func `invalid times and times without a zone are rejected`(_ text: String) { #expect(BackupTimestamp.parse(text) == nil) }
 }
 
 private let timeline = BackupTimeline(cluster: "main", id: 0x4f1c_9a0b_7d2e_6c35)
 
 private func manifest(_ revision: Int64, _ taken: String, _ state: BackupManifest.State? = nil) -> BackupManifest {
-    let stored = BackupManifest.Stored(bytes: 10, sha256: String(repeating: "ab", count: 32))
+    let stored = BackupManifest.StoredFile(bytes: 10, sha256: String(repeating: "ab", count: 32))
     var manifest = BackupManifest(
-        BackupName(timeline, revision: revision, taken: at(taken)), SnapshotFacts(revision: revision, compactRevision: 1), stored: stored,
+        BackupName(timeline, revision: revision, taken: at(taken)), SnapshotSummary(revision: revision, compactRevision: 1), stored: stored,
         snapshot: stored, recipients: ["age1x"], host: "kv1")
     manifest.state = state ?? .verified(at(taken))
     return manifest
@@ -90,12 +90,12 @@ private func segment(_ revisions: ClosedRange<Int64>, _ written: String) -> Chan
     @Test func `file names round-trip and sort by revision`() {
         let backup = BackupName(timeline, revision: 918_204, taken: at("2026-12-18T14:00:00.7Z"))
         #expect(backup.manifest == "main/4f1c9a0b7d2e6c35/full/0000000000000918204-20261218T140000Z.json")
-        #expect(StoredName(backup.manifest) == .manifest(backup))
-        #expect(StoredName(backup.snapshot(isEncrypted: true)) == .snapshot(backup, isEncrypted: true))
-        #expect(StoredName(backup.operatorBundle(isEncrypted: false)) == .operatorBundle(backup, isEncrypted: false))
+        #expect(BackupObjectName(backup.manifest) == .manifest(backup))
+        #expect(BackupObjectName(backup.snapshot(isEncrypted: true)) == .snapshot(backup, isEncrypted: true))
+        #expect(BackupObjectName(backup.operatorBundle(isEncrypted: false)) == .operatorBundle(backup, isEncrypted: false))
         let changes = segment(918_205...918_777, "2026-12-18T14:00:05Z")
-        #expect(StoredName("\(changes)") == .changes(changes))
-        #expect(StoredName(timeline.changesKnown) == .changesKnown(timeline))
+        #expect(BackupObjectName("\(changes)") == .changes(changes))
+        #expect(BackupObjectName(timeline.heartbeatPath) == .heartbeat(timeline))
         #expect(backup.manifest < BackupName(timeline, revision: 1_000_000, taken: at("2026-12-18T13:00:00Z")).manifest)
     }
 
@@ -104,7 +104,7 @@ private func segment(_ revisions: ClosedRange<Int64>, _ written: String) -> Chan
             "main/4f1c9a0b7d2e6c35/full/918204-20261218T140000Z.json", "main/x/full/0000000000000918204-20261218T140000Z.json", "notes.txt",
             "main/4f1c9a0b7d2e6c35/changes/0000000000000000009-0000000000000000008-20261218T140000Z.zst", "a/b/c/d/e",
         ]) func `unrelated file names are ignored`(_ name: String)
-    { #expect(StoredName(name) == nil) }
+    { #expect(BackupObjectName(name) == nil) }
 
     @Test func `a manifest round-trips`() throws {
         var written = manifest(918_204, "2026-12-18T14:00:00Z", .suspect("it differs"))
@@ -114,22 +114,25 @@ private func segment(_ revisions: ClosedRange<Int64>, _ written: String) -> Chan
         written.verifiedBy = ["https://kv1:2379"]
         #expect(try BackupManifest(Array(written.text.utf8), of: written.name) == written)
         let other = BackupName(timeline, revision: 918_205, taken: written.name.taken)
-        #expect(throws: BackupManifest.Unreadable.self) { try BackupManifest(Array(written.text.utf8), of: other) }
+        #expect(throws: BackupManifest.ParseError.self) { try BackupManifest(Array(written.text.utf8), of: other) }
     }
 
     @Test func `a bundle round-trips, and corrupt or unsafe archives are rejected`() throws {
-        let files = [BundledFile("inventory.yaml", Array("metadata: {name: main}\n".utf8)), BundledFile("ca/peer.key", mode: 0o400, [])]
-        let archive = BundledFile.write(files, at: at("2026-12-18T14:00:00Z"))
-        #expect(BundledFile.read(archive) == files)
+        let files = [
+            OperatorBundleFile("inventory.yaml", Array("metadata: {name: main}\n".utf8)),
+            OperatorBundleFile("ca/peer.key", mode: 0o400, []),
+        ]
+        let archive = OperatorBundleFile.write(files, at: at("2026-12-18T14:00:00Z"))
+        #expect(OperatorBundleFile.read(archive) == files)
         var damaged = archive
         damaged[3] ^= 1
-        #expect(BundledFile.read(damaged) == nil)
-        #expect(BundledFile.read(BundledFile.write([BundledFile("../x", [])], at: at("2026-12-18T14:00:00Z"))) == nil)
+        #expect(OperatorBundleFile.read(damaged) == nil)
+        #expect(OperatorBundleFile.read(OperatorBundleFile.write([OperatorBundleFile("../x", [])], at: at("2026-12-18T14:00:00Z"))) == nil)
     }
 }
 
 @Suite struct RetentionTests {
-    private let retention = Retention(hourly: 2, daily: 2, monthly: 1, pointInTimeSeconds: 3600)
+    private let retention = RetentionPolicy(hourly: 2, daily: 2, monthly: 1, pointInTimeSeconds: 3600)
     private let now = at("2026-12-18T14:30:00Z")
 
     private func removed(_ manifests: [BackupManifest], _ segments: [ChangeSegmentName] = []) -> [Int64] {
@@ -171,7 +174,7 @@ private func segment(_ revisions: ClosedRange<Int64>, _ written: String) -> Chan
 
 @Suite struct HealthTests {
     @Test func `one missed backup is degraded, two are at risk`() throws {
-        let schedule = try Schedule("hourly")
+        let schedule = try BackupSchedule("hourly")
         func level(_ verified: String?, _ now: String) -> BackupHealth.Level {
             BackupHealth(schedule, verified: verified.map(at), since: at("2026-12-18T00:00:00Z"), now: at(now)).level
         }
@@ -192,7 +195,7 @@ private func segment(_ revisions: ClosedRange<Int64>, _ written: String) -> Chan
         segment(30...31, "2026-12-18T14:00:00Z"),
     ]
 
-    private func chain(_ restorePoint: RestoreChain.RestorePoint, known: ChangesHeartbeat? = nil) throws -> RestoreChain {
+    private func chain(_ restorePoint: RestoreChain.RestorePoint, known: ChangeRecorderHeartbeat? = nil) throws -> RestoreChain {
         try RestoreChain(restorePoint, manifests: backups, segments: segments, known: known)
     }
 
@@ -223,10 +226,10 @@ private func segment(_ revisions: ClosedRange<Int64>, _ written: String) -> Chan
 @Suite struct RevisionClockTests {
     @Test func `a revision gets the time at which it was first observed`() {
         var clock = RevisionClock()
-        let now = Moment(seconds: 9000)
+        let now = BackupTimestamp(seconds: 9000)
         #expect(clock.moment(of: 5, now: now) == now)
         for (revision, second) in [(70, 1), (70, 2), (75, 3), (74, 4)] as [(Int64, Int64)] {
-            clock.record(revision, at: Moment(seconds: second))
+            clock.record(revision, at: BackupTimestamp(seconds: second))
         }
         #expect([60, 70, 71, 75].map { clock.moment(of: $0, now: now).seconds } == [1, 1, 3, 3])
         #expect(clock.moment(of: 76, now: now) == now)
@@ -236,10 +239,10 @@ private func segment(_ revisions: ClosedRange<Int64>, _ written: String) -> Chan
 
     @Test func `a full clock keeps its newer half`() {
         var clock = RevisionClock()
-        for second in 1...Int64(RevisionClock.samplesMax) + 1 { clock.record(second, at: Moment(seconds: second)) }
+        for second in 1...Int64(RevisionClock.samplesMax) + 1 { clock.record(second, at: BackupTimestamp(seconds: second)) }
         let last = Int64(RevisionClock.samplesMax) + 1
-        #expect(clock.moment(of: last, now: Moment(seconds: last + 9)).seconds == last)
-        #expect(clock.moment(of: 1, now: Moment(seconds: last + 9)).seconds == Int64(RevisionClock.samplesMax) / 2 + 1)
+        #expect(clock.moment(of: last, now: BackupTimestamp(seconds: last + 9)).seconds == last)
+        #expect(clock.moment(of: 1, now: BackupTimestamp(seconds: last + 9)).seconds == Int64(RevisionClock.samplesMax) / 2 + 1)
     }
 }
 

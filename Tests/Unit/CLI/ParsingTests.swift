@@ -32,7 +32,7 @@ private let server: [Option] = [
     ])
     func `are read`(words: [String], name: String, shown: String) throws {
         var values = OptionValues(server)
-        #expect(try GoFlags.parse(words, into: &values) == [])
+        #expect(try GoFlagParser.parse(words, into: &values) == [])
         #expect(values.formatted(name) == shown)
     }
 
@@ -59,25 +59,25 @@ private let server: [Option] = [
     ])
     func `are refused in etcd's words`(words: [String], message: String) {
         var values = OptionValues(server)
-        let failure = #expect(throws: GoFlags.Failure.self) { try GoFlags.parse(words, into: &values) }
+        let failure = #expect(throws: GoFlagParser.Failure.self) { try GoFlagParser.parse(words, into: &values) }
         #expect(failure?.description == message)
     }
 
     @Test func `parsing stops at the first argument that is not a flag`() throws {
         var values = OptionValues(server)
         #expect(
-            try GoFlags.parse(["--name", "a", "extra", "--pre-vote=false"], into: &values) == [
+            try GoFlagParser.parse(["--name", "a", "extra", "--pre-vote=false"], into: &values) == [
                 "extra", "--pre-vote=false",
             ])
         #expect(values.bool("pre-vote"))
-        #expect(try GoFlags.parse(["--", "--name"], into: &values) == ["--name"])
+        #expect(try GoFlagParser.parse(["--", "--name"], into: &values) == ["--name"])
     }
 }
 
 @Suite struct Environment {
-    private func apply(_ words: [String], _ lines: [String]) throws -> (OptionValues, [EnvironmentVariables.Notice]) {
+    private func apply(_ words: [String], _ lines: [String]) throws -> (OptionValues, [EnvironmentVariables.LogMessage]) {
         var values = OptionValues(server)
-        _ = try GoFlags.parse(words, into: &values)
+        _ = try GoFlagParser.parse(words, into: &values)
         let notices = try EnvironmentVariables(lines: lines)
             .apply(prefixes: ["ETCD", "COVEY"], to: &values, longReasons: false)
         return (values, notices)

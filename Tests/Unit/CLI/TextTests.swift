@@ -42,7 +42,7 @@ import Testing
             (Array("\u{a0}".utf8), "\"\\u00a0\""),
         ] as [([UInt8], String)])
     func `bytes are quoted`(bytes: [UInt8], text: String) {
-        #expect(GoText.quote(bytes) == text)
+        #expect(GoStrconv.quote(bytes) == text)
     }
 
     @Test(
@@ -51,7 +51,7 @@ import Testing
             (16_384_000, "16 MB"), (9_960, "10 kB"),
         ] as [(UInt64, String)])
     func `sizes are rounded`(bytes: UInt64, text: String) {
-        #expect(ByteSize.format(bytes) == text)
+        #expect(ByteSizeFormatter.format(bytes) == text)
     }
 }
 
@@ -121,7 +121,7 @@ import Testing
         ])
 
     @Test func `renders etcdctl's layout`() throws {
-        let usage = LegacyEtcdctlUsage(root: Help.tool, version: "3.5.1", apiVersion: "3.5")
+        let usage = LegacyEtcdctlHelpFormatter(root: Help.tool, version: "3.5.1", apiVersion: "3.5")
         let lock = try #require(Help.tool.find(["lock"]))
         #expect(
             usage.text(["lock"], lock) == """
@@ -166,7 +166,7 @@ import Testing
     @Test func `renders cobra's default layout`() throws {
         let alarm = try #require(Help.tool.find(["alarm"]))
         #expect(
-            CobraUsage(root: Help.tool).text(["alarm"], alarm) == """
+            CobraHelpFormatter(root: Help.tool).text(["alarm"], alarm) == """
                 Usage:
                   etcdctl alarm [command]
 
@@ -199,7 +199,7 @@ import Testing
 
     @Test(arguments: Shell.allCases)
     func `completion lists commands and flags`(shell: Shell) {
-        let script = Completion(root: Help.tool).script(for: shell)
+        let script = ShellCompletion(root: Help.tool).script(for: shell)
         for word in ["alarm", "disarm", "lock", "ttl", "write-out", "json simple"] { #expect(script.contains(word)) }
     }
 }

@@ -241,15 +241,15 @@ private let reading = TxnRequest(success: [RequestOp(request: .requestRange(Rang
     ])
     func `methods are safe to repeat or not`(_ path: String, _ isSafe: Bool) {
         let method = RPC.all.first { $0.path == path }!
-        #expect(RetryRules.isSafe(method, RangeRequest()) == isSafe)
+        #expect(RetryPolicy.isSafe(method, RangeRequest()) == isSafe)
     }
 
     @Test func `idempotence of alarms and transactions depends on the request`() {
-        #expect(RetryRules.isSafe(RPC.Maintenance.alarm, AlarmRequest(action: .get)))
-        #expect(!RetryRules.isSafe(RPC.Maintenance.alarm, AlarmRequest(action: .deactivate)))
-        #expect(RetryRules.isSafe(RPC.KV.txn, TxnRequest()))
-        #expect(!RetryRules.isSafe(RPC.KV.txn, TxnRequest(failure: writing.success)))
+        #expect(RetryPolicy.isSafe(RPC.Maintenance.alarm, AlarmRequest(action: .get)))
+        #expect(!RetryPolicy.isSafe(RPC.Maintenance.alarm, AlarmRequest(action: .deactivate)))
+        #expect(RetryPolicy.isSafe(RPC.KV.txn, TxnRequest()))
+        #expect(!RetryPolicy.isSafe(RPC.KV.txn, TxnRequest(failure: writing.success)))
         let nested = TxnRequest(failure: [RequestOp(request: .requestTxn(writing))])
-        #expect(!RetryRules.isSafe(RPC.KV.txn, nested))
+        #expect(!RetryPolicy.isSafe(RPC.KV.txn, nested))
     }
 }

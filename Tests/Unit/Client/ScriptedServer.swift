@@ -55,14 +55,14 @@ final class ScriptedServer: Sendable {
     var memberID: UInt64 { board.memberID }
     let port: Int
     var endpoint: String { "127.0.0.1:\(port)" }
-    private let mailbox: Mailbox
+    private let mailbox: EventLoopMailbox
     private let server: ServerThreadConfined<HTTPServer>
     private let listener: ServerThreadConfined<Listener>
     private let thread: BackgroundThread
 
     private struct Started: Sendable {
         var port: Int
-        var mailbox: Mailbox
+        var mailbox: EventLoopMailbox
         var server: ServerThreadConfined<HTTPServer>
         var listener: ServerThreadConfined<Listener>
     }
@@ -134,7 +134,7 @@ final class ScriptedServer: Sendable {
     }
 }
 
-private final class ScriptedService: CallObserver {
+private final class ScriptedService: CallCancellationObserver {
     let server: HTTPServer
     let owner: ScriptedServer.SharedState
 
@@ -187,16 +187,16 @@ private final class ScriptedService: CallObserver {
         }
     }
 
-    func cancelled(_ call: Call) { owner.with { $0.cancelled += 1 } }
+    func cancelled(_ call: ServerCall) { owner.with { $0.cancelled += 1 } }
 }
 
 /// Sends the scripted number of messages, respecting backpressure.
 private final class ScriptedStreamHandler: StreamHandler {
     private let core: ScriptedService
-    private let call: Call
+    private let call: ServerCall
     private var left = 0
 
-    init(_ core: ScriptedService, _ call: Call) { (self.core, self.call) = (core, call) }
+    init(_ core: ScriptedService, _ call: ServerCall) { (self.core, self.call) = (core, call) }
 
     func message(_ message: RawSpan) {
         left = core.owner.with { $0.streamMessages }
@@ -222,9 +222,9 @@ private final class ScriptedStreamHandler: StreamHandler {
 /// Responds to each message with its size as the watch ID.
 private final class SizeEchoHandler: StreamHandler {
     private let core: ScriptedService
-    private let call: Call
+    private let call: ServerCall
 
-    init(_ core: ScriptedService, _ call: Call) { (self.core, self.call) = (core, call) }
+    init(_ core: ScriptedService, _ call: ServerCall) { (self.core, self.call) = (core, call) }
 
     func message(_ message: RawSpan) {
         let response = WatchResponse(watchId: Int64(message.byteCount))
@@ -237,9 +237,9 @@ private final class SizeEchoHandler: StreamHandler {
 
 private final class ScriptedHealthHandler: StreamHandler {
     private let core: ScriptedService
-    private let call: Call
+    private let call: ServerCall
 
-    init(_ core: ScriptedService, _ call: Call) { (self.core, self.call) = (core, call) }
+    init(_ core: ScriptedService, _ call: ServerCall) { (self.core, self.call) = (core, call) }
 
     func message(_ message: RawSpan) {
         let isServing = core.owner.with { script in

@@ -24,7 +24,7 @@ private func values(_ watch: Watch, upTo last: String) async throws -> [String] 
         try await client.put("watch/1/a", "2")
         try await client.put("watch/10", "other")
         try await client.delete("watch/1/a")
-        var changes: [Change] = []
+        var changes: [KeyChange] = []
         while changes.count < 3, case .changes(let more)? = try await watch.next() { changes += more }
         #expect(changes.map(\.kind) == [.put, .put, .delete])
         #expect(changes.map(\.isCreation) == [true, false, false])

@@ -9,7 +9,7 @@ import Testing
 
 private func read(
     _ words: [String], _ environment: [String] = [], file: String? = nil
-) -> ServerCommandLine.Outcome {
+) -> ServerCommandLine.ParseResult {
     ServerCommandLine.read(words, program: "etcd", environment: EnvironmentVariables(lines: environment)) { path in
         if let file { .success(Array(file.utf8)) } else { .failure(.init("no such file or directory")) }
     }
@@ -20,12 +20,12 @@ private func configuration(_ words: [String], _ environment: [String] = [], file
 }
 
 /// The error of the last line.
-private func refusal(_ outcome: ServerCommandLine.Outcome) -> String? {
+private func refusal(_ outcome: ServerCommandLine.ParseResult) -> String? {
     guard case .refused(let notices) = outcome else { return nil }
     return notices.first { $0.message == "failed to verify flags" }?.fields.first { $0.name == "error" }?.value.plain
 }
 
-private func notices(_ outcome: ServerCommandLine.Outcome) -> [ServerCommandLine.Notice] {
+private func notices(_ outcome: ServerCommandLine.ParseResult) -> [ServerCommandLine.StartupLogMessage] {
     switch outcome {
     case .refused(let notices), .start(_, _, let notices): notices
     default: []
@@ -261,11 +261,11 @@ private func notices(_ outcome: ServerCommandLine.Outcome) -> [ServerCommandLine
     }
 
     @Test func `certificates that would never be valid are not made`() throws {
-        let side = try #require(configuration(["--auto-tls", "--self-signed-cert-validity=0"])).sideWithoutValidity
+        let side = try #require(configuration(["--auto-tls", "--self-signed-cert-validity=0"])).listenerWithZeroCertificateValidity
         #expect(side == "client")
-        let peer = try #require(configuration(["--peer-auto-tls", "--self-signed-cert-validity=0"])).sideWithoutValidity
+        let peer = try #require(configuration(["--peer-auto-tls", "--self-signed-cert-validity=0"])).listenerWithZeroCertificateValidity
         #expect(peer == "peer")
-        #expect(try #require(configuration(["--self-signed-cert-validity=0"])).sideWithoutValidity == nil)
+        #expect(try #require(configuration(["--self-signed-cert-validity=0"])).listenerWithZeroCertificateValidity == nil)
     }
 
     @Test(arguments: ["discovery", "discovery-proxy"])

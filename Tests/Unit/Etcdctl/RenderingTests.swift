@@ -175,7 +175,7 @@ private func expect(_ reply: CommandOutput, _ style: OutputStyle, is sequence: I
         for (format, sequence) in [(OutputFormat.simple, 453), (.json, 454), (.table, 455), (.fields, 456)] {
             try expect(reply, format, level, is: sequence)
         }
-        status.downgradeInfo = DowngradeInfo(enabled: true, targetVersion: "\(level.version.oneBelow)")
+        status.downgradeInfo = DowngradeInfo(enabled: true, targetVersion: "\(level.version.previousMinor)")
         (status.dbSizeInUse, status.raftIndex, status.raftAppliedIndex) = (28672, 267, 267)
         let lowered = CommandOutput.endpointStatus([EndpointStatus(endpoint: "127.0.0.1:23790", status: status)])
         for (format, sequence) in [(OutputFormat.simple, 474), (.json, 475), (.table, 476), (.fields, 477)] {

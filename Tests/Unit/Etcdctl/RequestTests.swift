@@ -126,7 +126,7 @@ private func bytes(_ text: String) -> Bytes { Bytes(text.utf8) }
             ("watch a --rev=x", #"invalid argument "x" for "--rev" flag: strconv.ParseInt: parsing "x": invalid syntax"#),
         ])
     func `end the process if they have invalid flags`(line: String, message: String) {
-        guard case .wrong(let failure) = read(line) else { return record("\(line) is \(read(line))") }
+        guard case .invalidFlag(let failure) = read(line) else { return record("\(line) is \(read(line))") }
         #expect(failure == ToolError(.badArguments, message))
     }
 
@@ -162,13 +162,13 @@ private func bytes(_ text: String) -> Bytes { Bytes(text.utf8) }
             Bytes("plain".utf8), Bytes("h\u{e9}llo".utf8), [0xff, 0x41, 0xfe], [0xc3], [0xe2, 0x80, 0x41], [0x80, 0xf0, 0x9f, 0x98, 0x80],
         ] as [Bytes])
     func `round-trip through argument text with any bytes`(key: Bytes) {
-        #expect(ArgumentText.bytes(of: ArgumentText.text(of: key)) == key)
+        #expect(ArgumentBytesCodec.bytes(of: ArgumentBytesCodec.text(of: key)) == key)
     }
 }
 
 @Suite struct Verdicts {
     @Test func `pass when the cluster kept up`() {
-        let verdict = PerformanceVerdict(Array(repeating: 0.004, count: 8998) + [0.043093], errors: [:], rate: 150, seconds: 60)
+        let verdict = CheckPerfVerdict(Array(repeating: 0.004, count: 8998) + [0.043093], errors: [:], rate: 150, seconds: 60)
         #expect(verdict.isPassed)
         #expect(verdict.lines[0] == "PASS: Throughput is 150 writes/s")
         #expect(verdict.lines[1] == "PASS: Slowest request took 0.043093s")
@@ -177,7 +177,7 @@ private func bytes(_ text: String) -> Bytes { Bytes(text.utf8) }
     }
 
     @Test func `fail for each reason by name`() {
-        let verdict = PerformanceVerdict([0.1, 0.9], errors: ["boom": 3], rate: 150, seconds: 1)
+        let verdict = CheckPerfVerdict([0.1, 0.9], errors: ["boom": 3], rate: 150, seconds: 1)
         #expect(!verdict.isPassed)
         #expect(
             verdict.lines == [
@@ -196,22 +196,22 @@ private func bytes(_ text: String) -> Bytes { Bytes(text.utf8) }
         + [0xc0, 12, 0, 33, 0, 1, 0, 0, 0, 60, 0, 10, 0, 1, 0, 5, 0x09, 0x4b, 1] + Bytes("a".utf8) + [0xc0, 30]
 
     @Test func `are read in the order of their priority`() {
-        let records = ServiceResponse.records(Self.response)
+        let records = SRVResponse.records(Self.response)
         #expect(records.map(\.host) == ["a.x", "b.x"])
         #expect(records.map(\.port) == [2379, 2379])
     }
 
     @Test func `that are cut off do no harm`() {
-        for count in 0..<Self.response.count { #expect(ServiceResponse.records(Bytes(Self.response.prefix(count))) == []) }
+        for count in 0..<Self.response.count { #expect(SRVResponse.records(Bytes(Self.response.prefix(count))) == []) }
         var loop = Self.response
         loop[12] = 0xc0
         loop[13] = 12
-        #expect(ServiceResponse.records(loop) == [])
+        #expect(SRVResponse.records(loop) == [])
     }
 
     @Test func `with an invalid target are skipped`() {
         var response = Self.response
         response[response.count - 1] = 0xff  // a compression pointer past the end
-        #expect(ServiceResponse.records(response) == [ServiceResponse.Record(priority: 2, weight: 5, host: "b.x", port: 2379)])
+        #expect(SRVResponse.records(response) == [SRVResponse.Record(priority: 2, weight: 5, host: "b.x", port: 2379)])
     }
 }

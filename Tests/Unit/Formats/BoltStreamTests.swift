@@ -8,8 +8,8 @@ import Testing
 @Suite struct BoltStreamTests {
     typealias Contents = [(name: String, pairs: BoltTests.Pairs)]
 
-    private static func written(_ contents: Contents) -> (image: Bytes, trees: [BoltTree]) {
-        var plan = BoltPlan()
+    private static func written(_ contents: Contents) -> (image: Bytes, trees: [BoltBucketPageRange]) {
+        var plan = BoltLayoutPlanner()
         for (name, pairs) in contents {
             plan.open(name)
             for (key, value) in pairs { plan.add(keyBytes: key.count, valueBytes: value.count) }
@@ -19,9 +19,9 @@ import Testing
 
     /// Reads the image in chunks of random size and returns its buckets. Empty buckets are omitted.
     private static func read(
-        _ image: Bytes, _ trees: [BoltTree], chunks: ClosedRange<Int>, _ random: inout SeededRandom
+        _ image: Bytes, _ trees: [BoltBucketPageRange], chunks: ClosedRange<Int>, _ random: inout SeededRandom
     ) throws -> (found: [String: BoltTests.Pairs], buckets: [String]) {
-        var stream = BoltStream(trees)
+        var stream = BoltStreamReader(trees)
         var found: [String: BoltTests.Pairs] = [:]
         var at = 0
         while at < image.count {
@@ -52,7 +52,7 @@ import Testing
         for sizes in [1...1, 0...300, 4000...4100, 0...12_000, 60_000...70_000] where count * sizes.upperBound < BoltTests.bytesMax {
             let contents = BoltStreamTests.contents(count, sizes, &random)
             let (image, trees) = BoltStreamTests.written(contents)
-            #expect(BoltTree.parse(BoltTree.text(trees)) == trees)
+            #expect(BoltBucketPageRange.parse(BoltBucketPageRange.text(trees)) == trees)
             for chunks in [1...70_000, 262_144...262_144] {
                 let (found, buckets) = try BoltStreamTests.read(image, trees, chunks: chunks, &random)
                 #expect(buckets == contents.map(\.name))
@@ -65,7 +65,7 @@ import Testing
     @Test func `missing, duplicate and misplaced pages are detected`() throws {
         var random = SeededRandom(seed: 3)
         let (image, trees) = BoltStreamTests.written(BoltStreamTests.contents(400, 100...6000, &random))
-        func refused(_ image: Bytes, _ trees: [BoltTree], _ what: String) {
+        func refused(_ image: Bytes, _ trees: [BoltBucketPageRange], _ what: String) {
             #expect(throws: BoltDamage.self, "\(what)") { _ = try BoltStreamTests.read(image, trees, chunks: 1...9000, &random) }
         }
         for cut in [0, 1, 79, 4096, image.count / 2, image.count - 4096, image.count - 1] {
@@ -107,14 +107,17 @@ import Testing
     }
 
     @Test func `the list of bucket page ranges is parsed strictly`() {
-        let trees = [BoltTree(bucket: "key", pages: 2..<900, pairs: 87_381), BoltTree(bucket: "meta", pages: 900..<901, pairs: 3)]
-        #expect(BoltTree.text(trees) == "key=2-900:87381,meta=900-901:3")
-        #expect(BoltTree.parse("key=2-900:87381,meta=900-901:3") == trees)
+        let trees = [
+            BoltBucketPageRange(bucket: "key", pages: 2..<900, pairs: 87_381),
+            BoltBucketPageRange(bucket: "meta", pages: 900..<901, pairs: 3),
+        ]
+        #expect(BoltBucketPageRange.text(trees) == "key=2-900:87381,meta=900-901:3")
+        #expect(BoltBucketPageRange.parse("key=2-900:87381,meta=900-901:3") == trees)
         for wrong in [
             ",", "key", "key=", "key=2-3", "key=2-2:0", "key=3-2:1", "key=1-3:1", "=2-3:1", "key=2-3:1,", "a=2-5:1,b=4-6:1", "key=2-3:-1",
             "key=2-99999999999999999999:1", "key=2-3:1:1",
         ] {
-            #expect(BoltTree.parse(wrong) == nil, "\(wrong)")
+            #expect(BoltBucketPageRange.parse(wrong) == nil, "\(wrong)")
         }
     }
 }

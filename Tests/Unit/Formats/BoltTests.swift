@@ -18,7 +18,7 @@ import Testing
     }
 
     static func written(_ contents: [(name: String, pairs: Pairs)]) -> Bytes {
-        var plan = BoltPlan()
+        var plan = BoltLayoutPlanner()
         for (name, pairs) in contents {
             plan.open(name)
             for (key, value) in pairs { plan.add(keyBytes: key.count, valueBytes: value.count) }

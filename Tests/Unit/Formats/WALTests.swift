@@ -37,7 +37,7 @@ import Testing
 
     @Test(arguments: FormatRecordings.readable) func `a replay finds identity, state and entries`(version: String) throws {
         let recorded = try FormatRecordings.file("\(version).wal")
-        var replay = WALReplay(from: LogSnapshot())
+        var replay = WALReplay(from: WALSnapshotRecord())
         try replay.read(recorded, file: "w", isLast: true)
         try replay.finish()
         #expect(replay.identity?.member.description == "b71f75320dc06a6c")
@@ -50,15 +50,15 @@ import Testing
         let state = try #require(replay.state)
         #expect(state.commit <= replay.lastIndex && state.term == 2)
 
-        var later = WALReplay(from: LogSnapshot(index: 11, term: 2))
+        var later = WALReplay(from: WALSnapshotRecord(index: 11, term: 2))
         try later.read(recorded, file: "w", isLast: true)
         try later.finish()
         #expect(later.entries == Array(replay.entries.dropFirst(11)))
         #expect(later.state == replay.state)
 
-        var wrong = WALReplay(from: LogSnapshot(index: 11, term: 1))
+        var wrong = WALReplay(from: WALSnapshotRecord(index: 11, term: 1))
         #expect(throws: LogDamage.self) { try wrong.read(recorded, file: "w", isLast: true) }
-        var unknown = WALReplay(from: LogSnapshot(index: 5, term: 2))
+        var unknown = WALReplay(from: WALSnapshotRecord(index: 5, term: 2))
         try unknown.read(recorded, file: "w", isLast: true)
         #expect(throws: LogDamage.self) { try unknown.finish() }
     }
@@ -93,15 +93,15 @@ import Testing
     @Test(arguments: [
         ("0000000000000001-00000000000000ff.wal", 1, 255), ("ffffffffffffffff-0000000000000000.wal", UInt64.max, 0),
     ]) func `segment names`(text: String, sequence: UInt64, index: UInt64) {
-        #expect(SegmentName(text) == SegmentName(sequence: sequence, firstIndex: index))
-        #expect(SegmentName(sequence: sequence, firstIndex: index).description == text)
+        #expect(WALSegmentName(text) == WALSegmentName(sequence: sequence, firstIndex: index))
+        #expect(WALSegmentName(sequence: sequence, firstIndex: index).description == text)
     }
 
     @Test(arguments: [
         "0.tmp", "0000000000000001-00000000000000ff.wal.broken", "1-2.wal", "x.snap",
         "+000000000000001-00000000000000ff.wal",
     ])
-    func `other file names are not segment names`(text: String) { #expect(SegmentName(text) == nil) }
+    func `other file names are not segment names`(text: String) { #expect(WALSegmentName(text) == nil) }
 
     // MARK: Torn writes and damage
 
@@ -113,15 +113,15 @@ import Testing
         var flushes: [Int] = []
         var entryBytes = 0
 
-        init(entryBytes: Int = 700, zeroTail: Int = 4096, stamp: LogStamp? = nil, value: (Int) -> Bytes? = { _ in nil }) {
+        init(entryBytes: Int = 700, zeroTail: Int = 4096, stamp: WALFlushMarker? = nil, value: (Int) -> Bytes? = { _ in nil }) {
             var encoder = WALEncoder()
             func note(_ sample: inout Sample) { sample.starts.append(sample.bytes.count) }
             note(&self)
             WALEncoder.appendChecksum(0, to: &bytes)
             note(&self)
-            encoder.append(LogIdentity(member: MemberID(1), cluster: ClusterID(2)), to: &bytes)
+            encoder.append(WALMemberIdentity(member: MemberID(1), cluster: ClusterID(2)), to: &bytes)
             note(&self)
-            encoder.append(LogSnapshot(), to: &bytes)
+            encoder.append(WALSnapshotRecord(), to: &bytes)
             var index: LogIndex = 0
             for flush in 0..<3 {
                 flushes.append(bytes.count)
@@ -135,10 +135,10 @@ import Testing
                     index += 1
                     note(&self)
                     let data = value(flush) ?? Bytes((0..<entryBytes).map { UInt8(truncatingIfNeeded: $0 &* 7 &+ 1 | 1) })
-                    encoder.append(LogEntry(term: 1, index: index, data: data), to: &bytes)
+                    encoder.append(WALEntry(term: 1, index: index, data: data), to: &bytes)
                 }
                 note(&self)
-                encoder.append(LogState(term: 1, vote: MemberID(1), commit: LogIndex(flush * 3)), to: &bytes)
+                encoder.append(WALHardState(term: 1, vote: MemberID(1), commit: LogIndex(flush * 3)), to: &bytes)
             }
             note(&self)
             bytes += Bytes(repeating: 0, count: zeroTail)
@@ -151,7 +151,7 @@ import Testing
     static func replay(_ bytes: Bytes, isLast: Bool = true) throws -> WALReplay {
         func read(_ windowBytes: Int) -> Result<WALReplay, any Error> {
             Result {
-                var replay = WALReplay(from: LogSnapshot())
+                var replay = WALReplay(from: WALSnapshotRecord())
                 try replay.read(bytes, file: "w", isLast: isLast, windowBytes: windowBytes)
                 return replay
             }
@@ -172,13 +172,13 @@ import Testing
     }
 
     /// The entries that remain after a snapshot, in a log with these entries (index, term) followed by the snapshot record.
-    private func entries(_ written: [(LogIndex, Term)], behind snapshot: LogSnapshot) throws -> [LogIndex] {
+    private func entries(_ written: [(LogIndex, Term)], behind snapshot: WALSnapshotRecord) throws -> [LogIndex] {
         var encoder = WALEncoder()
         var bytes: Bytes = []
         WALEncoder.appendChecksum(0, to: &bytes)
-        encoder.append(LogIdentity(member: MemberID(1), cluster: ClusterID(2)), to: &bytes)
-        encoder.append(LogSnapshot(), to: &bytes)
-        for (index, term) in written { encoder.append(LogEntry(term: term, index: index, kind: 0, data: [1]), to: &bytes) }
+        encoder.append(WALMemberIdentity(member: MemberID(1), cluster: ClusterID(2)), to: &bytes)
+        encoder.append(WALSnapshotRecord(), to: &bytes)
+        for (index, term) in written { encoder.append(WALEntry(term: term, index: index, kind: 0, data: [1]), to: &bytes) }
         encoder.append(snapshot, to: &bytes)
         var replay = WALReplay(from: snapshot)
         try replay.read(bytes, file: "w", isLast: true)
@@ -188,20 +188,20 @@ import Testing
 
     @Test func `a local snapshot keeps later entries, and a received one drops conflicting entries`() throws {
         let own: [(LogIndex, Term)] = [(1, 1), (2, 1), (3, 1), (4, 1)]
-        #expect(try entries(own, behind: LogSnapshot(index: 3, term: 1)) == [4])
-        #expect(try entries(own, behind: LogSnapshot(index: 3, term: 2)) == [])
-        #expect(try entries([], behind: LogSnapshot(index: 9, term: 2)) == [])
+        #expect(try entries(own, behind: WALSnapshotRecord(index: 3, term: 1)) == [4])
+        #expect(try entries(own, behind: WALSnapshotRecord(index: 3, term: 2)) == [])
+        #expect(try entries([], behind: WALSnapshotRecord(index: 9, term: 2)) == [])
     }
 
     @Test func `an overwritten entry drops all later ones, also before the snapshot`() throws {
         let written: [(LogIndex, Term)] = [(1, 1), (2, 1), (3, 1), (4, 1), (2, 2), (3, 2)]
-        #expect(try entries(written, behind: LogSnapshot(index: 3, term: 2)) == [])
-        #expect(try entries(written + [(4, 2)], behind: LogSnapshot(index: 3, term: 2)) == [4])
-        #expect(try entries(written, behind: LogSnapshot(index: 2, term: 2)) == [3])
+        #expect(try entries(written, behind: WALSnapshotRecord(index: 3, term: 2)) == [])
+        #expect(try entries(written + [(4, 2)], behind: WALSnapshotRecord(index: 3, term: 2)) == [4])
+        #expect(try entries(written, behind: WALSnapshotRecord(index: 2, term: 2)) == [3])
     }
 
-    @Test(arguments: [nil, LogStamp(7)])
-    func `a file truncated at any byte keeps exactly its complete records`(stamp: LogStamp?) throws {
+    @Test(arguments: [nil, WALFlushMarker(7)])
+    func `a file truncated at any byte keeps exactly its complete records`(stamp: WALFlushMarker?) throws {
         let sample = Sample(entryBytes: stamp == nil ? 700 : 50, stamp: stamp)
         for length in TestScale.some(sample.starts[1] + 1..<sample.end + 1, quicklyEvery: 19) {
             let replay = try WALTests.replay(Array(sample.bytes[..<length]))
@@ -212,8 +212,8 @@ import Testing
         }
     }
 
-    @Test(arguments: [nil, LogStamp(7)])
-    func `a partly written last flush is truncated at its first missing sector`(stamp: LogStamp?) throws {
+    @Test(arguments: [nil, WALFlushMarker(7)])
+    func `a partly written last flush is truncated at its first missing sector`(stamp: WALFlushMarker?) throws {
         let sample = Sample(stamp: stamp)
         let start = sample.flushes[2]
         let sectors = Array((start + 511) / 512 * 512 / 512..<(sample.end + 511) / 512)
@@ -230,8 +230,8 @@ import Testing
         }
     }
 
-    @Test(arguments: [nil, LogStamp(7)])
-    func `a hole in data synced before a later flush is damage, not a torn write`(stamp: LogStamp?) throws {
+    @Test(arguments: [nil, WALFlushMarker(7)])
+    func `a hole in data synced before a later flush is damage, not a torn write`(stamp: WALFlushMarker?) throws {
         let sample = Sample(stamp: stamp)
         for flush in 0..<2 {
             let first = (sample.flushes[flush] + 511) / 512
@@ -255,16 +255,16 @@ import Testing
             while value.count % 8 != shift { value.append(1) }
             WALEncoder.appendChecksum(99, to: &value)
             var encoder = WALEncoder(continuing: 99)
-            encoder.append(LogStamp(1), to: &value)
-            encoder.append(LogEntry(term: 1, index: 1, data: [1, 2, 3]), to: &value)
-            encoder.append(LogState(term: 1, vote: MemberID(1), commit: 1), to: &value)
+            encoder.append(WALFlushMarker(1), to: &value)
+            encoder.append(WALEntry(term: 1, index: 1, data: [1, 2, 3]), to: &value)
+            encoder.append(WALHardState(term: 1, vote: MemberID(1), commit: 1), to: &value)
         }
         return Bytes(repeating: 1, count: 1500) + value
     }
 
     @Test func `forged records in a torn value are not mistaken for the log's own`() throws {
         let forged = Self.forged()
-        let sample = Sample(stamp: LogStamp(7)) { $0 == 2 ? forged : nil }
+        let sample = Sample(stamp: WALFlushMarker(7)) { $0 == 2 ? forged : nil }
         let start = sample.flushes[2]
         // Any one sector of the last flush is missing.
         for sector in (start + 511) / 512..<sample.end / 512 {
@@ -279,8 +279,8 @@ import Testing
         #expect(throws: LogDamage.self) { try WALTests.replay(bytes) }
     }
 
-    @Test(arguments: [nil, LogStamp(7)])
-    func `a flipped bit is never read as data and never truncates synced data`(stamp: LogStamp?) throws {
+    @Test(arguments: [nil, WALFlushMarker(7)])
+    func `a flipped bit is never read as data and never truncates synced data`(stamp: WALFlushMarker?) throws {
         let sample = Sample(entryBytes: 90, stamp: stamp)
         let whole = try WALTests.replay(sample.bytes)
         for i in TestScale.some(0..<sample.end, quicklyEvery: 19) {
@@ -311,8 +311,8 @@ import Testing
         var second: Bytes = []
         var encoder = WALEncoder(continuing: try #require(before.checksum))
         WALEncoder.appendChecksum(encoder.checksum, to: &second)
-        encoder.append(LogIdentity(member: MemberID(1), cluster: ClusterID(2)), to: &second)
-        encoder.append(LogEntry(term: 2, index: 8, data: [1]), to: &second)
+        encoder.append(WALMemberIdentity(member: MemberID(1), cluster: ClusterID(2)), to: &second)
+        encoder.append(WALEntry(term: 2, index: 8, data: [1]), to: &second)
         var replay = before
         try replay.read(second, file: "w2", isLast: true)
         try replay.finish()
@@ -322,7 +322,7 @@ import Testing
         var outsider = Bytes()
         var other = WALEncoder(continuing: 99)
         WALEncoder.appendChecksum(99, to: &outsider)
-        other.append(LogIdentity(member: MemberID(1), cluster: ClusterID(2)), to: &outsider)
+        other.append(WALMemberIdentity(member: MemberID(1), cluster: ClusterID(2)), to: &outsider)
         #expect(throws: LogDamage(.chain(expected: before.checksum!, found: 99), file: "w2", offset: 0)) {
             var replay = before
             try replay.read(outsider, file: "w2", isLast: true)
@@ -333,18 +333,18 @@ import Testing
         var bytes: Bytes = []
         var encoder = WALEncoder()
         WALEncoder.appendChecksum(0, to: &bytes)
-        encoder.append(LogIdentity(member: MemberID(1), cluster: ClusterID(2)), to: &bytes)
-        encoder.append(LogSnapshot(), to: &bytes)
-        encoder.append(LogEntry(term: 1, index: 1, data: nil), to: &bytes)
+        encoder.append(WALMemberIdentity(member: MemberID(1), cluster: ClusterID(2)), to: &bytes)
+        encoder.append(WALSnapshotRecord(), to: &bytes)
+        encoder.append(WALEntry(term: 1, index: 1, data: nil), to: &bytes)
         var gap = bytes
         var gapEncoder = encoder
-        gapEncoder.append(LogEntry(term: 1, index: 3, data: nil), to: &gap)
+        gapEncoder.append(WALEntry(term: 1, index: 3, data: nil), to: &gap)
         #expect { try WALTests.replay(gap) } throws: { ($0 as? LogDamage)?.kind == .gap(after: 1, found: 3) }
-        let other = LogIdentity(member: MemberID(9), cluster: ClusterID(2))
+        let other = WALMemberIdentity(member: MemberID(9), cluster: ClusterID(2))
         encoder.append(other, to: &bytes)
         #expect { try WALTests.replay(bytes) } throws: {
             ($0 as? LogDamage)?.kind
-                == .identity(expected: LogIdentity(member: MemberID(1), cluster: ClusterID(2)), found: other)
+                == .identity(expected: WALMemberIdentity(member: MemberID(1), cluster: ClusterID(2)), found: other)
         }
     }
 

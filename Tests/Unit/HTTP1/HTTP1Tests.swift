@@ -217,11 +217,12 @@ struct HTTP1RequestTests {
     }
 
     @Test(arguments: [
-        ("GET / HTTP/1.1\r\n", HTTPPreface.Verdict.http1), ("P", .undecided), ("PRI * HTTP/2.0\r\n\r\nSM\r\n\r\n", .http2),
+        ("GET / HTTP/1.1\r\n", HTTPProtocolDetector.DetectedProtocol.http1), ("P", .undecided),
+        ("PRI * HTTP/2.0\r\n\r\nSM\r\n\r\n", .http2),
         ("POST", .http1), ("PRI * HTTP/2.0\r\n\r\nSX", .http1), ("", .undecided),
     ])
-    func `the first bytes distinguish HTTP versions`(_ text: String, _ verdict: HTTPPreface.Verdict) {
-        #expect(HTTPPreface.examine(Array(text.utf8).rawSpan) == verdict)
+    func `the first bytes distinguish HTTP versions`(_ text: String, _ verdict: HTTPProtocolDetector.DetectedProtocol) {
+        #expect(HTTPProtocolDetector.examine(Array(text.utf8).rawSpan) == verdict)
     }
 
     @Test func `random damage and random cuts never change the result or crash`() {
@@ -336,19 +337,19 @@ struct HTTP1ResponseTests {
         ("http://host?q", "/", "q"), ("/a+b", "/a+b", ""), ("*", "*", ""), ("/x#frag?no", "/x", ""),
     ])
     func `targets are taken apart`(_ target: String, _ path: String, _ query: String) throws {
-        let parsed = try #require(HTTPTarget(target))
+        let parsed = try #require(HTTPRequestTarget(target))
         #expect(parsed.path == path)
         #expect(parsed.rawQuery == query)
     }
 
     @Test(arguments: ["", "host:80", "/%", "/%2", "/%zz", "x/y"])
-    func `invalid targets are rejected`(_ target: String) { #expect(HTTPTarget(target) == nil) }
+    func `invalid targets are rejected`(_ target: String) { #expect(HTTPRequestTarget(target) == nil) }
 
     @Test func `queries are decoded and broken pairs left out`() throws {
-        let target = try #require(HTTPTarget("/health?exclude=NO+SPACE&exclude=%41B&bad=%z&semi;colon=1&empty=&bare"))
+        let target = try #require(HTTPRequestTarget("/health?exclude=NO+SPACE&exclude=%41B&bad=%z&semi;colon=1&empty=&bare"))
         #expect(target.queryValues("exclude") == ["NO SPACE", "AB"])
         #expect(target.query.map(\.name) == ["exclude", "exclude", "empty", "bare"])
-        #expect(HTTPPercent.encode(Array("a b/c%".utf8), keeping: "/") == "a%20b/c%25")
+        #expect(PercentEncoding.encode(Array("a b/c%".utf8), keeping: "/") == "a%20b/c%25")
     }
 
     @Test(arguments: [
@@ -363,6 +364,6 @@ struct HTTP1ResponseTests {
         ("/..", "/"), ("/a/./b/..", "/a"), ("/../../a", "/a"), ("/...", "/..."),
     ])
     func `a path without empty and dotted segments`(path: String, clean: String) {
-        #expect(HTTPTarget.cleaned(path) == clean)
+        #expect(HTTPRequestTarget.cleaned(path) == clean)
     }
 }

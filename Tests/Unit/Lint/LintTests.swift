@@ -164,7 +164,7 @@ private func imports(_ line: Substring) -> String? {
 
     /// `try?` makes an unreadable file look like a missing one. Use `readIfExists` and its relatives, or `bestEffort`.
     @Test func `file errors are not discarded with an optional try`() {
-        let discarded = #/try[?!] (\w+\((\w+: )?)?(FileSystem\.|PKIFile\.|DiskFile\(|NewFile\()/#
+        let discarded = #/try[?!] (\w+\((\w+: )?)?(FileSystem\.|PKIFile\.|DiskFile\(|AtomicFileWriter\()/#
         let found = offenders(outsideFileLayer) { line in
             line.utf8.contains { $0 == UInt8(ascii: "?") || $0 == UInt8(ascii: "!") } && line.contains("File") && line.contains(discarded)
         }

@@ -4,7 +4,7 @@
 
 extension KeyValueStore {
     func read(_ cursor: inout RangeCursor, keysMax: Int = .max, weightMax: Int, into bytes: inout [UInt8]) throws(KeyValueError) {
-        try find(&cursor, field: LocatedPairs.rangeTag, after: [], weightMax: weightMax, keysMax: keysMax).read(view, into: &bytes)
+        try find(&cursor, field: KeyValueReadBatch.rangeTag, after: [], weightMax: weightMax, keysMax: keysMax).read(view, into: &bytes)
     }
 }
 

@@ -36,8 +36,8 @@ import Testing
         return count
     }
 
-    @Test(arguments: [RangeOptions.Order.none, .descend], [false, true])
-    func `a range defers all but its first pairs`(order: RangeOptions.Order, keysOnly: Bool) throws {
+    @Test(arguments: [RangeOptions.SortOrder.none, .descend], [false, true])
+    func `a range defers all but its first pairs`(order: RangeOptions.SortOrder, keysOnly: Bool) throws {
         var (options, bytes) = (RangeOptions(), Bytes())
         (options.order, options.keysOnly) = (order, keysOnly)
         let result = try store.range(first.rawSpan, end.rawSpan, options, weightMax: 1 << 20, into: &bytes)

@@ -117,7 +117,7 @@ import Testing
     }
 
     @Test func `an invalid store is refused`() throws {
-        func open(_ key: String, _ value: String, _ table: StoreTable = .key) throws(RestoreError) {
+        func open(_ key: String, _ value: String, _ table: StoreTable = .key) throws(StoreLoadError) {
             let disk = InMemoryStore()
             var batch = StoreBatch(number: 1)
             batch.put(table, Hexadecimal.decode(key) ?? Array(key.utf8), Hexadecimal.decode(value)!)
@@ -125,13 +125,13 @@ import Testing
             _ = try KeyValueStore(disk)
         }
         let revision = "00000000000000045f0000000000000000"
-        #expect(throws: RestoreError.badRevisionKey([1, 2])) { try open("0102", "0a0161") }
-        #expect(throws: RestoreError.badRevisionKey(Hexadecimal.decode(revision + "75")!)) {
+        #expect(throws: StoreLoadError.badRevisionKey([1, 2])) { try open("0102", "0a0161") }
+        #expect(throws: StoreLoadError.badRevisionKey(Hexadecimal.decode(revision + "75")!)) {
             try open(revision + "75", "0a0161")
         }
-        #expect(throws: RestoreError.badKeyValue(Revision(main: 4))) { try open(revision, "0aff01") }
-        #expect(throws: RestoreError.badKeyValue(Revision(main: 4))) { try open(revision, "0a0163100418052001") }
-        #expect(throws: RestoreError.badCompactionRecord("scheduledCompactRev")) {
+        #expect(throws: StoreLoadError.badKeyValue(Revision(main: 4))) { try open(revision, "0aff01") }
+        #expect(throws: StoreLoadError.badKeyValue(Revision(main: 4))) { try open(revision, "0a0163100418052001") }
+        #expect(throws: StoreLoadError.badCompactionRecord("scheduledCompactRev")) {
             try open("scheduledCompactRev", "01", .meta)
         }
         // The marker record left by a restore that bumps the revision.

@@ -74,7 +74,7 @@ import Testing
         index.verify()
         #expect(index.count == 0)
         // What is left is the root.
-        #expect(index.arena.usedBytes == KeyArena.capacity(KeyNodes.bytes))
+        #expect(index.arena.usedBytes == KeyArena.capacity(BTreeNodeAccessor.bytes))
     }
 
     /// As after a restart: runs of a few thousand keys, each run sorted.

@@ -46,8 +46,8 @@ extension StoreRun {
         #expect(cursor.count == expected.count && cursor.more == expected.more, comment)
         bytes = start
         try take(rest, &bytes)
-        FieldWriter.number(0x18, expected.more ? 1 : 0, &whole)
-        FieldWriter.number(0x20, expected.count, &whole)
+        ProtobufFieldWriter.number(0x18, expected.more ? 1 : 0, &whole)
+        ProtobufFieldWriter.number(0x20, expected.count, &whole)
         #expect(bytes == whole, comment)
     }
 
@@ -144,8 +144,10 @@ extension StoreRun {
     }
 
     /// Only the top pairs are kept for a small limit. Many keys have equal values and versions.
-    @Test(arguments: [RangeOptions.Target.key, .version, .mod, .value], [RangeOptions.Order.ascend, .descend])
-    func `a sorted response with a limit is a prefix of the one without`(target: RangeOptions.Target, order: RangeOptions.Order) throws {
+    @Test(arguments: [RangeOptions.SortTarget.key, .version, .mod, .value], [RangeOptions.SortOrder.ascend, .descend])
+    func `a sorted response with a limit is a prefix of the one without`(target: RangeOptions.SortTarget, order: RangeOptions.SortOrder)
+        throws
+    {
         let store = try filled(InMemoryStore(), keys: 300) { $0 * 7 % 50 }
         var options = RangeOptions()
         (options.target, options.order, options.minModRevision) = (target, order, 5)

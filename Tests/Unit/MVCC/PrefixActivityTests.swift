@@ -16,8 +16,8 @@ import Testing
         write(kv) { kv.put(Bytes(key.utf8).rawSpan, Bytes(repeating: 7, count: count).rawSpan, lease: 0) }
     }
 
-    private func line(_ kv: KeyValueStore, _ prefix: String) -> PrefixActivity.PrefixStatistics {
-        kv.activity.busiest(10).first { $0.prefix == Bytes(prefix.utf8) } ?? PrefixActivity.PrefixStatistics(prefix: [])
+    private func line(_ kv: KeyValueStore, _ prefix: String) -> PrefixWriteStatistics.PrefixStatistics {
+        kv.activity.busiest(10).first { $0.prefix == Bytes(prefix.utf8) } ?? PrefixWriteStatistics.PrefixStatistics(prefix: [])
     }
 
     @Test func `writes, growth and shrinkage are reported separately`() throws {
@@ -34,7 +34,7 @@ import Testing
         #expect((7_000_000..<10_000_000).contains(line(kv, "/registry/events/").growth))
         #expect(kv.activity.busiest(1).map(\.prefix) == [Bytes("/registry/leases/".utf8), Bytes("/registry/events/".utf8)])
 
-        for _ in 1...PrefixActivity.periods { kv.activity.startPeriod() }
+        for _ in 1...PrefixWriteStatistics.periods { kv.activity.startPeriod() }
         #expect(kv.activity.busiest(10).isEmpty)
         write(kv) { _ = kv.deleteRange(Bytes("/registry/events/".utf8).rawSpan, Bytes("/registry/events0".utf8).rawSpan) }
         #expect((-10_000_000 ..< -7_000_000).contains(line(kv, "/registry/events/").growth))
@@ -43,14 +43,14 @@ import Testing
 
     @Test(arguments: [("/a/b/c/d", "/a/b/"), ("/a/b", "/a/"), ("/a", ""), ("a/b/c", "a/b/"), ("plain", ""), ("", ""), ("//x", "//")])
     func `a prefix has two parts`(key: String, prefix: String) {
-        #expect(PrefixActivity.prefix(Bytes(key.utf8).rawSpan) == Bytes(prefix.utf8))
+        #expect(PrefixWriteStatistics.prefix(Bytes(key.utf8).rawSpan) == Bytes(prefix.utf8))
     }
 
     @Test func `a client that uses a new prefix for each key cannot grow the table`() throws {
         let kv = try KeyValueStore(InMemoryStore())
         for number in 0..<1_000 { put(kv, "/\(number)/x", 70_000) }
         for _ in 0..<5 { put(kv, "/true/x", 70_000) }
-        #expect(kv.activity.busiest(10_000).count <= PrefixActivity.prefixesMax)
+        #expect(kv.activity.busiest(10_000).count <= PrefixWriteStatistics.prefixesMax)
         #expect(kv.activity.busiest(1).first?.prefix == Bytes("/true/".utf8))
     }
 }

@@ -93,9 +93,9 @@ import Testing
         var (applied, refused) = (0, 0)
         for round in 0..<3_000 {
             let request = transaction(depth: 0, &random).encoded()
-            guard (try? TxnRules.check(request.rawSpan, operationsMax: 128)) != nil else { continue }
+            guard (try? TxnValidator.check(request.rawSpan, operationsMax: 128)) != nil else { continue }
             let growth = quotas.growth(ofTxn: request.rawSpan, kv)
-            guard quotas.refusal(growth) == nil else {
+            guard quotas.exceededQuota(growth) == nil else {
                 refused += 1
                 continue
             }
@@ -117,25 +117,25 @@ import Testing
         let kv = try KeyValueStore(InMemoryStore())
         let quotas = PrefixQuotas()
         set(kv, quotas, "/a/", "1000")
-        func growth(_ key: String, _ count: Int) throws -> PrefixQuotas.Growth {
+        func growth(_ key: String, _ count: Int) throws -> PrefixQuotas.UsageIncrease {
             let request = PutRequest(key: bytes(key), value: Bytes(repeating: 7, count: count)).encoded()
             return quotas.growth(ofPut: try PutRequestView(decoding: request.rawSpan), kv)
         }
         #expect(try growth("/b/1", 5_000).isEmpty)
-        #expect(try quotas.refusal(growth("/a/1", 900)) == nil)
-        #expect(try quotas.refusal(growth("/a/1", 1_000))?.prefix == bytes("/a/"))
+        #expect(try quotas.exceededQuota(growth("/a/1", 900)) == nil)
+        #expect(try quotas.exceededQuota(growth("/a/1", 1_000))?.prefix == bytes("/a/"))
         change(kv, quotas) { put(kv, "/a/1", 900) }
         #expect(try growth("/a/1", 800).isEmpty)
-        #expect(try quotas.refusal(growth("/a/2", 100)) != nil)
+        #expect(try quotas.exceededQuota(growth("/a/2", 100)) != nil)
         // Lowering a quota below the current usage deletes no keys.
         set(kv, quotas, "/a/", "10")
-        #expect(try growth("/a/1", 800).isEmpty && quotas.refusal(growth("/a/1", 901)) != nil)
+        #expect(try growth("/a/1", 800).isEmpty && quotas.exceededQuota(growth("/a/1", 901)) != nil)
         set(kv, quotas, "/a/", "2000")
         let onItsWay = try growth("/a/2", 900)
         quotas.reserve(onItsWay)
-        #expect(try quotas.refusal(growth("/a/3", 900)) != nil, "the space is reserved for other writes")
+        #expect(try quotas.exceededQuota(growth("/a/3", 900)) != nil, "the space is reserved for other writes")
         quotas.release(onItsWay)
-        #expect(try quotas.refusal(growth("/a/3", 900)) == nil)
+        #expect(try quotas.exceededQuota(growth("/a/3", 900)) == nil)
         set(kv, quotas, "/a/", "many")
         #expect(quotas.isEmpty && quotas.ignored == [bytes("/a/")])
     }
@@ -151,7 +151,7 @@ import Testing
         func delete(_ key: String, _ end: String = "") -> RequestOp {
             RequestOp(request: .requestDeleteRange(DeleteRangeRequest(key: bytes(key), rangeEnd: bytes(end))))
         }
-        func isRefused(_ txn: TxnRequest) -> Bool { quotas.refusal(quotas.growth(ofTxn: txn.encoded().rawSpan, kv)) != nil }
+        func isRefused(_ txn: TxnRequest) -> Bool { quotas.exceededQuota(quotas.growth(ofTxn: txn.encoded().rawSpan, kv)) != nil }
         #expect(isRefused(TxnRequest(success: [put("/a/2")])))
         #expect(isRefused(TxnRequest(success: [delete("/a/1")], failure: [put("/a/2")])), "either branch may run")
         #expect(isRefused(TxnRequest(success: [delete("/a/1"), put("/a/2")])), "concurrent requests could name the same deletion")

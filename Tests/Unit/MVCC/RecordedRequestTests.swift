@@ -151,7 +151,7 @@ struct StoreServer {
 
     private func txn(_ request: [UInt8], _ body: inout [UInt8]) throws {
         do {
-            try TxnRules.check(request.rawSpan, operationsMax: 128)
+            try TxnValidator.check(request.rawSpan, operationsMax: 128)
         } catch {
             switch error {
             case .malformed(let error): throw error

@@ -21,18 +21,18 @@ import Testing
     }
 
     private static func saved(_ store: KeyValueStore) -> [[UInt8]] {
-        let file = InMemorySavedIndex()
+        let file = InMemorySavedKeyIndex()
         store.save([([0x61], 7)], to: file)
         return file.portions
     }
 
     /// The saved index as a running member writes it.
     private static func walked(_ store: KeyValueStore) -> [[UInt8]] {
-        let file = InMemorySavedIndex()
+        let file = InMemorySavedKeyIndex()
         var walk = store.beginIndexSave()
         while !walk.isFinished {
             store.save(&walk, keysMost: 20) { $0.elementsEqual([UInt8]("key/1".utf8).rawSpan) ? 7 : 0 }
-            walk.take().write(to: file)
+            walk.takeChunks().write(to: file)
         }
         return file.portions
     }
@@ -52,11 +52,11 @@ import Testing
         let store = try KeyValueStore(disk)
         Self.fill(store, disk, 3000)
         let portions = whileServing ? Self.walked(store) : Self.saved(store)
-        #expect(SavedIndex(InMemorySavedIndex(portions))?.index.count == 3000)
-        for count in portions.indices { #expect(SavedIndex(InMemorySavedIndex(Array(portions[..<count]))) == nil) }
+        #expect(SavedKeyIndex(InMemorySavedKeyIndex(portions))?.index.count == 3000)
+        for count in portions.indices { #expect(SavedKeyIndex(InMemorySavedKeyIndex(Array(portions[..<count]))) == nil) }
         var other = portions
         other[0][0] ^= 1
-        #expect(SavedIndex(InMemorySavedIndex(other)) == nil)
+        #expect(SavedKeyIndex(InMemorySavedKeyIndex(other)) == nil)
     }
 
     /// An entry with a history so long that it has chunks of its own, and one that had them.
@@ -91,8 +91,8 @@ import Testing
         again.index.verify()
     }
 
-    /// This release must read the index that an older one saved. If the test fails, increment `SavedIndex.layout` or
-    /// `OnlineIndexFormat.layout`, and then rewrite the files with REWRITE_GOLDEN=1.
+    /// This release must read the index that an older one saved. If the test fails, increment `SavedKeyIndex.layout` or
+    /// `IncrementalKeyIndexFormat.layout`, and then rewrite the files with REWRITE_GOLDEN=1.
     @Test(arguments: [false, true]) func `a golden index of the current layout still loads correctly`(whileServing: Bool) throws {
         let disk = InMemoryStore()
         let store = try KeyValueStore(disk)
@@ -108,7 +108,7 @@ import Testing
         let portions = Self.golden(whileServing ? "saved-keys.txt" : "saved-index.txt") {
             whileServing ? Self.walked(store) : Self.saved(store)
         }
-        let saved = try #require(SavedIndex(InMemorySavedIndex(portions)))
+        let saved = try #require(SavedKeyIndex(InMemorySavedKeyIndex(portions)))
         saved.index.verify()
         #expect(saved.currentRevision == store.currentRevision && saved.tombstones.count == store.tombstones.count)
         #expect(saved.superseded.count == store.superseded.count && saved.leases.map(\.lease) == [7])

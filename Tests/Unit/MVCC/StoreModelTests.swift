@@ -24,7 +24,7 @@ struct StoreRun {
     var model = StoreModel()
     var keys: [[UInt8]]
     /// An index that is being saved while the store keeps running.
-    var saving: (walk: IndexSaveCursor, file: InMemorySavedIndex)?
+    var saving: (walk: KeyIndexSaveCursor, file: InMemorySavedKeyIndex)?
 
     init(seed: UInt64) throws {
         self.seed = seed
@@ -218,7 +218,7 @@ struct StoreRun {
         let state = { [unowned store] in [store.currentRevision, Int64(store.index.count), Int64(store.pendingRevisions)] }
         let (before, seed) = (state(), seed)
         let shown = store.publishIndex { #expect(state() == before, "hidden before anything changes, seed \(seed)") }
-        var pairs = LocatedPairs()
+        var pairs = KeyValueReadBatch()
         guard let result = shown.find(key.rawSpan, end.rawSpan, options, into: &pairs) else {
             return #expect(options.visitsAll || model.pairs(key, end, nil).count > 100, "seed \(seed)")
         }
@@ -367,10 +367,10 @@ struct StoreRun {
 
     /// Starts or continues saving the index.
     mutating func save() {
-        var (walk, file) = saving ?? (store.beginIndexSave(), InMemorySavedIndex())
+        var (walk, file) = saving ?? (store.beginIndexSave(), InMemorySavedKeyIndex())
         for _ in 0..<Int.random(in: 1...4, using: &random) where !walk.isFinished {
             store.save(&walk, keysMost: Int.random(in: 1...keys.count, using: &random)) { model.get([UInt8]($0), nil)!.lease }
-            if walk.isFinished || random.chance(1, in: 3) { walk.take().write(to: file) }
+            if walk.isFinished || random.chance(1, in: 3) { walk.takeChunks().write(to: file) }
         }
         saving = (walk, file)
         guard walk.isFinished else { return }
@@ -397,7 +397,7 @@ struct StoreRun {
         disk = disk.crashed()
         disk.holdsCommits = true
         var attached: [[UInt8]: Int64] = [:]
-        let runsOf = [1, 3, 20, RevisionRunReader.revisionsMost].randomElement(using: &random)!
+        let runsOf = [1, 3, 20, RevisionChunkReader.revisionsPerChunk].randomElement(using: &random)!
         store = try KeyValueStore(disk, yieldPoint: Self.yieldPoint(seed), runsOf: runsOf) { attached[$0] = $1 }
         if !store.isCompacting { try compareWithAllRevisions() }
         if clean {

@@ -56,7 +56,7 @@ import Testing
             }
             var isMore = true
             while isMore {
-                let found = StoredChanges(from: next, run.disk.view(), bytesMax: 60)
+                let found = ChangeHistoryChunk(from: next, run.disk.view(), bytesMax: 60)
                 isMore = found.isMore
                 if found.compacted > 0 {
                     #expect(found.records.isEmpty && found.compacted > next, "seed \(seed)")

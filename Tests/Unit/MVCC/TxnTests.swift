@@ -67,8 +67,8 @@ import Testing
     func `writes of one branch must not overlap`(overlap: Overlap) {
         for request in [TxnRequest(success: overlap.operations), TxnRequest(failure: overlap.operations)] {
             let bytes = request.encoded()
-            do throws(TxnRefusal) {
-                try TxnRules.check(bytes.rawSpan, operationsMax: 128)
+            do throws(TxnValidationError) {
+                try TxnValidator.check(bytes.rawSpan, operationsMax: 128)
                 #expect(!overlap.isRefused)
             } catch {
                 #expect(overlap.isRefused && error == .duplicateKey)
@@ -79,7 +79,7 @@ import Testing
     @Test func `the outer branches may write the same keys`() throws {
         let bytes = TxnRequest(success: [TxnTests.put("a")], failure: [TxnTests.put("a"), TxnTests.delete("b")])
             .encoded()
-        try TxnRules.check(bytes.rawSpan, operationsMax: 128)
+        try TxnValidator.check(bytes.rawSpan, operationsMax: 128)
     }
 
     @Test func `a nested transaction gets the remainder of its parent's operation limit`() throws {
@@ -89,9 +89,9 @@ import Testing
             return TxnRequest(success: operations).encoded()
         }
         let fits = nested(100, 28)
-        try TxnRules.check(fits.rawSpan, operationsMax: 128)
+        try TxnValidator.check(fits.rawSpan, operationsMax: 128)
         let exceeds = nested(100, 29)
-        #expect(throws: TxnRefusal.tooManyOperations) { try TxnRules.check(exceeds.rawSpan, operationsMax: 128) }
+        #expect(throws: TxnValidationError.tooManyOperations) { try TxnValidator.check(exceeds.rawSpan, operationsMax: 128) }
     }
 
     @Test func `damage deep inside is found before the transaction is accepted`() {
@@ -99,8 +99,8 @@ import Testing
         let put: [UInt8] = [0x12, 2, 0x0a, 9]
         let child: [UInt8] = [0x22, UInt8(put.count + 2), 0x12, UInt8(put.count)] + put
         let bytes: [UInt8] = [0x12, UInt8(child.count)] + child
-        do throws(TxnRefusal) {
-            try TxnRules.check(bytes.rawSpan, operationsMax: 128)
+        do throws(TxnValidationError) {
+            try TxnValidator.check(bytes.rawSpan, operationsMax: 128)
             Issue.record("accepted")
         } catch {
             if case .malformed = error { return }
@@ -247,7 +247,7 @@ import Testing
         let store = try store()
         let request = TxnRequest(success: [TxnTests.put("n"), TxnTests.delete("b", [0]), TxnTests.range("a")]).encoded()
         var body: [UInt8] = []
-        try TxnRules.check(request.rawSpan, operationsMax: 128)
+        try TxnValidator.check(request.rawSpan, operationsMax: 128)
         _ = try store.txn(request.rawSpan, leaseExists: { _ in true }, into: &body)
         let response = try TxnResponse(decoding: body.rawSpan)
         guard case .responseDeleteRange(let deleted) = response.responses[1].response else { throw KeyValueError.future }
@@ -257,7 +257,7 @@ import Testing
 
     @Test func `only plain ranges are served without the log`() throws {
         func readOnly(_ operations: [RequestOp]) throws -> (Bool, Bool) {
-            let facts = try TxnRules.check(TxnRequest(failure: operations).encoded().rawSpan, operationsMax: 128)
+            let facts = try TxnValidator.check(TxnRequest(failure: operations).encoded().rawSpan, operationsMax: 128)
             return (facts.isReadOnly, facts.isSerializable)
         }
         let local = RequestOp(request: .requestRange(RangeRequest(key: [1], serializable: true)))
@@ -270,7 +270,7 @@ import Testing
 
     @Test func `a transaction costs what its more expensive branch writes, including nested ones`() throws {
         func cost(_ then: [RequestOp], _ otherwise: [RequestOp] = []) throws -> Int {
-            try TxnRules.check(TxnRequest(success: then, failure: otherwise).encoded().rawSpan, operationsMax: 128).cost
+            try TxnValidator.check(TxnRequest(success: then, failure: otherwise).encoded().rawSpan, operationsMax: 128).cost
         }
         let one = QuotaCost.put(keyBytes: 1, valueBytes: 0)
         #expect(try cost([TxnTests.range("a"), TxnTests.delete("a", [0])]) == 0)
@@ -281,8 +281,8 @@ import Testing
     @Test func `a range with an explicit revision is detected at any depth`() throws {
         let operation = TxnTests.range("a", revision: 1)
         for request in [TxnRequest(failure: [operation]), TxnRequest(success: [TxnTests.txn([operation])])] {
-            #expect(try TxnRules.check(request.encoded().rawSpan, operationsMax: 128).readsHistory)
+            #expect(try TxnValidator.check(request.encoded().rawSpan, operationsMax: 128).readsHistory)
         }
-        #expect(try !TxnRules.check(TxnRequest(success: [TxnTests.range("a")]).encoded().rawSpan, operationsMax: 128).readsHistory)
+        #expect(try !TxnValidator.check(TxnRequest(success: [TxnTests.range("a")]).encoded().rawSpan, operationsMax: 128).readsHistory)
     }
 }

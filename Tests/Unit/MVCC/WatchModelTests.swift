@@ -99,7 +99,7 @@ import Testing
         keep()
         do {
             guard case .stored(let stored) = sink.taken.removeFirst().content else { return _ = Issue.record("they were encoded at once") }
-            let events = try WatchResponse(decoding: stored.whole(store).bytes).events
+            let events = try WatchResponse(decoding: stored.readAll(store).bytes).events
             #expect(events.map { $0.prevKv?.value } == (0..<5_000).map { Array("\($0)".utf8) })
         }
         #expect(sink.taken.isEmpty && !store.isCompactionBlocked)
@@ -374,7 +374,7 @@ struct WatchRun {
             case .events(let block, let cuts):
                 check(block, cuts, &expectation, delivery, name)
             case .stored(let events):
-                guard let block = try? events.whole(base.store) else { return _ = Issue.record("events were lost: \(name)") }
+                guard let block = try? events.readAll(base.store) else { return _ = Issue.record("events were lost: \(name)") }
                 check(block, events.ends.dropLast(), &expectation, delivery, name)
             }
             all[delivery.watchID] = expectation

@@ -14,18 +14,18 @@ import Testing
 @testable import Host
 
 @Suite struct APIServerTests {
-    private let keeper: HostState
+    private let hostState: HostState
     private let places: APIServerPaths
     private let header = AgentPB.StepHeader(cluster: "main", operation: "a", epoch: 1)
     private let port = freePort()
 
     init() throws {
-        keeper = HostState(
+        hostState = HostState(
             AgentPaths(root: temporaryDirectory("api-server")), HostRecord(name: "kv1", address: "10.0.0.1", port: 2378),
             RecordingBackend())
-        places = APIServerPaths(keeper.directories)
+        places = APIServerPaths(hostState.directories)
         let operation = AgentPB.Operation(id: "a", kind: "restore", epoch: 1)
-        #expect(try keeper.acquireLock(AgentPB.AcquireLockRequest(cluster: "main", operation: operation)).isGranted)
+        #expect(try hostState.acquireLock(AgentPB.AcquireLockRequest(cluster: "main", operation: operation)).isGranted)
     }
 
     private func place(_ path: String) throws {
@@ -34,11 +34,11 @@ import Testing
     }
 
     private func stop() throws(GRPCStatus) -> CommandResponse {
-        try keeper.runStep(StopAPIServerStep.self, CommandRequest(StopAPIServerCommand(), header: header), by: "operator")
+        try hostState.runStep(StopAPIServerStep.self, CommandRequest(StopAPIServerCommand(), header: header), by: "operator")
     }
 
     private func start() throws(GRPCStatus) -> CommandResponse {
-        try keeper.runStep(StartAPIServerStep.self, CommandRequest(StartAPIServerCommand(), header: header), by: "operator")
+        try hostState.runStep(StartAPIServerStep.self, CommandRequest(StartAPIServerCommand(), header: header), by: "operator")
     }
 
     @Test func `stopping and starting move the manifest aside and back, idempotently`() throws {
@@ -63,10 +63,10 @@ import Testing
 
     @Test func `a closed API server port is reported as not listening`() throws {
         try place(places.aside)
-        try place(keeper.directories.kubernetes + "/pki/ca.crt")
+        try place(hostState.directories.kubernetes + "/pki/ca.crt")
         try FileSystem.write(
             CertificateAuthority.create(name: "kubernetes", now: 1_800_000_000, validitySeconds: 86_400).certificate.pem,
-            to: keeper.directories.kubernetes + "/pki/ca.crt", mode: 0o644)
+            to: hostState.directories.kubernetes + "/pki/ca.crt", mode: 0o644)
         let state = try #require(places.probe())
         #expect(state.isSetAside && !state.isListening && !state.isReady, "\(state.details)")
         #expect(APIServerState(state.json) == state)

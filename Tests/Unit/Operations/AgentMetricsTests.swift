@@ -41,7 +41,7 @@ import Testing
             "kv3": MemberView(health: .unreachable("refused"), facts: nil),
         ]
         return ClusterObservation(
-            cluster: "main", at: at, report: ClusterReport(inventory, ClusterReport.Evidence(ledger: ledger), views),
+            cluster: "main", at: at, report: ClusterReport(inventory, ClusterReport.Observations(ledger: ledger), views),
             unit: AgentPB.UnitState(active: "active", restarts: 2), certificates: ["server": 86_400, "peer": 90_000],
             operation: AgentPB.Operation(id: "a", kind: "apply", epoch: 7, state: "open", changed: 1_000), isPaused: true,
             syncTime: 12_500_000, backup: try backup())
@@ -74,12 +74,12 @@ import Testing
 
     /// A backup that is 30 seconds old.
     private func backup() throws -> BackupAge {
-        let start = try #require(Moment.parse("2026-12-18T12:00:00Z")).seconds
-        var report = BackupReport(cluster: "main", since: Moment(seconds: start), written: Moment(seconds: start))
-        let schedule = try Schedule("hourly")
+        let start = try #require(BackupTimestamp.parse("2026-12-18T12:00:00Z")).seconds
+        var report = BackupReport(cluster: "main", since: BackupTimestamp(seconds: start), written: BackupTimestamp(seconds: start))
+        let schedule = try BackupSchedule("hourly")
         #expect(BackupAge(report, schedule, now: start + 90).seconds == 90, "there was none yet")
         var target = BackupReport.Target(name: "near")
-        target.verified = BackupName(BackupTimeline(cluster: "main", id: 1), revision: 7, taken: Moment(seconds: start + 60))
+        target.verified = BackupName(BackupTimeline(cluster: "main", id: 1), revision: 7, taken: BackupTimestamp(seconds: start + 60))
         report.targets = [target]
         return BackupAge(report, schedule, now: start + 90)
     }
@@ -100,11 +100,11 @@ import Testing
         metrics.record(try observation())
         let server = ServerMetrics()
         // A metric with labels is exposed only once it has a child.
-        _ = server.own.refusedWritesTotal.child(["log"])
+        _ = server.covey.refusedWritesTotal.child(["log"])
         _ = server.network.peerReceivedBytesTotal.child(["a"])
         _ = server.network.peerSentBytesTotal.child(["a"])
         _ = server.network.peerRoundTripTimeSeconds.child(["a"])
-        for family in [server.own.prefixGrowthBytes, server.own.prefixWrittenBytes] { _ = family.child(["/a/"]) }
+        for family in [server.covey.prefixGrowthBytes, server.covey.prefixWrittenBytes] { _ = family.child(["/a/"]) }
         let exposition = metrics.text + String(decoding: server.registry.exposition(), as: UTF8.self)
         let families = Set(exposition.split(separator: "\n").filter { $0.hasPrefix("# TYPE ") }.map { $0.split(separator: " ")[2] })
         var expressions: [Substring] = []

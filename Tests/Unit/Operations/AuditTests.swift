@@ -169,11 +169,11 @@ import Testing
 @Suite struct HostAuditTests {
     private let directory = temporaryDirectory("audited")
 
-    private func keeper() -> HostState {
+    private func hostState() -> HostState {
         let host = HostRecord(name: "kv1", address: "10.0.0.1", port: 2378)
-        let keeper = HostState(AgentPaths(root: directory), host, RecordingBackend(), time: { 1_700_000_000 })
-        keeper.caller = AuditCaller(name: "operator", address: "10.0.0.9:4000")
-        return keeper
+        let hostState = HostState(AgentPaths(root: directory), host, RecordingBackend(), time: { 1_700_000_000 })
+        hostState.caller = AuditCaller(name: "operator", address: "10.0.0.9:4000")
+        return hostState
     }
 
     private func records() throws -> [JSONValue] {
@@ -184,24 +184,24 @@ import Testing
 
     private func column(_ name: String) throws -> [String] { try records().map { $0[name]?.string ?? "-" } }
 
-    private func claim(_ keeper: HostState, _ epoch: UInt64) throws -> Bool {
+    private func claim(_ hostState: HostState, _ epoch: UInt64) throws -> Bool {
         let operation = AgentPB.Operation(
             id: "op-\(epoch)", kind: "restart", arguments: ["--override=DISK", "--reason=a new disk is ordered"], owner: "ann@bastion",
             epoch: epoch, plan: "7d2e")
-        return try keeper.acquireLock(AgentPB.AcquireLockRequest(cluster: "main", operation: operation)).isGranted
+        return try hostState.acquireLock(AgentPB.AcquireLockRequest(cluster: "main", operation: operation)).isGranted
     }
 
-    private func pause(_ keeper: HostState, _ epoch: UInt64) throws {
+    private func pause(_ hostState: HostState, _ epoch: UInt64) throws {
         let header = AgentPB.StepHeader(cluster: "main", operation: "op-1", epoch: epoch)
-        _ = try keeper.control(AgentPB.ControlRequest(header: header, actions: [.pause], reason: "maintenance"))
+        _ = try hostState.control(AgentPB.ControlRequest(header: header, actions: [.pause], reason: "maintenance"))
     }
 
     @Test func `caller, address, action, overrides, refusals and results are recorded`() throws {
-        let keeper = keeper()
-        #expect(try claim(keeper, 1))
-        try pause(keeper, 1)
-        #expect(try !claim(keeper, 2))
-        #expect(throws: GRPCStatus.self) { try pause(keeper, 9) }
+        let hostState = hostState()
+        #expect(try claim(hostState, 1))
+        try pause(hostState, 1)
+        #expect(try !claim(hostState, 2))
+        #expect(throws: GRPCStatus.self) { try pause(hostState, 9) }
         #expect(try column("step") == ["lock", "lock", "pause", "pause", "lock", "pause"])
         #expect(try column("phase") == ["intent", "done", "intent", "done", "refused", "refused"])
         let claimed = try records()[1]
@@ -209,44 +209,44 @@ import Testing
         #expect(claimed["from"]?.string == "10.0.0.9:4000" && claimed["plan"]?.string == "7d2e")
         #expect(claimed["overrides"]?.array?.first?.string == "DISK" && claimed["reason"]?.string == "a new disk is ordered")
         #expect(try records()[5]["result"]?.string?.contains("epoch 9 is no longer valid") == true)
-        #expect(keeper.cluster("main").records.journalDamage().isEmpty)
+        #expect(hostState.cluster("main").records.journalDamage().isEmpty)
         var seen = AgentPB.ObserveResponse()
-        keeper.cluster("main").audit.describe(&seen)
+        hostState.cluster("main").audit.describe(&seen)
         #expect(seen.auditCount == 6 && seen.auditDamage.isEmpty)
     }
 
     @Test func `journal records that a crash kept from the audit log are copied once`() throws {
-        let first = keeper()
+        let first = hostState()
         #expect(try claim(first, 1))
         let path = directory + "/var/lib/covey-agent/main/journal"
         var journal = try StepJournal(path)
         try journal.append(.init(operation: "op-1", epoch: 1, step: "render", phase: .intent), at: 5)
-        let second = keeper()
+        let second = hostState()
         try pause(second, 1)
         #expect(try column("step") == ["lock", "lock", "render", "pause", "pause"])
         #expect(try records()[2]["late"]?.int64 == 5)
-        try pause(keeper(), 1)
+        try pause(hostState(), 1)
         #expect(try column("step").count == 7)
     }
 
     @Test func `a step does not run if it cannot be recorded`() throws {
-        let keeper = keeper()
-        #expect(try claim(keeper, 1))
+        let hostState = hostState()
+        #expect(try claim(hostState, 1))
         let audit = directory + "/var/lib/covey-agent/main/audit"
         #expect(rename(audit, audit + ".away") == 0)
-        #expect(throws: GRPCStatus.self) { try pause(keeper, 1) }
+        #expect(throws: GRPCStatus.self) { try pause(hostState, 1) }
         #expect(try !FileSystem.exists(directory + "/var/lib/covey-agent/main/paused"))
     }
 
     @Test func `the log is read in chunks, byte for byte`() throws {
-        let keeper = keeper()
-        #expect(try claim(keeper, 1))
+        let hostState = hostState()
+        #expect(try claim(hostState, 1))
         var chain = AuditChain()
-        let all = try keeper.cluster("main").audit.read(AgentPB.ReadAuditRequest(cluster: "main"))
+        let all = try hostState.cluster("main").audit.read(AgentPB.ReadAuditRequest(cluster: "main"))
         chain.append(segment: all.segment, all.data, isLast: all.isEnd)
         chain.end()
         #expect(chain.broken == nil && chain.count == 2 && all.isEnd)
-        let rest = try keeper.cluster("main").audit.read(AgentPB.ReadAuditRequest(cluster: "main", offset: 10))
+        let rest = try hostState.cluster("main").audit.read(AgentPB.ReadAuditRequest(cluster: "main", offset: 10))
         #expect(Array(all.data.dropFirst(10)) == rest.data)
     }
 }

@@ -41,24 +41,25 @@ import Testing
 
     @Test func `one missed backup degrades the cluster, two put it at risk`() throws {
         let directory = temporaryDirectory("backup-check")
-        let start = try #require(Moment.parse("2026-12-18T12:00:00Z")).seconds
+        let start = try #require(BackupTimestamp.parse("2026-12-18T12:00:00Z")).seconds
         for one in Self.cases {
             let now = start + one.minutes * 60
-            let keeper = HostState(
+            let hostState = HostState(
                 AgentPaths(root: directory), HostRecord(name: "kv1", address: "10.0.0.1", port: 2378), RecordingBackend(), time: { now })
             var report = BackupReport(
-                cluster: "main", since: Moment(seconds: start - 86_400), written: Moment(seconds: now - one.reportAgeMinutes * 60))
+                cluster: "main", since: BackupTimestamp(seconds: start - 86_400),
+                written: BackupTimestamp(seconds: now - one.reportAgeMinutes * 60))
             report.isTaking = one.isTaking
             var target = BackupReport.Target(name: "near")
-            target.verified = BackupName(BackupTimeline(cluster: "main", id: 1), revision: 7, taken: Moment(seconds: start))
+            target.verified = BackupName(BackupTimeline(cluster: "main", id: 1), revision: 7, taken: BackupTimestamp(seconds: start))
             target.changesMoment = report.written
             report.targets = [target]
-            let place = keeper.directories.backups("main")
+            let place = hostState.directories.backups("main")
             try FileSystem.makeDirectories(place)
             try FileSystem.write(Array(report.json.text().utf8), to: place + "/report.json", mode: 0o600)
             let inventory = try InventoryFile.parse(Array(Self.text.utf8), "test").inventory
             let site = HealthCheckContext(cluster: "main", inventory: inventory, unit: AgentPB.UnitState(), data: "", log: "")
-            #expect(try BackupHealthCheck.evaluate(site, keeper)?.problem == one.problem, "\(one)")
+            #expect(try BackupHealthCheck.evaluate(site, hostState)?.problem == one.problem, "\(one)")
         }
         #expect(HealthProblem.backup.verdict == .warn && HealthProblem.backups.verdict == .fail)
     }

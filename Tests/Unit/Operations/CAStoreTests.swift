@@ -36,17 +36,17 @@ import Testing
         #expect(try Certificate.chain(pem: store.bundle).map(\.commonName) == ["main client CA", "main client CA G2"])
         try store.promoteNext(isBridged: true, operators: ["a1", "b2"], now: now)
         #expect(store.names == .init(current: "main client CA G2", former: "main client CA"))
-        #expect(try store.formerOperatorSerials() == ["a1", "b2"])
+        #expect(try store.previousOperatorSerials() == ["a1", "b2"])
         let leaf = try ca(.client).issue(
             CertificateProfile(commonName: "kv1", hosts: ["10.0.0.1"], now: now, validitySeconds: 600), for: .generate())
         let bridge = try Certificate.chain(pem: store.crossCertificate)
         func problem(_ chain: [Certificate], _ trusted: [Certificate]) -> String? {
-            CertificateChain.verificationError(chain, trusted: trusted, usages: [.server, .client], at: now)
+            CertificateChainVerifier.verificationError(chain, trusted: trusted, usages: [.server, .client], at: now)
         }
         #expect(problem([leaf] + bridge, [old]) == nil, "a client that trusts only the old CA")
         #expect(problem([leaf] + bridge, [store.current]) == nil && problem([leaf], [old]) != nil)
-        try store.retireFormer()
-        #expect(try store.names == .init(current: "main client CA G2") && store.formerOperatorSerials().isEmpty)
+        try store.retirePrevious()
+        #expect(try store.names == .init(current: "main client CA G2") && store.previousOperatorSerials().isEmpty)
         #expect(try FileSystem.namesIfExists(in: directory + "/retired").count == 2)
         // A second rotation, without a cross-certificate, as for a key that may have been stolen.
         try store.createNext(now: now, seconds: 86_400)

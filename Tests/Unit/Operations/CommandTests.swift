@@ -18,7 +18,7 @@ import Testing
         var complaint: String?
     }
 
-    private static let tree = SubcommandTree(OperatorCommands.all + AgentCommands.all(refusal: { _ in nil }))
+    private static let tree = SubcommandTree(OperatorCommands.all + AgentSubcommands.all(refusal: { _ in nil }))
 
     @Test(arguments: [
         Case(words: ["decommission", "--cluster", "--confirm", "main", "--dry-run"], complaint: "--dry-run has no effect with --cluster"),
@@ -56,7 +56,7 @@ import Testing
     }
 
     @Test func `help has no empty sections`() {
-        let usage = LegacyEtcdctlUsage(root: Self.tree.command, version: "1", apiVersion: "3.5")
+        let usage = LegacyEtcdctlHelpFormatter(root: Self.tree.command, version: "1", apiVersion: "3.5")
         for command in Self.tree.command.commands {
             let lines = usage.text([command.name], command).split(separator: "\n", omittingEmptySubsequences: false)
             for (number, line) in lines.enumerated() where line.hasSuffix(":") && !line.hasPrefix("\t") {

@@ -58,9 +58,11 @@ struct EngineTests {
     }
 
     @Test func `only known server versions are accepted as an engine`() {
-        #expect(EtcdUpgradeCheck.version(saying: "etcd Version: 3.7.1") == "3.7.1")
+        #expect(EtcdUpgradeCheck.version(fromVersionLine: "etcd Version: 3.7.1") == "3.7.1")
         #expect(
-            ["etcd Version: 3.3.9", "covey 0.5.0", "etcd Version: 4.0.0", ""].allSatisfy { EtcdUpgradeCheck.version(saying: $0).isEmpty })
+            ["etcd Version: 3.3.9", "covey 0.5.0", "etcd Version: 4.0.0", ""].allSatisfy {
+                EtcdUpgradeCheck.version(fromVersionLine: $0).isEmpty
+            })
     }
 
     @Test func `migrating from etcd 3.4 warns that there is no way back`() {

@@ -40,7 +40,7 @@ import Testing
         let caSet = try given()
         #expect(try !FileSystem.exists(base + "/main/pki/client-ca.key") && FileSystem.exists(base + "/main/pki/peer-ca.key"))
         let host = caSet.inventory.hosts[0]
-        let csr = try SigningRequest.create(key: try PrivateKey.generate(), commonName: host.name)
+        let csr = try CertificateSigningRequest.create(key: try PrivateKey.generate(), commonName: host.name)
         let leaf = try caSet.issue("server", host, csr.pem)
         let trusted = try Certificate.chain(pem: caSet.bundle(.client))
         #expect(CertificateKind.server.problem([leaf], nil, trusted: trusted, host, caSet.inventory, now: now) == nil)
@@ -57,7 +57,7 @@ import Testing
         try write(try CertificateAuthority(certificate: try Certificate.selfSigned(profile, key), key: key))
         let caSet = try given()
         let host = caSet.inventory.hosts[0]
-        let csr = try SigningRequest.create(key: try PrivateKey.generate(), commonName: host.name)
+        let csr = try CertificateSigningRequest.create(key: try PrivateKey.generate(), commonName: host.name)
         #expect(throws: PKIError.self) { try caSet.issueIntermediateCA(.client, host, csr.pem) }
         #expect(try caSet.issue("server", host, csr.pem).commonName == host.name)
     }

@@ -57,14 +57,14 @@ private struct CorporateCA {
     private let time = Time()
     private let corp: CorporateCA
     private let inventory: Inventory
-    private let keeper: HostState
+    private let hostState: HostState
     private var directory: String { base + "/kv2/pki/kv" }
 
     init() throws {
         let time = time
         corp = try CorporateCA(now: time.now)
         inventory = try InventoryFile.parse(Array(Self.text.utf8), "test").inventory
-        keeper = HostState(
+        hostState = HostState(
             AgentPaths(root: base + "/kv2"), HostRecord(name: "kv2", address: "10.0.0.2", port: 2378), RecordingBackend(),
             time: { time.now })
     }
@@ -87,96 +87,96 @@ private struct CorporateCA {
     /// Installs certificates as `apply` does. The cluster's own CA issues the peer certificates.
     private func certify(_ epoch: UInt64 = 1) throws {
         let operation = AgentPB.Operation(id: "a", kind: "apply", epoch: epoch, inventory: Self.text)
-        _ = try keeper.acquireLock(AgentPB.AcquireLockRequest(cluster: "main", operation: operation))
+        _ = try hostState.acquireLock(AgentPB.AcquireLockRequest(cluster: "main", operation: operation))
         let header = AgentPB.StepHeader(cluster: "main", operation: "a", epoch: epoch)
         var ledger = Ledger.pending(inventory, token: "main-1")
         ledger.state = .active
-        _ = try keeper.writeLedger(AgentPB.WriteLedgerRequest(header: header, ledger: ledger.json.text()))
-        let asked = try keeper.requestCertificates(
+        _ = try hostState.writeLedger(AgentPB.WriteLedgerRequest(header: header, ledger: ledger.json.text()))
+        let asked = try hostState.requestCertificates(
             AgentPB.RequestCertificatesRequest(header: header, names: ["server", "peer", "client"]))
         #expect(asked.requests.map(\.name) == ["peer"])
         let peers = try CertificateAuthority.create(name: "main peer CA", now: time.now, validitySeconds: 900 * CorporateCA.day)
         let profile = CertificateKind.peer.profile(inventory.hosts[1], inventory, now: time.now)
-        let leaf = try peers.issue(profile, for: try SigningRequest(pem: asked.requests[0].pem))
-        _ = try keeper.installCertificates(
+        let leaf = try peers.issue(profile, for: try CertificateSigningRequest(pem: asked.requests[0].pem))
+        _ = try hostState.installCertificates(
             AgentPB.InstallCertificatesRequest(
                 header: header, certificates: [.init(name: "peer", pem: leaf.pem)],
                 caBundles: [
                     .init(name: "client-ca", pem: peers.certificate.pem), .init(name: "peer-ca", pem: peers.certificate.pem),
                 ]))
-        _ = try keeper.render(AgentPB.RenderRequest(header: header, inventory: Self.text, host: "kv2"))
-        _ = try keeper.releaseLock(AgentPB.ReleaseLockRequest(header: header, state: "done"))
+        _ = try hostState.render(AgentPB.RenderRequest(header: header, inventory: Self.text, host: "kv2"))
+        _ = try hostState.releaseLock(AgentPB.ReleaseLockRequest(header: header, state: "done"))
     }
 
     private func same(_ name: String) throws -> Bool {
-        try FileSystem.read("\(directory)/\(name)") == FileSystem.read("\(keeper.directories.tls("main"))/\(name)")
+        try FileSystem.read("\(directory)/\(name)") == FileSystem.read("\(hostState.directories.tls("main"))/\(name)")
     }
 
     @Test func `two installs of the same certificates within one second do not collide`() throws {
         for kind in [CertificateKind.server, .client] { try put(kind) }
         try certify()
-        let (link, serial) = (keeper.directories.tls("main"), "00112233445566")
-        let generations = keeper.cluster("main").generations
-        var used = [keeper.linkTarget(link)]
+        let (link, serial) = (hostState.directories.tls("main"), "00112233445566")
+        let generations = hostState.cluster("main").generations
+        var used = [hostState.linkTarget(link)]
         for number in 1...3 {
-            let next = "\(keeper.directories.configuration("main"))/next-\(number)"
+            let next = "\(hostState.directories.configuration("main"))/next-\(number)"
             try FileSystem.makeDirectories(next, mode: 0o750)
             try FileSystem.write([UInt8(number)], to: next + "/which", mode: 0o600)
             try generations.activate(generations.newGenerationName(serial), from: next)
             #expect(try FileSystem.read(link + "/which") == [UInt8(number)])
-            used.append(keeper.linkTarget(link))
+            used.append(hostState.linkTarget(link))
             // The state after a failed verification: the newest certificate is installed, but not in use.
-            try keeper.pointLink(link, to: used[0])
+            try hostState.pointLink(link, to: used[0])
         }
         #expect(Set(used).count == 4 && used.dropFirst().allSatisfy { $0.hasSuffix("-00112233") }, "\(used)")
 
         let header = AgentPB.StepHeader(cluster: "main", operation: "a", epoch: 2)
-        _ = try keeper.acquireLock(
+        _ = try hostState.acquireLock(
             AgentPB.AcquireLockRequest(
                 cluster: "main", operation: AgentPB.Operation(id: "a", kind: "apply", epoch: 2, inventory: Self.text)))
         for token in ["main-2", "main-3"] {
-            _ = try keeper.writeLedger(AgentPB.WriteLedgerRequest(header: header))
-            _ = try keeper.writeLedger(
+            _ = try hostState.writeLedger(AgentPB.WriteLedgerRequest(header: header))
+            _ = try hostState.writeLedger(
                 AgentPB.WriteLedgerRequest(header: header, ledger: Ledger.pending(inventory, token: token).json.text()))
         }
-        #expect(try keeper.observe("main").discardedTokens.sorted() == ["main-1", "main-2"], "none was written over")
+        #expect(try hostState.observe("main").discardedTokens.sorted() == ["main-1", "main-2"], "none was written over")
     }
 
     @Test func `external certificates are installed with their bundle, and so are later replacements`() throws {
         for kind in [CertificateKind.server, .client] { try put(kind) }
         try certify()
         for name in ["server.crt", "server.key", "client.crt", "client.key", "client-ca.crt"] { #expect(try same(name), "\(name)") }
-        #expect(try FileSystem.readWithMode(keeper.directories.tls("main") + "/server.key").mode & 0o777 == 0o600)
-        let seen = try keeper.observe("main")
+        #expect(try FileSystem.readWithMode(hostState.directories.tls("main") + "/server.key").mode & 0o777 == 0o600)
+        let seen = try hostState.observe("main")
         #expect(seen.certificates.filter(\.isExternal).map(\.name) == ["server", "client"])
-        #expect(seen.certificates.allSatisfy { $0.problem.isEmpty } && keeper.cluster("main").certificates.dueRenewal() == nil)
+        #expect(seen.certificates.allSatisfy { $0.problem.isEmpty } && hostState.cluster("main").certificates.dueRenewal() == nil)
 
         time.now += 70 * CorporateCA.day
-        #expect(keeper.cluster("main").certificates.dueRenewal() == nil, "it is not ours to renew")
+        #expect(hostState.cluster("main").certificates.dueRenewal() == nil, "it is not ours to renew")
         try put(.server, days: 200)
-        let renewal = try #require(keeper.cluster("main").certificates.dueRenewal())
+        let renewal = try #require(hostState.cluster("main").certificates.dueRenewal())
         #expect(renewal.kinds == [.server] && renewal.issuerHosts.isEmpty)
-        #expect(try keeper.cluster("main").certificates.beginRenewal(renewal).isEmpty)
-        let proof = try keeper.cluster("main").certificates.activateCertificates(renewal, [])
+        #expect(try hostState.cluster("main").certificates.beginRenewal(renewal).isEmpty)
+        let proof = try hostState.cluster("main").certificates.activateCertificates(renewal, [])
         #expect(try same("server.crt") && same("server.key") && same("client.crt"))
-        try keeper.cluster("main").certificates.endRenewal(proof, "test", failure: nil)
-        #expect(keeper.cluster("main").certificates.dueRenewal() == nil)
+        try hostState.cluster("main").certificates.endRenewal(proof, "test", failure: nil)
+        #expect(hostState.cluster("main").certificates.dueRenewal() == nil)
     }
 
     @Test func `an expiry warning says what to do and where`() throws {
         for kind in [CertificateKind.server, .client] { try put(kind, days: 20) }
         try certify()
         time.now += 14 * CorporateCA.day
-        let due = try #require(keeper.cluster("main").certificates.expiryStatus())
+        let due = try #require(hostState.cluster("main").certificates.expiryStatus())
         #expect(due.level >= .warn && due.text.contains("install it as /pki/kv/server.crt and .key on kv2"), "\(due.text)")
         time.now += 5 * CorporateCA.day
-        #expect(keeper.cluster("main").certificates.expiryStatus()?.level == .fail)
+        #expect(hostState.cluster("main").certificates.expiryStatus()?.level == .fail)
     }
 
     @Test func `an invalid external certificate is reported with its file and remedy, and nothing is installed`() throws {
         for kind in [CertificateKind.server, .client] { try put(kind) }
         try certify()
-        let used = try FileSystem.read(keeper.directories.tls("main") + "/server.crt")
+        let used = try FileSystem.read(hostState.directories.tls("main") + "/server.crt")
         let path = directory + "/server"
         let cases: [(String, () throws -> Void, String)] = [
             (
@@ -212,14 +212,14 @@ private struct CorporateCA {
             try spoil()
             let text = refusal { try load(.server) }
             #expect(text.contains(expected) && text.contains(directory), "\(name): \(text)")
-            #expect(keeper.cluster("main").certificates.dueRenewal() == nil, "\(name): half of it is not taken, either")
-            #expect(keeper.cluster("main").certificates.expiryStatus()?.text.contains("were rejected") == true, "\(name)")
-            #expect(try keeper.observe("main").renewal.hasPrefix("failed: "), "\(name)")
+            #expect(hostState.cluster("main").certificates.dueRenewal() == nil, "\(name): half of it is not taken, either")
+            #expect(hostState.cluster("main").certificates.expiryStatus()?.text.contains("were rejected") == true, "\(name)")
+            #expect(try hostState.observe("main").renewal.hasPrefix("failed: "), "\(name)")
             #expect(refusal { try certify(9) }.contains(expected), "\(name): nor by an operator")
-            _ = try? keeper.releaseLock(
+            _ = try? hostState.releaseLock(
                 AgentPB.ReleaseLockRequest(header: AgentPB.StepHeader(cluster: "main", operation: "a", epoch: 9), state: "failed"))
-            try? FileSystem.write([], to: keeper.directories.operation("main"), mode: 0o600)
-            #expect(try FileSystem.read(keeper.directories.tls("main") + "/server.crt") == used, "\(name)")
+            try? FileSystem.write([], to: hostState.directories.operation("main"), mode: 0o600)
+            #expect(try FileSystem.read(hostState.directories.tls("main") + "/server.crt") == used, "\(name)")
         }
     }
 
@@ -235,7 +235,7 @@ private struct CorporateCA {
         #expect(try Certificate.load(state.client + "/client.crt")[0].issuer == corp.ca.certificate.subject)
         #expect(try FileSystem.readWithMode(state.client + "/client.key").mode & 0o777 == 0o600)
         #expect(caSet.bundle(.client) == corp.ca.certificate.pem && caSet.localCA(.client) == nil)
-        let csr = try SigningRequest.create(key: try PrivateKey.generate(), commonName: "kv1")
+        let csr = try CertificateSigningRequest.create(key: try PrivateKey.generate(), commonName: "kv1")
         #expect(refusal { try caSet.issue("server", inventory.hosts[0], csr.pem) }.contains("has mode external"))
         #expect(refusal { try caSet.issueIntermediateCA(.client, inventory.hosts[0], csr.pem) }.contains("has mode external"))
         try corp.put(.client, inventory.hosts[0], inventory, in: local, days: -1)

@@ -370,7 +370,7 @@ import Testing
         }
         var successor = live
         successor.token = "main-0123456789abcdef"
-        successor.replaced = [Ledger.Predecessor(token: live.token, notice: "x", certificate: "x")]
+        successor.replaced = [Ledger.PreviousIncarnation(token: live.token, notice: "x", certificate: "x")]
         try forge(successor)
         expectUntouched(fleet.covey("apply"), status: 3, "ledgers of different clusters")
 

@@ -26,13 +26,13 @@ import Testing
     }
 
     @Test func `a healthy cluster is not discarded on one agent's claim`() {
-        func agent(_ token: String?, voided: [String] = []) -> AgentPB.ObserveResponse {
+        func agent(_ token: String?, discardedTokens: [String] = []) -> AgentPB.ObserveResponse {
             AgentPB.ObserveResponse(
-                ledger: token.map { PrettyJSON.text(ledger(["kv1", "kv2"], token: $0).json) } ?? "", discardedTokens: voided)
+                ledger: token.map { PrettyJSON.text(ledger(["kv1", "kv2"], token: $0).json) } ?? "", discardedTokens: discardedTokens)
         }
         let down = MemberView(health: .unreachable("refused"), facts: nil)
         var view = Fleet.Observation(
-            agents: ["kv1": agent("main-1"), "kv2": agent("main-0"), "kv3": agent(nil, voided: ["main-0", "main-1"])],
+            agents: ["kv1": agent("main-1"), "kv2": agent("main-0"), "kv3": agent(nil, discardedTokens: ["main-0", "main-1"])],
             members: ["kv1": MemberView(health: .healthy, facts: nil), "kv2": down])
         #expect(!view.isDiscarded(ledger(["kv1"], token: "main-1")))
         #expect(view.isDiscarded(ledger(["kv1"], token: "main-0")))
@@ -44,7 +44,7 @@ import Testing
     @Test func `only a signed replacement record discards a healthy cluster`() {
         let live = ledger(["kv1", "kv2", "kv3"], token: "main-1")
         var forged = ledger(["kv3"], token: "main-2")
-        forged.replaced = [Ledger.Predecessor(token: live.token, notice: "x", certificate: "x")]
+        forged.replaced = [Ledger.PreviousIncarnation(token: live.token, notice: "x", certificate: "x")]
         var view = Fleet.Observation(
             agents: ["kv1": .init(ledger: live.json.text()), "kv3": .init(ledger: forged.json.text())],
             members: ["kv1": MemberView(health: .healthy, facts: nil)])

@@ -32,20 +32,20 @@ import Testing
 
     private let directory = temporaryDirectory("adopted")
     private let backend = RecordingBackend()
-    private let keeper: HostState
+    private let hostState: HostState
     private let header = AgentPB.StepHeader(cluster: "main", operation: "a", epoch: 1)
     private var configuration: String { directory + "/etc/covey/main/server.yaml" }
-    private var units: AdoptedUnitRegistry { AdoptedUnitRegistry(directories: keeper.directories) }
+    private var units: AdoptedUnitRegistry { AdoptedUnitRegistry(directories: hostState.directories) }
 
     init() throws {
         backend.name = "systemd"
-        keeper = HostState(AgentPaths(root: directory), HostRecord(name: "kv1", address: "10.0.0.1", port: 2378), backend)
-        _ = try keeper.acquireLock(
+        hostState = HostState(AgentPaths(root: directory), HostRecord(name: "kv1", address: "10.0.0.1", port: 2378), backend)
+        _ = try hostState.acquireLock(
             AgentPB.AcquireLockRequest(cluster: "main", operation: AgentPB.Operation(id: "a", kind: "adopt", epoch: 1)))
         var ledger = Ledger.pending(try inventory(Self.text), token: "main-1")
         ledger.state = .active
         for index in ledger.members.indices { ledger.members[index].wasStarted = true }
-        _ = try keeper.writeLedger(AgentPB.WriteLedgerRequest(header: header, ledger: ledger.json.text()))
+        _ = try hostState.writeLedger(AgentPB.WriteLedgerRequest(header: header, ledger: ledger.json.text()))
         try FileSystem.makeDirectories(directory + "/var/lib/etcd/default/member/wal")
         // Covey's own unit is not running. The agent observes etcd's unit once the files have been rendered.
         try render(Self.text)
@@ -53,19 +53,19 @@ import Testing
     }
 
     private func render(_ text: String) throws {
-        _ = try keeper.render(AgentPB.RenderRequest(header: header, inventory: text, host: "kv1"))
+        _ = try hostState.render(AgentPB.RenderRequest(header: header, inventory: text, host: "kv1"))
     }
 
     @Test func `an adopted member gets records but no server configuration`() throws {
         #expect(try units.name("main") == "etcd.service")
         #expect(try !FileSystem.exists(configuration) && FileSystem.exists(directory + "/etc/covey/main/cluster.yaml"))
         #expect(!backend.calls.contains { ["start", "stop", "restart", "mask"].contains($0) }, "\(backend.calls)")
-        let seen = try keeper.observe("main")
+        let seen = try hostState.observe("main")
         #expect(seen.hasData && !seen.needsRestart)
         #expect(seen.differences.filter { $0.kind == .file && !$0.what.contains("client") } == [])
         // Its data belongs to the user its unit names, and not to the one our server runs as.
-        keeper.serverOwner = (4711, 4711)
-        #expect(try keeper.observe("main").differences.filter { $0.what.contains("is not owned by the server's user") } == [])
+        hostState.serverOwner = (4711, 4711)
+        #expect(try hostState.observe("main").differences.filter { $0.what.contains("is not owned by the server's user") } == [])
     }
 
     @Test func `an inventory change cannot take over a running adopted member`() throws {
@@ -99,7 +99,7 @@ import Testing
     @Test func `a configuration file is parsed as etcd parses it`() throws {
         let text = "name: kv1\nlisten-client-urls: https://a:1\nclient-transport-security:\n  cert-file: /a\n  client-cert-auth: true\n"
         #expect(
-            try AdoptionHostCommand.settings(Array(text.utf8)) == [
+            try HostAdoptionSubcommand.settings(Array(text.utf8)) == [
                 "name": "kv1", "listen-client-urls": "https://a:1", "client-transport-security.cert-file": "/a",
                 "client-transport-security.client-cert-auth": "true",
             ])

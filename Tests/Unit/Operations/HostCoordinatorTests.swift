@@ -25,12 +25,12 @@ import Testing
 
     private let directory = temporaryDirectory("coordinator")
     private let backend = RecordingBackend()
-    private let keeper: HostState
+    private let hostState: HostState
 
     init() throws {
-        keeper = HostState(
+        hostState = HostState(
             AgentPaths(root: directory), HostRecord(name: "kv1", address: "10.0.0.1", port: 2378), backend)
-        keeper.hostInventory = InventoryWatcher(path: directory + "/inventory.yaml")
+        hostState.hostInventory = InventoryWatcher(path: directory + "/inventory.yaml")
     }
 
     private func place(_ text: String, mode: UInt32 = 0o644) throws {
@@ -41,11 +41,11 @@ import Testing
 
     private func claim(
         _ text: String, _ id: String = "a", epoch: UInt64 = 1, by caller: String = "agent:kv2", owner: String? = nil,
-        kind: String = ReconcileOperation.kind, arguments: [String] = [], takeOver: Bool = false
+        kind: String = ReconcileOperationNames.kind, arguments: [String] = [], takeOver: Bool = false
     ) throws -> AgentPB.AcquireLockResponse {
         let operation = AgentPB.Operation(
             id: id, kind: kind, arguments: arguments, owner: owner ?? caller, epoch: epoch, inventory: text)
-        return try keeper.acquireLock(
+        return try hostState.acquireLock(
             AgentPB.AcquireLockRequest(cluster: "main", operation: operation, takeOver: takeOver), by: caller)
     }
 
@@ -54,16 +54,16 @@ import Testing
     }
 
     private func write(_ ledger: Ledger?, by caller: String = "agent:kv2") throws -> AgentPB.StepResponse {
-        try keeper.writeLedger(
+        try hostState.writeLedger(
             AgentPB.WriteLedgerRequest(header: header(), ledger: ledger?.json.text() ?? ""), by: caller)
     }
 
     private func render(_ text: String, by caller: String = "agent:kv2") throws -> AgentPB.StepResponse {
-        try keeper.render(AgentPB.RenderRequest(header: header(), inventory: text, host: "kv1"), by: caller)
+        try hostState.render(AgentPB.RenderRequest(header: header(), inventory: text, host: "kv1"), by: caller)
     }
 
     private func control(_ actions: [AgentPB.ControlRequest.Action], by caller: String = "agent:kv2") throws -> AgentPB.StepResponse {
-        try keeper.control(AgentPB.ControlRequest(header: header(), actions: actions), by: caller)
+        try hostState.control(AgentPB.ControlRequest(header: header(), actions: actions), by: caller)
     }
 
     /// Returns nil if the step was allowed.
@@ -139,17 +139,17 @@ import Testing
         let text = Self.text(1)
         try place(text)
         let operation = AgentPB.Operation(id: "a", kind: "apply", owner: "root@x", epoch: 1, inventory: text)
-        #expect(try keeper.acquireLock(AgentPB.AcquireLockRequest(cluster: "main", operation: operation), by: "operator").isGranted)
+        #expect(try hostState.acquireLock(AgentPB.AcquireLockRequest(cluster: "main", operation: operation), by: "operator").isGranted)
         let ledger = Ledger.pending(try inventory(text), token: "main-1")
         #expect(refusal { try write(ledger) } == .permissionDenied, "it is the operator's operation")
         #expect(try write(ledger, by: "operator").isChanged)
         #expect(try write(nil, by: "operator").isChanged)
         #expect(try claim(text, "b", epoch: 2).heldBy?.id == "a")
         #expect(try claim(text, "a", epoch: 2, takeOver: true).heldBy?.id == "a", "nor does an agent take it over")
-        _ = try keeper.releaseLock(AgentPB.ReleaseLockRequest(header: header(), state: "done"), by: "operator")
+        _ = try hostState.releaseLock(AgentPB.ReleaseLockRequest(header: header(), state: "done"), by: "operator")
         #expect(try claim(text, "a", epoch: 2).isGranted)
         let request = AgentPB.WriteLedgerRequest(header: header("a", 2), ledger: ledger.json.text())
-        #expect(refusal { try keeper.writeLedger(request, by: "agent:kv2") } == .permissionDenied)
+        #expect(refusal { try hostState.writeLedger(request, by: "agent:kv2") } == .permissionDenied)
     }
 
     @Test func `an agent that takes over an operation fences the previous one`() throws {
@@ -161,10 +161,10 @@ import Testing
         #expect(try claim(text, "b", epoch: 2, by: "agent:kv3", takeOver: true).isGranted)
         #expect(refusal { try control([.start]) } == .aborted)
         #expect(
-            refusal { try keeper.releaseLock(AgentPB.ReleaseLockRequest(header: header(), state: "done"), by: "agent:kv2") } == .aborted)
+            refusal { try hostState.releaseLock(AgentPB.ReleaseLockRequest(header: header(), state: "done"), by: "agent:kv2") } == .aborted)
         let end = AgentPB.ReleaseLockRequest(header: header("b", 2), state: "done")
-        #expect(refusal { try keeper.releaseLock(end, by: "agent:kv2") } == .permissionDenied)
-        #expect(try keeper.releaseLock(end, by: "agent:kv3").isChanged)
+        #expect(refusal { try hostState.releaseLock(end, by: "agent:kv2") } == .permissionDenied)
+        #expect(try hostState.releaseLock(end, by: "agent:kv3").isChanged)
     }
 
     @Test func `a running server needs a restart only when its settings have changed`() throws {
@@ -174,20 +174,20 @@ import Testing
         #expect(try write(try active(text)).isChanged)
         backend.process = 77
         #expect(try render(text).isChanged)
-        func needs() throws -> Bool { try keeper.observe("main").needsRestart }
+        func needs() throws -> Bool { try hostState.observe("main").needsRestart }
         #expect(try !needs(), "it was rendered before it was started")
         #expect(try control([.restart]).isChanged == false && backend.calls.isEmpty, "there is nothing to restart it for")
-        _ = try keeper.releaseLock(AgentPB.ReleaseLockRequest(header: header(), state: "done"), by: "agent:kv2")
+        _ = try hostState.releaseLock(AgentPB.ReleaseLockRequest(header: header(), state: "done"), by: "agent:kv2")
 
         func apply(_ text: String, _ epoch: UInt64, _ ledger: Ledger) throws {
             try place(text)
             #expect(try claim(text, epoch: epoch).isGranted)
             let header = header("a", epoch)
-            _ = try keeper.writeLedger(
+            _ = try hostState.writeLedger(
                 AgentPB.WriteLedgerRequest(header: header, ledger: ledger.json.text()), by: "agent:kv2")
             let request = AgentPB.RenderRequest(header: header, inventory: text, host: "kv1")
-            #expect(try keeper.render(request, by: "agent:kv2").isChanged)
-            _ = try keeper.releaseLock(AgentPB.ReleaseLockRequest(header: header, state: "done"), by: "agent:kv2")
+            #expect(try hostState.render(request, by: "agent:kv2").isChanged)
+            _ = try hostState.releaseLock(AgentPB.ReleaseLockRequest(header: header, state: "done"), by: "agent:kv2")
         }
         var ledger = try active(more)
         ledger.generation = 2
@@ -205,35 +205,35 @@ import Testing
     @Test func `operators may run any step, agents only steps of their own operation with an unchanged inventory`() throws {
         let text = Self.text(1)
         try place(text)
-        #expect(refusal { try keeper.mayStep(header(), by: "agent:kv2") } == .failedPrecondition, "nothing was claimed")
+        #expect(refusal { try hostState.mayStep(header(), by: "agent:kv2") } == .failedPrecondition, "nothing was claimed")
         #expect(try claim(text).isGranted)
-        #expect(refusal { try keeper.mayStep(header(), by: "agent:kv2") } == nil)
-        #expect(refusal { try keeper.mayStep(header(), by: "operator") } == nil)
-        #expect(refusal { try keeper.mayStep(header(), by: "agent:kv3") } == .permissionDenied)
-        #expect(refusal { try keeper.mayStep(nil, by: "agent:kv2") } == .invalidArgument)
-        #expect(refusal { try keeper.mayStep(header("b"), by: "agent:kv2") } == .aborted, "another operation")
-        #expect(refusal { try keeper.mayStep(header("a", 0), by: "agent:kv2") } == .aborted, "an epoch that is over")
+        #expect(refusal { try hostState.mayStep(header(), by: "agent:kv2") } == nil)
+        #expect(refusal { try hostState.mayStep(header(), by: "operator") } == nil)
+        #expect(refusal { try hostState.mayStep(header(), by: "agent:kv3") } == .permissionDenied)
+        #expect(refusal { try hostState.mayStep(nil, by: "agent:kv2") } == .invalidArgument)
+        #expect(refusal { try hostState.mayStep(header("b"), by: "agent:kv2") } == .aborted, "another operation")
+        #expect(refusal { try hostState.mayStep(header("a", 0), by: "agent:kv2") } == .aborted, "an epoch that is over")
         try place(Self.text(2))
-        #expect(refusal { try keeper.mayStep(header(), by: "agent:kv2") } == .permissionDenied)
+        #expect(refusal { try hostState.mayStep(header(), by: "agent:kv2") } == .permissionDenied)
         try place(text)
-        _ = try keeper.releaseLock(AgentPB.ReleaseLockRequest(header: header(), state: "done"), by: "agent:kv2")
-        #expect(refusal { try keeper.mayStep(header(), by: "agent:kv2") } == .aborted)
-        #expect(try FileSystem.exists(keeper.directories.audit("main")), "refusals are in the audit log")
+        _ = try hostState.releaseLock(AgentPB.ReleaseLockRequest(header: header(), state: "done"), by: "agent:kv2")
+        #expect(refusal { try hostState.mayStep(header(), by: "agent:kv2") } == .aborted)
+        #expect(try FileSystem.exists(hostState.directories.audit("main")), "refusals are in the audit log")
     }
 
     @Test func `an agent cannot install an uploaded binary`() throws {
         try place(Self.text(1))
         #expect(try claim(Self.text(1)).isGranted)
         let request = AgentPB.InstallReleaseRequest(header: header(), sha256: String(repeating: "a", count: 64))
-        #expect(refusal { try keeper.installRelease(request, by: "agent:kv2") } == .permissionDenied)
-        #expect(refusal { try keeper.installRelease(request) } == .failedPrecondition, "an operator may, once it was sent")
+        #expect(refusal { try hostState.installRelease(request, by: "agent:kv2") } == .permissionDenied)
+        #expect(refusal { try hostState.installRelease(request) } == .failedPrecondition, "an operator may, once it was sent")
     }
 
     /// Installs a binary that reports its version. Each call uses a new path with the same content.
     private func package(_ version: String) throws -> InstalledRelease {
         let path = "\(directory)/package-\(version)"
         try FileSystem.write(Array("#!/bin/sh\necho 'covey \(version) (etcd API 3.6.0)'\n".utf8), to: path, mode: 0o755)
-        return try keeper.releases.install(package: path, now: 1) { _ in }
+        return try hostState.releases.install(package: path, now: 1) { _ in }
     }
 
     @Test func `agents may activate only the packaged binary, operators any installed release, and a restart is then needed`() throws {
@@ -241,24 +241,24 @@ import Testing
         try place(text)
         #expect(try claim(text).isGranted)
         let (old, new) = (try package("1.2.3"), try package("1.2.4"))
-        keeper.packagedBinary = "\(directory)/package-1.2.4"
+        hostState.packagedBinary = "\(directory)/package-1.2.4"
         func activate(_ release: String, by caller: String = "agent:kv2") throws -> AgentPB.StepResponse {
-            try keeper.activateRelease(AgentPB.ActivateReleaseRequest(header: header(), release: release), by: caller)
+            try hostState.activateRelease(AgentPB.ActivateReleaseRequest(header: header(), release: release), by: caller)
         }
         var unit = AgentPB.UnitState(active: "active", mainProcess: getpid())
-        #expect(!keeper.cluster("main").memberRelease.needsRestartForRelease(unit), "neither is in a slot")
+        #expect(!hostState.cluster("main").memberRelease.needsRestartForRelease(unit), "neither is in a slot")
         #expect(refusal { try activate(old.name) } == .permissionDenied, "not the package's")
         #expect(refusal { try activate("nowhere") } == .permissionDenied)
         #expect(refusal { try activate("") } == .permissionDenied, "nor back to what is in no slot")
-        #expect(keeper.cluster("main").memberRelease.activeRelease() == nil)
-        #expect(try activate(new.name).isChanged && keeper.cluster("main").memberRelease.activeRelease() == new.name)
-        #expect(keeper.cluster("main").memberRelease.needsRestartForRelease(unit), "what runs is not what is started next")
+        #expect(hostState.cluster("main").memberRelease.activeRelease() == nil)
+        #expect(try activate(new.name).isChanged && hostState.cluster("main").memberRelease.activeRelease() == new.name)
+        #expect(hostState.cluster("main").memberRelease.needsRestartForRelease(unit), "what runs is not what is started next")
         unit.mainProcess = 0
-        #expect(!keeper.cluster("main").memberRelease.needsRestartForRelease(unit), "what is started now runs it")
+        #expect(!hostState.cluster("main").memberRelease.needsRestartForRelease(unit), "what is started now runs it")
         #expect(try !activate(new.name).isChanged)
         #expect(try activate(old.name, by: "operator").isChanged)
         #expect(refusal { try activate("nowhere", by: "operator") } == .failedPrecondition)
-        #expect(keeper.linkTarget(keeper.directories.previousBinaryLink("main")) == keeper.releases.path(new))
+        #expect(hostState.linkTarget(hostState.directories.previousBinaryLink("main")) == hostState.releases.path(new))
     }
 
     @Test func `an agent activates system etcd or an uploaded binary only if the inventory specifies it`() throws {
@@ -267,11 +267,11 @@ import Testing
         #expect(try claim(installed).isGranted)
         let release = try package("1.2.3")
         func activate(_ release: String, _ epoch: UInt64 = 1) throws -> AgentPB.StepResponse {
-            try keeper.activateRelease(AgentPB.ActivateReleaseRequest(header: header("a", epoch), release: release), by: "agent:kv2")
+            try hostState.activateRelease(AgentPB.ActivateReleaseRequest(header: header("a", epoch), release: release), by: "agent:kv2")
         }
         #expect(refusal { try activate(release.name) } == .permissionDenied)
         #expect(try !activate("").isChanged)
-        _ = try keeper.releaseLock(AgentPB.ReleaseLockRequest(header: header(), state: "done"), by: "agent:kv2")
+        _ = try hostState.releaseLock(AgentPB.ReleaseLockRequest(header: header(), state: "done"), by: "agent:kv2")
         let named = Self.text(2) + "  server: {artifact: {file: /srv/covey, allowUnsigned: true}}\n"
         try place(named)
         #expect(try claim(named, epoch: 2).isGranted)

@@ -20,7 +20,7 @@ import Testing
 
     private let directory = temporaryDirectory("drift")
     private let backend = RecordingBackend()
-    private let keeper: HostState
+    private let hostState: HostState
     private let header = AgentPB.StepHeader(cluster: "main", operation: "a", epoch: 1)
     private var configuration: String { directory + "/etc/covey/main/server.yaml" }
     private var dropIn: String { directory + "/etc/systemd/system/covey-server@main.service.d/50-inventory.conf" }
@@ -28,14 +28,14 @@ import Testing
     /// A member that runs, with all its files.
     init() throws {
         backend.name = "systemd"
-        keeper = HostState(AgentPaths(root: directory), HostRecord(name: "kv1", address: "10.0.0.1", port: 2378), backend)
-        _ = try keeper.acquireLock(
+        hostState = HostState(AgentPaths(root: directory), HostRecord(name: "kv1", address: "10.0.0.1", port: 2378), backend)
+        _ = try hostState.acquireLock(
             AgentPB.AcquireLockRequest(cluster: "main", operation: AgentPB.Operation(id: "a", kind: "apply", epoch: 1)))
         let inventory = try inventory(Self.text)
         var ledger = Ledger.pending(inventory, token: "main-1")
         ledger.state = .active
         for index in ledger.members.indices { ledger.members[index].wasStarted = true }
-        _ = try keeper.writeLedger(AgentPB.WriteLedgerRequest(header: header, ledger: ledger.json.text()))
+        _ = try hostState.writeLedger(AgentPB.WriteLedgerRequest(header: header, ledger: ledger.json.text()))
         try FileSystem.makeDirectories(directory + "/var/lib/covey/main/member/wal")
         try render()
         backend.process = 4711
@@ -44,11 +44,11 @@ import Testing
 
     @discardableResult
     private func render(_ text: String = text) throws -> AgentPB.StepResponse {
-        try keeper.render(AgentPB.RenderRequest(header: header, inventory: text, host: "kv1"))
+        try hostState.render(AgentPB.RenderRequest(header: header, inventory: text, host: "kv1"))
     }
 
     private func files(against text: String = "") throws -> [AgentPB.HostDifference] {
-        try keeper.observe("main", against: text).differences.filter { $0.kind == .file }
+        try hostState.observe("main", against: text).differences.filter { $0.kind == .file }
     }
 
     private func read(_ path: String) throws -> String { String(decoding: try FileSystem.read(path), as: UTF8.self) }
@@ -66,23 +66,23 @@ import Testing
         #expect(found.map(\.what) == ["/etc/covey/main/server.yaml"])
         #expect(found.first?.lines == ["- quota-backend-bytes: 7", "+ quota-backend-bytes: 8589934592"], "\(found)")
         #expect(found.first?.sentence == "/etc/covey/main/server.yaml differs in: quota-backend-bytes")
-        #expect(try !keeper.observe("main").needsRestart, "it began with what belongs there")
+        #expect(try !hostState.observe("main").needsRestart, "it began with what belongs there")
         #expect(try render().isChanged)
         #expect(try files() == [])
         #expect(try read(configuration) == good)
-        #expect(try !keeper.observe("main").needsRestart)
+        #expect(try !hostState.observe("main").needsRestart)
     }
 
     @Test func `a server started with an edited file needs a restart after the file is repaired`() throws {
         try write(try read(dropIn) + "LimitCORE=infinity\n", to: dropIn)
         backend.process = 4712
         #expect(try files().first?.lines == ["- [Service] LimitCORE=infinity"])
-        #expect(try keeper.observe("main").needsRestart)
+        #expect(try hostState.observe("main").needsRestart)
         try render()
         #expect(try files() == [])
-        #expect(try keeper.observe("main").needsRestart)
+        #expect(try hostState.observe("main").needsRestart)
         backend.process = 4713
-        #expect(try !keeper.observe("main").needsRestart)
+        #expect(try !hostState.observe("main").needsRestart)
     }
 
     @Test func `a missing file and an overriding unit are repaired without deleting anything`() throws {
@@ -105,14 +105,14 @@ import Testing
         let place = directory + "/etc/covey/main/server.d/10-site.yaml"
         try write("log-level: debug\npeer-transport-security:\n  allowed-cn: \"a b\"\n", to: place)
         #expect(try files().first?.lines.prefix(2) == ["- log-level: \"info\"", "+ log-level: debug"])
-        #expect(try keeper.observe("main").needsRestart)
+        #expect(try hostState.observe("main").needsRestart)
         try render()
         let written = try read(configuration)
         #expect(
             written.contains("log-level: debug\n") && !written.contains("log-level: \"info\"")
                 && written.contains("  allowed-cn: \"a b\"\n"))
         #expect(try files() == [])
-        let own = try keeper.observe("main").localSettings
+        let own = try hostState.observe("main").localSettings
         #expect(own == ["/etc/covey/main/server.d/10-site.yaml (log-level, peer-transport-security.allowed-cn)"])
 
         for (wrong, expected) in [
@@ -128,7 +128,7 @@ import Testing
         }
         // A file that the server itself would reject.
         try write("no-such-setting: 1\n", to: place)
-        keeper.validateConfiguration = {
+        hostState.validateConfiguration = {
             String(decoding: $0, as: UTF8.self).contains("no-such") ? "there is no setting no-such-setting" : nil
         }
         #expect(throws: GRPCStatus.self) { try render() }
@@ -137,7 +137,7 @@ import Testing
 
     @Test(.enabled(if: geteuid() == 0)) func `wrong file permissions and ownership are detected and repaired`() throws {
         let data = directory + "/var/lib/covey/main/member"
-        keeper.serverOwner = (4711, 4711)
+        hostState.serverOwner = (4711, 4711)
         try render()
         #expect(try files() == [])
         // Data restored by root with `cp -r`, and permissions restricted with `chmod -R`.
@@ -158,68 +158,68 @@ import Testing
     @Test func `an unreadable file is a finding until it is repaired`() throws {
         let note = directory + "/var/lib/covey/main/member/damaged"
         try FileSystem.makeDirectories(note)
-        let seen = try keeper.observe("main").problems
+        let seen = try hostState.observe("main").problems
         #expect(seen.map(\.name) == ["file.unreadable"] && seen[0].evidence.contains(note), "\(seen)")
         try FileSystem.removeEmptyDirectory(note)
-        #expect(try keeper.observe("main").problems == [])
+        #expect(try hostState.observe("main").problems == [])
     }
 
     @Test func `an unreadable operation record does not release the lock`() throws {
-        let record = keeper.directories.operation("main")
+        let record = hostState.directories.operation("main")
         try FileSystem.remove(record)
         try FileSystem.makeDirectories(record)
         let request = AgentPB.AcquireLockRequest(cluster: "main", operation: AgentPB.Operation(id: "other", kind: "apply", epoch: 99))
-        let error = #expect(throws: GRPCStatus.self) { try keeper.acquireLock(request, by: "operator") }
+        let error = #expect(throws: GRPCStatus.self) { try hostState.acquireLock(request, by: "operator") }
         #expect(error?.message.contains("read \(record)") == true)
-        #expect(try keeper.observe("main").problems.map(\.name) == ["file.unreadable"])
+        #expect(try hostState.observe("main").problems.map(\.name) == ["file.unreadable"])
     }
 
     @Test func `data that is older than the acknowledged writes is reported`() throws {
-        let hosted = keeper.cluster("main")
-        #expect(try keeper.observe("main").problems == [])
+        let hosted = hostState.cluster("main")
+        #expect(try hostState.observe("main").problems == [])
         try write("7\n", to: directory + "/var/lib/covey/main/member/fenced")
-        let seen = try keeper.observe("main").problems
+        let seen = try hostState.observe("main").problems
         #expect(seen.map(\.name) == ["data.old"] && seen[0].remedy.contains("covey recover plan"), "\(seen)")
-        hosted.health.logChanges(try keeper.observe("main"))
+        hosted.health.logChanges(try hostState.observe("main"))
         #expect(hosted.loggedFindings.contains("data.old"))
     }
 
     @Test func `a plan shows its changes in advance`() throws {
         let changed = Self.text + "  storage: {quota: 1GiB}\n"
         #expect(try files(against: changed).first?.lines == ["- quota-backend-bytes: 8589934592", "+ quota-backend-bytes: 1073741824"])
-        #expect(try keeper.observe("main", against: changed).needsRestart)
+        #expect(try hostState.observe("main", against: changed).needsRestart)
         #expect(try files() == [])
     }
 
     @Test func `drift of the unit and the certificates is detected`() throws {
-        let seen = try keeper.observe("main")
+        let seen = try hostState.observe("main")
         let what = Set(seen.differences.map(\.what))
         #expect(what.contains("the server unit is not enabled, so it will not start at boot"))
         #expect(what.contains("certificate server: is missing"), "\(what)")
         backend.process = 0
-        #expect(try keeper.observe("main").differences.map(\.what).contains("the server is stopped"))
+        #expect(try hostState.observe("main").differences.map(\.what).contains("the server is stopped"))
     }
 
     @Test func `missing data under a running server is logged once, and again when resolved`() throws {
         let data = directory + "/var/lib/covey/main/member"
-        #expect(try keeper.observe("main").problems == [])
+        #expect(try hostState.observe("main").problems == [])
         rename(data, data + ".away")
-        let seen = try keeper.observe("main")
+        let seen = try hostState.observe("main")
         #expect(seen.problems.map(\.name) == ["data.gone"] && seen.problems[0].evidence.contains("the server is still running"))
-        keeper.cluster("main").health.logChanges(seen)
-        #expect(keeper.cluster("main").loggedFindings.contains("data.gone") == true)
+        hostState.cluster("main").health.logChanges(seen)
+        #expect(hostState.cluster("main").loggedFindings.contains("data.gone") == true)
         rename(data + ".away", data)
-        keeper.cluster("main").health.logChanges(try keeper.observe("main"))
-        #expect(keeper.cluster("main").loggedFindings.contains("data.gone") == false)
+        hostState.cluster("main").health.logChanges(try hostState.observe("main"))
+        #expect(hostState.cluster("main").loggedFindings.contains("data.gone") == false)
     }
 
     @Test func `quarantined data is reported as missing only after the operation has ended`() throws {
         let data = directory + "/var/lib/covey/main/member"
         backend.process = 0
         rename(data, data + ".removed")
-        #expect(try keeper.observe("main").problems == [])
-        _ = try keeper.releaseLock(AgentPB.ReleaseLockRequest(header: header, state: "done"))
-        #expect(try keeper.observe("main").problems.map(\.name) == ["data.gone"])
+        #expect(try hostState.observe("main").problems == [])
+        _ = try hostState.releaseLock(AgentPB.ReleaseLockRequest(header: header, state: "done"))
+        #expect(try hostState.observe("main").problems.map(\.name) == ["data.gone"])
     }
 
     // MARK: Plans

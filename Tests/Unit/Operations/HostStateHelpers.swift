@@ -37,7 +37,7 @@ extension HostState {
     }
 
     func offerArtifact(_ request: AgentPB.PrepareUploadRequest) throws(GRPCStatus) -> AgentPB.PrepareUploadResponse {
-        try runStep(OfferReleaseStep.self, request, by: "operator")
+        try runStep(PrepareUploadStep.self, request, by: "operator")
     }
 
     func uploadArtifact(_ request: AgentPB.UploadReleaseRequest) throws(GRPCStatus) -> AgentPB.UploadReleaseResponse {

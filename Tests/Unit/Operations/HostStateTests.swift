@@ -51,17 +51,17 @@ final class RecordingBackend: ServiceBackend {
 
     private let directory = temporaryDirectory("host-state")
     private let backend = RecordingBackend()
-    private let keeper: HostState
+    private let hostState: HostState
     private let inventory: Inventory
 
     init() throws {
-        keeper = HostState(
+        hostState = HostState(
             AgentPaths(root: directory), HostRecord(name: "kv1", address: "10.0.0.1", port: 2378), backend)
         inventory = try InventoryFile.parse(Array(Self.text.utf8), "test").inventory
     }
 
     private func claim(_ id: String, _ epoch: UInt64, takeOver: Bool = false) throws -> AgentPB.AcquireLockResponse {
-        try keeper.acquireLock(
+        try hostState.acquireLock(
             AgentPB.AcquireLockRequest(
                 cluster: "main", operation: AgentPB.Operation(id: id, kind: "apply", epoch: epoch), takeOver: takeOver))
     }
@@ -71,11 +71,11 @@ final class RecordingBackend: ServiceBackend {
     }
 
     private func write(_ ledger: Ledger, _ id: String = "a", _ epoch: UInt64 = 1) throws -> AgentPB.StepResponse {
-        try keeper.writeLedger(AgentPB.WriteLedgerRequest(header: header(id, epoch), ledger: ledger.json.text()))
+        try hostState.writeLedger(AgentPB.WriteLedgerRequest(header: header(id, epoch), ledger: ledger.json.text()))
     }
 
     private func control(_ actions: [AgentPB.ControlRequest.Action]) throws -> AgentPB.StepResponse {
-        try keeper.control(AgentPB.ControlRequest(header: header("a", 1), actions: actions))
+        try hostState.control(AgentPB.ControlRequest(header: header("a", 1), actions: actions))
     }
 
     private func code(_ body: () throws -> some Any) -> GRPCCode? {
@@ -96,14 +96,14 @@ final class RecordingBackend: ServiceBackend {
         let ledger = Ledger.pending(inventory, token: "main-1")
         #expect(code { try write(ledger, "a", 1) } == .aborted)
         #expect(try write(ledger, "a", 2).isChanged)
-        _ = try keeper.releaseLock(AgentPB.ReleaseLockRequest(header: header("a", 2), state: "done"))
+        _ = try hostState.releaseLock(AgentPB.ReleaseLockRequest(header: header("a", 2), state: "done"))
         #expect(code { try write(ledger, "a", 2) } == .aborted)
         #expect(try claim("b", 3).isGranted)
     }
 
     @Test func `epochs survive a restart of the agent`() throws {
         #expect(try claim("a", 7).isGranted)
-        let again = HostState(keeper.directories, keeper.host, backend)
+        let again = HostState(hostState.directories, hostState.host, backend)
         let response = try again.acquireLock(
             AgentPB.AcquireLockRequest(
                 cluster: "main", operation: AgentPB.Operation(id: "b", kind: "x", epoch: 7), takeOver: true))
@@ -149,9 +149,9 @@ final class RecordingBackend: ServiceBackend {
         var encoder = WALEncoder()
         var head: [UInt8] = []
         WALEncoder.appendChecksum(0, to: &head)
-        encoder.append(LogIdentity(member: MemberID(member), cluster: ClusterID(cluster)), to: &head)
+        encoder.append(WALMemberIdentity(member: MemberID(member), cluster: ClusterID(cluster)), to: &head)
         try FileSystem.makeDirectories(directory + "/var/lib/covey/main/member/wal")
-        let name = SegmentName(sequence: 0, firstIndex: 0).description
+        let name = WALSegmentName(sequence: 0, firstIndex: 0).description
         try FileSystem.write(
             head + [UInt8](repeating: 0, count: 5000), to: directory + "/var/lib/covey/main/member/wal/" + name, mode: 0o600)
     }
@@ -182,31 +182,31 @@ final class RecordingBackend: ServiceBackend {
 
     @Test func `data is reported in the directory that a bootstrap would use, and where it cannot be ruled out`() throws {
         let wanted = Self.text + "  storage: {dataDir: /srv/kv}\n"
-        let member = keeper.directories.root + "/srv/kv/member"
-        #expect(try !keeper.observe("main", against: wanted).hasData)
+        let member = hostState.directories.root + "/srv/kv/member"
+        #expect(try !hostState.observe("main", against: wanted).hasData)
         try FileSystem.makeDirectories(member)
-        #expect(try keeper.observe("main", against: wanted).hasData)
+        #expect(try hostState.observe("main", against: wanted).hasData)
         // A link to itself fails with ELOOP, which root cannot override as it can permissions.
         try #require(rmdir(member) == 0 && symlink("member", member) == 0)
-        #expect(try keeper.observe("main", against: wanted).hasData)
+        #expect(try hostState.observe("main", against: wanted).hasData)
     }
 
     @Test func `deleted records are restored, discarded ones are not`() throws {
         _ = try claim("a", 1)
         let ledger = activeLedger()
         _ = try write(ledger)
-        _ = try keeper.render(AgentPB.RenderRequest(header: header("a", 1), inventory: Self.text, host: "kv1"))
+        _ = try hostState.render(AgentPB.RenderRequest(header: header("a", 1), inventory: Self.text, host: "kv1"))
         try putLog(0xa1, 0xc1)
         func forget(_ path: String) throws { try #require(rename(path, path + ".gone") == 0) }
-        try forget(keeper.directories.state)
-        #expect(keeper.clusters == ["main"])
-        #expect(try keeper.ledger("main") == ledger)
+        try forget(hostState.directories.state)
+        #expect(hostState.clusters == ["main"])
+        #expect(try hostState.ledger("main") == ledger)
         // If the copy is lost too, the ledger is rebuilt from the server's configuration, which lacks the other members' IDs.
-        try forget(keeper.directories.records("main"))
-        try forget(keeper.directories.ledgerCopy("main"))
-        let found = try keeper.ledger("main")
+        try forget(hostState.directories.records("main"))
+        try forget(hostState.directories.ledgerCopy("main"))
+        let found = try hostState.ledger("main")
         #expect(found?.token == "main-1" && found?.state == .active && found?.members.map(\.id) == ["00000000000000a1", "", ""])
-        let again = HostState(keeper.directories, keeper.host, backend)
+        let again = HostState(hostState.directories, hostState.host, backend)
         _ = try again.acquireLock(
             AgentPB.AcquireLockRequest(cluster: "main", operation: AgentPB.Operation(id: "a", kind: "apply", epoch: 1)))
         _ = try again.writeLedger(AgentPB.WriteLedgerRequest(header: header("a", 1)))
@@ -216,7 +216,7 @@ final class RecordingBackend: ServiceBackend {
     @Test func `remedies never advise moving data that a server is using`() throws {
         try putLog(0xa1, 0xc1)
         func advice() throws -> String {
-            let checks = try keeper.checks.describe(AgentPB.DescribeRequest(cluster: "main")).checks
+            let checks = try hostState.checks.describe(AgentPB.DescribeRequest(cluster: "main")).checks
             return try #require(checks.first { $0.name == "data.empty" }).remedy
         }
         #expect(try advice().contains("mv "))
@@ -229,7 +229,7 @@ final class RecordingBackend: ServiceBackend {
         try putData()
         backend.active = "active"
         func setAside() throws -> AgentPB.StepResponse {
-            try keeper.runStep(QuarantineDataStep.self, .init(header: header("a", 1), label: "removed"), by: "operator")
+            try hostState.runStep(QuarantineDataStep.self, .init(header: header("a", 1), label: "removed"), by: "operator")
         }
         #expect(code { try setAside() } == .failedPrecondition)
         backend.active = "inactive"
@@ -242,7 +242,7 @@ final class RecordingBackend: ServiceBackend {
         backend.name = "systemd"
         _ = try claim("a", 1)
         func render() throws {
-            _ = try keeper.render(AgentPB.RenderRequest(header: header("a", 1), inventory: Self.text, host: "kv1"))
+            _ = try hostState.render(AgentPB.RenderRequest(header: header("a", 1), inventory: Self.text, host: "kv1"))
         }
         var ledger = Ledger.pending(inventory, token: "main-1")
         _ = try write(ledger)
@@ -258,7 +258,7 @@ final class RecordingBackend: ServiceBackend {
         backend.name = "systemd"
         _ = try claim("a", 1)
         func render() throws {
-            _ = try keeper.render(AgentPB.RenderRequest(header: header("a", 1), inventory: Self.text, host: "kv1"))
+            _ = try hostState.render(AgentPB.RenderRequest(header: header("a", 1), inventory: Self.text, host: "kv1"))
         }
         _ = try write(Ledger.pending(inventory, token: "main-1"))
         try render()
@@ -276,19 +276,19 @@ final class RecordingBackend: ServiceBackend {
     }
 
     @Test func `polling reloads stale units, but does not repeat a reload that had no effect`() throws {
-        keeper.cluster("main").server.reloadUnitsIfNeeded()
+        hostState.cluster("main").server.reloadUnitsIfNeeded()
         #expect(backend.reloads == 0)
         backend.isStale = true
-        keeper.cluster("main").server.reloadUnitsIfNeeded()
+        hostState.cluster("main").server.reloadUnitsIfNeeded()
         #expect(backend.reloads == 1 && !backend.isStale)
         backend.isStale = true
         backend.reloadHelps = false
-        for _ in 0..<3 { keeper.cluster("main").server.reloadUnitsIfNeeded() }
+        for _ in 0..<3 { hostState.cluster("main").server.reloadUnitsIfNeeded() }
         #expect(backend.reloads == 2)
         backend.isStale = false
-        keeper.cluster("main").server.reloadUnitsIfNeeded()
+        hostState.cluster("main").server.reloadUnitsIfNeeded()
         backend.isStale = true
-        for _ in 0..<3 { keeper.cluster("main").server.reloadUnitsIfNeeded() }
+        for _ in 0..<3 { hostState.cluster("main").server.reloadUnitsIfNeeded() }
         #expect(backend.reloads == 3, "once each time it was in order before")
     }
 
@@ -296,17 +296,17 @@ final class RecordingBackend: ServiceBackend {
         backend.name = "systemd"
         _ = try claim("a", 1)
         func render(_ text: String) throws {
-            _ = try keeper.render(AgentPB.RenderRequest(header: header("a", 1), inventory: text, host: "kv1"))
+            _ = try hostState.render(AgentPB.RenderRequest(header: header("a", 1), inventory: text, host: "kv1"))
         }
         _ = try write(Ledger.pending(inventory, token: "main-1"))
         try render(Self.text)
         backend.process = 4711
         let changed = Self.text + "  storage: {quota: 1GiB}\n"
-        #expect(try keeper.observe("main", against: changed).needsRestart, "a plan knows it before anything is written")
-        #expect(try !keeper.observe("main").needsRestart)
+        #expect(try hostState.observe("main", against: changed).needsRestart, "a plan knows it before anything is written")
+        #expect(try !hostState.observe("main").needsRestart)
         try render(changed)
-        #expect(try keeper.observe("main").needsRestart)
-        let again = HostState(keeper.directories, keeper.host, backend)
+        #expect(try hostState.observe("main").needsRestart)
+        let again = HostState(hostState.directories, hostState.host, backend)
         #expect(try again.observe("main").needsRestart)
         backend.process = 4712
         #expect(try !again.observe("main").needsRestart, "another process has read them")
@@ -315,7 +315,7 @@ final class RecordingBackend: ServiceBackend {
     @Test func `only the ledger decides whether a member bootstraps a new cluster`() throws {
         _ = try claim("a", 1)
         func render() throws -> String {
-            _ = try keeper.render(AgentPB.RenderRequest(header: header("a", 1), inventory: Self.text, host: "kv1"))
+            _ = try hostState.render(AgentPB.RenderRequest(header: header("a", 1), inventory: Self.text, host: "kv1"))
             return String(decoding: try FileSystem.read(directory + "/etc/covey/main/server.yaml"), as: UTF8.self)
         }
         #expect(code { try render() } == .failedPrecondition)
@@ -331,7 +331,7 @@ final class RecordingBackend: ServiceBackend {
         _ = try claim("a", 1)
         let file = directory + "/etc/covey/main/admitted-clients"
         func render() throws -> String {
-            _ = try keeper.render(AgentPB.RenderRequest(header: header("a", 1), inventory: Self.text, host: "kv1"))
+            _ = try hostState.render(AgentPB.RenderRequest(header: header("a", 1), inventory: Self.text, host: "kv1"))
             return String(decoding: try FileSystem.read(directory + "/etc/covey/main/server.yaml"), as: UTF8.self)
         }
         var ledger = Ledger.pending(inventory, token: "main-1")
@@ -339,34 +339,34 @@ final class RecordingBackend: ServiceBackend {
         #expect(try render().contains("client-admission-file: \"\(file)\""))
         #expect(String(decoding: try FileSystem.read(file), as: UTF8.self) == "root\ncovey-health\n")
         backend.process = 4711
-        keeper.cluster("main").admission.open(try keeper.ledger("main"))
+        hostState.cluster("main").admission.open(try hostState.ledger("main"))
         #expect(try FileSystem.exists(file), "it is not there yet")
         ledger.state = .active
         _ = try write(ledger)
         #expect(try FileSystem.exists(file), "an agent that is killed here")
-        keeper.cluster("main").admission.open(try keeper.ledger("main"))
+        hostState.cluster("main").admission.open(try hostState.ledger("main"))
         #expect(try !FileSystem.exists(file), "the agent lifts the restriction when it next observes the host")
         #expect(try !render().contains("client-admission-file"))
-        #expect(try !keeper.observe("main").needsRestart, "a running server sees for itself that it may open")
+        #expect(try !hostState.observe("main").needsRestart, "a running server sees for itself that it may open")
     }
 
     @Test func `no configuration is rendered for data of another engine`() throws {
         _ = try claim("a", 1)
         _ = try write(Ledger.pending(inventory, token: "main-1"))
         func render() throws -> AgentPB.StepResponse {
-            try keeper.render(AgentPB.RenderRequest(header: header("a", 1), inventory: Self.text, host: "kv1"))
+            try hostState.render(AgentPB.RenderRequest(header: header("a", 1), inventory: Self.text, host: "kv1"))
         }
         try FileSystem.makeDirectories(directory + "/var/lib/covey/main/member/snap")
         try FileSystem.write([], to: directory + "/var/lib/covey/main/member/snap/db", mode: 0o600)
         #expect(code { try render() } == .failedPrecondition)
-        #expect(try keeper.observe("main").engine == "etcd")
+        #expect(try hostState.observe("main").engine == "etcd")
         try FileSystem.write([], to: directory + "/var/lib/covey/main/member/covey.json", mode: 0o600)
         #expect(try render().isChanged)
     }
 
     @Test func `cluster names that would escape their directory are rejected`() {
         for name in ["", "..", "../etc", "a/b", "agent", "-x"] {
-            #expect(code { try keeper.observe(name) } == .invalidArgument, "\(name)")
+            #expect(code { try hostState.observe(name) } == .invalidArgument, "\(name)")
         }
     }
 }

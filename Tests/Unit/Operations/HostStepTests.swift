@@ -32,7 +32,7 @@ private func read(_ host: HostState, _ cluster: String) -> String {
     (try? FileSystem.read(file(host, cluster))).map { String(decoding: $0, as: UTF8.self) } ?? ""
 }
 
-private struct RememberStep: JSONCommandStep, HostStep {
+private struct RememberStep: JSONCommandStep, SynchronousStep {
     typealias Payload = Remember
 
     private let request: AuthorizedRequest<CommandRequest<Remember>>
@@ -80,30 +80,30 @@ private enum RememberRequest: JSONCommandQuery {
     static func facts(
         _ request: Remember, of cluster: String, _ caller: AuditCaller, _ agent: AgentService
     ) async throws(GRPCStatus) -> JSONValue {
-        try await agent.host(as: caller) { keeper in .bool(read(keeper, cluster) == request.word) }
+        try await agent.host(as: caller) { hostState in .bool(read(hostState, cluster) == request.word) }
     }
 }
 
 @Suite struct HostStepTests {
-    private let keeper: HostState
+    private let hostState: HostState
     private let header = AgentPB.StepHeader(cluster: "main", operation: "a", epoch: 1)
 
     init() throws {
-        keeper = HostState(
+        hostState = HostState(
             AgentPaths(root: temporaryDirectory("step")), HostRecord(name: "kv1", address: "10.0.0.1", port: 2378), RecordingBackend())
     }
 
     private func claim(epoch: UInt64 = 1, takeOver: Bool = false) throws {
         let operation = AgentPB.Operation(id: "a", kind: "apply", epoch: epoch)
-        #expect(try keeper.acquireLock(AgentPB.AcquireLockRequest(cluster: "main", operation: operation, takeOver: takeOver)).isGranted)
+        #expect(try hostState.acquireLock(AgentPB.AcquireLockRequest(cluster: "main", operation: operation, takeOver: takeOver)).isGranted)
     }
 
     private func remember(_ word: String, by caller: String = "operator") throws(GRPCStatus) -> CommandResponse {
-        try keeper.runStep(RememberStep.self, CommandRequest(Remember(word), header: header), by: caller)
+        try hostState.runStep(RememberStep.self, CommandRequest(Remember(word), header: header), by: caller)
     }
 
     private var phases: [String] {
-        ((try? StepJournal.tail(keeper.directories.journal("main"), 10)) ?? []).compactMap { line in
+        ((try? StepJournal.tail(hostState.directories.journal("main"), 10)) ?? []).compactMap { line in
             guard let json = try? JSONValue(parsing: line), json["step"]?.string == "remember" else { return nil }
             return json["phase"]?.string
         }
@@ -129,7 +129,7 @@ private enum RememberRequest: JSONCommandQuery {
         } catch { #expect(error.code == .permissionDenied) }
         try claim(epoch: 2, takeOver: true)
         #expect(throws: GRPCStatus.self, "the claim is another's") { try remember("salt") }
-        #expect(read(keeper, "main").isEmpty)
+        #expect(read(hostState, "main").isEmpty)
     }
 
     @Test func `a JSON command round-trips, and an invalid one is rejected`() throws {
@@ -141,13 +141,13 @@ private enum RememberRequest: JSONCommandQuery {
         try claim()
         var empty = CommandRequest<Remember>()
         empty.header = header
-        #expect(throws: GRPCStatus.self) { try keeper.runStep(RememberStep.self, empty, by: "operator") }
+        #expect(throws: GRPCStatus.self) { try hostState.runStep(RememberStep.self, empty, by: "operator") }
         #expect(phases == [], "nothing was begun")
     }
 
     @Test func `a long step does not block the host thread, and its result counts only while the lock is held`() async throws {
         try claim()
-        let service = AgentService(try EventLoop(), keeper)
+        let service = AgentService(try EventLoop(), hostState)
         service.begin()
         let caller = AuditCaller(name: "operator", address: "10.0.0.9")
         let header = header
@@ -175,8 +175,8 @@ private enum RememberRequest: JSONCommandQuery {
             status.record(.init("QUORUM", .passed, String(repeating: "x", count: 9_000)))
             return try #require(OperationStatus(status.json))
         }
-        func known() throws -> OperationStatus? { try keeper.observe("main").operation?.parsedStatus }
-        let hosted = keeper.cluster("main")
+        func known() throws -> OperationStatus? { try hostState.observe("main").operation?.parsedStatus }
+        let hosted = hostState.cluster("main")
         #expect(throws: GRPCStatus.self) { try hosted.updateProgress(try progress(1, "early"), from: "operator") }
         try claim()
         #expect(try known() == nil)
@@ -186,7 +186,7 @@ private enum RememberRequest: JSONCommandQuery {
         #expect(try known()?.checks.map(\.state) == [.passed] && known()?.checks.first?.details.count == 500)
         #expect(throws: GRPCStatus.self) { try hosted.updateProgress(try progress(3, "", of: "b"), from: "operator") }
         #expect(throws: GRPCStatus.self) { try hosted.updateProgress(try progress(3, "false"), from: "agent:kv2") }
-        _ = try keeper.releaseLock(AgentPB.ReleaseLockRequest(header: header, state: "done"), by: "operator")
+        _ = try hostState.releaseLock(AgentPB.ReleaseLockRequest(header: header, state: "done"), by: "operator")
         #expect(try known() == nil)
     }
 }

@@ -29,20 +29,20 @@ import Testing
     }
 
     /// `by`: the issuing CA. The default is the root CA.
-    private func notice(_ name: String, by issuer: CertificateAuthority? = nil) throws -> Ledger.Predecessor {
+    private func notice(_ name: String, by issuer: CertificateAuthority? = nil) throws -> Ledger.PreviousIncarnation {
         let key = try PrivateKey.generate()
         let profile = CertificateProfile(
             commonName: name, organizations: ["main"], usages: [.client], now: now, validitySeconds: 86_400)
         let leaf = try (issuer ?? ca).issue(profile, for: key)
         try FileSystem.write(key.pem, to: directory + "/own.key", mode: 0o600)
         try FileSystem.write(leaf.pem, to: directory + "/own.crt", mode: 0o644)
-        return try IncarnationRecord.signReplacement(
+        return try ClusterIncarnationRecord.signReplacement(
             "main-1", by: "main-2", cluster: "main", at: now + 60,
             TLSCredentials(trustedCA: "", certificate: directory + "/own.crt", key: directory + "/own.key"))
     }
 
-    private func signer(_ notice: Ledger.Predecessor, cluster: String = "main") -> String? {
-        IncarnationRecord.verifiedSigner(notice, cluster: cluster, ca: [ca.certificate])
+    private func signer(_ notice: Ledger.PreviousIncarnation, cluster: String = "main") -> String? {
+        ClusterIncarnationRecord.verifiedSigner(notice, cluster: cluster, ca: [ca.certificate])
     }
 
     @Test func `only operators can sign the replacement of an incarnation`() throws {
@@ -77,71 +77,72 @@ import Testing
 }
 
 @Suite struct StagedDataTests {
-    private static let spec = RebuildSpec(
+    private static let spec = ClusterRebuildSpec(
         host: "kv1", peerURL: "https://10.0.0.1:2380", token: "main-2", member: MemberID(7), cluster: ClusterID(9), ended: "main-1", bump: 1
     )
     private let header = AgentPB.StepHeader(cluster: "main", operation: "r", epoch: 1)
 
     /// Creates a host, optionally with a separate WAL directory.
     private func host(isLogElsewhere: Bool) throws -> (HostState, MemberDataPaths) {
-        let keeper = HostState(
+        let hostState = HostState(
             AgentPaths(root: temporaryDirectory("place")), HostRecord(name: "kv1", address: "10.0.0.1", port: 2378), RecordingBackend())
         let storage = isLogElsewhere ? "  storage: {walDir: /fast/main}\n" : ""
-        try FileSystem.makeDirectories(keeper.directories.configuration("main"))
+        try FileSystem.makeDirectories(hostState.directories.configuration("main"))
         try FileSystem.write(
-            Array("metadata: {name: main}\nspec:\n\(storage)  hosts: {kv1: 10.0.0.1}\n".utf8), to: keeper.directories.inventory("main"),
+            Array("metadata: {name: main}\nspec:\n\(storage)  hosts: {kv1: 10.0.0.1}\n".utf8), to: hostState.directories.inventory("main"),
             mode: 0o644)
         let operation = AgentPB.Operation(id: "r", kind: "recover", epoch: 1)
-        #expect(try keeper.acquireLock(AgentPB.AcquireLockRequest(cluster: "main", operation: operation)).isGranted)
-        let places = try MemberDataPaths("main", keeper)
+        #expect(try hostState.acquireLock(AgentPB.AcquireLockRequest(cluster: "main", operation: operation)).isGranted)
+        let places = try MemberDataPaths("main", hostState)
         #expect((places.wal != nil) == isLogElsewhere)
-        return (keeper, places)
+        return (hostState, places)
     }
 
     private func makeLog(_ directory: String, _ member: UInt64) throws {
         try FileSystem.makeDirectories(directory)
-        let identity = LogIdentity(member: MemberID(member), cluster: ClusterID(9))
-        try FileSystem.write(WALEncoder.firstSegment(identity), to: directory + "/\(SegmentName(sequence: 0, firstIndex: 0))", mode: 0o600)
+        let identity = WALMemberIdentity(member: MemberID(member), cluster: ClusterID(9))
+        try FileSystem.write(
+            WALEncoder.firstSegment(identity), to: directory + "/\(WALSegmentName(sequence: 0, firstIndex: 0))", mode: 0o600)
     }
 
-    private func put(_ keeper: HostState) throws(GRPCStatus) -> CommandResponse {
-        try keeper.runStep(
+    private func put(_ hostState: HostState) throws(GRPCStatus) -> CommandResponse {
+        try hostState.runStep(
             ActivateStagedDataStep.self, CommandRequest(ActivateStagedDataCommand(Self.spec), header: header), by: "operator")
     }
 
     @Test(arguments: [false, true])
     func `staged data is activated once, after the old data is quarantined`(isLogElsewhere: Bool) throws {
-        let (keeper, places) = try host(isLogElsewhere: isLogElsewhere)
-        #expect(throws: GRPCStatus.self) { try put(keeper) }
+        let (hostState, places) = try host(isLogElsewhere: isLogElsewhere)
+        #expect(throws: GRPCStatus.self) { try put(hostState) }
         try FileSystem.makeDirectories(places.stagedMember)
         try makeLog(places.stagedLog ?? places.stagedMember + "/wal", 7)
         try FileSystem.makeDirectories(places.member)
-        #expect(throws: GRPCStatus(.failedPrecondition, "the old data on kv1 has not been quarantined yet")) { try put(keeper) }
-        try keeper.move(places.member, to: places.data + "/aside")
-        #expect(try put(keeper).isChanged)
+        #expect(throws: GRPCStatus(.failedPrecondition, "the old data on kv1 has not been quarantined yet")) { try put(hostState) }
+        try hostState.move(places.member, to: places.data + "/aside")
+        #expect(try put(hostState).isChanged)
         #expect(try places.isActivated(Self.spec) && !places.isStaged(Self.spec))
-        #expect(try !put(keeper).isChanged)
+        #expect(try !put(hostState).isChanged)
         #expect(throws: GRPCStatus.self) {
-            try keeper.runStep(
+            try hostState.runStep(
                 DiscardStagedDataStep.self, CommandRequest(DiscardStagedDataCommand(Self.spec), header: header), by: "operator")
         }
     }
 
     @Test func `activation resumes after a crash between moving the data and the WAL`() throws {
-        let (keeper, places) = try host(isLogElsewhere: true)
+        let (hostState, places) = try host(isLogElsewhere: true)
         try FileSystem.makeDirectories(places.member)
         try makeLog(try #require(places.stagedLog), 7)
         #expect(try places.isPartlyActivated(Self.spec) && !places.isActivated(Self.spec))
-        #expect(try put(keeper).isChanged)
+        #expect(try put(hostState).isChanged)
         #expect(try places.isActivated(Self.spec))
     }
 
     @Test func `staged data of another attempt is discarded`() throws {
-        let (keeper, places) = try host(isLogElsewhere: false)
+        let (hostState, places) = try host(isLogElsewhere: false)
         try FileSystem.makeDirectories(places.stagedMember)
         try makeLog(places.stagedMember + "/wal", 8)
         #expect(try !places.isStaged(Self.spec))
-        let left = try keeper.runStep(
+        let left = try hostState.runStep(
             DiscardStagedDataStep.self, CommandRequest(DiscardStagedDataCommand(Self.spec), header: header), by: "operator")
         #expect(try left.evidence == "the staged data was moved aside" && !FileSystem.exists(places.staging))
     }

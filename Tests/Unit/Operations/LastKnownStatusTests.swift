@@ -24,7 +24,7 @@ import Testing
         var second = ["kv1": leading, "kv2": try Self.view(.healthy), "kv3": try Self.view(.unreachable("Connection refused"))]
         let ages = memory.fillInUnreachable(&second, 91_000_000_000)
         #expect(ages == ["kv3": 90] && second["kv3"]?.facts?.version == "3.5.21" && second["kv3"]?.isHealthy == false)
-        var evidence = ClusterReport.Evidence()
+        var evidence = ClusterReport.Observations()
         evidence.ages = ages
         evidence.units = ["kv3": "failed (exit 1)"]
         let report = ClusterReport(try inventory(threeHosts), evidence, second)

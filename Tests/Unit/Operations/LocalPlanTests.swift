@@ -13,7 +13,7 @@ import Testing
 @testable import Planner
 
 @Suite struct LocalPlanTests {
-    private typealias Found = LocalPlan.MemberData
+    private typealias Found = LocalClusterPlan.MemberData
 
     private func ledger(_ state: Ledger.State, started: [String] = ["m1", "m2", "m3"]) throws -> Ledger {
         var ledger = Ledger.pending(try inventory(threeMembers), token: "t-1")
@@ -22,24 +22,26 @@ import Testing
         return ledger
     }
 
-    private func found(_ names: String..., token: String = "t-1") -> [String: LocalPlan.MemberData] {
-        var all = ["m1", "m2", "m3"].reduce(into: [:]) { $0[$1] = LocalPlan.MemberData(hasData: false, token: nil) }
-        for name in names { all[name] = LocalPlan.MemberData(hasData: true, token: token) }
+    private func found(_ names: String..., token: String = "t-1") -> [String: LocalClusterPlan.MemberData] {
+        var all = ["m1", "m2", "m3"].reduce(into: [:]) { $0[$1] = LocalClusterPlan.MemberData(hasData: false, token: nil) }
+        for name in names { all[name] = LocalClusterPlan.MemberData(hasData: true, token: token) }
         return all
     }
 
-    private func refusal(_ ledger: Ledger?, _ found: [String: LocalPlan.MemberData], of yaml: String = threeMembers) throws -> String? {
+    private func refusal(_ ledger: Ledger?, _ found: [String: LocalClusterPlan.MemberData], of yaml: String = threeMembers) throws
+        -> String?
+    {
         let inventory = try inventory(yaml)
-        do throws(LocalPlan.Refusal) {
-            let plan = try LocalPlan.decide(inventory, ledger, found)
+        do throws(LocalClusterPlan.Refusal) {
+            let plan = try LocalClusterPlan.decide(inventory, ledger, found)
             Issue.record("decided: \(plan)")
             return nil
         } catch { return error.what }
     }
 
     @Test func `an empty directory leads to a bootstrap`() throws {
-        let plan = try LocalPlan.decide(inventory(threeMembers), nil, found())
-        #expect(plan == LocalPlan(kind: .bootstrap, members: ["m1", "m2", "m3"]))
+        let plan = try LocalClusterPlan.decide(inventory(threeMembers), nil, found())
+        #expect(plan == LocalClusterPlan(kind: .bootstrap, members: ["m1", "m2", "m3"]))
     }
 
     @Test func `data without a ledger is refused`() throws {
@@ -47,19 +49,19 @@ import Testing
     }
 
     @Test func `an active cluster starts with its data`() throws {
-        let plan = try LocalPlan.decide(inventory(threeMembers), ledger(.active), found("m1", "m2", "m3"))
-        #expect(plan == LocalPlan(kind: .start, members: ["m1", "m2", "m3"]))
+        let plan = try LocalClusterPlan.decide(inventory(threeMembers), ledger(.active), found("m1", "m2", "m3"))
+        #expect(plan == LocalClusterPlan(kind: .start, members: ["m1", "m2", "m3"]))
     }
 
     @Test func `a member that lost its data is not started empty`() throws {
-        let plan = try LocalPlan.decide(inventory(threeMembers), ledger(.active), found("m1", "m3"))
+        let plan = try LocalClusterPlan.decide(inventory(threeMembers), ledger(.active), found("m1", "m3"))
         #expect(plan.members == ["m1", "m3"] && plan.leftOut.map(\.name) == ["m2"])
     }
 
     @Test func `data of another incarnation is not started`() throws {
         var state = found("m1", "m2")
-        state["m3"] = LocalPlan.MemberData(hasData: true, token: "t-0")
-        let plan = try LocalPlan.decide(inventory(threeMembers), ledger(.active), state)
+        state["m3"] = LocalClusterPlan.MemberData(hasData: true, token: "t-0")
+        let plan = try LocalClusterPlan.decide(inventory(threeMembers), ledger(.active), state)
         #expect(plan.members == ["m1", "m2"] && plan.leftOut.first?.reason.contains("another cluster") == true)
     }
 
@@ -68,13 +70,13 @@ import Testing
     }
 
     @Test func `an interrupted bootstrap resumes if no data was lost`() throws {
-        #expect(try LocalPlan.decide(inventory(threeMembers), ledger(.pending), found("m1", "m2", "m3")).kind == .resume)
-        #expect(try LocalPlan.decide(inventory(threeMembers), ledger(.pending, started: []), found()).kind == .resume)
+        #expect(try LocalClusterPlan.decide(inventory(threeMembers), ledger(.pending), found("m1", "m2", "m3")).kind == .resume)
+        #expect(try LocalClusterPlan.decide(inventory(threeMembers), ledger(.pending, started: []), found()).kind == .resume)
     }
 
     @Test func `an interrupted bootstrap that lost data starts over`() throws {
-        let plan = try LocalPlan.decide(inventory(threeMembers), ledger(.pending), found("m1", "m3"))
-        #expect(plan == LocalPlan(kind: .restart(quarantine: ["m1", "m3"]), members: ["m1", "m2", "m3"]))
+        let plan = try LocalClusterPlan.decide(inventory(threeMembers), ledger(.pending), found("m1", "m3"))
+        #expect(plan == LocalClusterPlan(kind: .restart(quarantine: ["m1", "m3"]), members: ["m1", "m2", "m3"]))
     }
 
     @Test(arguments: [
@@ -92,7 +94,7 @@ import Testing
     }
 
     @Test func `changing a client port is not a membership change`() throws {
-        let plan = try LocalPlan.decide(
+        let plan = try LocalClusterPlan.decide(
             inventory(threeMembers.replacing("client: 3001", with: "client: 3009")), ledger(.active), found("m1", "m2", "m3"))
         #expect(plan.members.count == 3)
     }
@@ -139,7 +141,7 @@ import Testing
         var policy = RestartPolicy()
         let delays = (0..<9).map { _ in policy.delay(afterRun: 0) / 500_000_000 }
         #expect(delays == [1, 2, 4, 8, 16, 32, 60, 60, 60])
-        #expect(policy.delay(afterRun: RestartPolicy.goodRun) == RestartPolicy.firstDelay)
+        #expect(policy.delay(afterRun: RestartPolicy.stableRunNanoseconds) == RestartPolicy.firstDelay)
         #expect(policy.delay(afterRun: 0) == 2 * RestartPolicy.firstDelay)
     }
 }

@@ -63,40 +63,40 @@ import Testing
         time.now = start
         let time = time
         let base = base
-        func keeper(_ index: Int) -> HostState {
+        func hostState(_ index: Int) -> HostState {
             HostState(
                 AgentPaths(root: "\(base)/kv\(index)"), HostRecord(name: "kv\(index)", address: "10.0.0.\(index)", port: 2378),
                 Idle(), time: { time.now })
         }
-        (kv1, kv2) = (keeper(1), keeper(2))
+        (kv1, kv2) = (hostState(1), hostState(2))
         var ledger = Ledger.pending(inventory, token: "main-1")
         ledger.state = .active
-        for keeper in [kv1, kv2] {
-            try operation(keeper, 1) { header in
-                _ = try keeper.writeLedger(AgentPB.WriteLedgerRequest(header: header, ledger: ledger.json.text()))
-                _ = try keeper.render(AgentPB.RenderRequest(header: header, inventory: Self.text, host: keeper.host.name))
-                try certify(keeper, header)
+        for hostState in [kv1, kv2] {
+            try operation(hostState, 1) { header in
+                _ = try hostState.writeLedger(AgentPB.WriteLedgerRequest(header: header, ledger: ledger.json.text()))
+                _ = try hostState.render(AgentPB.RenderRequest(header: header, inventory: Self.text, host: hostState.host.name))
+                try certify(hostState, header)
             }
         }
         try operation(kv1, 2) { header in for role in IntermediateCAKind.allCases { try hand(role, header) } }
     }
 
-    private func operation(_ keeper: HostState, _ epoch: UInt64, _ body: (AgentPB.StepHeader) throws -> Void) throws {
+    private func operation(_ hostState: HostState, _ epoch: UInt64, _ body: (AgentPB.StepHeader) throws -> Void) throws {
         let operation = AgentPB.Operation(id: "a", kind: "apply", epoch: epoch)
-        _ = try keeper.acquireLock(AgentPB.AcquireLockRequest(cluster: "main", operation: operation))
+        _ = try hostState.acquireLock(AgentPB.AcquireLockRequest(cluster: "main", operation: operation))
         let header = AgentPB.StepHeader(cluster: "main", operation: "a", epoch: epoch)
         try body(header)
-        _ = try keeper.releaseLock(AgentPB.ReleaseLockRequest(header: header, state: "done"))
+        _ = try hostState.releaseLock(AgentPB.ReleaseLockRequest(header: header, state: "done"))
     }
 
-    private func certify(_ keeper: HostState, _ header: AgentPB.StepHeader) throws {
-        let host = try #require(caSet.inventory.hosts.first { $0.name == keeper.host.name })
-        let asked = try keeper.requestCertificates(
+    private func certify(_ hostState: HostState, _ header: AgentPB.StepHeader) throws {
+        let host = try #require(caSet.inventory.hosts.first { $0.name == hostState.host.name })
+        let asked = try hostState.requestCertificates(
             AgentPB.RequestCertificatesRequest(header: header, names: ["server", "peer", "client"]))
         let files = try asked.requests.map {
             AgentPB.CertificateFile(name: $0.name, pem: try caSet.issue($0.name, host, $0.pem).pem)
         }
-        _ = try keeper.installCertificates(
+        _ = try hostState.installCertificates(
             AgentPB.InstallCertificatesRequest(
                 header: header, certificates: files,
                 caBundles: CARole.allCases.map {
@@ -127,7 +127,7 @@ import Testing
     }
 
     private func request(_ kind: String, commonName: String) throws -> AgentPB.SigningRequestFile {
-        let csr = try SigningRequest.create(key: try PrivateKey.generate(), commonName: commonName)
+        let csr = try CertificateSigningRequest.create(key: try PrivateKey.generate(), commonName: commonName)
         return AgentPB.SigningRequestFile(name: kind, pem: csr.pem)
     }
 
@@ -135,7 +135,7 @@ import Testing
 
     @Test func `an intermediate CA key cannot create store users or operators`() throws {
         for role in IntermediateCAKind.allCases {
-            let path = "\(kv1.directories.caSet("main"))/\(role.rawValue)"
+            let path = "\(kv1.directories.intermediatesDirectory("main"))/\(role.rawValue)"
             let held = try CertificateAuthority(
                 certificate: Certificate.load(path + ".crt")[0], key: PrivateKey.load(path + ".key", mustBePrivate: true))
             let root = try #require(caSet.localCA(role)).certificate
@@ -144,7 +144,10 @@ import Testing
                     commonName: "root", organizations: organizations, usages: [.client], now: start, validitySeconds: 100)
                 profile.units = units
                 let leaf = try held.issue(profile, for: try PrivateKey.generate())
-                return (CertificateChain.verificationError([leaf, held.certificate], trusted: [root], usages: [.client], at: start), leaf)
+                return (
+                    CertificateChainVerifier.verificationError([leaf, held.certificate], trusted: [root], usages: [.client], at: start),
+                    leaf
+                )
             }
             #expect(try problem(["main"], []).0?.contains("permitted subtree") == true)
             #expect(try problem([], []).0?.contains("permitted subtree") == true)
@@ -152,7 +155,7 @@ import Testing
             let (reason, leaf) = try problem(["main"], [Certificate.hostUnit])
             #expect(reason == nil && leaf.units == [Certificate.hostUnit], "it is a host's, which servers take for no user")
         }
-        let held = kv1.cluster("main").intermediateIssuer.caSet()
+        let held = kv1.cluster("main").intermediateIssuer.intermediates()
         #expect(held.count == 3 && held.filter { !$0.problem.isEmpty }.isEmpty)
     }
 
@@ -235,7 +238,7 @@ import Testing
     }
 
     @Test func `an intermediate CA key stays on its host, and is deleted when the operator removes the CA`() throws {
-        let key = kv1.directories.caSet("main") + "/client.key"
+        let key = kv1.directories.intermediatesDirectory("main") + "/client.key"
         #expect(try FileSystem.readWithMode(key).mode & 0o777 == 0o600)
         #expect(try !PrivateKey.load(key).matches(caSet.clients.key), "the operator's key stays with the operator")
         #expect(try kv1.observe("main").intermediates.map(\.name) == ["client", "peer", "agent"])
@@ -253,7 +256,7 @@ import Testing
         let renewal = try #require(kv2.cluster("main").certificates.dueRenewal())
         let outsider = try CertificateAuthority.create(name: "main client CA", now: start, validitySeconds: 99 * Self.day)
         let me = caSet.inventory.hosts[1]
-        let forged: [(String, (CertificateKind, SigningRequest) throws -> Certificate)] = [
+        let forged: [(String, (CertificateKind, CertificateSigningRequest) throws -> Certificate)] = [
             (
                 "another CA",
                 { kind, request in
@@ -293,7 +296,7 @@ import Testing
         for (name, make) in forged {
             let files = try kv2.cluster("main").certificates.beginRenewal(renewal).map { file in
                 let kind = try #require(CertificateKind(rawValue: file.name))
-                return AgentPB.CertificateFile(name: file.name, pem: try make(kind, try SigningRequest(pem: file.pem)).pem)
+                return AgentPB.CertificateFile(name: file.name, pem: try make(kind, try CertificateSigningRequest(pem: file.pem)).pem)
             }
             #expect(
                 refusal { try kv2.cluster("main").certificates.activateCertificates(renewal, files) }?.code == .failedPrecondition,
@@ -318,11 +321,11 @@ import Testing
 
     private static let year: Int64 = 365 * day
 
-    private func enroll(_ keeper: HostState) throws {
-        let host = try #require(caSet.inventory.hosts.first { $0.name == keeper.host.name })
-        let join = JoinCommand(directories: keeper.directories)
+    private func enroll(_ hostState: HostState) throws {
+        let host = try #require(caSet.inventory.hosts.first { $0.name == hostState.host.name })
+        let join = JoinCommand(directories: hostState.directories)
         let request = try join.prepare(host.name)
-        try join.savePendingHost(keeper.host)
+        try join.savePendingHost(hostState.host)
         let root = caSet.agents.certificate
         _ = try join.installCertificate(
             certificate: try caSet.issueAgent(host, Array(request.utf8)).pem, ca: root.pem, pin: CAFingerprint.of(root),
@@ -377,7 +380,7 @@ import Testing
         time.now += 301
         #expect(kv2.identity.dueRenewal() != nil)
         let outsider = try CertificateAuthority.create(name: "main agent CA", now: start, validitySeconds: Self.year * 2)
-        let asked = try SigningRequest(pem: try kv2.identity.createCSR().pem)
+        let asked = try CertificateSigningRequest(pem: try kv2.identity.createCSR().pem)
         let forged = try outsider.issue(AgentIdentity.profile(caSet.inventory.hosts[1], "main", now: time.now), for: asked)
         #expect(refusal { try kv2.identity.install(forged.pem) } != nil)
         #expect(try Certificate.load(kv2.directories.certificate)[0].serial == before)

@@ -18,12 +18,12 @@ import Testing
 
 @Suite struct PeerAllowlistTests {
     private let directory = temporaryDirectory("acquaintance")
-    private let keeper: HostState
+    private let hostState: HostState
 
     init() throws {
-        keeper = HostState(
+        hostState = HostState(
             AgentPaths(root: directory), HostRecord(name: "kv1", address: "10.0.0.1", port: 2378), RecordingBackend())
-        keeper.hostInventory = InventoryWatcher(path: directory + "/inventory.yaml")
+        hostState.hostInventory = InventoryWatcher(path: directory + "/inventory.yaml")
     }
 
     private func place(_ hosts: String, _ server: String = "") throws {
@@ -48,7 +48,7 @@ import Testing
     }
 
     private func describe(_ binary: String, by caller: String, data: String = "") throws -> AgentPB.DescribeResponse {
-        try keeper.peerAllowlist.describe(AgentPB.DescribeRequest(dataDirectory: data, binary: binary), by: caller)
+        try hostState.peerAllowlist.describe(AgentPB.DescribeRequest(dataDirectory: data, binary: binary), by: caller)
     }
 
     @Test func `an agent may only probe binaries that an inventory on this host names`() throws {
@@ -67,18 +67,18 @@ import Testing
 
     @Test func `agents of hosts that are in no local inventory are rejected`() throws {
         #expect(
-            refusal { try keeper.peerAllowlist.authorize("agent:kv9") } == nil,
+            refusal { try hostState.peerAllowlist.authorize("agent:kv9") } == nil,
             "a host without an inventory allows no peer, and stores nothing")
         try place("kv1: 10.0.0.1, kv2: 10.0.0.2, kv3: 10.0.0.3")
-        #expect(refusal { try keeper.peerAllowlist.authorize("agent:kv3") } == nil)
+        #expect(refusal { try hostState.peerAllowlist.authorize("agent:kv3") } == nil)
         try place("kv1: 10.0.0.1, kv2: 10.0.0.2, kv4: 10.0.0.4")
-        #expect(refusal { try keeper.peerAllowlist.authorize("agent:kv3") } == .permissionDenied)
+        #expect(refusal { try hostState.peerAllowlist.authorize("agent:kv3") } == .permissionDenied)
         #expect(
-            refusal { try keeper.peerAllowlist.authorize("agent:kv4") } == nil
-                && refusal { try keeper.peerAllowlist.authorize("operator") } == nil)
+            refusal { try hostState.peerAllowlist.authorize("agent:kv4") } == nil
+                && refusal { try hostState.peerAllowlist.authorize("operator") } == nil)
         let (near, far) = (AgentPB.ProbeTarget(address: "10.0.0.2", port: 2380), AgentPB.ProbeTarget(address: "192.0.2.1", port: 22))
-        #expect(refusal { try keeper.peerAllowlist.authorize([near], by: "agent:kv2") } == nil)
-        #expect(refusal { try keeper.peerAllowlist.authorize([near, far], by: "agent:kv2") } == .permissionDenied)
+        #expect(refusal { try hostState.peerAllowlist.authorize([near], by: "agent:kv2") } == nil)
+        #expect(refusal { try hostState.peerAllowlist.authorize([near, far], by: "agent:kv2") } == .permissionDenied)
     }
 
     @Test(.enabled(if: geteuid() == 0))

@@ -73,12 +73,12 @@ import Testing
     }
 
     private func operation(
-        _ owner: String, kind: String = ReconcileOperation.kind, state: String = "open", epoch: UInt64 = 3, outcome: String = "",
-        inventory: String = "", isGivenUp: Bool = false
+        _ owner: String, kind: String = ReconcileOperationNames.kind, state: String = "open", epoch: UInt64 = 3, outcome: String = "",
+        inventory: String = "", isAborted: Bool = false
     ) -> AgentPB.Operation {
         AgentPB.Operation(
             id: "op-1", kind: kind, owner: owner, epoch: epoch, state: state, inventory: inventory, outcome: outcome,
-            isAborted: isGivenUp)
+            isAborted: isAborted)
     }
 
     @Test func `exactly one of several new hosts with the same inventory coordinates the bootstrap`() throws {
@@ -218,13 +218,13 @@ import Testing
         let given =
             "metadata: {name: main, generation: 1}\nspec: {storage: {quota: 1GiB}, hosts: {kv1: 10.0.0.1, kv2: 10.0.0.2, kv3: 10.0.0.3}, "
             + "tls: {peerCA: {key: {issuers: [kv1]}}, clientCA: {key: {issuers: [kv1]}}}}\n"
-        seen["kv3"]?.operation = operation("agent:kv1", state: "aborted", outcome: "by root@bastion", inventory: given, isGivenUp: true)
+        seen["kv3"]?.operation = operation("agent:kv1", state: "aborted", outcome: "by root@bastion", inventory: given, isAborted: true)
         #expect(text(decide("kv1", file, seen)).contains("op-1 was aborted by root@bastion"))
         seen["kv3"]?.operation = operation("agent:kv1", state: "aborted", outcome: "not granted by kv2", inventory: given)
         #expect(text(decide("kv1", file, seen)) == "conducts anew")
         let next = try Self.file(2, Self.three)
         seen = agents(next)
-        seen["kv3"]?.operation = operation("agent:kv1", state: "aborted", outcome: "by root@bastion", inventory: given, isGivenUp: true)
+        seen["kv3"]?.operation = operation("agent:kv1", state: "aborted", outcome: "by root@bastion", inventory: given, isAborted: true)
         #expect(text(decide("kv1", next, seen)) == "conducts anew", "another file is another matter")
         seen["kv2"]?.ledger = ledger(file)
         var foreign = ledger(file)

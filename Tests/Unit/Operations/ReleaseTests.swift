@@ -45,9 +45,9 @@ private func binary(_ directory: String, _ version: String = "1.2.3", padding: S
 
     @Test func `a public key is one line of text, and verifies only its own signatures`() throws {
         let key = try PrivateKey.generate(.ed25519)
-        let line = try PublicKeyText.text(key)
+        let line = try Ed25519PublicKeyEncoding.text(key)
         #expect(line.hasPrefix("ed25519:") && line.utf8.count == 52)
-        let back = try #require(PublicKeyText.key(line))
+        let back = try #require(Ed25519PublicKeyEncoding.key(line))
         let bytes = Array(good.text.utf8)
         let signature = try DetachedSignature.make(key, bytes)
         #expect(DetachedSignature.isValid(back, bytes, signature))
@@ -60,7 +60,7 @@ private func binary(_ directory: String, _ version: String = "1.2.3", padding: S
         #expect(!DetachedSignature.isValid(try PrivateKey.generate(.ed25519), bytes, signature))
         #expect(throws: PKIError.self) { try DetachedSignature.make(try PrivateKey.generate(), bytes) }
         for text in ["", "ed25519:", "ed25519:AAAA", "rsa:" + line.dropFirst(8), line + "AAAA"] {
-            #expect(PublicKeyText.key(text) == nil, "\(text)")
+            #expect(Ed25519PublicKeyEncoding.key(text) == nil, "\(text)")
         }
         #expect(SignatureFile.parse(Array(SignatureFile.text(signature).utf8)) == signature)
         #expect(SignatureFile.parse(Array(SignatureFile.text(signature).utf8) + [0x41]) == nil)
@@ -185,11 +185,11 @@ private func binary(_ directory: String, _ version: String = "1.2.3", padding: S
 @Suite struct HostReleaseTests {
     private let directory = temporaryDirectory("hostslots")
     private let backend = RecordingBackend()
-    private let keeper: HostState
+    private let hostState: HostState
     private let key: PrivateKey
 
     init() throws {
-        keeper = HostState(
+        hostState = HostState(
             AgentPaths(root: directory), HostRecord(name: "kv1", address: "10.0.0.1", port: 2378), backend, time: { 1_700_000_000 })
         key = try PrivateKey.generate(.ed25519)
     }
@@ -204,15 +204,15 @@ private func binary(_ directory: String, _ version: String = "1.2.3", padding: S
         let text = "metadata: {name: main}\nspec:\n\(server)  hosts: {kv1: 10.0.0.1, kv2: 10.0.0.2, kv3: 10.0.0.3}\n"
         _ = try InventoryFile.parse(Array(text.utf8), "test")
         let operation = AgentPB.Operation(id: "op-\(epoch)", kind: "apply", epoch: epoch, inventory: text)
-        #expect(try keeper.acquireLock(AgentPB.AcquireLockRequest(cluster: "main", operation: operation)).isGranted)
+        #expect(try hostState.acquireLock(AgentPB.AcquireLockRequest(cluster: "main", operation: operation)).isGranted)
     }
 
     private func end(_ epoch: UInt64) throws {
-        _ = try keeper.releaseLock(AgentPB.ReleaseLockRequest(header: header(epoch), state: "done"))
+        _ = try hostState.releaseLock(AgentPB.ReleaseLockRequest(header: header(epoch), state: "done"))
     }
 
     private func offer(_ epoch: UInt64, _ manifest: ArtifactManifest, _ signature: [UInt8]) throws -> AgentPB.PrepareUploadResponse {
-        try keeper.offerArtifact(
+        try hostState.offerArtifact(
             AgentPB.PrepareUploadRequest(header: header(epoch), manifest: Array(manifest.text.utf8), signature: signature))
     }
 
@@ -228,8 +228,8 @@ private func binary(_ directory: String, _ version: String = "1.2.3", padding: S
     @Test func `signer, version and platform are checked before the upload starts`() throws {
         let path = try binary(directory + "/made")
         let manifest = try ReleaseArtifact.describe(path)
-        let mine = try PublicKeyText.text(key)
-        let other = try PublicKeyText.text(try PrivateKey.generate(.ed25519))
+        let mine = try Ed25519PublicKeyEncoding.text(key)
+        let other = try Ed25519PublicKeyEncoding.text(try PrivateKey.generate(.ed25519))
         let cases: [(String, String, [UInt8], String)] = [
             ("nobody signed", "keys: {me: \"\(mine)\"}", [], "is not signed"),
             ("no key is trusted", "sha256: \(manifest.sha256)", try sign(manifest), "there are none"),
@@ -246,7 +246,7 @@ private func binary(_ directory: String, _ version: String = "1.2.3", padding: S
             #expect(message.contains("ARTIFACT: ") && message.contains(text), "\(what): \(message)")
             try end(epoch)
         }
-        #expect(try !FileSystem.exists(keeper.directories.versions), "nothing was taken")
+        #expect(try !FileSystem.exists(hostState.directories.versions), "nothing was taken")
         try claim(90, "allowUnsigned: true")
         var foreign = manifest
         foreign.platform = "linux/riscv64"
@@ -259,11 +259,11 @@ private func binary(_ directory: String, _ version: String = "1.2.3", padding: S
 
     @Test func `keys on the host are trusted too, and an invalid key file is reported`() throws {
         let manifest = try ReleaseArtifact.describe(try binary(directory + "/made"))
-        try FileSystem.makeDirectories(keeper.directories.releaseKeys)
-        try FileSystem.write(Array("rubbish\n".utf8), to: keeper.directories.releaseKeys + "/b.pub", mode: 0o644)
+        try FileSystem.makeDirectories(hostState.directories.releaseKeys)
+        try FileSystem.write(Array("rubbish\n".utf8), to: hostState.directories.releaseKeys + "/b.pub", mode: 0o644)
         try claim(1, "signer: release")
         #expect(refusal { try offer(1, manifest, try sign(manifest)) }.contains("b.pub"))
-        try FileSystem.write(key.publicPEM, to: keeper.directories.releaseKeys + "/release.pem", mode: 0o644)
+        try FileSystem.write(key.publicPEM, to: hostState.directories.releaseKeys + "/release.pem", mode: 0o644)
         #expect(try offer(1, manifest, try sign(manifest)).release.isEmpty)
     }
 
@@ -271,44 +271,44 @@ private func binary(_ directory: String, _ version: String = "1.2.3", padding: S
         let manifest = try ReleaseArtifact.describe(path)
         let offered = try offer(epoch, manifest, try sign(manifest))
         if offered.release.isEmpty {
-            _ = try keeper.uploadArtifact(
+            _ = try hostState.uploadArtifact(
                 AgentPB.UploadReleaseRequest(
                     header: header(epoch), sha256: manifest.sha256, offset: offered.received, data: try FileSystem.read(path)))
         }
-        return try keeper.installRelease(AgentPB.InstallReleaseRequest(header: header(epoch), sha256: manifest.sha256)).release
+        return try hostState.installRelease(AgentPB.InstallReleaseRequest(header: header(epoch), sha256: manifest.sha256)).release
     }
 
     private func activate(_ epoch: UInt64, _ release: String) throws -> AgentPB.StepResponse {
-        try keeper.activateRelease(AgentPB.ActivateReleaseRequest(header: header(epoch), release: release))
+        try hostState.activateRelease(AgentPB.ActivateReleaseRequest(header: header(epoch), release: release))
     }
 
     @Test func `activation switches one link, keeps the rollback target, and rejects a modified release`() throws {
-        try claim(1, "keys: {me: \"\(try PublicKeyText.text(key))\"}")
+        try claim(1, "keys: {me: \"\(try Ed25519PublicKeyEncoding.text(key))\"}")
         let a = try install(1, try binary(directory + "/made", "1.0.0"))
         let b = try install(1, try binary(directory + "/made", "1.1.0"))
-        #expect(keeper.cluster("main").memberRelease.activeRelease() == nil)
+        #expect(hostState.cluster("main").memberRelease.activeRelease() == nil)
         #expect(try activate(1, a).isChanged)
         #expect(try !activate(1, a).isChanged)
         #expect(try activate(1, b).evidence == "\(a) -> \(b)")
-        #expect(keeper.cluster("main").memberRelease.activeRelease() == b)
-        #expect(keeper.linkTarget(keeper.directories.previousBinaryLink("main")).contains(a))
+        #expect(hostState.cluster("main").memberRelease.activeRelease() == b)
+        #expect(hostState.linkTarget(hostState.directories.previousBinaryLink("main")).contains(a))
         #expect(throws: GRPCStatus.self) { try activate(1, "../../../bin") }
-        let release = try #require(try keeper.releases.release(a))
-        try FileSystem.write([UInt8](repeating: 0x20, count: Int(release.manifest.size)), to: keeper.releases.path(release), mode: 0o755)
+        let release = try #require(try hostState.releases.release(a))
+        try FileSystem.write([UInt8](repeating: 0x20, count: Int(release.manifest.size)), to: hostState.releases.path(release), mode: 0o755)
         #expect(refusal { try activate(1, a) }.contains("was modified"))
-        #expect(keeper.cluster("main").memberRelease.activeRelease() == b)
+        #expect(hostState.cluster("main").memberRelease.activeRelease() == b)
         #expect(try activate(1, "").isChanged)
-        #expect(keeper.cluster("main").memberRelease.activeRelease() == nil)
+        #expect(hostState.cluster("main").memberRelease.activeRelease() == nil)
     }
 
     @Test func `a rollback restores the previous rollback target until it is removed`() throws {
-        try claim(1, "keys: {me: \"\(try PublicKeyText.text(key))\"}")
+        try claim(1, "keys: {me: \"\(try Ed25519PublicKeyEncoding.text(key))\"}")
         let releases = try ["1.0.0", "1.1.0", "1.2.0"].map { try install(1, try binary(directory + "/made", $0)) }
         func lead(to release: String) throws -> CommandResponse {
-            try keeper.runStep(
+            try hostState.runStep(
                 SetRollbackTargetStep.self, CommandRequest(RollbackTargetCommand(to: release), header: header(1)), by: "operator")
         }
-        var former: String? { keeper.cluster("main").memberRelease.previousRelease() }
+        var former: String? { hostState.cluster("main").memberRelease.previousRelease() }
         for release in releases { _ = try activate(1, release) }
         #expect(former == releases[1])
         _ = try activate(1, releases[1])
@@ -319,38 +319,38 @@ private func binary(_ directory: String, _ version: String = "1.2.3", padding: S
         _ = try lead(to: releases[0])
         #expect(try lead(to: "").isChanged && former == nil)
         #expect(throws: GRPCStatus.self) {
-            try keeper.runStep(SetRollbackTargetStep.self, CommandRequest(RollbackTargetCommand(), header: header(1)), by: "agent:kv2")
+            try hostState.runStep(SetRollbackTargetStep.self, CommandRequest(RollbackTargetCommand(), header: header(1)), by: "agent:kv2")
         }
     }
 
     @Test func `a member does not start with a modified binary or one outside the release store`() throws {
-        try claim(1, "keys: {me: \"\(try PublicKeyText.text(key))\"}")
+        try claim(1, "keys: {me: \"\(try Ed25519PublicKeyEncoding.text(key))\"}")
         let name = try install(1, try binary(directory + "/made"))
         _ = try activate(1, name)
-        try keeper.cluster("main").memberRelease.verifyActiveBinary()
-        let release = try #require(try keeper.releases.release(name))
-        try FileSystem.write([UInt8](repeating: 0x20, count: Int(release.manifest.size)), to: keeper.releases.path(release), mode: 0o755)
-        #expect(refusal { try keeper.cluster("main").memberRelease.verifyActiveBinary() }.contains("was modified"))
-        try keeper.pointLink(keeper.directories.binaryLink("main"), to: "/bin/true")
-        #expect(refusal { try keeper.cluster("main").memberRelease.verifyActiveBinary() }.contains("not an installed release"))
+        try hostState.cluster("main").memberRelease.verifyActiveBinary()
+        let release = try #require(try hostState.releases.release(name))
+        try FileSystem.write([UInt8](repeating: 0x20, count: Int(release.manifest.size)), to: hostState.releases.path(release), mode: 0o755)
+        #expect(refusal { try hostState.cluster("main").memberRelease.verifyActiveBinary() }.contains("was modified"))
+        try hostState.pointLink(hostState.directories.binaryLink("main"), to: "/bin/true")
+        #expect(refusal { try hostState.cluster("main").memberRelease.verifyActiveBinary() }.contains("not an installed release"))
         let start = AgentPB.ControlRequest(header: header(1), actions: [.start])
-        #expect(throws: GRPCStatus.self) { try keeper.control(start) }
+        #expect(throws: GRPCStatus.self) { try hostState.control(start) }
         #expect(backend.calls.isEmpty)
     }
 
     @Test func `the packaged binary needs no signature but must match the inventory`() throws {
-        keeper.packagedBinary = try binary(directory + "/usr", "2.0.0")
+        hostState.packagedBinary = try binary(directory + "/usr", "2.0.0")
         try claim(1, "")
-        let release = try keeper.installRelease(AgentPB.InstallReleaseRequest(header: header(1))).release
-        #expect(try release.hasPrefix("2.0.0-") && keeper.releases.release(release)?.signer == "package")
-        #expect(try !keeper.installRelease(AgentPB.InstallReleaseRequest(header: header(1))).isChanged)
+        let release = try hostState.installRelease(AgentPB.InstallReleaseRequest(header: header(1))).release
+        #expect(try release.hasPrefix("2.0.0-") && hostState.releases.release(release)?.signer == "package")
+        #expect(try !hostState.installRelease(AgentPB.InstallReleaseRequest(header: header(1))).isChanged)
         // Packages replace files; what is in the slot stays as it was.
-        let path = keeper.packagedBinary
+        let path = hostState.packagedBinary
         try FileSystem.write(Array("#!/bin/sh\necho 'covey 2.1.0 (x)'\n".utf8), to: path, mode: 0o755)
-        try keeper.releases.check(try #require(try keeper.releases.release(release)))
-        #expect(try keeper.installRelease(AgentPB.InstallReleaseRequest(header: header(1))).release.hasPrefix("2.1.0-"))
+        try hostState.releases.check(try #require(try hostState.releases.release(release)))
+        #expect(try hostState.installRelease(AgentPB.InstallReleaseRequest(header: header(1))).release.hasPrefix("2.1.0-"))
         var seen = AgentPB.ObserveResponse()
-        keeper.cluster("main").memberRelease.describe(&seen)
+        hostState.cluster("main").memberRelease.describe(&seen)
         #expect(seen.releases.map(\.version).sorted() == ["2.0.0", "2.1.0"] && seen.activeRelease.isEmpty && seen.runningRelease.isEmpty)
     }
 
@@ -359,7 +359,7 @@ private func binary(_ directory: String, _ version: String = "1.2.3", padding: S
         let manifest = try ReleaseArtifact.describe(path)
         #expect(throws: GRPCStatus.self) { try offer(1, manifest, []) }
         #expect(throws: GRPCStatus.self) {
-            try keeper.uploadArtifact(AgentPB.UploadReleaseRequest(header: header(1), sha256: manifest.sha256, data: [1]))
+            try hostState.uploadArtifact(AgentPB.UploadReleaseRequest(header: header(1), sha256: manifest.sha256, data: [1]))
         }
         try claim(5, "allowUnsigned: true")
         #expect(throws: GRPCStatus.self) { try offer(4, manifest, []) }

@@ -30,7 +30,7 @@ import Testing
 
     @Test(arguments: ["three-node", "five-node-zones"]) func `a host's files match the golden files`(_ name: String) throws {
         let inventory = try example(name)
-        for file in HostFiles.all(inventory, inventory.hosts[0], identity(inventory)) {
+        for file in HostFileRenderer.all(inventory, inventory.hosts[0], identity(inventory)) {
             let last = file.path.split(separator: "/").last!
             #expect(Golden.difference("\(Self.data)/\(name)/\(last)", file.text) == nil)
         }
@@ -39,11 +39,11 @@ import Testing
     @Test(arguments: ["covey", "etcd"]) func `the unit starts the binary that the release link points to`(_ engine: String) throws {
         let text = "metadata: {name: main}\nspec: {server: {engine: \(engine)}, hosts: {kv1: 10.0.0.1}}\n"
         let inventory = try InventoryFile.parse(Array(text.utf8), "test").inventory
-        let lines = HostFiles.dropIn(inventory, binary: "/etc/covey/main/program").text.split(separator: "\n")
+        let lines = HostFileRenderer.dropIn(inventory, binary: "/etc/covey/main/program").text.split(separator: "\n")
         let wanted = engine == "covey" ? "program server --config-file" : "program --config-file"
         let start = "ExecStart=/etc/covey/main/\(wanted)=/etc/covey/%i/server.yaml"
         #expect(lines.filter { $0.hasPrefix("ExecStart=") } == ["ExecStart=", start[...]])
-        let without = HostFiles.dropIn(inventory, binary: nil).text
+        let without = HostFileRenderer.dropIn(inventory, binary: nil).text
         #expect(without.contains("ExecStart") == (engine == "etcd"))
     }
 
@@ -73,7 +73,7 @@ import Testing
     ) throws {
         let inventory = try example(name)
         for host in inventory.voters {
-            let settings = ServerSettings(inventory, host, identity(inventory), HostFiles.directories(inventory))
+            let settings = ServerSettings(inventory, host, identity(inventory), HostFileRenderer.directories(inventory))
             let fromWords = try configuration(settings.commandLine)
             let fromFile = try configuration(["--config-file=/c"], file: settings.configurationFile)
             #expect("\(fromFile)" == "\(fromWords)")
@@ -96,7 +96,7 @@ import Testing
         let binary = try #require(version == "3.5" ? ExternalTools.etcd35.map { $0 + "/etcd" } : ExternalTools.etcd34Server)
         let more = "  tuning: {corruptionCheck: 1h, watchProgress: 5s, ioThreads: 2}\n  storage: {walDir: /srv/wal}\n"
         let inventory = try upstream(more).inventory
-        let settings = ServerSettings(inventory, inventory.hosts[0], identity(inventory), HostFiles.directories(inventory))
+        let settings = ServerSettings(inventory, inventory.hosts[0], identity(inventory), HostFileRenderer.directories(inventory))
         // etcd parses all arguments before it prints its version.
         let read = Subprocess.run(binary, settings.commandLine + ["--version"])
         #expect(read.status == 0 && read.output.hasPrefix("etcd Version: \(version)"), "\(read.output)")
@@ -108,7 +108,8 @@ import Testing
         func file(_ more: String) throws -> String {
             let text = "metadata: {name: main}\nspec:\n  hosts: {kv1: 10.0.0.1}\n" + more
             let inventory = try InventoryFile.parse(Array(text.utf8), "c.yaml").inventory
-            return ServerSettings(inventory, inventory.hosts[0], identity(inventory), HostFiles.directories(inventory)).configurationFile
+            return ServerSettings(inventory, inventory.hosts[0], identity(inventory), HostFileRenderer.directories(inventory))
+                .configurationFile
         }
         #expect(try file("  tuning: {watchProgress: 5s}\n").contains("\nwatch-progress-notify-interval: 5000000000\n"))
         #expect(try !file("").contains("progress"))
@@ -120,7 +121,8 @@ import Testing
         func file(_ server: String) throws -> String {
             let text = "metadata: {name: main}\nspec:\n  server: {\(server)}\n  hosts: {kv1: 10.0.0.1}\n"
             let inventory = try InventoryFile.parse(Array(text.utf8), "c.yaml").inventory
-            return ServerSettings(inventory, inventory.hosts[0], identity(inventory), HostFiles.directories(inventory)).configurationFile
+            return ServerSettings(inventory, inventory.hosts[0], identity(inventory), HostFileRenderer.directories(inventory))
+                .configurationFile
         }
         let log = try configuration(["--config-file=/c"], file: file("accessLog: all, accessLogPrefixes: '/a/,/b/'")).accessLog
         #expect(log.output == "/var/log/covey/main/access.log" && log.filter.reads && log.filter.writes)
@@ -134,20 +136,20 @@ import Testing
 
     @Test func `the unit runs upstream etcd without a watchdog`() throws {
         let inventory = try upstream().inventory
-        let files = HostFiles.all(inventory, inventory.hosts[0], identity(inventory))
+        let files = HostFileRenderer.all(inventory, inventory.hosts[0], identity(inventory))
         let dropIn = try #require(files.first { $0.path.hasSuffix(".conf") }?.text)
         #expect(
             dropIn.contains(
                 "\nExecStart=\nExecStart=/usr/bin/etcd --config-file=/etc/covey/%i/server.yaml\nWatchdogSec=0\n"), "\(dropIn)")
         let bundled = try example("three-node")
-        #expect(!HostFiles.all(bundled, bundled.hosts[0], identity(bundled)).contains { $0.text.contains("ExecStart") })
+        #expect(!HostFileRenderer.all(bundled, bundled.hosts[0], identity(bundled)).contains { $0.text.contains("ExecStart") })
     }
 
     /// etcd 3.7 has renamed some settings, and no longer reads the old names.
     @Test func `later etcd releases get their own setting names`() throws {
         let text = "metadata: {name: main}\nspec: {server: {engine: etcd}, tuning: {watchProgress: 5s}, hosts: {kv1: 10.0.0.1}}\n"
         let inventory = try InventoryFile.parse(Array(text.utf8), "test").inventory
-        let directories = HostFiles.directories(inventory)
+        let directories = HostFileRenderer.directories(inventory)
         let early = ServerSettings(inventory, inventory.hosts[0], .existing(inventory), directories).configurationFile
         let late = ServerSettings(inventory, inventory.hosts[0], .existing(inventory), directories, names: .stable).configurationFile
         #expect(early.contains("experimental-watch-progress-notify-interval: 5000000000\n") && !early.contains("feature-gates"))
@@ -161,7 +163,7 @@ import Testing
         let text =
             "metadata: {name: main}\nspec: {tls: {clientCA: {mode: \(clients)}, peerCA: {mode: \(peers)}}, hosts: {kv1: 10.0.0.1}}\n"
         let inventory = try InventoryFile.parse(Array(text.utf8), "test").inventory
-        var directories = HostFiles.directories(inventory)
+        var directories = HostFileRenderer.directories(inventory)
         directories.revocations = "/etc/covey/main"
         let settings = ServerSettings(inventory, inventory.hosts[0], identity(inventory), directories)
         let read = try configuration(["--config-file=/c"], file: settings.configurationFile)
@@ -182,7 +184,7 @@ import Testing
 
     @Test func `without a token, rendered files never bootstrap a cluster`() throws {
         let inventory = try example("three-node")
-        let settings = ServerSettings(inventory, inventory.hosts[0], .existing(inventory), HostFiles.directories(inventory))
+        let settings = ServerSettings(inventory, inventory.hosts[0], .existing(inventory), HostFileRenderer.directories(inventory))
         #expect(settings.configurationFile.contains("initial-cluster-state: \"existing\"\n"))
         #expect(!settings.configurationFile.contains("token"))
     }

@@ -229,9 +229,9 @@ import Transport
             """#)
         let young = try counts("covey_prefix_written_bytes{prefix=\"/a/\"} 65536\n")
         #expect(
-            BusyPrefix.busiest(["kv1": young, "kv2": old, "kv3": young]) == [
-                BusyPrefix("", writtenBytes: 131_072, growthBytes: 65_536), BusyPrefix(#"/b\x00"/"#, writtenBytes: 65_536),
-                BusyPrefix("/a/", writtenBytes: 6_553_600, growthBytes: -131_072),
+            TopPrefix.busiest(["kv1": young, "kv2": old, "kv3": young]) == [
+                TopPrefix("", writtenBytes: 131_072, growthBytes: 65_536), TopPrefix(#"/b\x00"/"#, writtenBytes: 65_536),
+                TopPrefix("/a/", writtenBytes: 6_553_600, growthBytes: -131_072),
             ])
     }
 

@@ -41,7 +41,7 @@ import Testing
             _ = try command.installCertificate(
                 certificate: leaf.pem, ca: ca.pem, pin: CAFingerprint.of(ca), release: release)
             return nil
-        } catch let error as JoinCommand.Refused { return error.description }
+        } catch let error as JoinCommand.Refusal { return error.description }
     }
 
     @Test func `changing a host's CA requires a single-use token created on that host`() throws {
@@ -56,7 +56,7 @@ import Testing
         #expect(
             try enroll(second, release: "00000000." + String(repeating: "0", count: 32))?.contains("was not created on this host") == true)
         #expect(try FileSystem.read(directories.certificate) == before && directories.caIs(first))
-        #expect(throws: JoinCommand.Refused.self) { try TrustAnchorPin(directories).check(pin: "", release: "") }
+        #expect(throws: JoinCommand.Refusal.self) { try TrustAnchorPin(directories).check(pin: "", release: "") }
         let token = try tokens.create(for: "this host", lifetimeSeconds: 60, now: Int64(time(nil)))
         try TrustAnchorPin(directories).check(pin: "", release: token)
         #expect(try enroll(second, release: token) == nil && directories.caIs(second))
@@ -73,10 +73,10 @@ import Testing
     @Test func `an operator gets access without the CA keys, under a reserved name`() throws {
         let root = try ClusterCAs.creatingIfMissing(machine("a"), inventory)
         let theirs = machine("colleague")
-        var request = try OperatorGrant.request("alice", "main", theirs)
+        var request = try OperatorCertificateGrant.request("alice", "main", theirs)
         #expect(OperatorCSR(request.json) == request)
-        let grant = try OperatorGrant(request, by: root, seconds: 3600)
-        try #require(OperatorGrant(grant.json) == grant)
+        let grant = try OperatorCertificateGrant(request, by: root, seconds: 3600)
+        try #require(OperatorCertificateGrant(grant.json) == grant)
         try grant.accept(theirs)
         let identity = try CallerIdentity.ofOperator(theirs, inventory)
         #expect(identity.caSet == nil && !ClusterCAs.areOnThisMachine(theirs))
@@ -87,38 +87,38 @@ import Testing
         #expect(try root.issuedIndex.all(now: root.now).filter { $0.owner == "operator alice" }.count == 2)
         // The name in the request differs from the one in its CSR.
         request.name = "bob"
-        #expect(throws: PKIError.self) { try OperatorGrant(request, by: root, seconds: 3600) }
+        #expect(throws: PKIError.self) { try OperatorCertificateGrant(request, by: root, seconds: 3600) }
         #expect(throws: PKIError.self) { try grant.accept(machine("outsider")) }
     }
 
     @Test func `revocations persist, are listed once, and reach the servers' CRL files`() throws {
         var now: Int64 = 1_700_000_000
-        let keeper = HostState(
+        let hostState = HostState(
             directories, HostRecord(name: "kv1", address: "10.0.0.1", port: 2378), RecordingBackend(), time: { now })
-        _ = try keeper.acquireLock(
+        _ = try hostState.acquireLock(
             AgentPB.AcquireLockRequest(cluster: "main", operation: AgentPB.Operation(id: "a", kind: "members", epoch: 1)))
         func revoke(_ ca: String, _ serial: String, ends: Int64) throws -> AgentPB.StepResponse {
             let record = AgentPB.IssuedCertificate(ca: ca, serial: serial, owner: "kv3", notAfter: ends)
             let header = AgentPB.StepHeader(cluster: "main", operation: "a", epoch: 1)
-            return try keeper.runStep(RevokeCertificatesStep.self, .init(header: header, certificates: [record]), by: "operator")
+            return try hostState.runStep(RevokeCertificatesStep.self, .init(header: header, certificates: [record]), by: "operator")
         }
         #expect(try revoke("peer", "41aa", ends: now + 100).isChanged)
         #expect(try !revoke("peer", "41aa", ends: now + 100).isChanged)
         #expect(try revoke("agent", "42bb", ends: now + 1000).isChanged)
         #expect(throws: GRPCStatus.self) { try revoke("nobody", "42bb", ends: now + 1000) }
         #expect(throws: GRPCStatus.self) { try revoke("peer", "not a number", ends: now + 1000) }
-        let peers = keeper.directories.revokedList("main", .peer)
+        let peers = hostState.directories.revokedList("main", .peer)
         #expect(try RevocationList.load(peers).contains([0x41, 0xaa]) && RevocationList.load(peers).count == 1)
-        #expect(try RevocationList.load(keeper.directories.revokedList("main", .client)).isEmpty)
-        #expect(try RevocationList.load(keeper.directories.revokedIdentities).contains([0x42, 0xbb]))
-        #expect(try keeper.observe("main").revoked.map(\.serial) == ["41aa", "42bb"])
+        #expect(try RevocationList.load(hostState.directories.revokedList("main", .client)).isEmpty)
+        #expect(try RevocationList.load(hostState.directories.revokedIdentities).contains([0x42, 0xbb]))
+        #expect(try hostState.observe("main").revoked.map(\.serial) == ["41aa", "42bb"])
         // A line that a crash has truncated does not affect the others.
-        let index = IssuedCertificateIndex(keeper.directories.revoked("main"))
+        let index = IssuedCertificateIndex(hostState.directories.revoked("main"))
         try FileSystem.write(try FileSystem.read(index.path) + Array("{\"ca\":\"pe".utf8), to: index.path, mode: 0o600)
         #expect(try revoke("client", "43cc", ends: now + 1000).isChanged)
-        #expect(try keeper.cluster("main").revocations.all().map(\.serial) == ["41aa", "42bb", "43cc"])
+        #expect(try hostState.cluster("main").revocations.all().map(\.serial) == ["41aa", "42bb", "43cc"])
         now += 500
-        #expect(try keeper.cluster("main").revocations.all().map(\.serial) == ["42bb", "43cc"], "what has ended needs no list")
+        #expect(try hostState.cluster("main").revocations.all().map(\.serial) == ["42bb", "43cc"], "what has ended needs no list")
     }
 }
 

@@ -56,7 +56,7 @@ import Testing
     }
 
     @Test func `clock offsets exclude the round-trip time`() {
-        let slow = ClockReading(offset: 900_000_000, uncertainty: 600_000_000)
+        let slow = HostClockReading(offset: 900_000_000, uncertainty: 600_000_000)
         #expect(slow.difference(from: 0) == 300_000_000 && slow.difference(from: 2_000_000_000) == -500_000_000)
         #expect(slow.difference(from: 500_000_000) == 0)
     }

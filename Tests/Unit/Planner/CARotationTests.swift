@@ -36,7 +36,7 @@ import Testing
             case .activate: localCAs = LocalCAs(current: localCAs.next!, former: localCAs.current)
             case .reissue(let names): hosts[names[0]]?.issuers = [localCAs.current]
             case .wait: clients = []
-            case .retire: localCAs.former = nil
+            case .retire: localCAs.previous = nil
             case .done: break
             }
         }

@@ -65,7 +65,7 @@ import Testing
 
 @Suite struct CallCountsTests {
     @Test func `counts all calls and server-side failures`() {
-        let counts = CallCounts(
+        let counts = RPCCallCounts(
             page: """
                 # TYPE grpc_server_handled_total counter
                 grpc_server_handled_total{grpc_code="OK",grpc_method="Range",grpc_service="etcdserverpb.KV",grpc_type="unary"} 1.5e+06

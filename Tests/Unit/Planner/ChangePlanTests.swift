@@ -72,7 +72,7 @@ import Testing
         seen = self.seen(["kv1", "kv2", "kv3"])
         seen["kv4"]?.ledger = ledger(["kv4"], token: "main-0")
         #expect(refusal { try decide(seen) } == "LEDGER")
-        seen["kv4"]?.isVoid = true
+        seen["kv4"]?.isDiscarded = true
         #expect(try decide(seen).kind == .nothing)
     }
 

@@ -137,7 +137,7 @@ import Testing
     /// m2 was replaced by m4; the inventory was left as it was.
     private func replaced(_ views: [String: MemberView]) throws -> ClusterReport {
         let inventory = try inventory(Self.spare)
-        var evidence = ClusterReport.Evidence()
+        var evidence = ClusterReport.Observations()
         evidence.ledger = Ledger(
             cluster: "t", state: .active, token: "t-1", clusterID: "0a", generation: 4, digest: inventory.digest,
             members: ["m1", "m3", "m4"].map { .init(name: $0, peerURL: "https://10.0.0.\($0.dropFirst()):2380") })
@@ -153,7 +153,7 @@ import Testing
 
     @Test func `a member that is missing from the inventory is shown and counted`() throws {
         let inventory = try inventory("metadata: {name: t}\nspec: {hosts: {m1: 10.0.0.1, m3: 10.0.0.3}, policy: {evenVoters: true}}")
-        var evidence = ClusterReport.Evidence()
+        var evidence = ClusterReport.Observations()
         evidence.ledger = Ledger(
             cluster: "t", state: .active, token: "t-1", generation: 1, digest: inventory.digest,
             members: ["m1", "m3", "m4"].map { .init(name: $0, peerURL: "https://10.0.0.\($0.dropFirst()):2380") })
@@ -165,7 +165,7 @@ import Testing
 
     @Test func `the state is unknown if nothing is reachable`() throws {
         let inventory = try inventory(Self.spare)
-        var evidence = ClusterReport.Evidence()
+        var evidence = ClusterReport.Observations()
         evidence.allAgentsUnreachable = true
         let report = ClusterReport(inventory, evidence, ["m1": Self.silent, "m2": Self.silent, "m3": Self.silent])
         #expect(report.level == .unknown && report.exitCode == 14)
@@ -174,7 +174,7 @@ import Testing
     @Test func `a member with an unreachable agent makes the cluster degraded`() throws {
         let inventory = try inventory(Self.spare)
         func report(_ silent: Set<String>) -> ClusterReport {
-            let evidence = ClusterReport.Evidence(silentAgents: silent, isBlind: silent.count == 4)
+            let evidence = ClusterReport.Observations(unreachableAgents: silent, allAgentsUnreachable: silent.count == 4)
             return ClusterReport(inventory, evidence, ["m1": Self.leading, "m2": Self.good, "m3": Self.good])
         }
         #expect(report(["m4"]).level == .healthy && report(["m4"]).notes == ["the agent on m4 is unreachable"], "it has no member")
@@ -186,7 +186,7 @@ import Testing
 
     @Test func `applying an outdated inventory is not suggested`() throws {
         let inventory = try inventory(Self.spare)
-        var evidence = ClusterReport.Evidence()
+        var evidence = ClusterReport.Observations()
         evidence.ledger = Ledger(
             cluster: "t", state: .active, token: "t-1", generation: 9, digest: InventoryDigest(hex: "00"),
             members: ["m1", "m2", "m3"].map { .init(name: $0, peerURL: "https://10.0.0.\($0.dropFirst()):2380") })
@@ -201,7 +201,7 @@ import Testing
     @Test func `a slow disk puts the cluster at risk`() throws {
         let inventory = try inventory(Self.spare)
         func report(_ milliseconds: UInt64) -> ClusterReport {
-            var evidence = ClusterReport.Evidence()
+            var evidence = ClusterReport.Observations()
             evidence.syncTimes = ["m3": milliseconds * 1_000_000]
             return ClusterReport(inventory, evidence, ["m1": Self.leading, "m2": Self.good, "m3": Self.good])
         }
@@ -214,8 +214,8 @@ import Testing
 
     @Test func `host findings are a risk, while drift and local overrides are only reported`() throws {
         let inventory = try inventory(Self.spare)
-        func report(_ change: (inout ClusterReport.Evidence) -> Void) -> ClusterReport {
-            var evidence = ClusterReport.Evidence()
+        func report(_ change: (inout ClusterReport.Observations) -> Void) -> ClusterReport {
+            var evidence = ClusterReport.Observations()
             change(&evidence)
             return ClusterReport(inventory, evidence, ["m1": Self.leading, "m2": Self.good, "m3": Self.good])
         }
@@ -233,14 +233,14 @@ import Testing
         page.findings = []
         let differs = report { $0.add(["m2": page]) }
         #expect(differs.level == .healthy && differs.exitCode == 0 && differs.detailedExitCode == 10, "\(differs.text)")
-        let own = report { $0.ownSettings = ["m3": ["/etc/covey/t/server.d/a.yaml (log-level)"]] }
+        let own = report { $0.localSettings = ["m3": ["/etc/covey/t/server.d/a.yaml (log-level)"]] }
         #expect(own.level == .healthy && own.detailedExitCode == 0 && own.notes.first?.contains("m3 has local overrides") == true)
     }
 
     @Test func `a partial upgrade is reported with how to finish or revert it`() throws {
         let all = ["m1": Self.leading, "m2": Self.good, "m3": Self.good]
         func drift(_ releases: [String: String]) throws -> [String] {
-            var evidence = ClusterReport.Evidence()
+            var evidence = ClusterReport.Observations()
             evidence.releases = releases.mapValues { .init(runs: $0, next: $0) }
             return ClusterReport(try inventory(Self.spare), evidence, all).drift
         }

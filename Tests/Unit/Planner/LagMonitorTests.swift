@@ -31,8 +31,8 @@ import Testing
             return seen
         }
         let agents = [agent("kv1", 8), agent("kv2", 3), agent("kv4", 1), AgentPB.ObserveResponse()]
-        #expect(LagMonitor.stragglers(of: agents, among: ["kv1", "kv2"]).map(\.name) == ["kv2", "kv1"])
-        #expect(LagMonitor.stragglers(of: agents, among: ["kv3"]).isEmpty)
-        #expect(LagMonitor.stragglers(of: [agent("kv1", -90)], among: ["kv1"]).first?.seconds == 0, "negative ages are clamped")
+        #expect(LagMonitor.laggingVoters(of: agents, among: ["kv1", "kv2"]).map(\.name) == ["kv2", "kv1"])
+        #expect(LagMonitor.laggingVoters(of: agents, among: ["kv3"]).isEmpty)
+        #expect(LagMonitor.laggingVoters(of: [agent("kv1", -90)], among: ["kv1"]).first?.seconds == 0, "negative ages are clamped")
     }
 }

@@ -26,7 +26,7 @@ import Testing
     }
 
     @Test func `a certificate's age category by day`() {
-        let table: [(days: Int64, age: RenewalRules.Age)] = [
+        let table: [(days: Int64, age: RenewalRules.CertificateAge)] = [
             (-1, .fresh), (19, .fresh), (20, .due), (26, .due), (27, .ending), (29, .ending), (30, .expired), (99, .expired),
         ]
         for (days, age) in table { #expect(rules.age(0, 30 * Self.day, now: days * Self.day) == age, "\(days)") }

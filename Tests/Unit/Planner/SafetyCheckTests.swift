@@ -91,7 +91,7 @@ import Testing
         var facts = Self.facts()
         func caughtUp(_ context: SafetyCheckContext) -> SafetyCheckResult? { context.verdicts(facts).first { $0.check == .caughtUp } }
         #expect(try context().waits(facts).isEmpty)
-        facts.stragglers = [.init(name: "kv3", lag: 400, seconds: 3), .init(name: "kv1", lag: 300, seconds: 6)]
+        facts.laggingVoters = [.init(name: "kv3", lag: 400, seconds: 3), .init(name: "kv1", lag: 300, seconds: 6)]
         let wait = try #require(try context().waits(facts).first)
         #expect(wait.check == .caughtUp && wait.seconds == 7)
         #expect(wait.text == "kv3 was 400 entries behind 3 s ago; waiting 7 s for replication lag to settle")
@@ -102,13 +102,13 @@ import Testing
         var restart = try context()
         restart.restarting = "kv3"
         #expect(restart.waits(facts).map(\.seconds) == [4], "another one was behind, too")
-        facts.stragglers.removeLast()
+        facts.laggingVoters.removeLast()
         #expect(restart.waits(facts).isEmpty && caughtUp(restart)?.passes == true)
-        facts.stragglers = [.init(name: "kv2", lag: 400, seconds: 3)]
+        facts.laggingVoters = [.init(name: "kv2", lag: 400, seconds: 3)]
         #expect(try context().waits(facts).isEmpty, "it leaves")
-        facts.stragglers.append(.init(name: "kv3", lag: 300, seconds: 6))
+        facts.laggingVoters.append(.init(name: "kv3", lag: 300, seconds: 6))
         #expect(try context().waits(facts).map(\.seconds) == [4], "a leaving member does not mask another one's lag")
-        facts.stragglers = [.init(name: "kv3", lag: 400, seconds: 10)]
+        facts.laggingVoters = [.init(name: "kv3", lag: 400, seconds: 10)]
         #expect(try context().waits(facts).isEmpty && caughtUp(context())?.passes == true)
         facts.voters["kv3"]?.lag = 251
         #expect(try context().waits(facts).map(\.text) == ["kv3 is 251 entries behind; waiting 10 s for it to catch up"])
@@ -117,7 +117,7 @@ import Testing
         #expect(restart.waits(facts).isEmpty)
         facts.sinceElection = 4
         facts.voters["kv3"]?.lag = 0
-        facts.stragglers = [.init(name: "kv3", lag: 400, seconds: 0)]
+        facts.laggingVoters = [.init(name: "kv3", lag: 400, seconds: 0)]
         #expect(try context().waits(facts).map(\.seconds) == [26, 10], "both waits are reported")
     }
 
@@ -138,11 +138,11 @@ import Testing
         context.inventory = try inventory(
             "metadata: {name: main}\nspec:\n  backup: {targets: {near: /srv/backup}}\n  hosts: {kv1: 10.0.0.1, kv2: 10.0.0.2, kv3: 10.0.0.3}\n"
         )
-        let (schedule, start) = (try Schedule("hourly"), Moment(seconds: 1_797_595_200))
+        let (schedule, start) = (try BackupSchedule("hourly"), BackupTimestamp(seconds: 1_797_595_200))
         func passes(minutes: Int64) -> Bool? {
             var facts = Self.facts()
             let report = BackupReport(cluster: "main", since: start, written: start)
-            facts.backups = SafetyFacts.Backups(report, schedule, now: Moment(seconds: start.seconds + 60 * minutes))
+            facts.backups = SafetyFacts.Backups(report, schedule, now: BackupTimestamp(seconds: start.seconds + 60 * minutes))
             return context.verdicts(facts).first { $0.check == .backup }?.passes
         }
         #expect(passes(minutes: 59) == true && passes(minutes: 149) == true && passes(minutes: 151) == false)

@@ -10,7 +10,7 @@ import Testing
         ("safe\u{202e}txt.exe\u{2028}", "safe\\u202etxt.exe\\u2028", "safe\\u202etxt.exe\\u2028"),
     ])
     func `control characters are escaped, and a line stays one line`(_ text: String, _ whole: String, _ line: String) {
-        #expect(PrintableText.of(text) == whole)
-        #expect(PrintableText.line(text) == line)
+        #expect(ControlCharacterEscaping.of(text) == whole)
+        #expect(ControlCharacterEscaping.line(text) == line)
     }
 }

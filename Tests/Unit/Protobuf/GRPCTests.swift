@@ -7,15 +7,15 @@ import Testing
     @Test(arguments: [
         ("plain text", "plain text"), ("50% of é\n", "50%25 of %C3%A9%0A"), ("", ""), ("~ \u{7f}", "~ %7F"),
     ]) func `a message travels percent-encoded`(text: String, header: String) {
-        #expect(String(decoding: GRPCMessageText.encode(text), as: UTF8.self) == header)
-        #expect(GRPCMessageText.decode(Array(header.utf8)) == text)
+        #expect(String(decoding: GRPCMessageHeaderEncoding.encode(text), as: UTF8.self) == header)
+        #expect(GRPCMessageHeaderEncoding.decode(Array(header.utf8)) == text)
     }
 
     @Test(arguments: [
         ("100%", "100%"), ("%4", "%4"), ("%zz", "%zz"), ("%c3%a9", "é"), ("%ff", "\u{fffd}"), ("%2525", "%25"),
     ])
     func `an invalid escape is kept literally`(header: String, text: String) {
-        #expect(GRPCMessageText.decode(Array(header.utf8)) == text)
+        #expect(GRPCMessageHeaderEncoding.decode(Array(header.utf8)) == text)
     }
 
     @Test(arguments: [

@@ -145,7 +145,7 @@ import Testing
     @Test func `a chunked body is split into values`() throws {
         let body = Array(" {\"a\":\"}\\\"{\"}[1,[2]]\n\"x\" 12 true{}7".utf8)
         for step in 1...body.count {
-            var splitter = JSONSplitter()
+            var splitter = JSONStreamSplitter()
             var buffer: Bytes = []
             var values: [String] = []
             func drain(isLast: Bool) throws {

@@ -12,7 +12,7 @@ import Testing
         #expect(Hexadecimal.encode(put.encoded()) == Hexadecimal.encode(bytes))
         #expect(try InternalRaftRequest(decoding: bytes) == put)
         let view = try InternalRaftRequestView(decoding: bytes.rawSpan)
-        #expect(view.kindField == InternalRaftRequest.KindField.put)
+        #expect(view.kindField == InternalRaftRequest.RequestFieldNumber.put)
         #expect(view.requestID == 7_668_682_368_985_709_063)
         let body = try PutRequestView(decoding: view.body)
         #expect([UInt8](body.key) == [0x61])

@@ -17,7 +17,7 @@ import Testing
         whole.message(message)
         let bytes = message.encoded()
         for size in 1...max(1, bytes.count) {
-            var (json, text) = (StreamingJSONConverter(Message.descriptor), Bytes())
+            var (json, text) = (StreamingProtobufToJSON(Message.descriptor), Bytes())
             for start in stride(from: 0, to: bytes.count, by: size) {
                 text += try json.convert(bytes.rawSpan.extracting(start..<min(bytes.count, start + size)), isLast: false)
             }
@@ -45,7 +45,7 @@ import Testing
 
     @Test func `a message that ends too early is an error`() {
         let bytes = RangeResponse(kvs: Self.pairs).encoded()
-        var json = StreamingJSONConverter(RangeResponse.descriptor)
+        var json = StreamingProtobufToJSON(RangeResponse.descriptor)
         #expect(throws: WireError.truncated) { try json.convert(bytes.rawSpan.extracting(first: bytes.count - 1), isLast: true) }
     }
 }

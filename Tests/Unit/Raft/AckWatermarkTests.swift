@@ -9,15 +9,15 @@ struct AckWatermarkTests {
     private static let (one, two, three) = (ids[0], ids[1], ids[2])
 
     /// A member of three whose disk has entries 1...last of term 1, in term 2.
-    private static func restart(term: Term = 2, last: LogIndex = 3, vote: MemberID = one) -> RaftNode.Restart {
-        var restart = RaftNode.Restart()
+    private static func restart(term: Term = 2, last: LogIndex = 3, vote: MemberID = one) -> RaftNode.InitialState {
+        var restart = RaftNode.InitialState()
         restart.hardState = HardState(term: term, vote: vote, commit: 1)
         restart.entries = (1...last).map { Entry(term: 1, index: $0, kind: .normal, data: [1]) }
         restart.confState = ConfState(voters: ids)
         return restart
     }
 
-    private static func node(_ restart: RaftNode.Restart) -> RaftNode {
+    private static func node(_ restart: RaftNode.InitialState) -> RaftNode {
         RaftNode(settings: Settings(id: two), seed: 1, restart: restart)
     }
 

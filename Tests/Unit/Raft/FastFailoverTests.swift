@@ -10,7 +10,7 @@ struct FastFailoverTests {
 
     /// A member of three that follows `leader` in term 2.
     private static func follower(_ id: MemberID, of leader: MemberID, preVote: Bool = true) -> RaftNode {
-        var restart = RaftNode.Restart()
+        var restart = RaftNode.InitialState()
         restart.hardState = HardState(term: 2, vote: leader, commit: 0)
         restart.confState = ConfState(voters: ids)
         var settings = Settings(id: id)

@@ -10,7 +10,7 @@ struct ForwardingTests {
 
     /// Member 1 of three, that led term 2 and has just been asked for its vote in a transfer to member 2.
     private static func formerLeader() -> RaftNode {
-        var restart = RaftNode.Restart()
+        var restart = RaftNode.InitialState()
         restart.hardState = HardState(term: 2, vote: one, commit: 0)
         restart.confState = ConfState(voters: [one, two, three])
         var node = RaftNode(settings: Settings(id: one), seed: 1, restart: restart)

@@ -47,7 +47,7 @@ struct HostileMessageTests {
     }
 
     @Test func `a member does not follow a leader that lacks committed entries`() {
-        var restart = RaftNode.Restart()
+        var restart = RaftNode.InitialState()
         restart.hardState = HardState(term: 2, vote: .none, commit: 3)
         restart.entries = (1...3).map { Entry(term: 2, index: $0) }
         restart.confState = ConfState(voters: ids)
@@ -62,7 +62,7 @@ struct HostileMessageTests {
     }
 
     @Test func `a second leader of the same term is recognized by its entries`() {
-        var restart = RaftNode.Restart()
+        var restart = RaftNode.InitialState()
         restart.hardState = HardState(term: 2, vote: ids[0], commit: 2)
         restart.entries = [Entry(term: 2, index: 1), Entry(term: 2, index: 2, data: [1])]
         restart.confState = ConfState(voters: ids)
@@ -75,7 +75,7 @@ struct HostileMessageTests {
 
     @Test(arguments: [LogIndex(1), 2]) func `a probe is refused if the previous entry has other contents`(commit: LogIndex) {
         func member(_ id: MemberID, data: UInt8) -> RaftNode {
-            var restart = RaftNode.Restart()
+            var restart = RaftNode.InitialState()
             restart.hardState = HardState(term: 2, vote: .none, commit: commit)
             restart.entries = [Entry(term: 2, index: 1), Entry(term: 2, index: 2, data: [data])]
             restart.confState = ConfState(voters: ids)
@@ -99,7 +99,7 @@ struct HostileMessageTests {
         print("seed \(seed)")
         var random = SeededRandom(seed: seed)
         for _ in 0..<500 {
-            var restart = RaftNode.Restart()
+            var restart = RaftNode.InitialState()
             restart.confState = ConfState(voters: ids)
             var node = RaftNode(settings: Settings(id: ids[0]), seed: random.next(), restart: restart)
             for _ in 0..<100 {

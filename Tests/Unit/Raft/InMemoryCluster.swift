@@ -34,7 +34,7 @@ final class InMemoryCluster {
         var unsynced: [(ticket: WriteTicket, disk: Disk)] = []
 
         init(_ id: MemberID, _ disk: Disk) {
-            var restart = RaftNode.Restart()
+            var restart = RaftNode.InitialState()
             restart.hardState = disk.hardState
             restart.entries = disk.entries
             (restart.snapshotIndex, restart.snapshotTerm) = (disk.snapshot.metadata.index, disk.snapshot.metadata.term)

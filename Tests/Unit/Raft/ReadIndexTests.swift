@@ -9,7 +9,7 @@ struct ReadIndexTests {
 
     /// Member 1 of three, which leads and has committed an entry of its term.
     private func leader(_ sabotage: InjectedBugs = []) -> RaftNode {
-        var restart = RaftNode.Restart()
+        var restart = RaftNode.InitialState()
         restart.confState = ConfState(voters: [one, two, three])
         var settings = Settings(id: one)
         (settings.preVote, settings.injectedBugs) = (false, sabotage)

@@ -22,7 +22,7 @@ struct RuleTests {
 
     /// Member 1 of three, with these entries in its log.
     private static func member(_ sabotage: InjectedBugs, entries: [Term] = [], watermark: AckWatermark? = nil) -> RaftNode {
-        var restart = RaftNode.Restart()
+        var restart = RaftNode.InitialState()
         restart.hardState = HardState(term: 2, vote: .none, commit: 0)
         restart.ackWatermark = watermark
         restart.entries = entries.enumerated().map { Entry(term: $0.element, index: LogIndex($0.offset) + 1, data: [1]) }

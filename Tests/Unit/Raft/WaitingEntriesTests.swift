@@ -8,7 +8,7 @@ struct WaitingEntriesTests {
     private static let (one, two) = (MemberID(1), MemberID(2))
 
     private static func follower() -> RaftNode {
-        var restart = RaftNode.Restart()
+        var restart = RaftNode.InitialState()
         restart.hardState = HardState(term: 2, vote: two, commit: 0)
         restart.confState = ConfState(voters: [one, two])
         return RaftNode(settings: Settings(id: one), seed: 1, restart: restart)

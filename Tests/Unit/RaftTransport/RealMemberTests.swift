@@ -154,7 +154,7 @@ private final class Voter {
         }
         #expect(test.run { pages.count == 3 })
         #expect(pages.allSatisfy { if case .success(let page) = $0 { page.status == 200 } else { false } }, "\(pages)")
-        let direct = PeerFetch.wait(PeerRequest(["http://127.0.0.1:1", realURL], "/members"))
+        let direct = PeerHTTPClient.wait(PeerRequest(["http://127.0.0.1:1", realURL], "/members"))
         guard case .success(let members) = direct else {
             Issue.record("\(direct)")
             return

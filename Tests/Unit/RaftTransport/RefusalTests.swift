@@ -158,7 +158,7 @@ private func ask(_ test: TestLoop, _ member: TestMember, _ bytes: Bytes) -> Stri
         let member = try member(test)
         func post(_ message: Message) -> ParsedResponse {
             var bytes: Bytes = []
-            MessageCodec.append(message, to: &bytes)
+            RaftMessageCodec.append(message, to: &bytes)
             return ParsedResponse(ask(test, member, Probe(name: "", request: "POST /raft", body: bytes).bytes) ?? "")
         }
         let id = member.id

@@ -12,7 +12,7 @@ import RaftWire
 import Testing
 
 /// A database of random bytes.
-private final class RandomDatabase: DatabaseSource, @unchecked Sendable {
+private final class RandomDatabase: SnapshotDatabaseSource, @unchecked Sendable {
     // One thread of the transport's reads it.
     let byteCount: Int
     private let delivers: Int
@@ -52,17 +52,17 @@ private final class RandomDatabase: DatabaseSource, @unchecked Sendable {
 }
 
 /// The image of a small store, with the positions of its buckets.
-private final class Image: DatabaseSource, @unchecked Sendable {
+private final class Image: SnapshotDatabaseSource, @unchecked Sendable {
     // Changed before it is sent; then one thread of the transport's reads it.
     var bytes: Bytes
-    var trees: [BoltTree]?
+    var trees: [BoltBucketPageRange]?
     private var at = 0
     var byteCount: Int { bytes.count }
 
     init(records: Int, valueBytes: Int) {
         let keys = (0..<records).map { i in Bytes([UInt8(i >> 8), UInt8(i & 255)]) + Bytes("-rev".utf8) }
         let meta = (Bytes("consistent_index".utf8), Bytes([1, 2]))
-        var plan = BoltPlan()
+        var plan = BoltLayoutPlanner()
         plan.open("key")
         for key in keys { plan.add(keyBytes: key.count, valueBytes: valueBytes) }
         plan.open("meta")

@@ -11,14 +11,14 @@ import TestSupport
 import Testing
 import Transport
 
-final class TestMember: PeerTransportOwner {
+final class TestMember: PeerTransportDelegate {
     let id: MemberID
     private(set) var transport: PeerTransport!
     private(set) var port = 0
     var url: String { "\(scheme)://127.0.0.1:\(port)" }
     let scheme: String
     var messages: [Message] = []
-    var snapshots: [(message: Message, database: ReceivedDatabase)] = []
+    var snapshots: [(message: Message, database: ReceivedSnapshotDatabase)] = []
     var snapshotResults: [Bool] = []
     var unreachables: [MemberID] = []
     var gone: [MemberID] = []
@@ -46,7 +46,7 @@ final class TestMember: PeerTransportOwner {
         self.port = port == 0 ? freePort() : port
         settings.peerURLs = [url]
         transport = PeerTransport(
-            loop: loop, identity: LogIdentity(member: self.id, cluster: ClusterID(cluster)), settings: settings,
+            loop: loop, identity: WALMemberIdentity(member: self.id, cluster: ClusterID(cluster)), settings: settings,
             tlsServer: tlsServer, tlsClient: tlsClient, owner: self)
         transport.report = { [unowned self] _, text, fields in
             reports.append(text)
@@ -61,7 +61,7 @@ final class TestMember: PeerTransportOwner {
         onMessage(message)
     }
 
-    func receivedSnapshot(_ message: Message, _ database: ReceivedDatabase) { snapshots.append((message, database)) }
+    func receivedSnapshot(_ message: Message, _ database: ReceivedSnapshotDatabase) { snapshots.append((message, database)) }
     func unreachable(_ id: MemberID) { unreachables.append(id) }
     func gone(_ id: MemberID) { gone.append(id) }
     func snapshotSent(to id: MemberID, ok: Bool) { snapshotResults.append(ok) }
@@ -257,7 +257,7 @@ final class Relay {
 }
 
 /// A database of zeros.
-final class ZeroDatabase: DatabaseSource, @unchecked Sendable {
+final class ZeroDatabase: SnapshotDatabaseSource, @unchecked Sendable {
     // One thread of the transport's reads it.
     let byteCount: Int
     private var rest: Int

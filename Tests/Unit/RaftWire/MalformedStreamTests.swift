@@ -49,14 +49,14 @@ private func append(_ entries: [Entry], term: Term = 3, logTerm: Term = 3, index
             var bytes: Bytes = []
             MessageStreamEncoder.append(message, to: &bytes)
             #expect(feedMessages(bytes).messages == [message])
-            #expect(MessageCodec.size(message) == bytes.count - 8)
+            #expect(RaftMessageCodec.size(message) == bytes.count - 8)
         }
     }
 
     @Test func `zeros may be missing, unknown fields are skipped`() throws {
         // As 3.7 writes: only what is set; then vote (13), responses (14) and a field of the future.
         let bytes: Bytes = [0x08, 0x08, 0x10, 0x05, 0x18, 0x06, 0x68, 0x00, 0x72, 0x02, 0x08, 0x13, 0xfa, 0x01, 0x01, 0x00]
-        let message = try MessageCodec.decode(bytes.rawSpan)
+        let message = try RaftMessageCodec.decode(bytes.rawSpan)
         #expect(message == Message(.heartbeat, to: MemberID(5), from: MemberID(6)))
         #expect(feedMessages(framed([0x08, 0x08])).messages == [])
         #expect(feedMessages(framed([0x08, 0x08])).error == nil)
@@ -69,7 +69,7 @@ private func append(_ entries: [Entry], term: Term = 3, logTerm: Term = 3, index
         var foreign: [PeerWireError] = []
         var found: [Message] = []
         #expect(throws: Never.self) { try decoder.feed(bytes.rawSpan, foreign: { foreign.append($0) }) { found.append($0) } }
-        #expect(foreign == [0, 10, 19, 99].map { .foreignKind($0) })
+        #expect(foreign == [0, 10, 19, 99].map { .unknownMessageKind($0) })
         #expect(found.map(\.kind) == [.timeoutNow])
     }
 
@@ -92,7 +92,7 @@ private func append(_ entries: [Entry], term: Term = 3, logTerm: Term = 3, index
         #expect(feedAppends([1] + number(.max)).error == .tooLarge(.max, limit: AppendStreamDecoder.entriesMax))
         #expect(feedAppends([2] + number(1 << 21)).error == .tooLarge(1 << 21, limit: 1 << 20))
         #expect(feedAppends([2] + framed([0x08, 0x08])).error == .notAnAppend)
-        #expect(feedAppends([2] + framed([0x08, 0x63])).error == .foreignKind(0x63))
+        #expect(feedAppends([2] + framed([0x08, 0x63])).error == .unknownMessageKind(0x63))
         // The bound is on the frame, not on each entry.
         let half = Bytes(repeating: 0, count: 600 << 10)
         let entry: Bytes = [0x18, 0x01, 0x22, 0x80, 0xc0, 0x25] + half

@@ -92,7 +92,7 @@ func chunks(_ bytes: Bytes, seed: UInt64, max: Int) -> [Bytes] {
             if frame.content == "link" {
                 MessageStreamEncoder.appendLinkHeartbeat(to: &ours)
             } else {
-                MessageStreamEncoder.append(try MessageCodec.decode(Array(frame.bytes[8...]).rawSpan), to: &ours)
+                MessageStreamEncoder.append(try RaftMessageCodec.decode(Array(frame.bytes[8...]).rawSpan), to: &ours)
             }
             #expect(ours == frame.bytes)
         }
@@ -126,14 +126,14 @@ func chunks(_ bytes: Bytes, seed: UInt64, max: Int) -> [Bytes] {
         let body = RecordedFile.bytes("snapshot-post-\(version).bin")
         let length = body.prefix(8).reduce(0) { $0 << 8 | Int($1) }
         let bytes = Array(body[8..<8 + length])
-        let message = try MessageCodec.decode(bytes.rawSpan)
+        let message = try RaftMessageCodec.decode(bytes.rawSpan)
         #expect(message.kind == .snapshot)
         let snapshot = try #require(message.snapshot)
         #expect(snapshot.metadata.index > 0 && snapshot.metadata.confState.voters.count >= 1)
         #expect(snapshot.data.first == 0x7b)
-        #expect(MessageCodec.size(message) == bytes.count)
+        #expect(RaftMessageCodec.size(message) == bytes.count)
         var ours: Bytes = []
-        MessageCodec.append(message, to: &ours)
+        RaftMessageCodec.append(message, to: &ours)
         #expect(ours == bytes)
     }
 }

@@ -11,7 +11,7 @@ private let names = ["h1", "h2", "h3", "h4", "h5"]
 /// `h1` is member 1. `of`: how many voters there are.
 private func offlineState(
     _ number: Int, _ term: Term, _ index: LogIndex, of count: Int = 3, applied: LogIndex? = nil, vote: Int = 0, inTerm: Term? = nil,
-    acknowledged: [OfflineMemberState.Acknowledged] = [], isFenced: Bool = false, cluster: ClusterID = cluster
+    acknowledged: [OfflineMemberState.AckWatermark] = [], isFenced: Bool = false, cluster: ClusterID = cluster
 ) -> OfflineMemberState {
     let applied = applied ?? index
     return OfflineMemberState(
@@ -23,16 +23,18 @@ private func offlineState(
         acknowledged: acknowledged, isFenced: isFenced, changed: 1_797_616_000, bytes: 4096)
 }
 
-private func watermark(_ number: Int, _ term: Term, _ index: LogIndex, vote: Int = 0) -> OfflineMemberState.Acknowledged {
+private func watermark(_ number: Int, _ term: Term, _ index: LogIndex, vote: Int = 0) -> OfflineMemberState.AckWatermark {
     .init(member: MemberID(UInt64(number)), term: term, vote: MemberID(UInt64(vote)), end: .init(term: term, index: index))
 }
 
-private func running(_ name: String, _ offlineState: OfflineMemberState) -> VoterReport {
-    VoterReport(name: name, isRunning: true, offlineState: offlineState)
+private func running(_ name: String, _ offlineState: OfflineMemberState) -> VoterRecoveryState {
+    VoterRecoveryState(name: name, isRunning: true, offlineState: offlineState)
 }
-private func off(_ name: String, _ offlineState: OfflineMemberState) -> VoterReport { VoterReport(name: name, offlineState: offlineState) }
-private func away(_ name: String) -> VoterReport { VoterReport(name: name, hasAgent: false) }
-private func bare(_ name: String) -> VoterReport { VoterReport(name: name, problem: "its data is gone") }
+private func off(_ name: String, _ offlineState: OfflineMemberState) -> VoterRecoveryState {
+    VoterRecoveryState(name: name, offlineState: offlineState)
+}
+private func away(_ name: String) -> VoterRecoveryState { VoterRecoveryState(name: name, hasAgent: false) }
+private func bare(_ name: String) -> VoterRecoveryState { VoterRecoveryState(name: name, problem: "its data is gone") }
 
 @Suite struct `Recovery: assessment` {
     @Test func `a damaged store is not preferred, even with the longest log`() throws {
@@ -47,7 +49,7 @@ private func bare(_ name: String) -> VoterReport { VoterReport(name: name, probl
 
     struct Case: CustomTestStringConvertible, Sendable {
         var testDescription: String
-        var reports: [VoterReport]
+        var reports: [VoterRecoveryState]
         var verdict: RecoveryAssessment.Verdict
     }
 
@@ -78,7 +80,7 @@ private func bare(_ name: String) -> VoterReport { VoterReport(name: name, probl
             verdict: .lacks(1, of: [])),
         Case(
             testDescription: "a running member without an agent counts as present",
-            reports: [running("h1", offlineState(1, 3, 9)), VoterReport(name: "h2", hasAgent: false, isRunning: true), away("h3")],
+            reports: [running("h1", offlineState(1, 3, 9)), VoterRecoveryState(name: "h2", hasAgent: false, isRunning: true), away("h3")],
             verdict: .hasQuorum(start: [])),
         Case(testDescription: "everything is gone", reports: [bare("h1"), bare("h2"), bare("h3")], verdict: .noData),
         Case(
@@ -154,7 +156,7 @@ private func bare(_ name: String) -> VoterReport { VoterReport(name: name, probl
         lost: ["h2", "h3"], bump: 1_000_000_000, losses: ["Expected data loss: none."])
 
     @Test func `a plan is valid only while the hosts' data is unchanged`() {
-        func objection(_ reports: VoterReport...) -> String? { plan.objection(RecoveryAssessment(reports, cluster: cluster)) }
+        func objection(_ reports: VoterRecoveryState...) -> String? { plan.objection(RecoveryAssessment(reports, cluster: cluster)) }
         #expect(objection(running("h1", offlineState(1, 3, 9)), away("h2"), bare("h3")) == nil)
         #expect(objection(off("h1", offlineState(1, 3, 9)), away("h2"), away("h3")) == nil)
         let back = objection(running("h1", offlineState(1, 3, 9)), off("h2", offlineState(2, 3, 12)), away("h3"))

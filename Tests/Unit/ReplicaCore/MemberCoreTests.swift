@@ -17,7 +17,7 @@ private struct NoPasswords: PasswordHasher {
     private let id = MemberID(1), other = MemberID(2)
 
     private func raft(voters: [MemberID]) -> RaftNode {
-        var restart = RaftNode.Restart()
+        var restart = RaftNode.InitialState()
         restart.confState = ConfState(voters: voters)
         return RaftNode(settings: Raft.Settings(id: id), seed: 1, restart: restart)
     }
@@ -33,7 +33,7 @@ private struct NoPasswords: PasswordHasher {
         while let action = core.next() {
             switch action {
             case .persistFencing: done.append("silence")
-            case .followLeader(let leader):
+            case .leadershipChanged(let leader):
                 done.append("leader \(leader.leader)")
                 _ = core.leadershipChanged(leader)
             case .accept: done.append("accept")
@@ -66,7 +66,7 @@ private struct NoPasswords: PasswordHasher {
         let core = try core()
         core.raft.campaign()
         #expect(drive(core).last == "apply 1")
-        #expect(core.isEstablishedLeader && core.readsAtOnce)
+        #expect(core.isEstablishedLeader && core.canReadLocally)
         core.proposals.add(.init(data: put(1), started: 0))
         core.proposals.add(.init(data: put(2), started: 0))
         core.proposals.offer(to: &core.raft)
@@ -78,7 +78,7 @@ private struct NoPasswords: PasswordHasher {
         var raft = raft(voters: [id, other])
         raft.step(Message(.heartbeat, to: id, from: other, term: 7))
         while raft.hasReady { if let ticket = raft.ready().ticket { raft.persisted(through: ticket) } }
-        var proposals = WaitingProposals()
+        var proposals = ProposalQueue()
         proposals.add(.init(data: [1], started: 0, onlyIn: 6))
         proposals.add(.init(data: [2], started: 0))
         proposals.offer(to: &raft)
@@ -107,9 +107,9 @@ private struct NoPasswords: PasswordHasher {
         let core = try core()
         core.raft.campaign()
         _ = drive(core)
-        #expect(core.readsAtOnce)
+        #expect(core.canReadLocally)
         core.raft.proposeConfChange([1])
-        #expect(!core.readsAtOnce)
+        #expect(!core.canReadLocally)
     }
 
     @Test func `a refused membership change does not restart lease TTLs`() throws {

@@ -33,10 +33,11 @@ import Transport
 
         init(_ wanted: AccessLog.Filter) throws {
             loop = try EventLoop()
-            let boot = try BootDirectory(directory + "/data", wal: nil)
-            try boot.create(BootstrapCluster(token: "t", members: [("n", ["http://localhost:1"])], ownName: "n"))
+            let boot = try LockedDataDirectory(directory + "/data", wal: nil)
+            try boot.create(BootstrapClusterConfiguration(token: "t", members: [("n", ["http://localhost:1"])], ownName: "n"))
             member = try MemberBoot.open(
-                boot, settings: ReplicaServer.Settings(), parts: StateMachineInputs(hasher: NoPasswords(), signer: nil) { _ in }, loop: loop
+                boot, settings: ReplicaServer.Settings(), parts: StateMachineDependencies(hasher: NoPasswords(), signer: nil) { _ in },
+                loop: loop
             )
             var settings = AccessLog.Settings()
             settings.output = directory + "/access.log"
@@ -182,7 +183,7 @@ import Transport
     }
 
     @Test func `only other records refill the budget for refusals`() {
-        var budget = RefusalBudget(fileMegabytes: 1)
+        var budget = RejectedCallLogBudget(fileMegabytes: 1)
         func admitted() -> Int { (0..<10_000).count { _ in budget.admitRefusal(textBytes: 0) } }
         #expect(admitted() == 204)
         #expect(admitted() == 0)

@@ -12,13 +12,13 @@ import Testing
     private var file: String { directory + "/admitted" }
 
     @Test func `without an admission file every client is admitted`() {
-        #expect(ClientAdmission("").isOpen)
-        #expect(ClientAdmission("").admits(nil, from: "10.0.0.9"))
+        #expect(BootstrapClientAllowlist("").isOpen)
+        #expect(BootstrapClientAllowlist("").admits(nil, from: "10.0.0.9"))
     }
 
     @Test func `only listed and local clients are admitted until the file is removed`() throws {
         try FileSystem.write(Array("root\ncovey-health\n".utf8), to: file, mode: 0o644)
-        let admission = ClientAdmission(file)
+        let admission = BootstrapClientAllowlist(file)
         for (name, remote, gets) in [
             ("root", "10.0.0.9", true), ("covey-health", "10.0.0.9", true), ("kube-apiserver-etcd-client", "10.0.0.9", false),
             ("roo", "10.0.0.9", false), ("", "10.0.0.9", false), (nil, "10.0.0.9", false), (nil, "127.0.0.1", true), (nil, "::1", true),
@@ -36,6 +36,6 @@ import Testing
 
     @Test func `a file that cannot be read keeps others out`() throws {
         try FileSystem.makeDirectories(file)
-        #expect(!ClientAdmission(file).admits("root", from: "10.0.0.9"))
+        #expect(!BootstrapClientAllowlist(file).admits("root", from: "10.0.0.9"))
     }
 }

@@ -28,7 +28,7 @@ import Testing
             ], revision: 12)
         #expect(all.isFull)
         #expect(try all.cluster() == "b=http://10.0.0.2:1,c=http://10.0.0.3:1")
-        #expect([all.place(of: "b"), all.place(of: "c"), all.place(of: "a"), all.place(of: "d")] == [0, 1, 2, nil])
+        #expect([all.position(of: "b"), all.position(of: "c"), all.position(of: "a"), all.position(of: "d")] == [0, 1, 2, nil])
         #expect(!seen(2, ["a=http://a:1"]).isFull)
     }
 

@@ -18,19 +18,20 @@ import Testing
     /// Starts the member, proposes `data` without validation, and returns why the member stopped.
     private func run(_ directory: String, proposing data: Bytes?) throws -> (reason: String, needsHelp: Bool, applied: LogIndex) {
         let loop = try EventLoop()
-        let boot = try BootDirectory(directory + "/data", wal: nil)
+        let boot = try LockedDataDirectory(directory + "/data", wal: nil)
         if boot.isNew {
-            try boot.create(BootstrapCluster(token: "t", members: [(name: "m", peerURLs: ["http://127.0.0.1:1"])], ownName: "m"))
+            try boot.create(
+                BootstrapClusterConfiguration(token: "t", members: [(name: "m", peerURLs: ["http://127.0.0.1:1"])], ownName: "m"))
         }
         let member = try MemberBoot.open(
-            boot, settings: ReplicaServer.Settings(), parts: StateMachineInputs(hasher: NoHashes(), signer: nil) { _ in }, loop: loop)
+            boot, settings: ReplicaServer.Settings(), parts: StateMachineDependencies(hasher: NoHashes(), signer: nil) { _ in }, loop: loop)
         var reason = ""
         member.onHalt = {
             reason = $0
             loop.stop()
         }
         member.start(nil)
-        if let data { member.core.proposals.add(WaitingProposals.Proposal(data: data, started: loop.now)) }
+        if let data { member.core.proposals.add(ProposalQueue.Proposal(data: data, started: loop.now)) }
         // It may have met the entry before the loop runs at all.
         if reason.isEmpty {
             loop.schedule(after: 60_000_000_000) { loop.stop() }

@@ -10,8 +10,8 @@ import Testing
     private static let own = StoreHash(hash: 77, compactRevision: 10, revision: 20)
 
     /// The hashes of members 2, 3, ...; nil for no response.
-    private static func rule(_ hashes: UInt32?...) -> HashMajority {
-        HashMajority(
+    private static func rule(_ hashes: UInt32?...) -> HashMajorityVote {
+        HashMajorityVote(
             leader: leader, own,
             hashes.enumerated().map {
                 (MemberID(UInt64($0 + 2)), $1.map { .hash($0, compactRevision: 10) } ?? .none(reason: "away"))
@@ -20,7 +20,7 @@ import Testing
 
     private static func members(_ ids: UInt64...) -> [MemberID] { ids.map { MemberID($0) } }
 
-    static let cases: [(String, HashMajority, HashMajority.Verdict)] = [
+    static let cases: [(String, HashMajorityVote, HashMajorityVote.Verdict)] = [
         ("two alike", rule(77), .allMatch),
         ("three alike", rule(77, 77), .allMatch),
         ("five alike", rule(77, 77, 77, 77), .allMatch),
@@ -49,7 +49,7 @@ import Testing
     }
 
     @Test func `a hash with another compact revision is skipped`() {
-        let rule = HashMajority(
+        let rule = HashMajorityVote(
             leader: Self.leader, Self.own,
             [(MemberID(2), .hash(99, compactRevision: 9)), (MemberID(3), .hash(77, compactRevision: 10))])
         #expect(rule.verdict == .comparedMatch)
@@ -60,12 +60,12 @@ import Testing
 
     @Test func `a member that cannot answer is named with its reason`() {
         let text = "mvcc: required revision has been compacted"
-        let rule = HashMajority(
+        let rule = HashMajorityVote(
             leader: Self.leader, Self.own, [(MemberID(2), .none(reason: text)), (MemberID(3), .hash(99, compactRevision: 10))])
         #expect(rule.verdict == .undecided)
         #expect(rule.skipped.map(\.reason) == [text])
-        #expect(rule.holders.map(\.hash) == [77, 99])
-        #expect(rule.holders.map(\.members) == [Self.members(1), Self.members(3)])
+        #expect(rule.membersByHash.map(\.hash) == [77, 99])
+        #expect(rule.membersByHash.map(\.members) == [Self.members(1), Self.members(3)])
     }
 
     @Test(
@@ -82,7 +82,7 @@ import Testing
         switch CorruptionCheck.hash(in: PeerResponse(status: status, cluster: nil, body: Bytes(body.utf8))) {
         case .success(let found):
             #expect(reason == nil)
-            #expect(found == CorruptionCheck.Hash(hash: hash, revision: 12, compactRevision: compactRevision))
+            #expect(found == CorruptionCheck.HashKVResult(hash: hash, revision: 12, compactRevision: compactRevision))
         case .failure(let failure): #expect(failure.description == reason)
         }
     }

@@ -4,21 +4,21 @@ import Testing
 
 @Suite struct HealthTests {
     @Test func `healthy`() {
-        let reason = HealthEndpoint.reason(HealthFacts(), serializable: false, exclude: [])
+        let reason = HealthEndpoint.reason(HealthCheckInputs(), serializable: false, exclude: [])
         #expect(HealthEndpoint.response(reason: reason).body == #"{"health":"true","reason":""}"#)
         #expect(HealthEndpoint.response(reason: reason).status == 200)
     }
 
     @Test(
         arguments: [
-            (HealthFacts(alarms: [.noSpace]), false, [], "ALARM NOSPACE"),
-            (HealthFacts(alarms: [.noSpace, .corrupt]), false, ["NOSPACE"], "ALARM CORRUPT"),
-            (HealthFacts(alarms: [.noSpace, .noSpace]), false, ["NOSPACE"], nil),
-            (HealthFacts(hasLeader: false), false, [], "RAFT NO LEADER"),
-            (HealthFacts(hasLeader: false), true, [], nil),
-            (HealthFacts(linearizableRead: "etcdserver: request timed out"), false, [], "RANGE ERROR:etcdserver: request timed out"),
-        ] as [(HealthFacts, Bool, [String], String?)])
-    func `reasons in order`(facts: HealthFacts, serializable: Bool, exclude: [String], reason: String?) {
+            (HealthCheckInputs(alarms: [.noSpace]), false, [], "ALARM NOSPACE"),
+            (HealthCheckInputs(alarms: [.noSpace, .corrupt]), false, ["NOSPACE"], "ALARM CORRUPT"),
+            (HealthCheckInputs(alarms: [.noSpace, .noSpace]), false, ["NOSPACE"], nil),
+            (HealthCheckInputs(hasLeader: false), false, [], "RAFT NO LEADER"),
+            (HealthCheckInputs(hasLeader: false), true, [], nil),
+            (HealthCheckInputs(linearizableRead: "etcdserver: request timed out"), false, [], "RANGE ERROR:etcdserver: request timed out"),
+        ] as [(HealthCheckInputs, Bool, [String], String?)])
+    func `reasons in order`(facts: HealthCheckInputs, serializable: Bool, exclude: [String], reason: String?) {
         #expect(HealthEndpoint.reason(facts, serializable: serializable, exclude: exclude) == reason)
     }
 
@@ -29,11 +29,12 @@ import Testing
     }
 
     @Test func `readyz lists what failed`() {
-        let response = ProbeCheck.response(ProbeCheck.ready, HealthFacts(isLearner: true), verbose: false)
+        let response = LivezReadyzCheck.response(LivezReadyzCheck.ready, HealthCheckInputs(isLearner: true), verbose: false)
         #expect(response.status == 503)
         #expect(response.body.hasSuffix("[-]non_learner failed: not supported for learner\n\n"))
-        #expect(ProbeCheck.response(ProbeCheck.live, HealthFacts(), verbose: true).body == "[+]serializable_read ok\nok\n")
-        #expect(ProbeCheck.response(ProbeCheck.live, HealthFacts(), verbose: false).body == "ok\n")
+        #expect(
+            LivezReadyzCheck.response(LivezReadyzCheck.live, HealthCheckInputs(), verbose: true).body == "[+]serializable_read ok\nok\n")
+        #expect(LivezReadyzCheck.response(LivezReadyzCheck.live, HealthCheckInputs(), verbose: false).body == "ok\n")
     }
 
     @Test func `gateway paths`() {

@@ -22,7 +22,7 @@ import Testing
             }
         }
         var logged: [String] = []
-        let saving = IndexSaver(one.member, revisionsMin: 1_000, bytesMin: 0) { what, _ in
+        let saving = KeyIndexSaver(one.member, revisionsMin: 1_000, bytesMin: 0) { what, _ in
             logged.append(what)
             loop.stop()
         }
@@ -32,6 +32,6 @@ import Testing
         #expect(logged == ["saved the index for the next start"])
         let kv = one.member.state.kv
         #expect(kv.unsavedRevisions == 0 && kv.savedRevision == kv.currentRevision)
-        #expect(one.member.store.savedIndex().flatMap { SavedIndex($0.reader) }?.currentRevision == kv.currentRevision)
+        #expect(one.member.store.savedIndex().flatMap { SavedKeyIndex($0.reader) }?.currentRevision == kv.currentRevision)
     }
 }

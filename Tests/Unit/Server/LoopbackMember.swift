@@ -21,11 +21,11 @@ final class LoopbackMember {
         func matches(_ password: Bytes, hash: Bytes) -> Bool { false }
     }
 
-    private final class StatusSink: CallSink {
+    private final class StatusSink: CallResponseSink {
         let done: (GRPCStatus) -> Void
         init(_ done: @escaping (GRPCStatus) -> Void) { self.done = done }
         func message(_ bytes: RawSpan, of call: PendingCall) {}
-        func sendQueue(_ bytes: Int) {}
+        func sendQueueChanged(_ bytes: Int) {}
         func ended(_ result: CallResult) { done(result.status) }
     }
 
@@ -58,10 +58,11 @@ final class LoopbackMember {
 
     init(_ loop: EventLoop, tracer: Tracer? = nil, limits rules: ClientLimitRules = ClientLimitRules()) throws {
         self.loop = loop
-        let boot = try BootDirectory(temporaryDirectory("loopback") + "/data", wal: nil)
-        try boot.create(BootstrapCluster(token: "t", members: [("n", ["http://localhost:1"])], ownName: "n"))
+        let boot = try LockedDataDirectory(temporaryDirectory("loopback") + "/data", wal: nil)
+        try boot.create(BootstrapClusterConfiguration(token: "t", members: [("n", ["http://localhost:1"])], ownName: "n"))
         member = try MemberBoot.open(
-            boot, settings: ReplicaServer.Settings(), parts: StateMachineInputs(hasher: NoPasswords(), signer: nil) { _ in }, loop: loop)
+            boot, settings: ReplicaServer.Settings(), parts: StateMachineDependencies(hasher: NoPasswords(), signer: nil) { _ in },
+            loop: loop)
         var limits = HTTPServer.Limits()
         limits.metadataRead = Caller.metadataRead + [Tracer.header]
         let server = HTTPServer(loop: loop, router: GRPCRouter(), limits: limits)

@@ -14,7 +14,7 @@ import Transport
     }
 
     @Test func `a client stays one entry across certificate renewals and disconnects`() {
-        var clients = ClientCertificates(since: 100)
+        var clients = ClientCertificateTracker(since: 100)
         let first = clients.began(certificate("CN=app", "CN=old"), from: "10.0.0.9", at: 110)
         let second = clients.began(certificate("CN=app", "CN=old", notAfter: 950), from: "10.0.0.9", at: 120)
         let other = clients.began(certificate("CN=app", "CN=new"), from: "10.0.0.9", at: 130)
@@ -29,8 +29,8 @@ import Transport
     }
 
     @Test func `a full table reports since when it is complete`() {
-        var clients = ClientCertificates(since: 0)
-        let most = ClientCertificates.entriesMax
+        var clients = ClientCertificateTracker(since: 0)
+        let most = ClientCertificateTracker.entriesMax
         let numbers = (0..<most).map { clients.began(certificate("CN=\($0)", "CN=ca"), from: "h", at: Int64($0))! }
         #expect(clients.began(certificate("CN=one more", "CN=ca"), from: "h", at: 9_000) == nil, "all are connected")
         #expect(clients.completeSince == 9_001)
@@ -44,7 +44,7 @@ import Transport
     private func ask(
         _ pages: OperatorEndpoints, _ name: String?, isHost: Bool = false, method: String = "GET", _ path: String, _ body: String = ""
     )
-        -> PlainResponse
+        -> PlainHTTPResponse
     {
         var peer = PeerIdentity(address: "10.0.0.1:4711", commonName: name, isTLS: true)
         peer.isHost = isHost
@@ -67,22 +67,22 @@ import Transport
 
     @Test func `client load from several members is merged, busiest first`() throws {
         let pages = OperatorEndpoints(now: { 500 })
-        var busy = BusyClients()
+        var busy = TopClients()
         func sample(_ nanoseconds: UInt64, _ loads: [(String, calls: UInt64)]) throws {
             let clients = loads.map { name, calls in
-                var client = ClientLoad(name: name, host: "10.0.0.9")
+                var client = ClientTrafficStats(name: name, host: "10.0.0.9")
                 client.connections = 1
                 client.calls = calls
                 return client
             }
             pages.load = { (nanoseconds, clients) }
-            busy.add(try JSONValue(parsing: ask(pages, "root", BusyClients.path).body))
+            busy.add(try JSONValue(parsing: ask(pages, "root", TopClients.path).body))
         }
         try sample(2_000_000_000, [("api", 100), ("", 60)])
         try sample(1_000_000_000, [("", 40)])
         try sample(0, [("first sample", 9_000)])
         #expect(busy.busiest(9).map { "\($0.name) \($0.calls) \($0.connections)" } == [" 70.0 2", "api 50.0 1"])
-        #expect(ask(pages, "app", BusyClients.path).status == 403)
+        #expect(ask(pages, "app", TopClients.path).status == 403)
     }
 
     @Test func `the storage format is reported and raised on request`() {

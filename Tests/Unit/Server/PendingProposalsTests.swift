@@ -5,11 +5,11 @@ import Testing
 
 @Suite struct PendingProposalsTests {
     private func table() -> PendingProposals<Int> {
-        PendingProposals(ids: RequestIDs(member: MemberID(0x1234), startMilliseconds: 0xff_ffff_ffff))
+        PendingProposals(ids: RequestIDGenerator(member: MemberID(0x1234), startMilliseconds: 0xff_ffff_ffff))
     }
 
     @Test func `ids carry the member and go up by one, through the wrap of the time`() {
-        var ids = RequestIDs(member: MemberID(0xabcd_1234), startMilliseconds: 0xff_ffff_ffff)
+        var ids = RequestIDGenerator(member: MemberID(0xabcd_1234), startMilliseconds: 0xff_ffff_ffff)
         let all = (0..<300).map { _ in ids.next() }
         #expect(all[0] == 0x1234_ffff_ffff_ff01)
         #expect(all[255] == 0x1234_0000_0000_0000)

@@ -26,10 +26,11 @@ import Transport
     @Test func `what exceeds a quota is refused, also when it comes all at once`() throws {
         let directory = temporaryDirectory("quotas")
         let loop = try EventLoop()
-        let boot = try BootDirectory(directory + "/data", wal: nil)
-        try boot.create(BootstrapCluster(token: "t", members: [("n", ["http://localhost:1"])], ownName: "n"))
+        let boot = try LockedDataDirectory(directory + "/data", wal: nil)
+        try boot.create(BootstrapClusterConfiguration(token: "t", members: [("n", ["http://localhost:1"])], ownName: "n"))
         let member = try MemberBoot.open(
-            boot, settings: ReplicaServer.Settings(), parts: StateMachineInputs(hasher: NoPasswords(), signer: nil) { _ in }, loop: loop)
+            boot, settings: ReplicaServer.Settings(), parts: StateMachineDependencies(hasher: NoPasswords(), signer: nil) { _ in },
+            loop: loop)
         let api = ClientAPI(member: member, server: HTTPServer(loop: loop, router: GRPCRouter()), hasher: NoPasswords())
         member.start(nil)
 

@@ -12,8 +12,8 @@ import Testing
         return SRVDiscovery(
             domain: "x", serviceName: "", ownName: name, ownURLs: try URLList.parse(own),
             records: { name in
-                guard let found = responses[name] else { return .failure(ServiceLookup.Refusal(reason: "no such host")) }
-                return .success(found.map { ServiceResponse.Record(priority: 0, weight: 0, host: $0.0, port: $0.1) })
+                guard let found = responses[name] else { return .failure(DNSQuery.LookupError(reason: "no such host")) }
+                return .success(found.map { SRVResponse.Record(priority: 0, weight: 0, host: $0.0, port: $0.1) })
             },
             resolve: { host, port in (addresses[host] ?? (host.first!.isNumber ? host : nil)).map { ["\($0):\(port)"] } })
     }

@@ -11,6 +11,6 @@ import Testing
     ])
     func `a proxy refuses its own address as an endpoint`(_ own: String, _ endpoint: String, _ isRefused: Bool) throws {
         let address = try #require(SocketAddress.literal(host: own, port: "7"))
-        #expect((SelfForwardingCheck.refusal(["192.0.2.9:7", endpoint], listeningAt: address) != nil) == isRefused)
+        #expect((SelfForwardingCheck.loopError(["192.0.2.9:7", endpoint], listeningAt: address) != nil) == isRefused)
     }
 }

@@ -44,12 +44,12 @@ import Transport
     @Test func `a client that stops reading is disconnected and its store view released`() throws {
         let directory = temporaryDirectory("snapshot-stream")
         let loop = try EventLoop()
-        let boot = try BootDirectory(directory + "/data", wal: nil)
-        try boot.create(BootstrapCluster(token: "t", members: [("n", ["http://localhost:1"])], ownName: "n"))
+        let boot = try LockedDataDirectory(directory + "/data", wal: nil)
+        try boot.create(BootstrapClusterConfiguration(token: "t", members: [("n", ["http://localhost:1"])], ownName: "n"))
         var settings = ReplicaServer.Settings()
         settings.snapshotTimeout = 1
         let member = try MemberBoot.open(
-            boot, settings: settings, parts: StateMachineInputs(hasher: NoPasswords(), signer: nil) { _ in }, loop: loop)
+            boot, settings: settings, parts: StateMachineDependencies(hasher: NoPasswords(), signer: nil) { _ in }, loop: loop)
         let api = ClientAPI(member: member, server: HTTPServer(loop: loop, router: GRPCRouter()), hasher: NoPasswords())
         member.start(nil)
 

@@ -16,11 +16,11 @@ private struct PlainSigner: TokenSigner {
         canSign ? user + bytes("/\(authRevision)/\(unixTime + 300)") : nil
     }
 
-    func verify(_ token: Bytes, unixTime: Int64) -> Identity? {
+    func verify(_ token: Bytes, unixTime: Int64) -> AuthIdentity? {
         let parts = String(decoding: token, as: UTF8.self).split(separator: "/")
         guard parts.count == 3, let revision = UInt64(parts[1]), let expiry = Int64(parts[2]), expiry > unixTime
         else { return nil }
-        return Identity(String(parts[0]), revision)
+        return AuthIdentity(String(parts[0]), revision)
     }
 }
 
@@ -95,31 +95,31 @@ private struct PlainSigner: TokenSigner {
     @Test func `key checks, in order`() throws {
         let (auth, _) = try enabled([grant(.read, "a")])
         let now = auth.revision
-        let cases: [(Identity, GRPCStatus?)] = [
+        let cases: [(AuthIdentity, GRPCStatus?)] = [
             (.anonymous, EtcdError.userEmpty),
-            (Identity("u", 0), EtcdError.userEmpty),
-            (Identity("u", now - 1), EtcdError.authOldRevision),
-            (Identity("nobody", now), EtcdError.permissionDenied),
-            (Identity("u", now), nil),
-            (Identity("u", now + 1), nil),
-            (Identity("root", now), nil),
+            (AuthIdentity("u", 0), EtcdError.userEmpty),
+            (AuthIdentity("u", now - 1), EtcdError.authOldRevision),
+            (AuthIdentity("nobody", now), EtcdError.permissionDenied),
+            (AuthIdentity("u", now), nil),
+            (AuthIdentity("u", now + 1), nil),
+            (AuthIdentity("root", now), nil),
         ]
         for (identity, expected) in cases {
             #expect(throwing { try auth.check(identity, .read, key: bytes("a")) } == expected, "\(identity)")
         }
-        #expect(throwing { try auth.check(Identity("u", now), .write, key: bytes("a")) } == EtcdError.permissionDenied)
+        #expect(throwing { try auth.check(AuthIdentity("u", now), .write, key: bytes("a")) } == EtcdError.permissionDenied)
     }
 
     @Test func `admin checks run in order and ignore the auth revision`() throws {
         let (auth, _) = try enabled([])
-        #expect(throwing { try auth.checkAdmin(Identity("", 99)) } == EtcdError.userEmpty)
-        #expect(throwing { try auth.checkAdmin(Identity("nobody", 0)) } == EtcdError.userNotFound)
-        #expect(throwing { try auth.checkAdmin(Identity("u", 99)) } == EtcdError.permissionDenied)
-        #expect(throwing { try auth.checkAdmin(Identity("root", 0)) } == nil)
-        #expect(throwing { try auth.checkUserGet(Identity("u", 0), name: "u") } == nil)
-        #expect(throwing { try auth.checkUserGet(Identity("u", 0), name: "root") } == EtcdError.permissionDenied)
-        #expect(throwing { try auth.checkRoleGet(Identity("u", 0), role: "r") } == nil)
-        #expect(throwing { try auth.checkRoleGet(Identity("u", 0), role: "x") } == EtcdError.permissionDenied)
+        #expect(throwing { try auth.checkAdmin(AuthIdentity("", 99)) } == EtcdError.userEmpty)
+        #expect(throwing { try auth.checkAdmin(AuthIdentity("nobody", 0)) } == EtcdError.userNotFound)
+        #expect(throwing { try auth.checkAdmin(AuthIdentity("u", 99)) } == EtcdError.permissionDenied)
+        #expect(throwing { try auth.checkAdmin(AuthIdentity("root", 0)) } == nil)
+        #expect(throwing { try auth.checkUserGet(AuthIdentity("u", 0), name: "u") } == nil)
+        #expect(throwing { try auth.checkUserGet(AuthIdentity("u", 0), name: "root") } == EtcdError.permissionDenied)
+        #expect(throwing { try auth.checkRoleGet(AuthIdentity("u", 0), role: "r") } == nil)
+        #expect(throwing { try auth.checkRoleGet(AuthIdentity("u", 0), role: "x") } == EtcdError.permissionDenied)
         #expect(throwing { try auth.checkUserGet(.anonymous, name: "") } == EtcdError.userEmpty)
     }
 
@@ -133,7 +133,7 @@ private struct PlainSigner: TokenSigner {
     @Test func `a change of roles shows at the next check`() throws {
         var (auth, batch) = try enabled([grant(.readwrite, "a", "c")])
         func may(_ key: String) -> Bool {
-            throwing { try auth.check(Identity("u", auth.revision), .write, key: bytes(key)) } == nil
+            throwing { try auth.check(AuthIdentity("u", auth.revision), .write, key: bytes(key)) } == nil
         }
         #expect(may("b") && !may("c"))
         try auth.roleGrantPermission(name: "r", permission: grant(.write, "c"), into: &batch)
@@ -206,7 +206,7 @@ private struct PlainSigner: TokenSigner {
         #expect(restored.revision == auth.revision)
         #expect(restored.userList() == ["root", "u"] && restored.roleList() == ["r"])
         #expect(try restored.rolePermissions(name: "r") == auth.rolePermissions(name: "r"))
-        #expect(throwing { try restored.check(Identity("u", auth.revision), .read, key: bytes("zz"), rangeEnd: [0]) } == nil)
+        #expect(throwing { try restored.check(AuthIdentity("u", auth.revision), .read, key: bytes("zz"), rangeEnd: [0]) } == nil)
         #expect(restored.users[bytes("u")]?.passwordHash == bytes("hash:p"))
     }
 
@@ -215,7 +215,7 @@ private struct PlainSigner: TokenSigner {
         let clock = ApplyClock(now: 0, unixTime: 1000)
         let token = try auth.authenticate(name: "u", tokenPrefix: "", index: 9, isAwaited: true, clock: clock)
         #expect(token == "u/\(auth.revision)/1300")
-        #expect(auth.identify(token: bytes(token), clock: clock) == Identity("u", auth.revision))
+        #expect(auth.identify(token: bytes(token), clock: clock) == AuthIdentity("u", auth.revision))
         #expect(auth.identify(token: bytes(token), clock: ApplyClock(now: 0, unixTime: 1300)) == nil)
         #expect(try auth.authenticate(name: "u", tokenPrefix: "", index: 9, isAwaited: false, clock: clock) == "")
         let (checking, _) = try enabled([], signer: PlainSigner(canSign: false))
@@ -256,7 +256,7 @@ private struct PlainSigner: TokenSigner {
         let root = try auth.authenticate(name: "root", tokenPrefix: "bbbb", index: 6, isAwaited: false, clock: clock)
         #expect(u == "aaaa.5" && root == "bbbb.6")
         try auth.roleAdd(name: "another", into: &batch)
-        #expect(auth.identify(token: bytes(u), clock: clock) == Identity("u", auth.revision))
+        #expect(auth.identify(token: bytes(u), clock: clock) == AuthIdentity("u", auth.revision))
         try auth.userChangePassword(name: "u", password: "q", hashedPassword: "", into: &batch)
         #expect(auth.identify(token: bytes(u), clock: clock) == nil)
         #expect(auth.identify(token: bytes(root), clock: clock) != nil)

@@ -89,8 +89,8 @@ import Testing
 
     @Test func `the legacy membership form is used only with members of 3.4`() {
         let v = { (text: String) in ClusterVersion(text) }
-        func form(_ cluster: String?, _ members: [String?]) -> MembershipEncoding? {
-            MembershipEncoding.needed(cluster: cluster.flatMap { v($0) }, members: members.map { $0.flatMap { v($0) } })
+        func form(_ cluster: String?, _ members: [String?]) -> MembershipRequestEncoding? {
+            MembershipRequestEncoding.needed(cluster: cluster.flatMap { v($0) }, members: members.map { $0.flatMap { v($0) } })
         }
         #expect(form("3.5.0", [nil]) == .requests)
         #expect(form(nil, ["3.7.1"]) == .requests)

@@ -176,7 +176,7 @@ import Testing
             _ = try grant(&lessor, new, 10, now: start)
         }
         #expect(lessor.listing.ids.prefix(4).map(\.rawValue) == [6001, 6002, 4999, 2])
-        #expect(catchUp(&lessor, now: start) >= 5000 / LeaseTakeover.stepLeases)
+        #expect(catchUp(&lessor, now: start) >= 5000 / LeaderChangeLeaseScheduler.stepLeases)
 
         var ends: [Int64: Int64] = [:]
         for half in 0...140 as ClosedRange<Int64> {
@@ -199,7 +199,7 @@ import Testing
         _ = try grant(&lessor, 5001, 11)
         var calls = [lessor.takeExpired(now: 11 * .second, max: 64)]
         while lessor.isBehind { calls.append(lessor.takeExpired(now: 11 * .second, max: 64)) }
-        #expect(calls.count > 5000 / Lessor.passedMax)
+        #expect(calls.count > 5000 / Lessor.skippedEntriesMax)
         #expect(calls.flatMap { $0 } == [LeaseID(5001)])
     }
 

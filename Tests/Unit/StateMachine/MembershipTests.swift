@@ -171,7 +171,7 @@ import Testing
         ]
         for (name, list, change, connected, expected) in table {
             let result = failure {
-                try members(list).checkReconfiguration(change) { connected.contains($0.rawValue) ? .steady : .away }
+                try members(list).checkReconfiguration(change) { connected.contains($0.rawValue) ? .steady : .disconnected }
             }
             #expect(result == expected, "\(name)")
         }
@@ -179,9 +179,9 @@ import Testing
 
     @Test func `a recently reconnected member counts as present in a removal check, but not as steady`() {
         let three = members([member(1), member(2), member(3)])
-        let reach: [UInt64: Membership.Connectivity] = [1: .steady, 2: .recent, 3: .away]
+        let reach: [UInt64: Membership.Connectivity] = [1: .steady, 2: .recent, 3: .disconnected]
         let removed = { (id: UInt64) in
-            failure { try three.checkReconfiguration(.remove(MemberID(id))) { reach[$0.rawValue] ?? .away } }
+            failure { try three.checkReconfiguration(.remove(MemberID(id))) { reach[$0.rawValue] ?? .disconnected } }
         }
         #expect(removed(2) == EtcdError.unhealthy)
         #expect(removed(3) == nil)
@@ -238,13 +238,13 @@ import Testing
     }
 
     @Test(arguments: [
-        ("", SnapshotDocumentError.notJSON), ("{}", .noRoot),
+        ("", SnapshotMembershipError.notJSON), ("{}", .noRoot),
         (#"{"Root":{"Children":{"0":{"Children":{"members":{"Children":{"xyz":{}}}}}}}}"#, .badMember(path: "/0/members/xyz")),
         (#"{"Root":{"Children":{"0":{"Children":{"members":{"Children":{"ab":{"Children":{}}}}}}}}}"#, .badMember(path: "/0/members/ab")),
         (#"{"Root":{"Children":{"0":{"Children":{"version":{"Value":"three"}}}}}}"#, .badVersion("three")),
         (#"{"Root":{"Children":{"0":{},"1":{"Children":{"k":{"Value":"v"}}}}}}"#, .holdsUserData),
     ])
-    func `unusable documents are refused`(text: String, expected: SnapshotDocumentError) {
+    func `unusable documents are refused`(text: String, expected: SnapshotMembershipError) {
         #expect(throws: expected) { try Membership(snapshotDocument: bytes(text)) }
     }
 }

@@ -18,7 +18,7 @@ import Testing
         return data
     }
 
-    private func decoded<M: LoggedMessage>(_ type: M.Type, _ message: Bytes) -> (UInt32, Bytes)? {
+    private func decoded<M: ProposableRequest>(_ type: M.Type, _ message: Bytes) -> (UInt32, Bytes)? {
         (try? M(decoding: message)).map { (M.requestKind, $0.encoded()) }
     }
 
@@ -45,7 +45,7 @@ import Testing
                 return txn.checked.withBody { Bytes($0) }
             } catch { return nil }
         case RequestKind.alarm:
-            guard let alarm = try? AlarmRequest(decoding: message), alarm.isMeaningful else { return nil }
+            guard let alarm = try? AlarmRequest(decoding: message), alarm.isValidOperation else { return nil }
             return alarm.encoded()
         default:
             let type = try #require(StateMachine.loggedMessages[kind])
@@ -168,7 +168,7 @@ import Testing
             .authEnable(AuthEnableRequest()),
         ] { world.expectSuccess(request) }
         for world in [world, try world.restarted()] {
-            let who = Identity(user: broken.bytes, authRevision: world.state.auth.revision)
+            let who = AuthIdentity(user: broken.bytes, authRevision: world.state.auth.revision)
             world.expectSuccess(.put(PutRequest(key: [1])), as: who)
             world.expectFailure(.put(PutRequest(key: [2])), as: who, EtcdError.permissionDenied)
             #expect(try world.state.auth.userRoles(name: broken) == [latin])

@@ -1,4 +1,4 @@
-// A store whose records pass `RecordCheck` starts and works, and any other is refused with an error. Nothing traps.
+// A store whose records pass `StoreRecordValidator` starts and works, and any other is refused with an error. Nothing traps.
 
 import MVCC
 import Primitives
@@ -54,7 +54,7 @@ import Testing
         var batch = StoreBatch(number: 1)
         for record in records { batch.put(record.table, record.key, record.value) }
         store.submit(batch)
-        var check = RecordCheck()
+        var check = StoreRecordValidator()
         var passes = true
         for table in StoreTable.allCases {
             store.view().scan(table, from: [], to: nil) { key, value in

@@ -71,8 +71,8 @@ final class StateMachineFixture {
 
     @discardableResult
     func apply(
-        _ kind: InternalRaftRequest.Kind, as identity: Identity = .anonymous, awaited: Bool = true, at wanted: LogIndex? = nil
-    ) -> (Applied, Response) {
+        _ kind: InternalRaftRequest.Kind, as identity: AuthIdentity = .anonymous, awaited: Bool = true, at wanted: LogIndex? = nil
+    ) -> (ApplyResult, Response) {
         requestID += 1
         let header = RequestHeader(
             id: requestID, username: ByteString(identity.user),
@@ -81,7 +81,7 @@ final class StateMachineFixture {
     }
 
     @discardableResult
-    func apply(data: Bytes, awaited: Bool = true, at wanted: LogIndex? = nil) -> (Applied, Response) {
+    func apply(data: Bytes, awaited: Bool = true, at wanted: LogIndex? = nil) -> (ApplyResult, Response) {
         index = max(wanted ?? 0, index + 1)
         var output: Bytes = []
         let applied = state.apply(index: index, term: 2, data: data.rawSpan, isAwaited: awaited, output: &output)
@@ -95,7 +95,7 @@ final class StateMachineFixture {
     }
 
     func expectFailure(
-        _ kind: InternalRaftRequest.Kind, as identity: Identity = .anonymous, _ status: GRPCStatus,
+        _ kind: InternalRaftRequest.Kind, as identity: AuthIdentity = .anonymous, _ status: GRPCStatus,
         sourceLocation: SourceLocation = #_sourceLocation
     ) {
         let (_, response) = apply(kind, as: identity)
@@ -103,7 +103,7 @@ final class StateMachineFixture {
     }
 
     func expectSuccess(
-        _ kind: InternalRaftRequest.Kind, as identity: Identity = .anonymous,
+        _ kind: InternalRaftRequest.Kind, as identity: AuthIdentity = .anonymous,
         sourceLocation: SourceLocation = #_sourceLocation
     ) {
         let (_, response) = apply(kind, as: identity)
@@ -124,7 +124,7 @@ final class StateMachineFixture {
     }
 }
 
-extension Identity {
+extension AuthIdentity {
     init(_ user: String, _ revision: UInt64) { self.init(user: Bytes(user.utf8), authRevision: revision) }
 }
 

@@ -105,7 +105,7 @@ private func alarm(_ action: AlarmRequest.AlarmAction, _ type: AlarmType, member
 
     @Test func `responses to alarm requests`() throws {
         let world = try StateMachineFixture()
-        func alarms(_ request: Kind) throws -> ([String], Applied.Effect) {
+        func alarms(_ request: Kind) throws -> ([String], ApplyResult.SideEffect) {
             let (applied, reply) = world.apply(request)
             guard case .response(let bytes) = reply else { return (["\(reply)"], applied.effect) }
             let response = try AlarmResponse(decoding: bytes)
@@ -129,7 +129,7 @@ private func alarm(_ action: AlarmRequest.AlarmAction, _ type: AlarmType, member
     // MARK: permissions
 
     /// root, and "u" who may write [a, c), read [a, d), write key "w"; lease 7 holds "x" and lease 8 holds "a".
-    private func guarded() throws -> (StateMachineFixture, Identity) {
+    private func guarded() throws -> (StateMachineFixture, AuthIdentity) {
         let world = try StateMachineFixture()
         let setup: [Kind] = [
             grant(7), grant(8), put("x", lease: 7), put("a", lease: 8), put("d"),
@@ -144,7 +144,7 @@ private func alarm(_ action: AlarmRequest.AlarmAction, _ type: AlarmType, member
             world.expectSuccess(.authRoleGrantPermission(AuthRoleGrantPermissionRequest(name: "r", perm: permission)))
         }
         world.expectSuccess(.authEnable(AuthEnableRequest()))
-        return (world, Identity("u", world.state.auth.revision))
+        return (world, AuthIdentity("u", world.state.auth.revision))
     }
 
     @Test func `who may do what`() throws {
@@ -185,14 +185,14 @@ private func alarm(_ action: AlarmRequest.AlarmAction, _ type: AlarmType, member
             }
             // Root may do all of it, and an anonymous caller none of it.
             let (other, _) = try guarded()
-            let root = Identity("root", other.state.auth.revision)
+            let root = AuthIdentity("root", other.state.auth.revision)
             if case .failed(let status) = other.apply(kind, as: root).1 { #expect(status == EtcdError.leaseNotFound, "\(name)") }
         }
     }
 
     @Test func `proposals are checked in full`() throws {
         let (world, u) = try guarded()
-        func check(_ kind: Kind, _ identity: Identity) -> GRPCStatus? {
+        func check(_ kind: Kind, _ identity: AuthIdentity) -> GRPCStatus? {
             guard case .txn(let request) = kind else { return nil }
             do {
                 let bytes = request.encoded()
@@ -268,7 +268,7 @@ private func alarm(_ action: AlarmRequest.AlarmAction, _ type: AlarmType, member
                 { _ in .clusterVersionAboveOwn(cluster: ClusterVersion(3, 8), own: CompatibilityVersion.newest.version) }
             ),
             (
-                "the same as a legacy entry", LegacyEntry.clusterVersion(requestID: 5, ClusterVersion(4, 0)).data,
+                "the same as a legacy entry", V2RequestEntry.clusterVersion(requestID: 5, ClusterVersion(4, 0)).data,
                 { _ in .clusterVersionAboveOwn(cluster: ClusterVersion(4, 0), own: CompatibilityVersion.newest.version) }
             ),
         ]
@@ -285,11 +285,11 @@ private func alarm(_ action: AlarmRequest.AlarmAction, _ type: AlarmType, member
         var batch = StoreBatch(number: 1)
         let me = MemberRecord(id: MemberID(0xab), peerURLs: ["http://p:1"], name: "n", clientURLs: ["http://c:1"])
         try world.state.membership.apply(.add(MemberRecord(id: me.id, peerURLs: me.peerURLs)), into: &batch)
-        let published = world.apply(data: LegacyEntry.publish(requestID: 77, me).data).0
+        let published = world.apply(data: V2RequestEntry.publish(requestID: 77, me).data).0
         #expect(published.requestID == 77 && world.state.membership[me.id] == me)
         // Byte for byte as real members propose it.
         let recorded = try StateMachineRecordings.lines("log-3.5.1.txt")[3][3]
-        let version = LegacyEntry.clusterVersion(requestID: 0x6ad5_0fdf_fbf1_7a04, ClusterVersion(3, 5)).data
+        let version = V2RequestEntry.clusterVersion(requestID: 0x6ad5_0fdf_fbf1_7a04, ClusterVersion(3, 5)).data
         #expect(Hexadecimal.encode(version).dropFirst(20) == recorded.dropFirst(20))
         #expect(world.apply(data: version).0.effect == .clusterVersionChanged(ClusterVersion(3, 5), from: nil))
         for (method, path) in [("SYNC", ""), ("PUT", "/1/users"), ("DELETE", "/0/version"), ("PUT", "/0/members/zz/attributes")] {
@@ -297,7 +297,7 @@ private func alarm(_ action: AlarmRequest.AlarmAction, _ type: AlarmType, member
             request.id = 9
             request.method = method
             request.path = path
-            #expect(world.apply(data: request.encoded()).0 == Applied(requestID: 9), "\(method) \(path)")
+            #expect(world.apply(data: request.encoded()).0 == ApplyResult(requestID: 9), "\(method) \(path)")
         }
         // Wrapped, as an entry may hold it too.
         var request = Request()
@@ -308,7 +308,7 @@ private func alarm(_ action: AlarmRequest.AlarmAction, _ type: AlarmType, member
         #expect(world.apply(data: wrapped).0.effect == .clusterVersionChanged(ClusterVersion(3, 4), from: ClusterVersion(3, 5)))
         // Attributes of an unknown member change nothing.
         let outsider = MemberRecord(id: MemberID(0xcd), peerURLs: [], name: "s", clientURLs: ["c"])
-        #expect(world.apply(data: LegacyEntry.publish(requestID: 1, outsider).data).0.effect == .none)
+        #expect(world.apply(data: V2RequestEntry.publish(requestID: 1, outsider).data).0.effect == .none)
         #expect(world.state.membership[outsider.id] == nil)
     }
 
@@ -322,14 +322,14 @@ private func alarm(_ action: AlarmRequest.AlarmAction, _ type: AlarmType, member
         (request.id, request.method, request.path) = (7, method, path)
         var wrapped = InternalRaftRequest()
         wrapped.kind = .v2(request)
-        for data in [request.encoded(), wrapped.encoded()] { #expect(LegacyEntry.keyOfClient(in: data.rawSpan) == key) }
+        for data in [request.encoded(), wrapped.encoded()] { #expect(V2RequestEntry.changedV2Key(in: data.rawSpan) == key) }
     }
 
     @Test func `legacy entries, which crash members of 3.7, are recognized by their form`() throws {
-        func isLegacy(_ data: Bytes) -> Bool { LegacyEntry.isLegacy(data.rawSpan) }
+        func isLegacy(_ data: Bytes) -> Bool { V2RequestEntry.isLegacy(data.rawSpan) }
         let me = MemberRecord(id: MemberID(0xab), peerURLs: ["http://p:1"], name: "n", clientURLs: ["http://c:1"])
-        #expect(isLegacy(LegacyEntry.publish(requestID: 77, me).data))
-        #expect(isLegacy(LegacyEntry.clusterVersion(requestID: 5, ClusterVersion(3, 5)).data))
+        #expect(isLegacy(V2RequestEntry.publish(requestID: 77, me).data))
+        #expect(isLegacy(V2RequestEntry.clusterVersion(requestID: 5, ClusterVersion(3, 5)).data))
         let recorded = try StateMachineRecordings.lines("log-3.5.1.txt").filter { $0[2] == "0" && $0[3] != "-" }
         for (i, line) in recorded.enumerated() {
             let data = try #require(Hexadecimal.decode(String(line[3])))
@@ -373,7 +373,7 @@ private func alarm(_ action: AlarmRequest.AlarmAction, _ type: AlarmType, member
 
     @Test func `an empty entry begins a term and moves the index`() throws {
         let world = try StateMachineFixture()
-        #expect(world.apply(data: []).0 == Applied(effect: .termBegan))
+        #expect(world.apply(data: []).0 == ApplyResult(effect: .termBegan))
         #expect(try world.restarted().state.appliedIndex == 1)
     }
 

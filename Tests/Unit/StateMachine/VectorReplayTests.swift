@@ -45,7 +45,7 @@ private final class MiniServer {
         world = try StateMachineFixture(settings: settings)
     }
 
-    func call(_ method: String, _ body: Bytes, _ identity: Identity, recorded: Bytes) throws -> Bytes {
+    func call(_ method: String, _ body: Bytes, _ identity: AuthIdentity, recorded: Bytes) throws -> Bytes {
         switch method {
         case "KV/Range":
             let request = try RangeRequestView(decoding: body.rawSpan)
@@ -88,7 +88,7 @@ private final class MiniServer {
         }
     }
 
-    private func lease(_ method: String, _ body: Bytes, _ identity: Identity, _ recorded: Bytes) throws -> Bytes {
+    private func lease(_ method: String, _ body: Bytes, _ identity: AuthIdentity, _ recorded: Bytes) throws -> Bytes {
         switch method {
         case "Lease/LeaseGrant":
             try state.auth.checkUser(identity)
@@ -126,7 +126,7 @@ private final class MiniServer {
         }
     }
 
-    private func auth(_ method: String, _ body: Bytes, _ identity: Identity, _ recorded: Bytes) throws -> Bytes {
+    private func auth(_ method: String, _ body: Bytes, _ identity: AuthIdentity, _ recorded: Bytes) throws -> Bytes {
         let hash = { (password: ByteString) in
             ByteString(Base64.encode(ReadableHasher().hash(password.bytes) ?? []))
         }
@@ -172,7 +172,7 @@ private final class MiniServer {
         return try propose(kind, identity)
     }
 
-    func propose(_ kind: InternalRaftRequest.Kind, _ identity: Identity, at index: LogIndex? = nil) throws -> Bytes {
+    func propose(_ kind: InternalRaftRequest.Kind, _ identity: AuthIdentity, at index: LogIndex? = nil) throws -> Bytes {
         let (applied, response) = world.apply(kind, as: identity, at: index)
         if applied.effect == .compactionScheduled { while !state.kv.compactionStep(budget: 10) {} }
         switch response {
@@ -186,12 +186,12 @@ private final class MiniServer {
     func pass(seconds: Int64) throws {
         state.clock.now += seconds * .second
         for id in state.lessor.takeExpired(now: state.clock.now, max: 16) {
-            _ = try propose(.leaseRevoke(LeaseRevokeRequest(id: id.rawValue)), Identity("root", state.auth.revision))
+            _ = try propose(.leaseRevoke(LeaseRevokeRequest(id: id.rawValue)), AuthIdentity("root", state.auth.revision))
         }
     }
 
     /// The identity that the metadata names. It is not checked while authentication is off.
-    func identify(_ metadata: [[String]], tokens: [String: String], step: String) throws -> Identity {
+    func identify(_ metadata: [[String]], tokens: [String: String], step: String) throws -> AuthIdentity {
         guard state.auth.isEnabled, let value = metadata.first?.last else { return .anonymous }
         let whose = step.hasPrefix("u1") ? "u1" : "root"
         let token = value == "<token>" ? try #require(tokens[whose]) : value

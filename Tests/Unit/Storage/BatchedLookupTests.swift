@@ -64,8 +64,8 @@ import Testing
         let finder = try #require(reader.finder(.key))
         #expect(finder.depth > 3)
         var right = 0
-        for first in stride(from: 0, to: count, by: RecordFinder.batchMax) {
-            let numbers = (first..<first + RecordFinder.batchMax).map { $0 * 7_919 % count }
+        for first in stride(from: 0, to: count, by: BatchedRecordLookup.batchMax) {
+            let numbers = (first..<first + BatchedRecordLookup.batchMax).map { $0 * 7_919 % count }
             let keys = numbers.flatMap(key)
             _ = finder.find(keys.rawSpan, each: RevisionKey.putCount) { i, stored in
                 if let stored, stored[byte: 1_000] == UInt8(numbers[i] % 251) { right += 1 }

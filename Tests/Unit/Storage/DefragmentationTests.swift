@@ -120,7 +120,7 @@ import Testing
     @Test func `a snapshot and a scrub that began before the swap are not disturbed`() throws {
         let store = try open()
         fill(store, records: 500, valueBytes: 300)
-        func rest(_ image: SnapshotImage) -> Bytes { Array(sequence(state: image) { $0.next(1 << 16) }.joined()) }
+        func rest(_ image: SnapshotFileStream) -> Bytes { Array(sequence(state: image) { $0.next(1 << 16) }.joined()) }
         let expected = rest(try store.snapshot())
         let image = try store.snapshot()
         let first = try #require(image.next(1000))
@@ -130,11 +130,11 @@ import Testing
         #expect(first + rest(image) == expected)
         #expect(try scrub.step(ScrubProgress(), bytesMax: .max).records == 500)
         // This one has opened the new file for the old environment.
-        #expect(try StoreScrub(old).step(ScrubProgress(), bytesMax: .max) == ScrubProgress())
+        #expect(try ScrubReader(old).step(ScrubProgress(), bytesMax: .max) == ScrubProgress())
     }
 
     @Test func `the saved index keeps its compacted tombstones`() throws {
-        func forgotten(_ store: LMDBStore) throws -> Bytes { try SavedIndexRecord.compactedTombstones(store.environment) }
+        func forgotten(_ store: LMDBStore) throws -> Bytes { try SavedKeyIndexMetadata.compactedTombstones(store.environment) }
         var expected: Bytes = []
         do {
             let store = try open()

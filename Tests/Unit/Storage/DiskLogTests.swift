@@ -8,7 +8,7 @@ import WAL
 
 @Suite struct DiskLogTests {
     let place = StorageTestDirectory()
-    let identity = LogIdentity(member: MemberID(0xabc), cluster: ClusterID(0xdef))
+    let identity = WALMemberIdentity(member: MemberID(0xabc), cluster: ClusterID(0xdef))
 
     static var small: LogOptions {
         var options = LogOptions()
@@ -18,7 +18,7 @@ import WAL
 
     func made(_ options: LogOptions = small) throws -> DiskLog {
         try DiskLog.create(place("wal"), identity: identity, options)
-        return try DiskLog.open(place("wal"), from: LogSnapshot(), options).log
+        return try DiskLog.open(place("wal"), from: WALSnapshotRecord(), options).log
     }
 
     static func data(_ index: LogIndex, _ count: Int = 100) -> Bytes {
@@ -28,25 +28,25 @@ import WAL
     @Test func `a new log holds its identity and nothing else`() throws {
         try DiskLog.create(place("wal"), identity: identity, DiskLogTests.small)
         #expect(try DiskLog.exists(place("wal")))
-        let recovered = try DiskLog.open(place("wal"), from: LogSnapshot(), DiskLogTests.small).recovered
+        let recovered = try DiskLog.open(place("wal"), from: WALSnapshotRecord(), DiskLogTests.small).recovered
         #expect(recovered.identity == identity)
         #expect(recovered.entries.isEmpty && recovered.state == nil && recovered.repair == nil)
-        #expect(recovered.snapshots == [LogSnapshot()])
+        #expect(recovered.snapshots == [WALSnapshotRecord()])
         #expect(throws: LogError.exists(place("wal"))) {
             try DiskLog.create(place("wal"), identity: identity, DiskLogTests.small)
         }
-        #expect(throws: LogError.self) { try DiskLog.open(place("none"), from: LogSnapshot()) }
+        #expect(throws: LogError.self) { try DiskLog.open(place("none"), from: WALSnapshotRecord()) }
     }
 
     @Test func `entries, states and snapshot records are recovered across segments, synced inline and in the background`() throws {
         var random = SeededRandom(seed: 3)
         try DiskLog.create(place("wal"), identity: identity, DiskLogTests.small)
-        var expected: [LogEntry] = []
-        var state = LogState(term: 1, vote: MemberID(1), commit: 0)
+        var expected: [WALEntry] = []
+        var state = WALHardState(term: 1, vote: MemberID(1), commit: 0)
         for round in 0..<12 {
             let done = Mutex<[UInt64]>([])
             do {
-                let (log, recovered) = try DiskLog.open(place("wal"), from: LogSnapshot(), DiskLogTests.small) {
+                let (log, recovered) = try DiskLog.open(place("wal"), from: WALSnapshotRecord(), DiskLogTests.small) {
                     ticket, error in
                     #expect(error == nil)
                     done.withLock { $0.append(ticket) }
@@ -58,7 +58,7 @@ import WAL
                 for flush in 0..<20 {
                     for _ in 0..<Int.random(in: 0...5, using: &random) {
                         let index = LogIndex(expected.count + 1)
-                        let entry = LogEntry(
+                        let entry = WALEntry(
                             term: state.term, index: index,
                             data: random.chance(1, in: 8)
                                 ? nil : DiskLogTests.data(index, Int.random(in: 0...900, using: &random)))
@@ -83,12 +83,12 @@ import WAL
                     completed == completed.sorted() && Set(completed).count == completed.count && completed.allSatisfy(tickets.contains))
             }
             state.term += 1
-            let (log, _) = try DiskLog.open(place("wal"), from: LogSnapshot(), DiskLogTests.small)
+            let (log, _) = try DiskLog.open(place("wal"), from: WALSnapshotRecord(), DiskLogTests.small)
             log.set(state)
             #expect(log.needsSync)
             try log.sync()
         }
-        let log = try DiskLog.open(place("wal"), from: LogSnapshot(), DiskLogTests.small).log
+        let log = try DiskLog.open(place("wal"), from: WALSnapshotRecord(), DiskLogTests.small).log
         #expect(log.segmentCount > 5)
     }
 
@@ -100,10 +100,10 @@ import WAL
         var options = LogOptions()
         options.segmentBytes = 1_000_000
         try DiskLog.create(place("wal"), identity: identity, options)
-        var expected: [LogEntry] = []
+        var expected: [WALEntry] = []
         for round in 0..<TestScale.count(5, quickly: 3) {
             options.bypassesCache = round % 3 != 2
-            let (log, recovered) = try DiskLog.open(place("wal"), from: LogSnapshot(), options)
+            let (log, recovered) = try DiskLog.open(place("wal"), from: WALSnapshotRecord(), options)
             #expect(recovered.entries == expected && recovered.repair == nil, "seed \(seed), round \(round)")
             if !options.bypassesCache { #expect(!log.bypassesCache) }
             for flush in 0..<8 {
@@ -112,7 +112,7 @@ import WAL
                     let fillsSegment = flush == 4 && number == 0
                     let count = fillsSegment ? options.segmentBytes : Int.random(in: 0...most, using: &random)
                     let index = LogIndex(expected.count + 1)
-                    let entry = LogEntry(term: 1, index: index, data: DiskLogTests.data(index, count))
+                    let entry = WALEntry(term: 1, index: index, data: DiskLogTests.data(index, count))
                     log.append(entry)
                     expected.append(entry)
                 }
@@ -121,7 +121,7 @@ import WAL
             try log.sync()
             #expect(log.failure == nil)
         }
-        let end = try DiskLog.open(place("wal"), from: LogSnapshot(), options)
+        let end = try DiskLog.open(place("wal"), from: WALSnapshotRecord(), options)
         #expect(end.recovered.entries == expected, "seed \(seed)")
         #expect(end.log.segmentCount > 3)
     }
@@ -147,7 +147,7 @@ import WAL
         try DiskLog.create(place("wal"), identity: identity, DiskLogTests.small)
         let completed = Mutex<[UInt64]>([])
         let goOn = Mutex(false)
-        let log = try DiskLog.open(place("wal"), from: LogSnapshot(), DiskLogTests.small) { ticket, _ in
+        let log = try DiskLog.open(place("wal"), from: WALSnapshotRecord(), DiskLogTests.small) { ticket, _ in
             completed.withLock { $0.append(ticket) }
             while !goOn.withLock({ $0 }) { sched_yield() }
         }.log
@@ -167,8 +167,8 @@ import WAL
         let log = try made()
         for index in 1...300 {
             log.append(term: 1, index: LogIndex(index), kind: 0, data: DiskLogTests.data(LogIndex(index), 200))
-            log.set(LogState(term: 1, vote: MemberID(1), commit: LogIndex(index)))
-            if index == 250 { log.append(LogSnapshot(index: 240, term: 1, confState: [8, 1])) }
+            log.set(WALHardState(term: 1, vote: MemberID(1), commit: LogIndex(index)))
+            if index == 250 { log.append(WALSnapshotRecord(index: 240, term: 1, confState: [8, 1])) }
             try log.sync()
         }
         #expect(log.release(upTo: 240, keeping: 100).isEmpty)
@@ -177,18 +177,18 @@ import WAL
         #expect(!released.isEmpty && log.segmentCount == before - released.count)
         log.syncInBackground(ticket: 1)
         try log.sync()
-        let mark = LogSnapshot(index: 240, term: 1)
+        let mark = WALSnapshotRecord(index: 240, term: 1)
         let recovered = try DiskLog.read(place("wal"), from: mark)
         #expect(recovered.entries.map(\.index) == Array(241...300))
-        #expect(recovered.snapshots.last == LogSnapshot(index: 240, term: 1, confState: [8, 1]))
+        #expect(recovered.snapshots.last == WALSnapshotRecord(index: 240, term: 1, confState: [8, 1]))
     }
 
     @Test func `a commit index alone needs no sync, a vote does`() throws {
         let log = try made()
-        log.set(LogState(term: 1, vote: MemberID(1), commit: 0))
+        log.set(WALHardState(term: 1, vote: MemberID(1), commit: 0))
         #expect(log.needsSync)
         try log.sync()
-        log.set(LogState(term: 1, vote: MemberID(1), commit: 0))
+        log.set(WALHardState(term: 1, vote: MemberID(1), commit: 0))
         #expect(log.bufferedBytes == 0)
     }
 
@@ -207,14 +207,14 @@ import WAL
         for i in (used / 512 * 512 - 1024)..<(used / 512 * 512 - 512) { bytes[i] = 0 }
         try write(bytes, path)
         do {
-            let (log, recovered) = try DiskLog.open(place("wal"), from: LogSnapshot(), DiskLogTests.small)
+            let (log, recovered) = try DiskLog.open(place("wal"), from: WALSnapshotRecord(), DiskLogTests.small)
             #expect(recovered.entries.map(\.index) == [1, 2, 3, 4])
             #expect(recovered.repair?.copy == path + ".broken")
             #expect(try read(path + ".broken") == bytes)
             log.append(term: 2, index: 5, kind: 0, data: bytes.prefix(10) + [])
             try log.sync()
         }
-        let recovered = try DiskLog.open(place("wal"), from: LogSnapshot(), DiskLogTests.small).recovered
+        let recovered = try DiskLog.open(place("wal"), from: WALSnapshotRecord(), DiskLogTests.small).recovered
         #expect(recovered.entries.map(\.index) == [1, 2, 3, 4, 5] && recovered.entries[4].term == 2)
         #expect(recovered.repair == nil)
     }
@@ -255,13 +255,13 @@ import WAL
                 try write(bytes, image("wal/0000000000000000-0000000000000000.wal"))
                 let what = "seed \(seed), round \(round), attempt \(attempt)"
                 do {
-                    let (again, recovered) = try DiskLog.open(image("wal"), from: LogSnapshot(), options)
+                    let (again, recovered) = try DiskLog.open(image("wal"), from: WALSnapshotRecord(), options)
                     let found = LogIndex(recovered.entries.count)
                     #expect(found >= synced && found <= last, "\(what): \(found) of \(synced) to \(last)")
                     again.append(term: 2, index: found + 1, kind: 0, data: DiskLogTests.data(0))
                     try again.sync()
                 }
-                let terms = try DiskLog.open(image("wal"), from: LogSnapshot(), options).recovered.entries.map(\.term)
+                let terms = try DiskLog.open(image("wal"), from: WALSnapshotRecord(), options).recovered.entries.map(\.term)
                 #expect(terms.last == 2 && terms.count > synced, "\(what)")
             }
         }
@@ -281,12 +281,12 @@ import WAL
         var bad = good
         for i in 1024..<1536 { bad[i] = 0 }
         try write(bad, last)
-        #expect(throws: LogError.self) { try DiskLog.open(place("wal"), from: LogSnapshot(), DiskLogTests.small) }
+        #expect(throws: LogError.self) { try DiskLog.open(place("wal"), from: WALSnapshotRecord(), DiskLogTests.small) }
         #expect(try read(last) == bad)
         try write(good, last)
-        #expect(try DiskLog.read(place("wal"), from: LogSnapshot()).entries.count == 100)
+        #expect(try DiskLog.read(place("wal"), from: WALSnapshotRecord()).entries.count == 100)
         unlink(place("wal/" + names[1]))
-        #expect { try DiskLog.open(place("wal"), from: LogSnapshot(), DiskLogTests.small) } throws: {
+        #expect { try DiskLog.open(place("wal"), from: WALSnapshotRecord(), DiskLogTests.small) } throws: {
             guard case .damage(let damage) = $0 as? LogError else { return false }
             return damage.kind == .missingSegment(sequence: 1)
         }
@@ -297,12 +297,12 @@ import WAL
         try write(try StorageRecordings.file("\(version).wal"), place("wal/0000000000000000-0000000000000000.wal"))
         let count: Int
         do {
-            let (log, recovered) = try DiskLog.open(place("wal"), from: LogSnapshot())
+            let (log, recovered) = try DiskLog.open(place("wal"), from: WALSnapshotRecord())
             count = recovered.entries.count
             log.append(term: 3, index: LogIndex(count + 1), kind: 0, data: [1, 2, 3])
             try log.sync()
         }
-        let recovered = try DiskLog.read(place("wal"), from: LogSnapshot(index: 11, term: 2))
+        let recovered = try DiskLog.read(place("wal"), from: WALSnapshotRecord(index: 11, term: 2))
         #expect(recovered.entries.count == count + 1 - 11)
         #expect(recovered.entries.last?.data == [1, 2, 3])
     }
@@ -318,7 +318,7 @@ import WAL
         }
         #expect(try snap.newest().snapshot?.index == 90)
         #expect(try snap.newest { $0.index < 50 }.snapshot?.index == 40)
-        let newest = place("snap/\(SnapName(term: 2, index: 90))")
+        let newest = place("snap/\(SnapFileName(term: 2, index: 90))")
         try write(Array(try read(newest).dropLast()), newest)
         let found = try snap.newest()
         #expect(found.snapshot?.index == 80 && found.broken.count == 1)

@@ -90,7 +90,7 @@ import Testing
                 keys.save(&walk, keysMost: 7) { _ in 0 }
                 put(store, keys, 3)
             }
-            walk.take().write(to: file)
+            walk.takeChunks().write(to: file)
             try file.finish()
             let failure = Mutex<StoreError?>(nil)
             store.use(file) { error in failure.withLock { $0 = error } }

@@ -242,13 +242,13 @@ import Testing
 
     @Test func `a bulk load appears whole or not at all`() throws {
         do {
-            let load = try BulkLoad(place("store"), mapBytes: 1 << 20)
+            let load = try StoreBulkLoader(place("store"), mapBytes: 1 << 20)
             try load.put(.key, bytes("a"), bytes("1"))
         }
         #expect(try !FileSystem.exists(place("store")))
         #expect(try !FileSystem.exists(place("store.tmp")))
         do {
-            let load = try BulkLoad(place("store"), mapBytes: 1 << 20)
+            let load = try StoreBulkLoader(place("store"), mapBytes: 1 << 20)
             for i in 0..<50_000 {
                 let key = bytes(String(1_000_000 + i))
                 try load.put(.key, key, [UInt8](repeating: 1, count: 50), append: true)
@@ -256,7 +256,7 @@ import Testing
             try load.finish()
         }
         #expect(try LMDBStore.open(place("store")).view().count(.key) == 50_000)
-        #expect(throws: StoreError.exists(path: place("store"))) { try BulkLoad(place("store")) }
+        #expect(throws: StoreError.exists(path: place("store"))) { try StoreBulkLoader(place("store")) }
     }
 }
 

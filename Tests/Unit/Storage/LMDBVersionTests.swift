@@ -35,7 +35,7 @@ import Testing
         defer { close(descriptor) }
         // The format follows the page header and the magic number.
         let format: [UInt8] = [2, 0, 0, 0]
-        try #require(pwrite(descriptor, format, format.count, metaPage * pageBytes + StorePages.headBytes + 4) == format.count)
+        try #require(pwrite(descriptor, format, format.count, metaPage * pageBytes + LMDBPageReader.headBytes + 4) == format.count)
 
         #expect(throws: StoreError.foreign(path: file)) { try LMDBStore.open(place("store")) }
         let findings = StoreVerifier.run(place("store"))

@@ -16,8 +16,8 @@ import WAL
         private(set) var last: LogIndex = 0
 
         init() throws {
-            try DiskLog.create(place("wal"), identity: LogIdentity(member: MemberID(1), cluster: ClusterID(2)), DiskLogTests.small)
-            log = try DiskLog.open(place("wal"), from: LogSnapshot(), DiskLogTests.small).log
+            try DiskLog.create(place("wal"), identity: WALMemberIdentity(member: MemberID(1), cluster: ClusterID(2)), DiskLogTests.small)
+            log = try DiskLog.open(place("wal"), from: WALSnapshotRecord(), DiskLogTests.small).log
         }
 
         func write() throws {
@@ -40,7 +40,7 @@ import WAL
 
         /// Whether everything that was synced is recovered.
         var isWhole: Bool {
-            get throws { try DiskLog.read(place("wal"), from: LogSnapshot()).entries.map(\.index) == Array(1...last) }
+            get throws { try DiskLog.read(place("wal"), from: WALSnapshotRecord()).entries.map(\.index) == Array(1...last) }
         }
     }
 
@@ -80,7 +80,7 @@ import WAL
         let writer = try Writer()
         try write([1, 2, 3], writer.place("wal/0.tmp"))
         try write([4, 5, 6], writer.place("wal/cut.tmp"))
-        let again = try DiskLog.open(writer.place("wal"), from: LogSnapshot(), DiskLogTests.small).log
+        let again = try DiskLog.open(writer.place("wal"), from: WALSnapshotRecord(), DiskLogTests.small).log
         #expect(try writer.ahead == [0])
         withExtendedLifetime(again) {}
     }

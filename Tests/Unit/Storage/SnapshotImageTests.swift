@@ -39,7 +39,7 @@ import Testing
         var random = SeededRandom(seed: 9)
         var hash = CRC32C()
         hash.update(Bytes("key".utf8))
-        let load = try BulkLoad(place("store"))
+        let load = try StoreBulkLoader(place("store"))
         try load.put(.cluster, bytes("clusterVersion"), bytes("3.5.0"))
         try load.put(.meta, bytes("consistent_index"), [0, 0, 0, 0, 0, 0, 0, 9])
         try load.put(.meta, bytes("term"), [0, 0, 0, 0, 0, 0, 0, 2])

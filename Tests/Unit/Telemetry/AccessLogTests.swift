@@ -15,10 +15,11 @@ import Testing
 
     /// A batch with one request.
     private func page(
-        _ verb: AccessLogKeys.Verb, _ key: String, _ revision: Int64, end: String = "", certificate: String? = nil, user: String = "",
+        _ verb: AccessLogKeyList.Operation, _ key: String, _ revision: Int64, end: String = "", certificate: String? = nil,
+        user: String = "",
         failure: String = "", count: Int = 1
     ) -> AccessLogBatch {
-        var keys = AccessLogKeys()
+        var keys = AccessLogKeyList()
         keys.append(verb, Bytes(key.utf8).rawSpan, Bytes(end.utf8).rawSpan)
         var record = AccessLogRecord(.put)
         record.time = 1_800_000_000_123_456_789 + UInt64(revision) * 1_000_000

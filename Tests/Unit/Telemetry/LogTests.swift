@@ -25,7 +25,7 @@ private let sample = LogRecord(
 @Suite struct `Log lines` {
     @Test func `in JSON have etcd's names in etcd's order`() throws {
         let line = String(decoding: LogFormat.json.line(sample), as: UTF8.self)
-        let time = LogTime.text(sample.time)
+        let time = LogTimestampFormatter.text(sample.time)
         #expect(
             line == "{\"level\":\"warn\",\"ts\":\"\(time)\",\"logger\":\"raft\",\"caller\":\"Server/Boot.swift:12\","
                 + "\"msg\":\"slow \\\"disk\\\"\\n\",\"took\":\"900ms\",\"count\":3,\"ok\":true,\"urls\":[\"http://a:1\"],"
@@ -36,14 +36,14 @@ private let sample = LogRecord(
         var record = sample
         record.fields = [("a", 1)]
         record.message = "m"
-        let time = LogTime.text(sample.time)
+        let time = LogTimestampFormatter.text(sample.time)
         #expect(
             String(decoding: LogFormat.console.line(record), as: UTF8.self)
                 == "\(time)\twarn\traft\tServer/Boot.swift:12\tm\t{\"a\":1}\n")
     }
 
     @Test func `carry local time with milliseconds and zone`() throws {
-        let text = LogTime.text(sample.time)
+        let text = LogTimestampFormatter.text(sample.time)
         #expect(text.hasPrefix("2026-11-2"))
         #expect(text.contains(".778"))
         #expect(text.wholeMatch(of: /\d{4}-\d\d-\d\dT\d\d:\d\d:\d\d\.\d{3}(Z|[+-]\d{4})/) != nil)
@@ -176,7 +176,7 @@ private let sample = LogRecord(
     @Test func `an unread output does not block, and reports dropped lines`() throws {
         var ends: [Int32] = [0, 0]
         try #require(pipe(&ends) == 0)
-        let log = Logger(level: .info, outputs: [DescriptorSink(ends[1], .json)], sampling: false)
+        let log = Logger(level: .info, outputs: [FileDescriptorLogSink(ends[1], .json)], sampling: false)
         let count = 20_000
         // More than the pipe and the queue hold together, so a blocking writer would hang here.
         for i in 0..<count { log.info("line", ["i": .integer(i)]) }
@@ -205,7 +205,7 @@ private let sample = LogRecord(
     @Test func `a slow reader gets a very long line whole, then the count of dropped lines`() throws {
         var ends: [Int32] = [0, 0]
         try #require(pipe(&ends) == 0)
-        let sink = DescriptorSink(ends[1], .json)
+        let sink = FileDescriptorLogSink(ends[1], .json)
         let log = Logger(level: .info, outputs: [sink], sampling: false)
         log.info(String(repeating: "x", count: 2 << 20))
         log.info("next")
@@ -225,7 +225,7 @@ private let sample = LogRecord(
 
     @Test func `threads do not mix lines`() async throws {
         let path = TelemetryTestDirectory.make() + "/a.log"
-        let log = Logger(level: .info, outputs: [try FileSink(path, .json)], sampling: false)
+        let log = Logger(level: .info, outputs: [try FileLogSink(path, .json)], sampling: false)
         await withTaskGroup(of: Void.self) { group in
             for thread in 0..<4 {
                 group.addTask { for i in 0..<200 { log.info("line", ["thread": .integer(thread), "i": .integer(i)]) } }
@@ -279,8 +279,8 @@ private let sample = LogRecord(
     }
 
     @Test func `is recognised by device and inode`() {
-        #expect(JournalDetection.matches("8:1234", device: 8, inode: 1234))
-        #expect(!JournalDetection.matches("8:1235", device: 8, inode: 1234))
-        #expect(!JournalDetection.matches("", device: 8, inode: 1234))
+        #expect(JournalStreamDetector.matches("8:1234", device: 8, inode: 1234))
+        #expect(!JournalStreamDetector.matches("8:1235", device: 8, inode: 1234))
+        #expect(!JournalStreamDetector.matches("", device: 8, inode: 1234))
     }
 }

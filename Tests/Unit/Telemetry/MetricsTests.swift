@@ -62,7 +62,7 @@ import Testing
             (0x1p64, "1.8446744073709552e+19"),
         ] as [(Double, String)])
     func `numbers are in Go's notation`(value: Double, text: String) {
-        #expect(MetricNumber.text(value) == text)
+        #expect(MetricValueFormatter.text(value) == text)
     }
 
     @Test func `label values cannot fill memory`() {

@@ -81,7 +81,7 @@ private func hpackText(_ frame: Frame) -> String { String(decoding: frame.payloa
         var limits = HTTPServer.Limits()
         limits.headTimeout = 1_000_000
         // The last connection is checked in a later loop iteration.
-        limits.tickedMax = 3
+        limits.timeoutChecksPerIteration = 3
         let server = TestServer(limits, loops: loops)
         defer { server.stop() }
         let starts = ["", "PRI * HT", "GET / HTTP/1.1\r\nHost:", "POST /echo HTTP/1.1\r\nHost: a\r\nContent-Length: 9\r\n\r\nabc"]
@@ -212,7 +212,7 @@ private func hpackText(_ frame: Frame) -> String { String(decoding: frame.payloa
     }
 
     @Test func `a busy server moves connections to IO threads, and their calls continue`() throws {
-        let server = TestServer(loops: 1, takeNew: false)
+        let server = TestServer(loops: 1, moveAllConnections: false)
         defer { server.stop() }
         let connections = try (0..<3).map { _ in try open(server) }
         func path(_ name: String) -> [(String, String)] { [(":path", "/test.Echo/" + name)] + Frame.grpcFields.filter { $0.0 != ":path" } }

@@ -105,7 +105,7 @@ import Transport
 
     @Test(arguments: [(65_536, 65_386, 65_486), (1_024, 874, 974), (300, 200, 267), (60, 40, 54)])
     func `descriptors are reserved for peers and for the WAL`(_ limit: Int, _ outsiders: Int32, _ members: Int32) {
-        #expect(DescriptorLimit.threshold(.clients, of: limit) == outsiders)
-        #expect(DescriptorLimit.threshold(.peers, of: limit) == members)
+        #expect(FileDescriptorLimit.threshold(.clients, of: limit) == outsiders)
+        #expect(FileDescriptorLimit.threshold(.peers, of: limit) == members)
     }
 }

@@ -92,7 +92,7 @@ private final class ClientServerFixture {
     var listener: Listener!
     var accepted = 0
     var counters: [CountingBodyReceiver] = []
-    var endless: Call?
+    var endless: ServerCall?
     var origin: HTTPOrigin { HTTPOrigin(isTLS: false, host: "127.0.0.1", port: "\(listener.address.port)") }
 
     /// A generous timeout for a loaded machine, used where timing is not under test.
@@ -120,7 +120,7 @@ private final class ClientServerFixture {
         server.closeAll()
     }
 
-    private func open(_ request: HTTPRequest, _ call: Call) -> (any HTTPBodyReceiver)? {
+    private func open(_ request: HTTPRequest, _ call: ServerCall) -> (any HTTPBodyReceiver)? {
         switch request.path {
         case "/refuse":
             server.respond(call, status: 412, headers: [], body: Bytes("no\n".utf8))
@@ -346,7 +346,7 @@ private final class CannedResponseServer: EventHandler {
         let loop = try EventLoop()
         let server = HTTPServer(loop: loop, router: GRPCRouter())
         defer { server.closeAll() }
-        var asked: Call?
+        var asked: ServerCall?
         server.router.http = { _, call, _ in asked = call }
         let listener = try Listener(try SocketAddress.resolve(host: "127.0.0.1", port: "0")[0], loop: loop) { server.add($0) }
         defer { listener.stop() }

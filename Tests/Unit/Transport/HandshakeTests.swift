@@ -88,7 +88,7 @@ private final class HandshakeLatch: Sendable {
 }
 
 /// A handshake that takes as long as a test wants, and fails.
-private final class SlowSecurity: TransportSecurity {
+private final class SlowSecurity: TLSEngine {
     private let gate: HandshakeLatch
 
     init(_ gate: HandshakeLatch) { self.gate = gate }

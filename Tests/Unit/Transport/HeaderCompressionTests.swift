@@ -17,9 +17,9 @@ private func hex(_ text: String) -> [UInt8] {
     return bytes
 }
 
-extension HeaderDecoder {
+extension HPACKDecoder {
     fileprivate mutating func fields(_ block: [UInt8], bytesMax: Int = 1 << 20) throws -> Fields? {
-        var list = FieldList()
+        var list = HeaderFieldList()
         guard try decode(block.rawSpan, into: &list, bytesMax: bytesMax) else { return nil }
         var fields: Fields = []
         list.forEach { fields.append([String(decoding: $0, as: UTF8.self), String(decoding: $1, as: UTF8.self)]) }
@@ -47,13 +47,13 @@ extension HeaderDecoder {
     ]
 
     @Test func `single fields of the standard's appendix`() throws {
-        var decoder = HeaderDecoder()
+        var decoder = HPACKDecoder()
         #expect(
             try decoder.fields(hex("400a 6375 7374 6f6d 2d6b 6579 0d63 7573 746f 6d2d 6865 6164 6572")) == [
                 ["custom-key", "custom-header"]
             ])
         #expect(decoder.table.size == 55)
-        decoder = HeaderDecoder()
+        decoder = HPACKDecoder()
         #expect(try decoder.fields(hex("040c 2f73 616d 706c 652f 7061 7468")) == [[":path", "/sample/path"]])
         #expect(try decoder.fields(hex("1008 7061 7373 776f 7264 0673 6563 7265 74")) == [["password", "secret"]])
         #expect(decoder.table.count == 0)
@@ -70,7 +70,7 @@ extension HeaderDecoder {
             "8287 85bf 4088 25a8 49e9 5ba9 7d7f 8925 a849 e95b b8e8 b4bf",
         ],
     ]) func `requests of the standard's appendix`(_ blocks: [String]) throws {
-        var decoder = HeaderDecoder()
+        var decoder = HPACKDecoder()
         #expect(try decoder.fields(hex(blocks[0])) == Self.get)
         #expect(decoder.table.size == 57)
         #expect(try decoder.fields(hex(blocks[1])) == Self.get + [["cache-control", "no-cache"]])
@@ -103,7 +103,7 @@ extension HeaderDecoder {
             """,
         ],
     ]) func `responses of the standard's appendix evict old table entries`(_ blocks: [String]) throws {
-        var decoder = HeaderDecoder(tableBytesMax: 256)
+        var decoder = HPACKDecoder(tableBytesMax: 256)
         let date = "Mon, 21 Oct 2013 20:13:2"
         let rest = [["cache-control", "private"], ["date", date + "1 GMT"], ["location", "https://www.example.com"]]
         #expect(try decoder.fields(hex(blocks[0])) == [[":status", "302"]] + rest)
@@ -126,7 +126,7 @@ extension HeaderDecoder {
         // A table smaller than ours, equal, or larger (which the encoder may not use without permission).
         nghttp2_hd_deflate_new(&deflater, [0, 64, 700, 4096, 4096][Int.random(in: 0..<5, using: &random)])
         defer { nghttp2_hd_deflate_del(deflater) }
-        var decoder = HeaderDecoder()
+        var decoder = HPACKDecoder()
         let names = [":path", ":method", "content-type", "grpc-timeout", "x-a", "x-binary-bin", "cookie", "user-agent"]
         var known: [String: [UInt8]] = [:]
         for _ in 0..<40 {
@@ -147,7 +147,7 @@ extension HeaderDecoder {
                 sent.append((Array(name.utf8), value))
             }
             let block = deflate(deflater, sent)
-            var list = FieldList()
+            var list = HeaderFieldList()
             let fits = try decoder.decode(block.rawSpan, into: &list, bytesMax: 1 << 20)
             var got: [(name: [UInt8], value: [UInt8])] = []
             list.forEach { got.append((Array($0), Array($1))) }
@@ -174,7 +174,7 @@ extension HeaderDecoder {
     }
 
     @Test func `every byte value decodes from the Huffman code`() throws {
-        var decoder = HeaderDecoder()
+        var decoder = HPACKDecoder()
         var deflater: OpaquePointer?
         nghttp2_hd_deflate_new(&deflater, 0)
         defer { nghttp2_hd_deflate_del(deflater) }
@@ -183,7 +183,7 @@ extension HeaderDecoder {
             let value = [UInt8](repeating: 0x30, count: 40) + [byte, byte, 0x30, byte]
             let block = deflate(deflater, [(Array("x".utf8), value)])
             #expect(block.count < value.count)
-            var list = FieldList()
+            var list = HeaderFieldList()
             _ = try decoder.decode(block.rawSpan, into: &list, bytesMax: 1000)
             #expect(list["x"] == value, "\(byte)")
         }
@@ -201,13 +201,13 @@ extension HeaderDecoder {
         ("00 01 61 82 1f ff", .huffman), ("00 01 61 81 18", .huffman), ("00 01 61 84 ff ff ff ff", .huffman),
         ("00 01 61 81 ff", .huffman), ("00 81 ff 01 61", .huffman),
     ]) func `a broken block is refused`(_ block: String, _ damage: HPACKError) {
-        var decoder = HeaderDecoder()
+        var decoder = HPACKDecoder()
         let found = decoder.damage(hex(block))
         #expect(found == damage)
     }
 
     @Test func `sizes may change at the start, to nothing and back`() throws {
-        var decoder = HeaderDecoder()
+        var decoder = HPACKDecoder()
         #expect(try decoder.fields(hex("40 01 61 01 62")) == [["a", "b"]])
         let before = decoder.table.generation
         #expect(try decoder.fields(hex("20 3f e1 1f 82")) == [[":method", "GET"]])
@@ -217,7 +217,7 @@ extension HeaderDecoder {
     }
 
     @Test func `a field larger than the table empties it`() throws {
-        var decoder = HeaderDecoder(tableBytesMax: 100)
+        var decoder = HPACKDecoder(tableBytesMax: 100)
         _ = try decoder.fields(hex("40 01 61 01 62"))
         #expect(decoder.table.count == 1)
         let large = [UInt8](repeating: 0x63, count: 90)
@@ -226,19 +226,19 @@ extension HeaderDecoder {
     }
 
     @Test func `the name of a new field may come from the one it pushes out`() throws {
-        var decoder = HeaderDecoder(tableBytesMax: 60)
+        var decoder = HPACKDecoder(tableBytesMax: 60)
         _ = try decoder.fields([0x40, 4] + Array("name".utf8) + [1, 0x62])
         #expect(try decoder.fields([0x7e, 20] + [UInt8](repeating: 0x63, count: 20)) == [["name", String(repeating: "c", count: 20)]])
         #expect(try decoder.fields([0xbe]) == [["name", String(repeating: "c", count: 20)]])
     }
 
     @Test func `a list that is too long is cut and the table goes on`() throws {
-        var decoder = HeaderDecoder()
+        var decoder = HPACKDecoder()
         let value = [UInt8](repeating: 0x76, count: 100)
         #expect(try decoder.fields([0x40, 1, 0x61, 100] + value + [0x40, 1, 0x62, 1, 0x63], bytesMax: 120) == nil)
         #expect(try decoder.fields([0xbe]) == [["b", "c"]])
         // One byte each for a field of kilobytes: refused at the limit, whatever follows.
-        var list = FieldList()
+        var list = HeaderFieldList()
         _ = try decoder.fields([0x40, 1, 0x61, 0x7f, 0x81, 0x17] + [UInt8](repeating: 0x76, count: 3072))
         let bomb = [UInt8](repeating: 0xbe, count: 100_000)
         let fits = try decoder.decode(bomb.rawSpan, into: &list, bytesMax: 65536)
@@ -250,12 +250,12 @@ extension HeaderDecoder {
 
     @Test(arguments: 0..<4) func `random blocks never do harm`(_ seed: UInt64) {
         var random = SeededRandom(seed: seed)
-        var decoder = HeaderDecoder()
+        var decoder = HPACKDecoder()
         for _ in 0..<1000 {
             var block = (0..<Int.random(in: 0...60, using: &random)).map { _ in UInt8.random(in: 0...255, using: &random) }
             // Often start with a valid prefix.
             if Bool.random(using: &random) { block = hex("8286 8441 8cf1 e3c2 e5f2 3a6b a0ab 90f4 ff 4001") + block }
-            var list = FieldList()
+            var list = HeaderFieldList()
             guard (try? decoder.decode(block.rawSpan, into: &list, bytesMax: 4000)) != nil else { continue }
             list.forEach { _, _ in }
             #expect(decoder.table.size <= decoder.table.bytesMax)

@@ -48,14 +48,14 @@ struct PKITests {
 
     @Test func `a request proves its key`() throws {
         let key = try PrivateKey.generate()
-        let pem = try SigningRequest.create(key: key, commonName: "node-7", hosts: ["10.0.0.7"]).pem
-        let request = try SigningRequest(pem: pem)
+        let pem = try CertificateSigningRequest.create(key: key, commonName: "node-7", hosts: ["10.0.0.7"]).pem
+        let request = try CertificateSigningRequest(pem: pem)
         #expect(request.commonName == "node-7")
         #expect(request.publicKey.matches(key))
         let ca = try CertificateAuthority.create(name: "ca", now: 1_700_000_000, validitySeconds: 1000)
         #expect(
             try ca.issue(CertificateProfile(commonName: "node-7", now: 1_700_000_000, validitySeconds: 10), for: request).belongs(to: key))
-        #expect(throws: PKIError.self) { try SigningRequest(pem: Array("rubbish".utf8)) }
+        #expect(throws: PKIError.self) { try CertificateSigningRequest(pem: Array("rubbish".utf8)) }
     }
 
     @Test func `revocation lists are found by serial in both forms`() throws {
@@ -77,7 +77,7 @@ struct PKITests {
             "/usr/bin/openssl", ["verify", "-x509_strict", "-CAfile", directory.file("ca.pem"), directory.file("leaf.pem")])
         #expect(run.status == 0, "\(run.output)")
         let key = try PrivateKey.generate()
-        try directory.write("r.csr", try SigningRequest.create(key: key, commonName: "n", hosts: ["a.b"]).pem)
+        try directory.write("r.csr", try CertificateSigningRequest.create(key: key, commonName: "n", hosts: ["a.b"]).pem)
         #expect(Subprocess.run("/usr/bin/openssl", ["req", "-verify", "-noout", "-in", directory.file("r.csr")]).status == 0)
         try directory.write("crl.pem", try ca.revoke([[5]], number: 1, now: directory.now, validitySeconds: 600).pem)
         let crl = Subprocess.run(
@@ -89,7 +89,7 @@ struct PKITests {
         let directory = CertificateDirectory()
         let place = directory.path + "/fixtures/client"
         defer { for name in ["cert.pem", "key.pem"] { unlink(place + "/" + name) }; rmdir(place); rmdir(directory.path + "/fixtures") }
-        let files = try SelfSignedFiles.ensure(
+        let files = try SelfSignedCertificateFiles.ensure(
             in: place, hosts: ["127.0.0.1", "localhost", "127.0.0.1"], years: 2, isPeer: false, now: directory.now)
         let certificate = try #require(try Certificate.load(files.certificate).first)
         #expect(certificate.organizations == ["etcd"])
@@ -102,10 +102,10 @@ struct PKITests {
         stat(place, &status)
         #expect(status.st_mode & 0o777 == 0o700)
         #expect(try PrivateKey.load(files.key, mustBePrivate: true).matches(certificate.publicKey))
-        _ = try SelfSignedFiles.ensure(in: place, hosts: ["other"], years: 0, isPeer: false, now: directory.now)
+        _ = try SelfSignedCertificateFiles.ensure(in: place, hosts: ["other"], years: 0, isPeer: false, now: directory.now)
         #expect(try Certificate.load(files.certificate).first?.serial == certificate.serial, "reused")
         #expect(throws: PKIError.self) {
-            try SelfSignedFiles.ensure(in: directory.path + "/none", hosts: [], years: 0, isPeer: false, now: directory.now)
+            try SelfSignedCertificateFiles.ensure(in: directory.path + "/none", hosts: [], years: 0, isPeer: false, now: directory.now)
         }
     }
 
@@ -121,10 +121,10 @@ struct PKITests {
     /// Key generation is slow, and six algorithms need two keys each.
     private static let pairs: [PrivateKey] = (0..<2).compactMap { _ in try? .generate(.rsa(bits: 2048)) }
 
-    @Test(arguments: TokenAlgorithm.allCases)
-    func `tokens are accepted only from their key and algorithm`(_ algorithm: TokenAlgorithm) throws {
+    @Test(arguments: JWTAlgorithm.allCases)
+    func `tokens are accepted only from their key and algorithm`(_ algorithm: JWTAlgorithm) throws {
         var pairs = Self.pairs
-        func key() throws -> TokenKey {
+        func key() throws -> JWTKey {
             switch algorithm {
             case .hs256, .hs384, .hs512: .secret(SecureRandom.bytes(32))
             case .es256: .pair(try .generate(.p256))

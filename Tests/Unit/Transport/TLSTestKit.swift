@@ -47,7 +47,7 @@ final class CertificateDirectory {
     @discardableResult
     func issue(
         _ ca: CertificateAuthority, _ name: String, hosts: [String] = ["127.0.0.1", "localhost"],
-        usages: [CertificateProfile.Usage] = [.server, .client], kind: PrivateKey.Kind = .p256, validity: Int64 = year,
+        usages: [CertificateProfile.ExtendedKeyUsage] = [.server, .client], kind: PrivateKey.Kind = .p256, validity: Int64 = year,
         notBefore: Int64? = nil
     ) throws -> Certificate {
         let key = try PrivateKey.generate(kind)

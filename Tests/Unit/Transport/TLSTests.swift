@@ -438,7 +438,7 @@ struct TLSTests {
         #expect(
             failure {
                 $0.keyFile = directory.file("open.key"); $0.rejectsWorldReadableKeys = true
-            } == .files(.openToOthers(path: directory.file("open.key"), mode: 0o644)))
+            } == .files(.readableByOthers(path: directory.file("open.key"), mode: 0o644)))
         #expect(failure { $0.keyFile = directory.file("open.key") } == nil)
         guard case .files(.malformedRevocationList)? = failure({ $0.revocationFile = directory.file("text.pem") }) else {
             Issue.record(); return

@@ -32,14 +32,14 @@ struct TestThreadConfined<T>: @unchecked Sendable {
 final class TestServer: Sendable {
     let port: Int
     let probe: CallRecorder
-    private let mailbox: Mailbox
+    private let mailbox: EventLoopMailbox
     private let server: TestThreadConfined<HTTPServer>
     private let thread: BackgroundThread
     private let drained: BlockingQueue<Void>
 
     private struct Started: Sendable {
         var port: Int
-        var mailbox: Mailbox
+        var mailbox: EventLoopMailbox
         var server: TestThreadConfined<HTTPServer>
     }
 
@@ -47,8 +47,8 @@ final class TestServer: Sendable {
     static let usualLoops = Int(ExternalTools.environment("TEST_LOOPS") ?? "") ?? 0
 
     init(
-        _ limits: HTTPServer.Limits = HTTPServer.Limits(), loops: Int = TestServer.usualLoops, takeNew: Bool = true,
-        sendBufferBytes: Int32 = 0, httpToo: Bool = true, tls: (@Sendable () -> any TransportSecurity)? = nil,
+        _ limits: HTTPServer.Limits = HTTPServer.Limits(), loops: Int = TestServer.usualLoops, moveAllConnections: Bool = true,
+        sendBufferBytes: Int32 = 0, httpToo: Bool = true, tls: (@Sendable () -> any TLSEngine)? = nil,
         addMethods: @escaping @Sendable (HTTPServer) -> Void = { _ in }
     ) {
         let queue = BlockingQueue<Started>()
@@ -58,7 +58,7 @@ final class TestServer: Sendable {
                 let loop = try EventLoop()
                 let router = GRPCRouter()
                 let server = HTTPServer(loop: loop, router: router, limits: limits)
-                try server.addLoops(loops, takeNew: takeNew)
+                try server.addLoops(loops, moveAllConnections: moveAllConnections)
                 TestService(server: server, probe: probe).register(in: router)
                 addMethods(server)
                 if !httpToo { router.http = nil }
@@ -119,11 +119,11 @@ final class TestServer: Sendable {
 }
 
 /// A service with every kind of call.
-final class TestService: ResponseSource {
+final class TestService: LargeResponseSource {
     // Kept by the handlers in the router, which the server keeps.
     unowned let server: HTTPServer
     let probe: CallRecorder
-    private var held: [Call] = []
+    private var held: [ServerCall] = []
 
     init(server: HTTPServer, probe: CallRecorder) {
         self.server = server
@@ -190,18 +190,18 @@ final class TestService: ResponseSource {
     /// Never sends the remainder of the response.
     func canSendMore() {}
 
-    func cancelled(_ call: Call) { probe.counts.withLock { $0.cancelled += 1 } }
+    func cancelled(_ call: ServerCall) { probe.counts.withLock { $0.cancelled += 1 } }
 }
 
 /// Sends the requested number of messages of a given size (eight digits, comma, eight digits), but never more than the client
 /// takes.
 private final class RepeatingStreamHandler: StreamHandler {
     private let service: TestService
-    private let call: Call
+    private let call: ServerCall
     private var count = 0
     private var size = 0
 
-    init(_ service: TestService, _ call: Call) { (self.service, self.call) = (service, call) }
+    init(_ service: TestService, _ call: ServerCall) { (self.service, self.call) = (service, call) }
 
     func message(_ message: RawSpan) {
         let parts = String(decoding: [UInt8](message), as: UTF8.self).split(separator: ",").compactMap { Int($0) }
@@ -231,10 +231,10 @@ private final class RepeatingStreamHandler: StreamHandler {
 /// Counts the bytes of a client's stream, and ends it early at the message "stop".
 private final class ByteCountingHandler: StreamHandler {
     private let service: TestService
-    private let call: Call
+    private let call: ServerCall
     private var bytes = 0
 
-    init(_ service: TestService, _ call: Call) { (self.service, self.call) = (service, call) }
+    init(_ service: TestService, _ call: ServerCall) { (self.service, self.call) = (service, call) }
 
     func message(_ message: RawSpan) {
         bytes += message.byteCount
@@ -255,9 +255,9 @@ private final class ByteCountingHandler: StreamHandler {
 /// Echoes each message.
 private final class EchoStreamHandler: StreamHandler {
     private let service: TestService
-    private let call: Call
+    private let call: ServerCall
 
-    init(_ service: TestService, _ call: Call) { (self.service, self.call) = (service, call) }
+    init(_ service: TestService, _ call: ServerCall) { (self.service, self.call) = (service, call) }
 
     func message(_ message: RawSpan) { service.server.send(call) { $0.append(message) } }
     func halfClosed() { service.server.finish(call, .ok) }

@@ -5,7 +5,7 @@ import Primitives
 import Transport
 
 extension TestService {
-    func http(_ request: HTTPRequest, _ call: Call) {
+    func http(_ request: HTTPRequest, _ call: ServerCall) {
         let text = [(name: "Content-Type", value: "text/plain")]
         switch request.path {
         case "/health": server.respond(call, status: 200, headers: text, body: Array("fine\n".utf8))

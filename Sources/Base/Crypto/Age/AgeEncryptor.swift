@@ -8,7 +8,7 @@ import COpenSSL
 import Primitives
 
 package final class AgeEncryptor {
-    private let box: ChaCha20Poly1305
+    private let cipher: ChaCha20Poly1305
     private var pending: [UInt8] = []
     private var head: [UInt8]
     private var chunk: UInt64 = 0
@@ -18,7 +18,7 @@ package final class AgeEncryptor {
         let fileKey = SecureRandom.bytes(AgeHeader.fileKeyBytes)
         let nonce = SecureRandom.bytes(16)
         head = AgeHeader.make(fileKey, to: recipients) + nonce
-        box = ChaCha20Poly1305(KeyDerivation.key(fileKey, salt: nonce, for: "payload"))
+        cipher = ChaCha20Poly1305(KeyDerivation.key(fileKey, salt: nonce, for: "payload"))
     }
 
     package func encrypt(_ bytes: RawSpan, into output: inout [UInt8]) {
@@ -45,7 +45,7 @@ package final class AgeEncryptor {
     }
 
     private func close(isLast: Bool, _ output: inout [UInt8]) {
-        box.encrypt(pending, ChaCha20Poly1305.nonce(chunk, isLast: isLast), into: &output)
+        cipher.encrypt(pending, ChaCha20Poly1305.nonce(chunk, isLast: isLast), into: &output)
         pending.removeAll(keepingCapacity: true)
         chunk += 1
     }
@@ -53,7 +53,7 @@ package final class AgeEncryptor {
 
 package final class AgeDecryptor {
     private let identities: [AgeIdentity]
-    private var box: ChaCha20Poly1305?
+    private var cipher: ChaCha20Poly1305?
     private var pending: [UInt8] = []
     private var start = 0
     private var chunk: UInt64 = 0
@@ -63,25 +63,25 @@ package final class AgeDecryptor {
     /// Decrypts more input. Only chunks that pass authentication are appended to `output`.
     package func decrypt(_ bytes: RawSpan, into output: inout [UInt8]) throws(AgeError) {
         pending.append(bytes)
-        if box == nil { box = try begin() }
-        guard let box else { return }
+        if cipher == nil { cipher = try begin() }
+        guard let cipher else { return }
         // The last chunk is known only at the end of the input, so a chunk is decrypted here only if more bytes follow it.
         while pending.count - start > ChaCha20Poly1305.encryptedChunkBytes {
-            try decrypt(box, start..<start + ChaCha20Poly1305.encryptedChunkBytes, isLast: false, &output)
+            try decrypt(cipher, start..<start + ChaCha20Poly1305.encryptedChunkBytes, isLast: false, &output)
         }
         pending.removeSubrange(..<start)
         start = 0
     }
 
     package func finish(into output: inout [UInt8]) throws(AgeError) {
-        if box == nil { box = try begin() }
-        guard let box, pending.count - start >= ChaCha20Poly1305.tagBytes else { throw .truncated }
+        if cipher == nil { cipher = try begin() }
+        guard let cipher, pending.count - start >= ChaCha20Poly1305.tagBytes else { throw .truncated }
         // Only an empty file may have an empty chunk.
         if chunk > 0 && pending.count - start == ChaCha20Poly1305.tagBytes { throw .damaged(chunk: chunk) }
-        do throws(AgeError) { try decrypt(box, start..<pending.count, isLast: true, &output) } catch {
+        do throws(AgeError) { try decrypt(cipher, start..<pending.count, isLast: true, &output) } catch {
             // The file is truncated if it ends after a complete chunk that is not marked as the last.
             var rest: [UInt8] = []
-            let isCut = box.decrypt(pending[start...], ChaCha20Poly1305.nonce(chunk, isLast: false), into: &rest)
+            let isCut = cipher.decrypt(pending[start...], ChaCha20Poly1305.nonce(chunk, isLast: false), into: &rest)
             throw isCut || pending.count - start < ChaCha20Poly1305.encryptedChunkBytes ? .truncated : error
         }
         pending = []
@@ -139,7 +139,7 @@ package final class AgeDecryptor {
                 && EVP_EncryptFinal_ex(context, place + Int(count), &last) == 1
                 && EVP_CIPHER_CTX_ctrl(context, EVP_CTRL_AEAD_GET_TAG, Int32(Self.tagBytes), place + bytes.count) == 1
         }
-        invariant(isDone && Int(count + last) == bytes.count, "encrypting bytes in memory cannot fail: \(OpenSSLErrors.take())")
+        invariant(isDone && Int(count + last) == bytes.count, "encrypting bytes in memory cannot fail: \(OpenSSLErrorQueue.take())")
         output += ciphertext
     }
 

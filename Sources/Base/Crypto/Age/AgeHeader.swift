@@ -21,7 +21,7 @@ struct AgeHeader {
     static let fileKeyBytes = 16
 
     var stanzas: [Stanza]
-    var code: [UInt8]
+    var mac: [UInt8]
 
     // MARK: Writing
 
@@ -53,13 +53,13 @@ struct AgeHeader {
         }
         guard bytes.count > first.count else { return nil }
         var at = first.count
-        var header = AgeHeader(stanzas: [], code: [])
+        var header = AgeHeader(stanzas: [], mac: [])
         while let end = bytes[at...].firstIndex(of: 0x0a) {
             let line = String(decoding: bytes[at..<end], as: UTF8.self)
             at = end + 1
             if line.hasPrefix("--- ") {
                 guard let code = decoded(line.dropFirst(4)), code.count == 32 else { throw .badHeader }
-                header.code = code
+                header.mac = code
                 return (header, at)
             }
             let words = line.split(separator: " ", omittingEmptySubsequences: false).map(String.init)
@@ -101,7 +101,7 @@ struct AgeHeader {
                 let key = KeyDerivation.key(shared, salt: share + identity.recipient.key, for: Self.purpose)
                 guard let fileKey = ChaCha20Poly1305.decrypt(stanza.body, key, nonce: ChaCha20Poly1305.zero) else { continue }
                 let wanted = HMACSHA256.hmac(KeyDerivation.key(fileKey, salt: [], for: "header"), text)
-                guard ConstantTime.equal(wanted, code) else { throw .badHeader }
+                guard ConstantTimeComparison.equal(wanted, mac) else { throw .badHeader }
                 return fileKey
             }
         }

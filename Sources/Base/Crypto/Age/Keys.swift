@@ -12,11 +12,13 @@ package struct AgeRecipient: Hashable, Sendable, CustomStringConvertible {
 
     /// Nil if the text is not a key, or is a low-order point, which would let anyone decrypt.
     package init?(_ text: String) {
-        guard let key = AgeRecipientText.key(text), X25519.shared([UInt8](repeating: 1, count: 32), with: key) != nil else { return nil }
+        guard let key = AgeRecipientEncoding.key(text), X25519.shared([UInt8](repeating: 1, count: 32), with: key) != nil else {
+            return nil
+        }
         self.key = key
     }
 
-    package var description: String { AgeRecipientText.text(key) }
+    package var description: String { AgeRecipientEncoding.text(key) }
 }
 
 /// A secret key: `AGE-SECRET-KEY-1...`. `description` omits the secret, so that it is not printed by accident.
@@ -32,24 +34,24 @@ package struct AgeIdentity: Sendable, CustomStringConvertible {
     package static func generate() -> AgeIdentity { AgeIdentity(key: SecureRandom.bytes(32)) }
 
     package init?(_ text: String) {
-        guard let key = AgeIdentityText.key(text) else { return nil }
+        guard let key = AgeIdentityEncoding.key(text) else { return nil }
         self.init(key: key)
     }
 
-    package var secretText: String { AgeIdentityText.text(key) }
+    package var secretText: String { AgeIdentityEncoding.text(key) }
     package var description: String { "identity of \(recipient)" }
 
     /// Why a file of identities cannot be used.
-    package enum FileProblem: Error, Equatable, CustomStringConvertible {
+    package enum KeyFileError: Error, Equatable, CustomStringConvertible {
         case unreadable(PKIError)
-        case openToOthers(path: String, mode: UInt32)
+        case readableByOthers(path: String, mode: UInt32)
         case badLine(path: String, line: Int)
         case empty(path: String)
 
         package var description: String {
             switch self {
             case .unreadable(let error): "\(error)"
-            case .openToOthers(let path, let mode):
+            case .readableByOthers(let path, let mode):
                 "\(path) can be read by others (mode \(String(mode, radix: 8))); run: chmod 600 \(path)"
             case .badLine(let path, let line):
                 "\(path), line \(line), is not a key; expected AGE-SECRET-KEY-1... from `age-keygen`, without a passphrase"
@@ -59,13 +61,13 @@ package struct AgeIdentity: Sendable, CustomStringConvertible {
     }
 
     /// Reads all keys in a file of `age-keygen`.
-    package static func load(_ path: String) throws(FileProblem) -> [AgeIdentity] {
+    package static func load(_ path: String) throws(KeyFileError) -> [AgeIdentity] {
         let file: FileSystem.Contents
-        do throws(PKIError) { file = try PKIFile.readWithMode(path) } catch { throw .unreadable(error) }
-        if file.mode & 0o077 != 0 { throw .openToOthers(path: path, mode: file.mode & 0o777) }
+        do throws(PKIError) { file = try PKIFileSystem.readWithMode(path) } catch { throw .unreadable(error) }
+        if file.mode & 0o077 != 0 { throw .readableByOthers(path: path, mode: file.mode & 0o777) }
         let keys: [[UInt8]]
-        do throws(AgeIdentityText.BadLine) {
-            keys = try AgeIdentityText.keys(file: String(decoding: file.bytes, as: UTF8.self))
+        do throws(AgeIdentityEncoding.InvalidLineError) {
+            keys = try AgeIdentityEncoding.keys(file: String(decoding: file.bytes, as: UTF8.self))
         } catch { throw .badLine(path: path, line: error.number) }
         if keys.isEmpty { throw .empty(path: path) }
         return keys.map { AgeIdentity(key: $0) }
@@ -79,7 +81,7 @@ enum X25519 {
         var found = [UInt8](repeating: 0, count: 32)
         var count = 32
         let isDone = unsafe key != nil && EVP_PKEY_get_raw_public_key(key, &found, &count) == 1
-        invariant(isDone && count == 32, "cannot derive an X25519 public key: \(OpenSSLErrors.take())")
+        invariant(isDone && count == 32, "cannot derive an X25519 public key: \(OpenSSLErrorQueue.take())")
         return found
     }
 

@@ -25,11 +25,11 @@ import Primitives
     package static func chain(pem: [UInt8], source: String = "certificate") throws(PKIError) -> [Certificate] {
         ERR_clear_error()
         var all: [Certificate] = []
-        unsafe PEMBytes.reading(pem) { bio in
+        unsafe MemoryBIO.reading(pem) { bio in
             while let next = unsafe PEM_read_bio_X509(bio, nil, nil, nil) { unsafe all.append(Certificate(owned: next)) }
         }
-        guard PEMBytes.lastErrorIsEnd() else {
-            throw .malformedCertificate(source: source, reason: OpenSSLErrors.take())
+        guard MemoryBIO.lastErrorIsEnd() else {
+            throw .malformedCertificate(source: source, reason: OpenSSLErrorQueue.take())
         }
         ERR_clear_error()
         guard !all.isEmpty else { throw .noCertificate(source: source) }
@@ -37,7 +37,7 @@ import Primitives
     }
 
     package static func load(_ path: String) throws(PKIError) -> [Certificate] {
-        try chain(pem: try PKIFile.read(path), source: path)
+        try chain(pem: try PKIFileSystem.read(path), source: path)
     }
 
     package convenience init(der: [UInt8]) throws(PKIError) {
@@ -47,7 +47,7 @@ import Primitives
             return unsafe d2i_X509(nil, &at, bytes.count)
         }
         guard let pointer = unsafe pointer else {
-            throw .malformedCertificate(source: "DER bytes", reason: OpenSSLErrors.take())
+            throw .malformedCertificate(source: "DER bytes", reason: OpenSSLErrorQueue.take())
         }
         unsafe self.init(owned: pointer)
     }
@@ -55,13 +55,13 @@ import Primitives
     // MARK: Fields
 
     package var pem: [UInt8] {
-        guard let bytes = unsafe PEMBytes.written({ bio in unsafe PEM_write_bio_X509(bio, pointer) }) else {
-            unreachable("a certificate in memory can be written: \(OpenSSLErrors.take())")
+        guard let bytes = unsafe MemoryBIO.written({ bio in unsafe PEM_write_bio_X509(bio, pointer) }) else {
+            unreachable("a certificate in memory can be written: \(OpenSSLErrorQueue.take())")
         }
         return bytes
     }
 
-    package var der: [UInt8] { unsafe PEMBytes.der { unsafe i2d_X509(pointer, $0) } }
+    package var der: [UInt8] { unsafe MemoryBIO.der { unsafe i2d_X509(pointer, $0) } }
 
     package var fingerprint: [UInt8] { SHA256Digest.hash(der) }
 
@@ -97,7 +97,7 @@ import Primitives
 
     /// Formats an X.509 name in the same way as `subject` and `issuer`.
     package static func oneLine(_ name: OpaquePointer?) -> String {
-        let bytes = unsafe PEMBytes.written { bio in
+        let bytes = unsafe MemoryBIO.written { bio in
             unsafe covey_print_name(bio, name)
         }
         return String(decoding: bytes ?? [], as: UTF8.self)

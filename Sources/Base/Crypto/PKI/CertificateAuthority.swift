@@ -10,14 +10,14 @@ import Primitives
 
 /// The content of a new certificate.
 package struct CertificateProfile: Sendable, Equatable {
-    package enum Usage: String, Sendable { case server = "serverAuth", client = "clientAuth" }
+    package enum ExtendedKeyUsage: String, Sendable { case server = "serverAuth", client = "clientAuth" }
 
     package var commonName = ""
     package var organizations: [String] = []
     package var units: [String] = []
     /// The subject alternative names: DNS names and IP addresses.
     package var hosts: [String] = []
-    package var usages: [Usage] = [.server, .client]
+    package var usages: [ExtendedKeyUsage] = [.server, .client]
     package var isCA = false
     /// The maximum number of intermediate CAs between this one and a leaf; nil for no limit.
     package var pathLength: Int?
@@ -25,17 +25,17 @@ package struct CertificateProfile: Sendable, Equatable {
     /// enforces this. Go does not, but it still accepts the certificate because the extension is not critical.
     package var permittedSubject: (organizations: [String], units: [String])? {
         get { constraint.map { ($0.organizations, $0.units) } }
-        set { constraint = newValue.map { Constraint(organizations: $0.organizations, units: $0.units) } }
+        set { constraint = newValue.map { NameConstraint(organizations: $0.organizations, units: $0.units) } }
     }
-    private struct Constraint: Sendable, Equatable { var organizations, units: [String] }
-    private var constraint: Constraint?
+    private struct NameConstraint: Sendable, Equatable { var organizations, units: [String] }
+    private var constraint: NameConstraint?
     /// Seconds since 1970.
     package var notBefore: Int64
     package var notAfter: Int64
 
     /// The validity begins five minutes before `now`, to allow for clock skew.
     package init(
-        commonName: String = "", organizations: [String] = [], hosts: [String] = [], usages: [Usage] = [.server, .client],
+        commonName: String = "", organizations: [String] = [], hosts: [String] = [], usages: [ExtendedKeyUsage] = [.server, .client],
         isCA: Bool = false, now: Int64, validitySeconds: Int64
     ) {
         self.commonName = commonName
@@ -77,7 +77,7 @@ package struct CertificateAuthority: Sendable {
 
     /// Issues a certificate for the key in a verified signing request. All other contents come from `profile`, because the names in the
     /// request are not trusted.
-    package func issue(_ profile: CertificateProfile, for request: SigningRequest) throws(PKIError) -> Certificate {
+    package func issue(_ profile: CertificateProfile, for request: CertificateSigningRequest) throws(PKIError) -> Certificate {
         try issue(profile, for: request.publicKey)
     }
 
@@ -126,7 +126,7 @@ enum CertificateBuilder {
     }
 
     static func failure(_ what: String) -> PKIError {
-        .library(what: "cannot create a certificate (\(what))", reason: OpenSSLErrors.take())
+        .library(what: "cannot create a certificate (\(what))", reason: OpenSSLErrorQueue.take())
     }
 
     static func setSerial(_ integer: UnsafeMutablePointer<ASN1_INTEGER>?, _ bytes: [UInt8]) {
@@ -182,7 +182,7 @@ enum CertificateBuilder {
             return [tag] + length + content
         }
         // The ASN.1 nesting: permittedSubtrees ([0], implicit) contains one GeneralSubtree, which contains a directoryName ([4], explicit).
-        let subtree = wrapped(0x30, wrapped(0xa4, unsafe PEMBytes.der { unsafe i2d_X509_NAME(name, $0) }))
+        let subtree = wrapped(0x30, wrapped(0xa4, unsafe MemoryBIO.der { unsafe i2d_X509_NAME(name, $0) }))
         return "DER:" + Hexadecimal.encode(wrapped(0x30, wrapped(0xa0, subtree)))
     }
 

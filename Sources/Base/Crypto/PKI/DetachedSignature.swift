@@ -10,13 +10,13 @@ package enum DetachedSignature {
     package static func make(_ key: PrivateKey, _ bytes: [UInt8]) throws(PKIError) -> [UInt8] {
         guard key.isEd25519 else { throw .unsupportedKey(algorithm: "Ed25519") }
         ERR_clear_error()
-        guard let context = unsafe EVP_MD_CTX_new() else { throw .library(what: "cannot sign", reason: OpenSSLErrors.take()) }
+        guard let context = unsafe EVP_MD_CTX_new() else { throw .library(what: "cannot sign", reason: OpenSSLErrorQueue.take()) }
         defer { unsafe EVP_MD_CTX_free(context) }
         var signature = [UInt8](repeating: 0, count: size)
         var count = size
         guard unsafe EVP_DigestSignInit(context, nil, nil, nil, key.pointer) == 1,
             unsafe EVP_DigestSign(context, &signature, &count, bytes, bytes.count) == 1, count == size
-        else { throw .library(what: "cannot sign", reason: OpenSSLErrors.take()) }
+        else { throw .library(what: "cannot sign", reason: OpenSSLErrorQueue.take()) }
         return signature
     }
 
@@ -33,7 +33,7 @@ package enum DetachedSignature {
 }
 
 /// Converts an Ed25519 public key to and from its one-line text form: `ed25519:` followed by its 32 bytes in base64.
-package enum PublicKeyText {
+package enum Ed25519PublicKeyEncoding {
     private static let prefix = "ed25519:"
     /// The DER prefix before the 32 key bytes in an Ed25519 SubjectPublicKeyInfo (RFC 8410).
     private static let header: [UInt8] = [0x30, 0x2a, 0x30, 0x05, 0x06, 0x03, 0x2b, 0x65, 0x70, 0x03, 0x21, 0x00]

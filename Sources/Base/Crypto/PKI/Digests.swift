@@ -16,7 +16,7 @@ package enum HMACSHA256 {
     }
 }
 
-package enum ConstantTime {
+package enum ConstantTimeComparison {
     /// Compares in constant time, so that timing does not reveal where the bytes differ.
     package static func equal(_ a: [UInt8], _ b: [UInt8]) -> Bool {
         unsafe a.count == b.count && CRYPTO_memcmp(a, b, a.count) == 0
@@ -28,7 +28,7 @@ package enum SecureRandom {
     package static func bytes(_ count: Int) -> [UInt8] {
         var bytes = [UInt8](repeating: 0, count: count)
         // Keys and tokens would be predictable without randomness, so a failure stops the process.
-        invariant(unsafe RAND_bytes(&bytes, Int32(count)) == 1, "random bytes: \(OpenSSLErrors.take())")
+        invariant(unsafe RAND_bytes(&bytes, Int32(count)) == 1, "random bytes: \(OpenSSLErrorQueue.take())")
         return bytes
     }
 

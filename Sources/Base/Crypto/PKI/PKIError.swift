@@ -6,7 +6,7 @@ import Linux
 package enum PKIError: Error, Equatable, Sendable, CustomStringConvertible {
     case file(SystemError)
     /// Other users can read the key.
-    case openToOthers(path: String, mode: UInt32)
+    case readableByOthers(path: String, mode: UInt32)
     case noCertificate(source: String)
     case malformedCertificate(source: String, reason: String)
     case noKey(source: String)
@@ -21,7 +21,7 @@ package enum PKIError: Error, Equatable, Sendable, CustomStringConvertible {
     package var description: String {
         switch self {
         case .file(let error): "\(error)"
-        case .openToOthers(let path, let mode):
+        case .readableByOthers(let path, let mode):
             "private key \(path) can be read by every user (mode \(String(mode, radix: 8))); run: chmod 600 \(path)"
         case .noCertificate(let source): "\(source) holds no certificate in PEM form"
         case .malformedCertificate(let source, let reason): "\(source) holds a certificate that cannot be read: \(reason)"
@@ -38,7 +38,7 @@ package enum PKIError: Error, Equatable, Sendable, CustomStringConvertible {
     }
 }
 
-package enum OpenSSLErrors {
+package enum OpenSSLErrorQueue {
     /// Returns the first error in this thread's OpenSSL error queue, and clears the queue. Later entries only repeat the first.
     package static func take() -> String {
         let first = ERR_get_error()

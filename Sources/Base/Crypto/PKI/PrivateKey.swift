@@ -27,7 +27,7 @@ import Primitives
             case .rsa(let bits): unsafe covey_generate_rsa(UInt32(bits))
             }
         guard let pointer = unsafe pointer else {
-            throw .library(what: "cannot generate a key", reason: OpenSSLErrors.take())
+            throw .library(what: "cannot generate a key", reason: OpenSSLErrorQueue.take())
         }
         return unsafe PrivateKey(owned: pointer)
     }
@@ -36,15 +36,15 @@ import Primitives
     package convenience init(pem: [UInt8], source: String = "key") throws(PKIError) {
         ERR_clear_error()
         // The empty password keeps OpenSSL from asking for one on the terminal.
-        let pointer = unsafe PEMBytes.reading(pem) { bio in
+        let pointer = unsafe MemoryBIO.reading(pem) { bio in
             unsafe PEM_read_bio_PrivateKey(bio, nil, { _, _, _, _ in 0 }, nil)
         }
         guard let pointer = unsafe pointer else {
-            if !PEMBytes.hasBlock(pem, "PRIVATE KEY") {
+            if !MemoryBIO.hasBlock(pem, "PRIVATE KEY") {
                 ERR_clear_error()
                 throw .noKey(source: source)
             }
-            throw .malformedKey(source: source, reason: OpenSSLErrors.take())
+            throw .malformedKey(source: source, reason: OpenSSLErrorQueue.take())
         }
         unsafe self.init(owned: pointer)
     }
@@ -52,10 +52,10 @@ import Primitives
     /// Reads a public key in PEM form (PKIX), or the one in a certificate.
     package static func publicKey(pem: [UInt8], source: String = "key") throws(PKIError) -> PrivateKey {
         ERR_clear_error()
-        if let key = unsafe PEMBytes.reading(pem, { bio in unsafe PEM_read_bio_PUBKEY(bio, nil, nil, nil) }) {
+        if let key = unsafe MemoryBIO.reading(pem, { bio in unsafe PEM_read_bio_PUBKEY(bio, nil, nil, nil) }) {
             return unsafe PrivateKey(owned: key)
         }
-        if PEMBytes.hasBlock(pem, "PUBLIC KEY") { throw .malformedKey(source: source, reason: OpenSSLErrors.take()) }
+        if MemoryBIO.hasBlock(pem, "PUBLIC KEY") { throw .malformedKey(source: source, reason: OpenSSLErrorQueue.take()) }
         ERR_clear_error()
         guard let first = try? Certificate.chain(pem: pem, source: source).first else { throw .noKey(source: source) }
         return first.publicKey
@@ -63,23 +63,23 @@ import Primitives
 
     /// Loads a PEM key from a file. With `mustBePrivate`, a world-readable file is rejected.
     package static func load(_ path: String, mustBePrivate: Bool = false) throws(PKIError) -> PrivateKey {
-        let file = try PKIFile.readWithMode(path)
-        if mustBePrivate && file.mode & 0o004 != 0 { throw .openToOthers(path: path, mode: file.mode & 0o777) }
+        let file = try PKIFileSystem.readWithMode(path)
+        if mustBePrivate && file.mode & 0o004 != 0 { throw .readableByOthers(path: path, mode: file.mode & 0o777) }
         return try PrivateKey(pem: file.bytes, source: path)
     }
 
     /// The key in PKCS#8.
     package var pem: [UInt8] {
-        let bytes = unsafe PEMBytes.written { bio in
+        let bytes = unsafe MemoryBIO.written { bio in
             unsafe PEM_write_bio_PKCS8PrivateKey(bio, pointer, nil, nil, 0, nil, nil)
         }
-        guard let bytes else { unreachable("a private key in memory can be written: \(OpenSSLErrors.take())") }
+        guard let bytes else { unreachable("a private key in memory can be written: \(OpenSSLErrorQueue.take())") }
         return bytes
     }
 
     package var publicPEM: [UInt8] {
-        let bytes = unsafe PEMBytes.written { bio in unsafe PEM_write_bio_PUBKEY(bio, pointer) }
-        guard let bytes else { unreachable("a public key in memory can be written: \(OpenSSLErrors.take())") }
+        let bytes = unsafe MemoryBIO.written { bio in unsafe PEM_write_bio_PUBKEY(bio, pointer) }
+        guard let bytes else { unreachable("a public key in memory can be written: \(OpenSSLErrorQueue.take())") }
         return bytes
     }
 

@@ -13,13 +13,13 @@ package struct RevocationList: Sendable, Equatable {
     package init(_ bytes: [UInt8], source: String = "revocation list") throws(PKIError) {
         ERR_clear_error()
         let list: OpaquePointer? =
-            unsafe PEMBytes.reading(bytes) { bio in unsafe PEM_read_bio_X509_CRL(bio, nil, nil, nil) }
+            unsafe MemoryBIO.reading(bytes) { bio in unsafe PEM_read_bio_X509_CRL(bio, nil, nil, nil) }
             ?? bytes.withUnsafeBufferPointer { buffer in
                 var at = buffer.baseAddress
                 return unsafe d2i_X509_CRL(nil, &at, buffer.count)
             }
         guard let list = unsafe list else {
-            throw .malformedRevocationList(source: source, reason: OpenSSLErrors.take())
+            throw .malformedRevocationList(source: source, reason: OpenSSLErrorQueue.take())
         }
         ERR_clear_error()
         defer { unsafe X509_CRL_free(list) }
@@ -31,11 +31,11 @@ package struct RevocationList: Sendable, Equatable {
         for i in unsafe 0..<max(covey_revoked_count(list), 0) {
             unsafe serials.insert(Certificate.integerBytes(covey_revoked_serial(list, i)))
         }
-        encoded = unsafe PEMBytes.der { unsafe i2d_X509_CRL(list, $0) }
+        encoded = unsafe MemoryBIO.der { unsafe i2d_X509_CRL(list, $0) }
     }
 
     package static func load(_ path: String) throws(PKIError) -> RevocationList {
-        try RevocationList(try PKIFile.read(path), source: path)
+        try RevocationList(try PKIFileSystem.read(path), source: path)
     }
 
     package var count: Int { serials.count }
@@ -80,7 +80,7 @@ package struct RevocationList: Sendable, Equatable {
         unsafe X509_CRL_add1_ext_i2d(list, NID_crl_number, crlNumber, 0, 0)
         unsafe X509_CRL_sort(list)
         guard unsafe X509_CRL_sign(list, ca.key.pointer, CertificateBuilder.digest(for: ca.key)) > 0 else {
-            throw .library(what: "cannot sign a revocation list", reason: OpenSSLErrors.take())
+            throw .library(what: "cannot sign a revocation list", reason: OpenSSLErrorQueue.take())
         }
         return unsafe RevocationList(list)
     }

@@ -5,7 +5,7 @@ import COpenSSL
 import JSON
 import Primitives
 
-package enum TokenAlgorithm: String, Sendable, CaseIterable {
+package enum JWTAlgorithm: String, Sendable, CaseIterable {
     case rs256 = "RS256", rs384 = "RS384", rs512 = "RS512"
     case ps256 = "PS256", ps384 = "PS384", ps512 = "PS512"
     case es256 = "ES256", es384 = "ES384", es512 = "ES512"
@@ -42,17 +42,17 @@ package enum TokenAlgorithm: String, Sendable, CaseIterable {
     }
 }
 
-package enum TokenKey: Sendable {
+package enum JWTKey: Sendable {
     case secret([UInt8])
     case pair(PrivateKey)
 }
 
 package struct JWTSigner: Sendable {
-    package let algorithm: TokenAlgorithm
-    private let key: TokenKey
+    package let algorithm: JWTAlgorithm
+    private let key: JWTKey
     private let header: [UInt8]
 
-    package init(_ algorithm: TokenAlgorithm, _ key: TokenKey) throws(PKIError) {
+    package init(_ algorithm: JWTAlgorithm, _ key: JWTKey) throws(PKIError) {
         try JWTSignature.check(algorithm, key)
         self.algorithm = algorithm
         self.key = key
@@ -63,17 +63,17 @@ package struct JWTSigner: Sendable {
     package func sign(payload: [UInt8]) throws(PKIError) -> [UInt8] {
         let input = header + [0x2e] + Base64URL.encode(payload)
         guard let signature = JWTSignature.make(algorithm, key, input) else {
-            throw .library(what: "cannot sign a token with \(algorithm.rawValue)", reason: OpenSSLErrors.take())
+            throw .library(what: "cannot sign a token with \(algorithm.rawValue)", reason: OpenSSLErrorQueue.take())
         }
         return input + [0x2e] + Base64URL.encode(signature)
     }
 }
 
 package struct JWTVerifier: Sendable {
-    package let algorithm: TokenAlgorithm
-    private let key: TokenKey
+    package let algorithm: JWTAlgorithm
+    private let key: JWTKey
 
-    package init(_ algorithm: TokenAlgorithm, _ key: TokenKey) throws(PKIError) {
+    package init(_ algorithm: JWTAlgorithm, _ key: JWTKey) throws(PKIError) {
         try JWTSignature.check(algorithm, key)
         self.algorithm = algorithm
         self.key = key
@@ -94,7 +94,7 @@ package struct JWTVerifier: Sendable {
 }
 
 private enum JWTSignature {
-    static func check(_ algorithm: TokenAlgorithm, _ key: TokenKey) throws(PKIError) {
+    static func check(_ algorithm: JWTAlgorithm, _ key: JWTKey) throws(PKIError) {
         switch key {
         case .secret(let bytes):
             guard algorithm.isSymmetric, !bytes.isEmpty else { throw .unsupportedKey(algorithm: algorithm.rawValue) }
@@ -103,7 +103,7 @@ private enum JWTSignature {
         }
     }
 
-    static func make(_ algorithm: TokenAlgorithm, _ key: TokenKey, _ input: [UInt8]) -> [UInt8]? {
+    static func make(_ algorithm: JWTAlgorithm, _ key: JWTKey, _ input: [UInt8]) -> [UInt8]? {
         ERR_clear_error()
         switch key {
         case .secret(let secret): return mac(algorithm, secret, input)
@@ -119,11 +119,11 @@ private enum JWTSignature {
             var signature = [UInt8](repeating: 0, count: count)
             guard unsafe EVP_DigestSign(context, &signature, &count, input, input.count) == 1 else { return nil }
             signature.removeLast(signature.count - count)
-            return algorithm.curveBytes.map { ECSignature.raw(der: signature, half: $0) } ?? signature
+            return algorithm.curveBytes.map { ECDSASignatureEncoding.raw(der: signature, half: $0) } ?? signature
         }
     }
 
-    static func check(_ algorithm: TokenAlgorithm, _ key: TokenKey, _ input: [UInt8], _ signature: [UInt8]) -> Bool {
+    static func check(_ algorithm: JWTAlgorithm, _ key: JWTKey, _ input: [UInt8], _ signature: [UInt8]) -> Bool {
         ERR_clear_error()
         defer { ERR_clear_error() }
         switch key {
@@ -134,7 +134,7 @@ private enum JWTSignature {
             var signature = signature
             if let half = algorithm.curveBytes {
                 guard signature.count == 2 * half else { return false }
-                signature = ECSignature.der(raw: signature, half: half)
+                signature = ECDSASignatureEncoding.der(raw: signature, half: half)
             }
             guard let context = unsafe EVP_MD_CTX_new() else { return false }
             defer { unsafe EVP_MD_CTX_free(context) }
@@ -146,14 +146,14 @@ private enum JWTSignature {
         }
     }
 
-    private static func setPadding(_ algorithm: TokenAlgorithm, _ options: OpaquePointer?) -> Bool {
+    private static func setPadding(_ algorithm: JWTAlgorithm, _ options: OpaquePointer?) -> Bool {
         guard algorithm.isPSS else { return true }
         // The salt is as long as the digest (RFC 7518, 3.5).
         return unsafe EVP_PKEY_CTX_set_rsa_padding(options, RSA_PKCS1_PSS_PADDING) == 1
             && EVP_PKEY_CTX_set_rsa_pss_saltlen(options, RSA_PSS_SALTLEN_DIGEST) == 1
     }
 
-    private static func mac(_ algorithm: TokenAlgorithm, _ secret: [UInt8], _ input: [UInt8]) -> [UInt8]? {
+    private static func mac(_ algorithm: JWTAlgorithm, _ secret: [UInt8], _ input: [UInt8]) -> [UInt8]? {
         var result = [UInt8](repeating: 0, count: 64)
         var count: UInt32 = 0
         guard unsafe HMAC(algorithm.digest, secret, Int32(secret.count), input, input.count, &result, &count) != nil else {
@@ -164,7 +164,7 @@ private enum JWTSignature {
 }
 
 /// Converts ECDSA signatures between OpenSSL's ASN.1 form and JWT's raw form (r followed by s).
-private enum ECSignature {
+private enum ECDSASignatureEncoding {
     static func raw(der: [UInt8], half: Int) -> [UInt8] {
         let parsed = unsafe der.withUnsafeBufferPointer { bytes in
             var at = bytes.baseAddress
@@ -185,7 +185,7 @@ private enum ECSignature {
         let r = unsafe BN_bin2bn(Array(raw[..<half]), Int32(half), nil)
         let s = unsafe BN_bin2bn(Array(raw[half...]), Int32(half), nil)
         unsafe ECDSA_SIG_set0(signature, r, s)
-        return unsafe PEMBytes.der { unsafe i2d_ECDSA_SIG(signature, $0) }
+        return unsafe MemoryBIO.der { unsafe i2d_ECDSA_SIG(signature, $0) }
     }
 }
 

@@ -3,7 +3,7 @@
 //
 //     let entry = try InternalRaftRequestView(decoding: data)
 //     switch entry.kindField {
-//     case InternalRaftRequest.KindField.put: let put = try PutRequestView(decoding: entry.body) …
+//     case InternalRaftRequest.RequestFieldNumber.put: let put = try PutRequestView(decoding: entry.body) …
 
 import Primitives
 
@@ -11,7 +11,7 @@ package struct InternalRaftRequestView: ~Escapable {
     package var id: UInt64 = 0
     package var header: RequestHeaderView
     package var hasHeader = false
-    /// The field number of the request; 0 when there is none. See `InternalRaftRequest.KindField`.
+    /// The field number of the request; 0 when there is none. See `InternalRaftRequest.RequestFieldNumber`.
     package var kindField: UInt32 = 0
     /// The encoded request, whose type `kindField` identifies.
     package var body: RawSpan
@@ -27,7 +27,7 @@ package struct InternalRaftRequestView: ~Escapable {
             case 100:
                 header = try RequestHeaderView(decoding: try reader.borrowInline())
                 hasHeader = true
-            case _ where InternalRaftRequest.KindField.contains(field):
+            case _ where InternalRaftRequest.RequestFieldNumber.contains(field):
                 kindField = field
                 body = try reader.borrowInline()
             default: try reader.skip()
@@ -41,7 +41,7 @@ package struct InternalRaftRequestView: ~Escapable {
 
 extension InternalRaftRequest {
     /// The protobuf field number of each request type.
-    package enum KindField {
+    package enum RequestFieldNumber {
         package static let v2: UInt32 = 2
         package static let range: UInt32 = 3
         package static let put: UInt32 = 4

@@ -38,7 +38,7 @@ package struct AccessLogRecord: Sendable {
     /// An index into the batch's list of callers.
     package var caller = 0
     /// The number of the request's keys that were omitted for lack of space.
-    var leftOut = 0
+    var omittedKeys = 0
 
     package init(_ method: AccessLogMethod) { self.method = method }
 }
@@ -77,9 +77,9 @@ package struct AccessLogBatch: Sendable {
     }
 
     /// Appends a record; returns false if the batch is full. `failure` is the error returned to the client, or empty on success.
-    package mutating func append(_ record: AccessLogRecord, keys: AccessLogKeys, user: Bytes = [], failure: Bytes = []) -> Bool {
+    package mutating func append(_ record: AccessLogRecord, keys: AccessLogKeyList, user: Bytes = [], failure: Bytes = []) -> Bool {
         guard bytes.count + Self.headBytes + keys.bytes.count + 2 * Self.textBytesMax <= Self.bytesMax else { return false }
-        append(record, keys.bytes.rawSpan, leftOut: keys.leftOut, user.rawSpan, failure.rawSpan)
+        append(record, keys.bytes.rawSpan, leftOut: keys.omittedKeys, user.rawSpan, failure.rawSpan)
         return true
     }
 
@@ -117,7 +117,7 @@ package struct AccessLogBatch: Sendable {
             record.revision = Int64(word(3))
             record.byteCount = Int(word(4))
             let last = word(5)
-            record.leftOut = Int(last & 0xffff_ffff)
+            record.omittedKeys = Int(last & 0xffff_ffff)
             let caller = callers[Int(last >> 32)]
             let keys = place + Self.headBytes, user = keys + Int(head >> 48), failure = user + Int(head >> 32 & 0xffff)
             place = failure + Int(head >> 16 & 0xffff)

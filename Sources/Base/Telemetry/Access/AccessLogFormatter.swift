@@ -14,7 +14,7 @@ package struct AccessLogFormatter {
     package static let keysBytesMax = 16 << 10
     package static let nameBytesMax = 256
     /// An upper bound for everything in a line except keys and names: punctuation, numbers and the timestamp.
-    private static let aroundBytes = 512
+    private static let overheadBytes = 512
 
     private var second: UInt64 = 0
     private var milliseconds: UInt64 = .max
@@ -27,16 +27,16 @@ package struct AccessLogFormatter {
     }
 
     mutating func append(_ record: AccessLogRecord, keys: RawSpan, caller: Bytes, user: RawSpan, failure: RawSpan, to text: inout Bytes) {
-        note(record.time)
+        updateTimestamp(record.time)
         let time = timeText
-        let most = min(8 * keys.byteCount, Self.keysBytesMax) + caller.count + 5 * (user.byteCount + failure.byteCount) + Self.aroundBytes
+        let most = min(8 * keys.byteCount, Self.keysBytesMax) + caller.count + 5 * (user.byteCount + failure.byteCount) + Self.overheadBytes
         text.append(addingCapacity: most) { output in
             output.append("{\"ts\":\"")
             output.append(time.rawSpan)
             output.append("\",\"call\":\"")
             output.append(record.method.name)
             output.append("\",\"keys\":[")
-            Self.append(keys, leftOut: record.leftOut, to: &output)
+            Self.append(keys, leftOut: record.omittedKeys, to: &output)
             output.append("]")
             if record.revision > 0 { Self.append(revision: record.revision, isChange: record.isChange, to: &output) }
             if user.byteCount > 0 { Self.append(",\"user\":\"", user, to: &output) }
@@ -58,7 +58,7 @@ package struct AccessLogFormatter {
     package static func caller(certificate: String?, address: String) -> Bytes {
         let names = (certificate.map { Bytes($0.utf8) } ?? [], Bytes(address.utf8))
         var text: Bytes = []
-        text.append(addingCapacity: 5 * (names.0.count + names.1.count) + aroundBytes) { output in
+        text.append(addingCapacity: 5 * (names.0.count + names.1.count) + overheadBytes) { output in
             if certificate != nil { append(",\"certificate\":\"", names.0.rawSpan, to: &output) }
             append(",\"from\":\"", names.1.rawSpan, to: &output)
         }
@@ -67,7 +67,7 @@ package struct AccessLogFormatter {
 
     /// Appends a line with the number of requests that were not logged individually. `counter` names the reason.
     package mutating func append(counter: String, _ count: Int, at time: UInt64, to text: inout Bytes) {
-        note(time)
+        updateTimestamp(time)
         text += "{\"ts\":\"".utf8
         text += timeText
         text += "\",\"\(counter)\":\(count)}\n".utf8
@@ -83,7 +83,7 @@ package struct AccessLogFormatter {
     private static func append(_ keys: RawSpan, leftOut: Int, to output: inout OutputSpan<UInt8>) {
         let start = output.count
         var leftOut = leftOut
-        AccessLogKeys.forEach(in: keys) { verb, key, end in
+        AccessLogKeyList.forEach(in: keys) { verb, key, end in
             // Reserve space for a fully escaped key and range end, plus punctuation.
             guard output.count - start + 10 * AccessLogKeyEscaping.bytesMax + 64 <= keysBytesMax else {
                 leftOut += 1
@@ -112,13 +112,13 @@ package struct AccessLogFormatter {
     }
 
     /// Updates the cached timestamp (`2026-12-23T20:31:49.123Z`). Within one second, only the milliseconds are rewritten.
-    private mutating func note(_ time: UInt64) {
+    private mutating func updateTimestamp(_ time: UInt64) {
         let now = time / 1_000_000
         if now == milliseconds { return }
         milliseconds = now
         if now / 1_000 != second || timeText.isEmpty {
             second = now / 1_000
-            timeText = Bytes(LogTime.text(time).utf8)
+            timeText = Bytes(LogTimestampFormatter.text(time).utf8)
         }
         for (place, unit) in [(20, UInt64(100)), (21, 10), (22, 1)] { timeText[place] = 0x30 + UInt8(now % 1_000 / unit % 10) }
     }

@@ -11,9 +11,9 @@ package struct AccessLogSearch: Sendable {
     package let revision: Int64
     package let key: Bytes
     /// A substring that every matching line contains.
-    private let mark: BytePattern
+    private let requiredSubstring: SubstringSearcher
     /// The key as it is escaped in the log.
-    private let name: BytePattern
+    private let name: SubstringSearcher
 
     package init(revision: Int64, key: Bytes) {
         self.revision = revision
@@ -24,10 +24,10 @@ package struct AccessLogSearch: Sendable {
         } else {
             mark += ",\"changed\":true".utf8
         }
-        self.mark = BytePattern(mark + [0x2c])
+        self.requiredSubstring = SubstringSearcher(mark + [0x2c])
         var name: Bytes = [0x22]
         AccessLogKeyEscaping.append(key.rawSpan, to: &name)
-        self.name = BytePattern(name + [0x22])
+        self.name = SubstringSearcher(name + [0x22])
     }
 
     package struct SearchResult: Sendable, Equatable {
@@ -69,19 +69,19 @@ package struct AccessLogSearch: Sendable {
 
     /// Returns the parsed line if it records the change. Most lines are rejected by a byte search, without parsing.
     package func match(_ line: Bytes) -> JSONValue? {
-        guard mark.isIn(line) else { return nil }
+        guard requiredSubstring.isIn(line) else { return nil }
         if revision == 0, !name.isIn(line), !Self.ranged.isIn(line) { return nil }
         guard let json = try? JSONValue(parsing: line) else { return nil }
         // If the logged keys were truncated, the wanted key may be among the omitted ones. A matching revision is then enough, because
         // revisions are unique (except across a restore).
         let isWhole = key.count <= AccessLogKeyEscaping.bytesMax && json["keys"]?.array?.contains { $0["more"] != nil } == false
-        return names(json) || revision > 0 && !isWhole ? json : nil
+        return affectsKey(json) || revision > 0 && !isWhole ? json : nil
     }
 
-    private static let ranged = BytePattern(Bytes("\"end\":".utf8))
+    private static let ranged = SubstringSearcher(Bytes("\"end\":".utf8))
 
     /// Whether a put or delete in this line affects the key.
-    private func names(_ json: JSONValue) -> Bool {
+    private func affectsKey(_ json: JSONValue) -> Bool {
         json["keys"]?.array?.contains { item in
             if let put = item["put"]?.string { return AccessLogKeyEscaping.key(put) == key }
             guard let first = item["delete"]?.string.flatMap(AccessLogKeyEscaping.key) else { return false }
@@ -102,7 +102,7 @@ package struct AccessLogSearch: Sendable {
             let first = start == 0 ? 0 : block.firstIndex(of: 0x0a).map { $0 + 1 } ?? block.count
             // The block has no line start, and no valid line is that long.
             if first == block.count { return nil }
-            if mark.isIn(block) {
+            if requiredSubstring.isIn(block) {
                 for line in block[first...].split(separator: 0x0a).reversed() {
                     if let json = match(Bytes(line)) { return json }
                 }
@@ -125,7 +125,7 @@ package struct AccessLogSearch: Sendable {
 }
 
 /// A substring search with the Boyer-Moore-Horspool algorithm.
-private struct BytePattern: Sendable {
+private struct SubstringSearcher: Sendable {
     private let bytes: Bytes
     /// The shift distance, indexed by the text byte at the pattern's last position.
     private let skips: [Int]

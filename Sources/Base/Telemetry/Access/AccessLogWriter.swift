@@ -57,12 +57,12 @@ package final class AccessLogWriter: Sendable {
     }
 
     package func write(_ page: AccessLogBatch) {
-        guard waitingBytes.load(ordering: .relaxed) + page.weight <= Self.waitingBytesMax else { return lose(page.count) }
+        guard waitingBytes.load(ordering: .relaxed) + page.weight <= Self.waitingBytesMax else { return countDropped(page.count) }
         waitingBytes.add(page.weight, ordering: .relaxed)
         queue.push(page)
     }
 
-    private func lose(_ count: Int) { lost.add(count, ordering: .relaxed) }
+    private func countDropped(_ count: Int) { lost.add(count, ordering: .relaxed) }
 
     /// Flushes the queue before the process exits, waiting at most one second for the disk.
     package func finish() {
@@ -83,7 +83,7 @@ package final class AccessLogWriter: Sendable {
             if pen.isTorn { pen.text.insert(0x0a, at: 0) }
             pen.lines.append(page, to: &pen.text)
             pen.isTorn = !file.write(lines: pen.text, at: page.time)
-            if pen.isTorn { return lose(page.count) }
+            if pen.isTorn { return countDropped(page.count) }
         case .journal(let journal):
             for line in pen.text.split(separator: 0x0a) { journal.write(Self.journalRecord(Bytes(line) + [0x0a], page.time)) }
             page.forEach { record, keys, caller, user, failure in

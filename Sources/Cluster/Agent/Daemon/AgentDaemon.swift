@@ -40,7 +40,7 @@ final class AgentDaemon {
     private let manager = SystemdNotifier()
     private let httpClient: HTTP1Client
     private let metrics: AgentMetrics
-    private let watch: ClusterMonitor
+    private let monitor: ClusterMonitor
     /// Nil when the status page is switched off.
     private let page: AgentStatusPage?
     private let pageAddress: String
@@ -50,7 +50,7 @@ final class AgentDaemon {
     private let metricsServer: HTTPServer
     private var metricsListener: Listener?
     private var listener: Listener?
-    private var signals: SignalWatch?
+    private var signals: SignalHandler?
     private var status = ""
     /// What to report about the agent's own certificate; empty while it is valid.
     private var identity = ""
@@ -60,7 +60,7 @@ final class AgentDaemon {
             let agent = try AgentDaemon(settings)
             return try agent.serve()
         } catch {
-            Output.error("covey agent: \(error)\n")
+            TerminalOutput.error("covey agent: \(error)\n")
             return 1
         }
     }
@@ -82,13 +82,13 @@ final class AgentDaemon {
         guard let binary = MemberProcess.ownBinary() else {
             throw StartupError(description: "cannot find the covey binary through /proc/self/exe")
         }
-        let usesSystemd = settings.supervisor.isEmpty ? SystemBus.isPresent : settings.supervisor == "systemd"
+        let usesSystemd = settings.supervisor.isEmpty ? SystemdDBusClient.isPresent : settings.supervisor == "systemd"
         let backend: any ServiceBackend =
             try usesSystemd ? SystemdBackend(AdoptedUnitRegistry(directories: directories)) : ProcessBackend(directories, binary: binary)
         loop = try EventLoop()
         // Must come before any thread is created, because threads inherit the blocked signals.
         var stop: (() -> Void)?
-        signals = try SignalWatch(loop) { _ in stop?() }
+        signals = try SignalHandler(loop) { _ in stop?() }
         directories.recoverInterruptedRenewal()
         var configuration = TLSConfiguration.server(
             certificate: directories.certificate, key: directories.key, trustedCA: directories.ca)
@@ -105,7 +105,7 @@ final class AgentDaemon {
         metrics = AgentMetrics(host: host.name)
         page = settings.page == "off" ? nil : AgentStatusPage(loop, directories, host)
         pageAddress = settings.page
-        watch = ClusterMonitor(loop, service, metrics, page)
+        monitor = ClusterMonitor(loop, service, metrics, page)
         periodicTasks = PeriodicTaskScheduler(loop, service, directories, host: host.name)
         let file = settings.inventory.isEmpty ? directories.root + InventoryWatcher.defaultPath : settings.inventory
         reconciler =
@@ -124,7 +124,7 @@ final class AgentDaemon {
         }
         do throws(SystemError) {
             listener = try Listener(
-                address, loop: loop, makeRoom: { [service] in HTTPServer.evictConnections(in: [service.server], for: $0) }
+                address, loop: loop, freeDescriptor: { [service] in HTTPServer.evictConnections(in: [service.server], for: $0) }
             ) {
                 [self] descriptor in
                 service.server.add(descriptor, tls: tls.makeServerSession(), grpcOnly: true)
@@ -137,10 +137,10 @@ final class AgentDaemon {
                     + "machine: covey enroll HOST")
         }
         try serveMetrics(host)
-        if let notice = try page?.listen(pageAddress) { Output.error("covey agent: \(notice)\n") }
+        if let notice = try page?.listen(pageAddress) { TerminalOutput.error("covey agent: \(notice)\n") }
         service.begin()
-        service.onHost { keeper in for name in keeper.clusters { keeper.cluster(name).recover() } }
-        watch.begin()
+        service.onHost { hostState in for name in hostState.clusters { hostState.cluster(name).recover() } }
+        monitor.begin()
         reconciler?.begin()
         poll()
         periodicTasks.poll()
@@ -173,7 +173,7 @@ final class AgentDaemon {
                 body: Array((isKnown ? metrics.text : "see /metrics\n").utf8))
         }
         metricsListener = try Listener(
-            address, loop: loop, makeRoom: { [metricsServer] in HTTPServer.evictConnections(in: [metricsServer], for: $0) }
+            address, loop: loop, freeDescriptor: { [metricsServer] in HTTPServer.evictConnections(in: [metricsServer], for: $0) }
         ) {
             [metricsServer] descriptor in
             metricsServer.add(descriptor, httpOnly: true)
@@ -206,19 +206,19 @@ final class AgentDaemon {
         let service = service
         let box = WeakReference(self)
         let mailbox = loop.mailbox
-        service.onHost { keeper in
-            let members = keeper.clusters.map { name in
-                let hosted = keeper.cluster(name)
+        service.onHost { hostState in
+            let members = hostState.clusters.map { name in
+                let hosted = hostState.cluster(name)
                 hosted.server.reloadUnitsIfNeeded()
                 // The steps report a ledger that cannot be read.
                 hosted.admission.open(try? hosted.records.ledger())
-                return MemberSnapshot(
+                return MemberObservation(
                     cluster: name,
-                    port: hosted.inventory?.hosts.first { $0.name == keeper.host.name }?.metricsPort,
-                    unit: (try? keeper.backend.state(name)) ?? AgentPB.UnitState(active: "unknown"),
-                    operation: keeper.lastOperation(name), certificates: hosted.certificates.expiryStatus())
+                    port: hosted.inventory?.hosts.first { $0.name == hostState.host.name }?.metricsPort,
+                    unit: (try? hostState.backend.state(name)) ?? AgentPB.UnitState(active: "unknown"),
+                    operation: hostState.lastOperation(name), certificates: hosted.certificates.expiryStatus())
             }
-            let expiry = keeper.identity.expiryStatus()
+            let expiry = hostState.identity.expiryStatus()
             mailbox.post {
                 box.value?.identity = expiry.level > .good ? expiry.text : ""
                 box.value?.updateStatus(members)
@@ -227,7 +227,7 @@ final class AgentDaemon {
         loop.schedule(after: 5_000_000_000) { [weak self] in self?.poll() }
     }
 
-    private struct MemberSnapshot: Sendable {
+    private struct MemberObservation: Sendable {
         var cluster: String
         var port: Int?
         var unit: AgentPB.UnitState
@@ -235,7 +235,7 @@ final class AgentDaemon {
         var certificates: CertificateExpiryWarning?
     }
 
-    private func updateStatus(_ members: [MemberSnapshot]) {
+    private func updateStatus(_ members: [MemberObservation]) {
         var parts: [String] = []
         for member in members {
             let health = service.health[member.cluster] ?? "health not known yet"
@@ -268,7 +268,7 @@ final class AgentDaemon {
         try? manager.status(text)
     }
 
-    private func probeMember(_ member: MemberSnapshot) {
+    private func probeMember(_ member: MemberObservation) {
         guard let port = member.port else { return }
         get("/health", port) { [weak self] page in self?.recordHealth(member.cluster, Self.health(page)) }
         get("/metrics", port) { [weak self] page in

@@ -95,7 +95,7 @@ final class AgentMetrics: Sendable {
     private func declareCluster() {
         each(
             "covey_cluster_health", "Cluster health: 0 healthy, 1 degraded, 2 at risk, 3 no quorum, 4 unknown."
-        ) { Double($0.report?.level.rawValue ?? ClusterReport.Level.unknown.rawValue) }
+        ) { Double($0.report?.level.rawValue ?? ClusterReport.HealthLevel.unknown.rawValue) }
         each("covey_cluster_voters", "Number of voters in the membership ledger.") { $0.report.map { Double($0.voters) } }
         each("covey_cluster_voters_healthy", "Number of voters that are reachable and healthy.") {
             $0.report.map { Double($0.votersHealthy) }
@@ -128,7 +128,7 @@ final class AgentMetrics: Sendable {
             HostMetrics.syncFamily, "Member's WAL fsync latency, p99 over the last minute. Absent if there were too few samples."
         ) { $0.syncTime.map { Double($0) / 1e9 } }
         each(HostMetrics.differenceFamily, "Number of differences between this host and the inventory.") { Double($0.differences) }
-        registry.read(HostMetrics.troubleFamily, "1 while the labeled problem affects this host's member.") { [unowned self] in
+        registry.read(HostMetrics.problemFamily, "1 while the labeled problem affects this host's member.") { [unowned self] in
             observations.withLock { $0 }.values.sorted { $0.cluster < $1.cluster }.flatMap { observed in
                 HealthProblem.allCases.map {
                     .init(observed.findings.contains($0) ? 1 : 0, [("cluster", observed.cluster), ("problem", $0.rawValue)])

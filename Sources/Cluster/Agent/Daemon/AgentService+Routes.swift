@@ -7,16 +7,16 @@ import Transport
 extension AgentService {
     func routeStepsAndQueries() {
         let router = server.router
-        for step in HostStepRegistry.all { serve(step, router) }
-        for step in HostStepRegistry.long { serve(step, router) }
+        for step in AgentStepRegistry.all { serve(step, router) }
+        for step in AgentStepRegistry.long { serve(step, router) }
         for request in AgentQueryRegistry.all { serve(request, router) }
     }
 
-    private func serve<Step: HostStep>(_ step: Step.Type, _ router: GRPCRouter) {
+    private func serve<Step: SynchronousStep>(_ step: Step.Type, _ router: GRPCRouter) {
         router.unary(Step.method.path) { [unowned self] context, message in
             guard let request = authorizeAndDecode(context, message, Step.Request.self, forAgents: Step.allowsCoordinators) else { return }
             let caller = context.peer.commonName ?? ""
-            run(context) { keeper throws(GRPCStatus) in try keeper.runStep(step, request, by: caller) }
+            run(context) { hostState throws(GRPCStatus) in try hostState.runStep(step, request, by: caller) }
         }
     }
 

@@ -48,7 +48,7 @@ final class ClusterMonitor: @unchecked Sendable {
         loop.schedule(after: Self.watchedInterval) { [weak self] in self?.pollForStatusPage() }
     }
 
-    private struct LocalSnapshot: Sendable {
+    private struct LocalObservation: Sendable {
         var host: String
         var observation: ClusterObservation
         var inventory: Inventory
@@ -63,12 +63,12 @@ final class ClusterMonitor: @unchecked Sendable {
         isPolling = true
         let mailbox = loop.mailbox
         let metrics = metrics
-        service.onHost { [self] keeper in
-            let now = keeper.now
-            if let leaf = try? Certificate.load(keeper.directories.certificate).first {
+        service.onHost { [self] hostState in
+            let now = hostState.now
+            if let leaf = try? Certificate.load(hostState.directories.certificate).first {
                 metrics.recordAgentCertificate(secondsLeft: leaf.secondsLeft(now: now))
             }
-            let found = keeper.clusters.compactMap { Self.local(keeper, $0, now) }
+            let found = hostState.clusters.compactMap { Self.local(hostState, $0, now) }
             mailbox.post {
                 self.isPolling = !found.isEmpty
                 metrics.retainClusters(found.map(\.observation.cluster))
@@ -79,31 +79,31 @@ final class ClusterMonitor: @unchecked Sendable {
     }
 
     /// Nil for a cluster without a member on this host.
-    private static func local(_ keeper: HostState, _ cluster: String, _ now: Int64) -> LocalSnapshot? {
+    private static func local(_ hostState: HostState, _ cluster: String, _ now: Int64) -> LocalObservation? {
         // The steps and `covey doctor` report an inventory that cannot be read; there is nothing to look at then.
-        guard let inventory = keeper.storedInventory(cluster), let ledger = try? keeper.ledger(cluster),
-            ledger.members.contains(where: { $0.name == keeper.host.name }),
-            let seen = keeper.fileErrors.reporting(else: nil, { try keeper.observe(cluster) })
+        guard let inventory = hostState.storedInventory(cluster), let ledger = try? hostState.ledger(cluster),
+            ledger.members.contains(where: { $0.name == hostState.host.name }),
+            let seen = hostState.fileErrors.reporting(else: nil, { try hostState.observe(cluster) })
         else { return nil }
-        keeper.cluster(cluster).health.logChanges(seen)
-        return LocalSnapshot(
-            host: keeper.host.name,
+        hostState.cluster(cluster).health.logChanges(seen)
+        return LocalObservation(
+            host: hostState.host.name,
             observation: ClusterObservation(
                 cluster: cluster, at: Clock.monotonic(), report: nil, unit: seen.unit ?? AgentPB.UnitState(),
                 certificates: Dictionary(
                     seen.certificates.map { ($0.name, $0.notAfter - now) }, uniquingKeysWith: { min($0, $1) }),
                 operation: seen.operation, isPaused: seen.isPaused,
                 findings: seen.problems.filter { $0.verdict != .pass }.compactMap { HealthProblem(rawValue: $0.name) },
-                differences: seen.differences.count, backup: keeper.backupAge(cluster, inventory),
-                disk: DiskSpace.usage(keeper.directories.data(cluster, inventory)).map {
+                differences: seen.differences.count, backup: hostState.backupAge(cluster, inventory),
+                disk: DiskSpace.usage(hostState.directories.data(cluster, inventory)).map {
                     DiskCapacity(freeBytes: $0.free, sizeBytes: $0.size)
                 }),
             inventory: inventory, ledger: ledger, seen: seen,
-            credentials: .init(toMembersOf: inventory, in: keeper.directories.configuration(cluster) + "/client"),
-            audit: keeper.cluster(cluster).audit.recentRecords())
+            credentials: .init(toMembersOf: inventory, in: hostState.directories.configuration(cluster) + "/client"),
+            audit: hostState.cluster(cluster).audit.recentRecords())
     }
 
-    private func probeMembers(_ local: LocalSnapshot, isForPage: Bool) {
+    private func probeMembers(_ local: LocalObservation, isForPage: Bool) {
         // Created each time, because certificates change. Without them nobody can be asked, and the level is "unknown".
         guard let memberHTTP = try? MemberHTTPClient(loop, local.credentials) else {
             isPolling = false
@@ -123,7 +123,7 @@ final class ClusterMonitor: @unchecked Sendable {
             async let pages = AgentMetricsScraper.scrape(hosts.filter { $0.name != local.host }, known.cluster, memberHTTP)
             async let counts = wantsCounts ? MetricsSampler.scrape(hosts, memberHTTP) : [:]
             let views = await [String: MemberView].observe(hosts, memberHTTP)
-            var evidence = ClusterReport.Evidence(ledger: local.ledger)
+            var evidence = ClusterReport.Observations(ledger: local.ledger)
             evidence.applyCommand = "covey apply"
             evidence.add(await pages)
             evidence.add(local.host, local.seen)
@@ -149,7 +149,7 @@ final class ClusterMonitor: @unchecked Sendable {
     }
 
     /// `operation`: the latest one after the members had answered.
-    private func recordReport(_ local: LocalSnapshot, _ report: ClusterReport, _ operation: AgentPB.Operation?) {
+    private func recordReport(_ local: LocalObservation, _ report: ClusterReport, _ operation: AgentPB.Operation?) {
         let cluster = local.observation.cluster
         service.elections[cluster, default: ElectionMonitor()].record(
             term: report.term, operation: operation, at: loop.now, wall: Int64(Clock.wall() / 1_000_000_000))
@@ -175,7 +175,7 @@ final class ClusterMonitor: @unchecked Sendable {
     }
 
     /// This only asks the member. The next look shows who leads then.
-    private func transferLeadership(_ local: LocalSnapshot, to target: SlowLeaderDetector.Voter, _ syncTime: UInt64) {
+    private func transferLeadership(_ local: LocalObservation, to target: SlowLeaderDetector.Voter, _ syncTime: UInt64) {
         guard let memberHTTP = try? MemberHTTPClient(loop, local.credentials),
             let own = local.inventory.hosts.first(where: { $0.name == local.host })
         else { return }
@@ -183,9 +183,9 @@ final class ClusterMonitor: @unchecked Sendable {
         let why = "its WAL fsync p99 is \(syncTime / 1_000_000) ms, compared with \((target.syncTime ?? 0) / 1_000_000) ms on the target"
         let mailbox = loop.mailbox
         Task { [service] in
-            let isRecorded = await service.host { keeper in
+            let isRecorded = await service.host { hostState in
                 // Nothing is done that cannot be recorded.
-                (try? keeper.cluster(cluster).audit.add(step: "move-leader", phase: "intent", "\(local.host) to \(target.name): \(why)"))
+                (try? hostState.cluster(cluster).audit.add(step: "move-leader", phase: "intent", "\(local.host) to \(target.name): \(why)"))
                     != nil
             }
             guard isRecorded else { return mailbox.post { memberHTTP.stop() } }
@@ -203,9 +203,9 @@ final class ClusterMonitor: @unchecked Sendable {
                 case .failure(let error): ("failed", "did not respond to the request to transfer leadership to \(target.name): \(error)")
                 }
             HostEvent.leaderMoved(outcome, why).emit(on: local.host, of: cluster)
-            _ = await service.host { keeper in
+            _ = await service.host { hostState in
                 // The leader has already moved, and the journal says so.
-                try? keeper.cluster(cluster).audit.add(step: "move-leader", phase: phase, outcome)
+                try? hostState.cluster(cluster).audit.add(step: "move-leader", phase: phase, outcome)
             }
             mailbox.post { memberHTTP.stop() }
         }

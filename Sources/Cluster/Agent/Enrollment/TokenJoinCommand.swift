@@ -37,10 +37,10 @@ struct TokenJoinCommand: Sendable {
                 }
             }
             loop.run()
-            if let failure = result.failure { throw JoinCommand.Refused(description: failure) }
+            if let failure = result.failure { throw JoinCommand.Refusal(description: failure) }
             return 0
         } catch {
-            Output.problem("\(error)", of: "agent join")
+            TerminalOutput.problem("\(error)", of: "agent join")
             return 3
         }
     }
@@ -71,7 +71,7 @@ struct TokenJoinCommand: Sendable {
             try command.savePendingHost(record)
             let started = try command.installCertificate(
                 certificate: response.certificate, ca: response.ca, pin: CAFingerprint.of(ca), release: release)
-            Output.data("\(host) joined; its agent \(started ? "runs" : "starts with: covey agent")\n")
+            TerminalOutput.data("\(host) joined; its agent \(started ? "runs" : "starts with: covey agent")\n")
             return nil
         } catch let error as ClientError {
             return error.message
@@ -84,7 +84,7 @@ struct TokenJoinCommand: Sendable {
             .init(insecureSkipVerify: true), RPC.Enrollment.getCA, AgentPB.GetCARequest())
         let ca = try Certificate.chain(pem: response.pem, source: "the CA certificate from \(server)")[0]
         guard CAFingerprint.matches(pin, ca) else {
-            throw JoinCommand.Refused(
+            throw JoinCommand.Refusal(
                 description:
                     "the CA of \(server) has fingerprint \(CAFingerprint.of(ca)), which does not match --ca-pin; the "
                     + "token was not sent. Compare your command with the one that `covey enroll --token` printed")

@@ -28,7 +28,7 @@ struct TrustAnchorPin {
 
     /// The authorities to which the host belongs: none if it was never enrolled, two while one replaces the other.
     private func all() throws(PKIError) -> [Certificate] {
-        try PKIFile.exists(directories.ca) ? Certificate.load(directories.ca) : []
+        try PKIFileSystem.exists(directories.ca) ? Certificate.load(directories.ca) : []
     }
 
     private func current() throws(PKIError) -> Certificate? { try all().first }
@@ -53,8 +53,8 @@ struct TrustAnchorPin {
         }
     }
 
-    private func alreadyEnrolledError(to current: Certificate) -> JoinCommand.Refused {
-        JoinCommand.Refused(
+    private func alreadyEnrolledError(to current: Certificate) -> JoinCommand.Refusal {
+        JoinCommand.Refusal(
             description: """
                 this host is already enrolled with the CA "\(current.commonName)" (\(CAFingerprint.of(current).prefix(23))...). Nothing \
                 was changed.
@@ -64,7 +64,7 @@ struct TrustAnchorPin {
                 """)
     }
 
-    private func tokenError(_ refusal: EnrollmentTokens.Refusal) -> JoinCommand.Refused {
+    private func tokenError(_ refusal: EnrollmentTokens.Refusal) -> JoinCommand.Refusal {
         let text =
             switch refusal {
             case .used: "has already been used"
@@ -72,19 +72,19 @@ struct TrustAnchorPin {
             case .notValid, .otherHost: "was not created on this host"
             case .records(let reason): "cannot be checked: \(reason)"
             }
-        return JoinCommand.Refused(description: "the --release token \(text); create a new one on this host: covey agent release")
+        return JoinCommand.Refusal(description: "the --release token \(text); create a new one on this host: covey agent release")
     }
 
     /// Runs `covey agent release` and returns the exit code.
     func release() -> Int32 {
         do {
             guard let current = try current() else {
-                Output.problem("this host is not enrolled yet, so there is nothing to release", of: "agent release")
+                TerminalOutput.problem("this host is not enrolled yet, so there is nothing to release", of: "agent release")
                 return 3
             }
             tokens.removeExpired(now: now)
             let token = try tokens.create(for: Self.tokenSubject, lifetimeSeconds: Self.releaseSeconds, now: now)
-            Output.error(
+            TerminalOutput.error(
                 """
                 This host is enrolled with the CA "\(current.commonName)". For \
                 \(CertificateExpiryWarning.span(Self.releaseSeconds)), this token allows one enrollment with another CA:
@@ -92,10 +92,10 @@ struct TrustAnchorPin {
                 After that, the machine with the current CA can no longer manage this host. Its members keep running.
 
                 """)
-            if Output.isJSONMode.isSet { Output.json(["token": .string(token)]) } else { Output.data(token + "\n") }
+            if TerminalOutput.isJSONMode.isSet { TerminalOutput.json(["token": .string(token)]) } else { TerminalOutput.data(token + "\n") }
             return 0
         } catch {
-            Output.problem("\(error)", of: "agent release")
+            TerminalOutput.problem("\(error)", of: "agent release")
             return 1
         }
     }

@@ -18,21 +18,21 @@ struct BackupWorkerSupervisor: PeriodicTask {
         var isWanted: Bool
     }
 
-    func due(_ keeper: HostState) -> [(key: String, job: Job)] {
-        keeper.clusters.compactMap { cluster in
+    func due(_ hostState: HostState) -> [(key: String, job: Job)] {
+        hostState.clusters.compactMap { cluster in
             // The steps report a ledger that cannot be read; nothing is changed meanwhile.
-            guard let ledger = try? keeper.ledger(cluster) else { return nil }
-            let isMember = ledger.state == .active && ledger.members.contains { $0.name == keeper.host.name && $0.wasStarted }
-            let inventory = keeper.storedInventory(cluster)
+            guard let ledger = try? hostState.ledger(cluster) else { return nil }
+            let isMember = ledger.state == .active && ledger.members.contains { $0.name == hostState.host.name && $0.wasStarted }
+            let inventory = hostState.storedInventory(cluster)
             let isWanted = isMember && inventory?.backup != nil
             // The time since which backups are expected starts anew when they are configured again.
-            keeper.fileErrors.reporting {
+            hostState.fileErrors.reporting {
                 if let inventory, inventory.backup == nil {
-                    try FileSystem.remove(keeper.directories.backups(cluster) + "/" + BackupRunner.reportName)
+                    try FileSystem.remove(hostState.directories.backups(cluster) + "/" + BackupRunner.reportName)
                 }
-                if isWanted { try updateHoldFile(keeper, cluster) }
+                if isWanted { try updateHoldFile(hostState, cluster) }
             }
-            guard let runs = try? keeper.backend.isBackupWorkerRunning(cluster), runs != isWanted else { return nil }
+            guard let runs = try? hostState.backend.isBackupWorkerRunning(cluster), runs != isWanted else { return nil }
             return (cluster, Job(cluster: cluster, isWanted: isWanted))
         }
     }
@@ -41,12 +41,12 @@ struct BackupWorkerSupervisor: PeriodicTask {
     private static let holdSecondsMax: Int64 = 3600
 
     /// A file the process looks for.
-    private func updateHoldFile(_ keeper: HostState, _ cluster: String) throws {
-        let path = keeper.directories.backups(cluster) + "/" + BackupRunner.holdName
-        let operation = try keeper.cluster(cluster).records.lastOperation()
+    private func updateHoldFile(_ hostState: HostState, _ cluster: String) throws {
+        let path = hostState.directories.backups(cluster) + "/" + BackupRunner.holdName
+        let operation = try hostState.cluster(cluster).records.lastOperation()
         let isBusy =
             operation?.state == "open" && operation?.kind != BackupNowCommand.name
-            && keeper.now - (operation?.changed ?? 0) < Self.holdSecondsMax
+            && hostState.now - (operation?.changed ?? 0) < Self.holdSecondsMax
         if try isBusy == FileSystem.exists(path) { return }
         guard isBusy else { return try FileSystem.remove(path) }
         // Before the first run of the process there is no folder, and nothing to hold back.
@@ -54,15 +54,15 @@ struct BackupWorkerSupervisor: PeriodicTask {
     }
 
     func perform(_ job: Job) async {
-        await service.host { keeper in
+        await service.host { hostState in
             // That process may not read the agent's own files, and an adopted member has none of ours. If this fails, it says so.
             if job.isWanted {
-                keeper.fileErrors.reporting {
-                    try FileSystem.write(Array(keeper.host.name.utf8), to: keeper.directories.hostNameFile(job.cluster), mode: 0o644)
+                hostState.fileErrors.reporting {
+                    try FileSystem.write(Array(hostState.host.name.utf8), to: hostState.directories.hostNameFile(job.cluster), mode: 0o644)
                 }
             }
-            do throws(SupervisorError) { try keeper.backend.setBackupWorkerRunning(job.cluster, job.isWanted) } catch {
-                Output.error("covey agent: backups of \(job.cluster): \(error)\n")
+            do throws(SupervisorError) { try hostState.backend.setBackupWorkerRunning(job.cluster, job.isWanted) } catch {
+                TerminalOutput.error("covey agent: backups of \(job.cluster): \(error)\n")
             }
         }
     }

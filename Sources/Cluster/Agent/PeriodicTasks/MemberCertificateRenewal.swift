@@ -17,7 +17,7 @@ struct MemberCertificateRenewal: PeriodicTask {
     let directories: AgentPaths
     let host: String
 
-    var issuers: IssuerClient { IssuerClient(directories: directories, host: host) }
+    var issuers: CertificateIssuerClient { CertificateIssuerClient(directories: directories, host: host) }
 
     /// How long the ports may take to show the new certificates.
     private static let verificationTimeout: UInt64 = 30_000_000_000
@@ -28,12 +28,12 @@ struct MemberCertificateRenewal: PeriodicTask {
         case renew(RenewalRequest)
     }
 
-    func due(_ keeper: HostState) -> [(key: String, job: Job)] {
-        keeper.clusters.compactMap { cluster in
-            if let proof = keeper.cluster(cluster).certificates.pendingRenewal() {
-                return keeper.storedInventory(cluster).map { (cluster, .verify(proof, $0)) }
+    func due(_ hostState: HostState) -> [(key: String, job: Job)] {
+        hostState.clusters.compactMap { cluster in
+            if let proof = hostState.cluster(cluster).certificates.pendingRenewal() {
+                return hostState.storedInventory(cluster).map { (cluster, .verify(proof, $0)) }
             }
-            return keeper.cluster(cluster).certificates.dueRenewal().map { (cluster, .renew($0)) }
+            return hostState.cluster(cluster).certificates.dueRenewal().map { (cluster, .renew($0)) }
         }
     }
 
@@ -45,13 +45,13 @@ struct MemberCertificateRenewal: PeriodicTask {
     }
 
     private func run(_ job: RenewalRequest) async {
-        do throws(IssuerClient.Failure) {
-            let requests = try await onHost { keeper throws(GRPCStatus) in
-                try keeper.cluster(job.cluster).certificates.beginRenewal(job)
+        do throws(CertificateIssuerClient.Failure) {
+            let requests = try await onHost { hostState throws(GRPCStatus) in
+                try hostState.cluster(job.cluster).certificates.beginRenewal(job)
             }
             let issued = try await issuers.requestCertificates(job, requests)
-            let proof = try await onHost { keeper throws(GRPCStatus) in
-                try keeper.cluster(job.cluster).certificates.activateCertificates(job, issued.certificates)
+            let proof = try await onHost { hostState throws(GRPCStatus) in
+                try hostState.cluster(job.cluster).certificates.activateCertificates(job, issued.certificates)
             }
             try await verify(proof, job.inventory)
         } catch { await recordFailure(job.cluster, error, job.retrySeconds) }
@@ -59,12 +59,14 @@ struct MemberCertificateRenewal: PeriodicTask {
 
     /// Completes a renewal that a crash interrupted between the switch and its proof.
     private func resumeVerification(_ proof: PendingRenewal, _ inventory: Inventory) async {
-        do throws(IssuerClient.Failure) { try await verify(proof, inventory) } catch { await recordFailure(proof.cluster, error, 300) }
+        do throws(CertificateIssuerClient.Failure) { try await verify(proof, inventory) } catch {
+            await recordFailure(proof.cluster, error, 300)
+        }
     }
 
-    private func recordFailure(_ cluster: String, _ failure: IssuerClient.Failure, _ retrySeconds: Int64) async {
-        await service.host { keeper in
-            let certificates = keeper.cluster(cluster).certificates
+    private func recordFailure(_ cluster: String, _ failure: CertificateIssuerClient.Failure, _ retrySeconds: Int64) async {
+        await service.host { hostState in
+            let certificates = hostState.cluster(cluster).certificates
             switch failure {
             case .waiting(let text):
                 certificates.renewalFailed(text, retrySeconds: 20, isWaiting: true)
@@ -76,9 +78,9 @@ struct MemberCertificateRenewal: PeriodicTask {
 
     func onHost<Value: Sendable>(
         _ body: @escaping @Sendable (HostState) throws(GRPCStatus) -> Value
-    ) async throws(IssuerClient.Failure) -> Value {
-        let result: Result<Value, GRPCStatus> = await service.host { keeper in
-            do throws(GRPCStatus) { return .success(try body(keeper)) } catch { return .failure(error) }
+    ) async throws(CertificateIssuerClient.Failure) -> Value {
+        let result: Result<Value, GRPCStatus> = await service.host { hostState in
+            do throws(GRPCStatus) { return .success(try body(hostState)) } catch { return .failure(error) }
         }
         switch result {
         case .success(let value): return value
@@ -88,14 +90,14 @@ struct MemberCertificateRenewal: PeriodicTask {
 
     // MARK: The proof
 
-    private func verify(_ proof: PendingRenewal, _ inventory: Inventory) async throws(IssuerClient.Failure) {
-        let active = try await onHost { keeper throws(GRPCStatus) in
-            try keeper.perform { () throws(SupervisorError) in try keeper.backend.state(proof.cluster).active }
+    private func verify(_ proof: PendingRenewal, _ inventory: Inventory) async throws(CertificateIssuerClient.Failure) {
+        let active = try await onHost { hostState throws(GRPCStatus) in
+            try hostState.perform { () throws(SupervisorError) in try hostState.backend.state(proof.cluster).active }
         }
         guard active == "active" || active == "activating" || active == "reloading" else {
             let evidence = "serial \(proof.serials["server"] ?? "kept"); not verified on the ports because the member is \(active)"
-            return try await onHost { keeper throws(GRPCStatus) in
-                try keeper.cluster(proof.cluster).certificates.endRenewal(proof, evidence, failure: nil)
+            return try await onHost { hostState throws(GRPCStatus) in
+                try hostState.cluster(proof.cluster).certificates.endRenewal(proof, evidence, failure: nil)
             }
         }
         let end = Clock.monotonic() + Self.verificationTimeout
@@ -107,8 +109,8 @@ struct MemberCertificateRenewal: PeriodicTask {
         }
         let failure = problem
         let evidence = "now serving serial \(proof.serials["server"] ?? proof.serials["peer"] ?? "")"
-        try await onHost { keeper throws(GRPCStatus) in
-            try keeper.cluster(proof.cluster).certificates.endRenewal(proof, evidence, failure: failure)
+        try await onHost { hostState throws(GRPCStatus) in
+            try hostState.cluster(proof.cluster).certificates.endRenewal(proof, evidence, failure: failure)
         }
     }
 

@@ -8,7 +8,7 @@ protocol PeriodicTask: Sendable {
 
     /// Returns the work that is due now. It is called on the host's thread every few seconds, so it must be fast, and also while
     /// earlier work is running. Two orders with the same key never run at the same time.
-    func due(_ keeper: HostState) -> [(key: String, job: Job)]
+    func due(_ hostState: HostState) -> [(key: String, job: Job)]
     /// Runs beside the host's thread, for as long as it takes. It records its result itself, on the host's thread.
     func perform(_ job: Job) async
 }
@@ -16,7 +16,7 @@ protocol PeriodicTask: Sendable {
 // Used on the loop's thread only, but for what it is asked to look at.
 final class PeriodicTaskScheduler: @unchecked Sendable {
     private let loop: EventLoop
-    private let mailbox: Mailbox
+    private let mailbox: EventLoopMailbox
     private let service: AgentService
     private let all: [any PeriodicTask]
     private var running: Set<String> = []
@@ -36,12 +36,12 @@ final class PeriodicTaskScheduler: @unchecked Sendable {
 
     /// Looks for work now, and then every few seconds.
     func poll() {
-        service.onHost { [self] keeper in for work in all { poll(work, keeper) } }
+        service.onHost { [self] hostState in for work in all { poll(work, hostState) } }
         loop.schedule(after: Self.interval) { [weak self] in self?.poll() }
     }
 
-    private func poll<Work: PeriodicTask>(_ work: Work, _ keeper: HostState) {
-        let due = work.due(keeper)
+    private func poll<Work: PeriodicTask>(_ work: Work, _ hostState: HostState) {
+        let due = work.due(hostState)
         guard !due.isEmpty else { return }
         mailbox.post { [self] in for (key, job) in due { begin(work, "\(Work.self) \(key)", job) } }
     }

@@ -38,15 +38,15 @@ final class SupersededMemberCheck: PeriodicTask {
     /// Seconds from one question to the next: often after a start, seldom when all has been well for a while.
     static func pause(after requests: Int) -> Int64 { min(30, 1 << min(5, Int64(requests))) }
 
-    func due(_ keeper: HostState) -> [(key: String, job: Job)] {
-        keeper.clusters.compactMap { cluster in
+    func due(_ hostState: HostState) -> [(key: String, job: Job)] {
+        hostState.clusters.compactMap { cluster in
             // The steps report records that cannot be read.
-            guard let ledger = try? keeper.ledger(cluster), ledger.state == .active, let inventory = keeper.storedInventory(cluster),
-                ledger.members.contains(where: { $0.name == keeper.host.name }), let unit = try? keeper.backend.state(cluster),
+            guard let ledger = try? hostState.ledger(cluster), ledger.state == .active, let inventory = hostState.storedInventory(cluster),
+                ledger.members.contains(where: { $0.name == hostState.host.name }), let unit = try? hostState.backend.state(cluster),
                 !unit.isMasked
             else { return nil }
-            guard isDue(cluster, keeper.now) else { return nil }
-            let others = inventory.hosts.map(\.name).filter { $0 != keeper.host.name }
+            guard isDue(cluster, hostState.now) else { return nil }
+            let others = inventory.hosts.map(\.name).filter { $0 != hostState.host.name }
             return (cluster, Job(cluster: cluster, inventory: inventory, token: ledger.token, others: others))
         }
     }
@@ -66,28 +66,28 @@ final class SupersededMemberCheck: PeriodicTask {
         defer { agents.client.close() }
         let responses = await job.others.concurrentMap { host -> JSONValue? in
             let request = CommandRequest(
-                PredecessorsRequest(), header: AgentPB.StepHeader(cluster: job.cluster, step: PredecessorsRequest.name))
+                IncarnationHistoryRequest(), header: AgentPB.StepHeader(cluster: job.cluster, step: IncarnationHistoryRequest.name))
             // A host that does not answer tells nothing; one that has just started is slow to answer.
             let response: CommandResponse? = try? await agents.call(
-                host, CommandRequest<PredecessorsRequest>.method, request, seconds: 15, isStep: false)
+                host, CommandRequest<IncarnationHistoryRequest>.method, request, seconds: 15, isStep: false)
             return response?.facts
         }
-        let predecessors = responses.flatMap { $0?.array ?? [] }.compactMap { Ledger.Predecessor($0) }
+        let predecessors = responses.flatMap { $0?.array ?? [] }.compactMap { Ledger.PreviousIncarnation($0) }
         guard let successor = predecessors.first(where: { $0.token == job.token }) else { return }
-        await service.host { keeper in keeper.stopIfSuperseded(job.cluster, job.token, successor) }
+        await service.host { hostState in hostState.stopIfSuperseded(job.cluster, job.token, successor) }
     }
 }
 
 extension HostState {
-    fileprivate func stopIfSuperseded(_ cluster: String, _ token: String, _ successor: Ledger.Predecessor) {
+    fileprivate func stopIfSuperseded(_ cluster: String, _ token: String, _ successor: Ledger.PreviousIncarnation) {
         // Without the authority no signature can be checked.
         guard let ca = try? Certificate.load(directories.ca), (try? ledger(cluster))?.token == token,
-            let signer = IncarnationRecord.verifiedSigner(successor, cluster: cluster, ca: ca),
+            let signer = ClusterIncarnationRecord.verifiedSigner(successor, cluster: cluster, ca: ca),
             let revoked = fileErrors.reporting(else: nil, { try self.cluster(cluster).revocations.all() }),
             !revoked.contains(where: { $0.serial == signer })
         else { return }
         do throws(SupervisorError) { try self.cluster(cluster).server.stopAndMask() } catch {
-            return Output.error("covey agent: \(cluster): \(error)\n")
+            return TerminalOutput.error("covey agent: \(cluster): \(error)\n")
         }
         HostEvent.supersededMemberStopped.emit(on: host.name, of: cluster)
     }

@@ -12,7 +12,7 @@ enum APIServerQuery: JSONCommandQuery {
     static func facts(
         _ payload: APIServerStateRequest, of cluster: String, _ caller: AuditCaller, _ agent: AgentService
     ) async throws(GRPCStatus) -> JSONValue {
-        let places = try await agent.host(as: caller) { keeper throws(GRPCStatus) in APIServerPaths(keeper.directories) }
+        let places = try await agent.host(as: caller) { hostState throws(GRPCStatus) in APIServerPaths(hostState.directories) }
         return await runBlocking { places.probe() }?.json ?? .null
     }
 }

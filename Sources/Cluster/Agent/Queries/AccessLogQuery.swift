@@ -17,7 +17,7 @@ enum AccessLogQuery: JSONCommandQuery {
     static func facts(
         _ payload: LastChangeQuery, of cluster: String, _ caller: AuditCaller, _ agent: AgentService
     ) async throws(GRPCStatus) -> JSONValue {
-        let settings = try await agent.host(as: caller) { keeper in keeper.directories.configuration(cluster) + "/server.yaml" }
+        let settings = try await agent.host(as: caller) { hostState in hostState.directories.configuration(cluster) + "/server.yaml" }
         return await runBlocking { find(payload, of: cluster, settings).json }
     }
 

@@ -20,7 +20,7 @@ protocol AgentQuery: SendableMetatype {
 enum AgentQueryRegistry {
     static let all: [any AgentQuery.Type] = [
         StepJournalQuery.self, AuditLogQuery.self, HandshakeQuery.self, BackupReportQuery.self, OfflineStateQuery.self,
-        PredecessorsQuery.self, TrustedCAsHandler.self, PreviousReleaseQuery.self, MetricsHistoryQuery.self, APIServerQuery.self,
+        IncarnationHistoryQuery.self, TrustedCAsQueryHandler.self, PreviousReleaseQuery.self, MetricsHistoryQuery.self, APIServerQuery.self,
         AccessLogQuery.self, OperationProgressHandler.self,
     ]
 }

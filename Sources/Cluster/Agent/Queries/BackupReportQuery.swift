@@ -11,8 +11,8 @@ enum BackupReportQuery: JSONCommandQuery {
     static func facts(
         _ payload: BackupStatusQuery, of cluster: String, _ caller: AuditCaller, _ agent: AgentService
     ) async throws(GRPCStatus) -> JSONValue {
-        try await agent.host(as: caller) { keeper throws(GRPCStatus) in
-            try keeper.perform { try keeper.backupReport(cluster) }?.json ?? .null
+        try await agent.host(as: caller) { hostState throws(GRPCStatus) in
+            try hostState.perform { try hostState.backupReport(cluster) }?.json ?? .null
         }
     }
 }

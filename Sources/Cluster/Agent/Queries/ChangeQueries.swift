@@ -6,13 +6,13 @@ import JSON
 import Planner
 
 /// Which authorities this host trusts in one role, and which one issued its certificates.
-enum TrustedCAsHandler: JSONCommandQuery {
+enum TrustedCAsQueryHandler: JSONCommandQuery {
     typealias Payload = TrustedCAsQuery
 
     static func facts(
         _ payload: TrustedCAsQuery, of cluster: String, _ caller: AuditCaller, _ agent: AgentService
     ) async throws(GRPCStatus) -> JSONValue {
-        try await agent.host(as: caller) { keeper throws(GRPCStatus) in try keeper.trust(payload.role, cluster).json }
+        try await agent.host(as: caller) { hostState throws(GRPCStatus) in try hostState.trust(payload.role, cluster).json }
     }
 }
 
@@ -23,6 +23,6 @@ enum PreviousReleaseQuery: JSONCommandQuery {
     static func facts(
         _ payload: RollbackTargetQuery, of cluster: String, _ caller: AuditCaller, _ agent: AgentService
     ) async throws(GRPCStatus) -> JSONValue {
-        try await agent.host(as: caller) { keeper in .string(keeper.cluster(cluster).memberRelease.previousRelease() ?? "") }
+        try await agent.host(as: caller) { hostState in .string(hostState.cluster(cluster).memberRelease.previousRelease() ?? "") }
     }
 }

@@ -16,9 +16,9 @@ enum HandshakeQuery: AgentQuery {
         guard isPlainName(request.cluster), request.targets.count <= ConnectivityCheck.endpointsMax else {
             throw GRPCStatus(.invalidArgument, "the request must name a cluster and at most \(ConnectivityCheck.endpointsMax) endpoints")
         }
-        let directories = try await agent.host(as: caller) { keeper throws(GRPCStatus) in
-            try keeper.peerAllowlist.authorize(request.targets, by: caller.name)
-            return keeper.directories
+        let directories = try await agent.host(as: caller) { hostState throws(GRPCStatus) in
+            try hostState.peerAllowlist.authorize(request.targets, by: caller.name)
+            return hostState.directories
         }
         return AgentPB.ProbeTLSResponse(handshakes: await ConnectivityCheck.probeAll(request.targets, directories, request.cluster))
     }

@@ -12,8 +12,8 @@ enum MetricsHistoryQuery: JSONCommandQuery {
     static func facts(
         _ payload: PlotHistoryQuery, of cluster: String, _ caller: AuditCaller, _ agent: AgentService
     ) async throws(GRPCStatus) -> JSONValue {
-        try await agent.host(as: caller) { keeper in
-            PlotHistoryQuery.facts(PlotHistoryFile(keeper.directories.records(cluster) + "/pace").read(now: keeper.now))
+        try await agent.host(as: caller) { hostState in
+            PlotHistoryQuery.facts(PlotHistoryFile(hostState.directories.records(cluster) + "/pace").read(now: hostState.now))
         }
     }
 }

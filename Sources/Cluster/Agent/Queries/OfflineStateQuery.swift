@@ -14,7 +14,7 @@ enum OfflineStateQuery: JSONCommandQuery {
     static func facts(
         _ payload: OfflineStateRequest, of cluster: String, _ caller: AuditCaller, _ agent: AgentService
     ) async throws(GRPCStatus) -> JSONValue {
-        let places = try await agent.host(as: caller) { keeper throws(GRPCStatus) in try MemberDataPaths(cluster, keeper) }
+        let places = try await agent.host(as: caller) { hostState throws(GRPCStatus) in try MemberDataPaths(cluster, hostState) }
         return try await runBlocking { places.inspect() }.get().json
     }
 }

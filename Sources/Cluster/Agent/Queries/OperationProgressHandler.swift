@@ -12,9 +12,9 @@ enum OperationProgressHandler: JSONCommandQuery {
     static func facts(
         _ payload: OperationStatus, of cluster: String, _ caller: AuditCaller, _ agent: AgentService
     ) async throws(GRPCStatus) -> JSONValue {
-        try await agent.host(as: caller) { keeper throws(GRPCStatus) in
-            try keeper.checkName(cluster)
-            try keeper.cluster(cluster).updateProgress(payload, from: caller.name)
+        try await agent.host(as: caller) { hostState throws(GRPCStatus) in
+            try hostState.checkName(cluster)
+            try hostState.cluster(cluster).updateProgress(payload, from: caller.name)
             return .null
         }
     }
@@ -25,7 +25,7 @@ extension HostedCluster {
     func updateProgress(_ update: OperationStatus, from caller: String) throws(GRPCStatus) {
         guard let operation = try records.lastOperation(), operation.id == update.operation, operation.state == "open",
             HostState.isOperator(caller) || operation.owner == caller
-        else { throw keeper.denied("\(update.operation) is not an open operation of \(caller) on this host") }
+        else { throw hostState.denied("\(update.operation) is not an open operation of \(caller) on this host") }
         if let operationProgress, operationProgress.operation == update.operation, operationProgress.number >= update.number { return }
         operationProgress = update
     }

@@ -11,12 +11,12 @@ enum StepJournalQuery: AgentQuery {
     static func respond(
         _ request: AgentPB.ReadJournalRequest, _ caller: AuditCaller, _ agent: AgentService
     ) async throws(GRPCStatus) -> AgentPB.ReadJournalResponse {
-        try await agent.host(as: caller) { keeper throws(GRPCStatus) in
-            try keeper.checkName(request.cluster)
-            let path = keeper.directories.journal(request.cluster)
+        try await agent.host(as: caller) { hostState throws(GRPCStatus) in
+            try hostState.checkName(request.cluster)
+            let path = hostState.directories.journal(request.cluster)
             return AgentPB.ReadJournalResponse(
-                records: try keeper.perform { try StepJournal.tail(path, Int(min(request.limit, 1000))) },
-                damage: keeper.cluster(request.cluster).records.journalDamage())
+                records: try hostState.perform { try StepJournal.tail(path, Int(min(request.limit, 1000))) },
+                damage: hostState.cluster(request.cluster).records.journalDamage())
         }
     }
 }
@@ -28,9 +28,9 @@ enum AuditLogQuery: AgentQuery {
     static func respond(
         _ request: AgentPB.ReadAuditRequest, _ caller: AuditCaller, _ agent: AgentService
     ) async throws(GRPCStatus) -> AgentPB.ReadAuditResponse {
-        try await agent.host(as: caller) { keeper throws(GRPCStatus) in
-            try keeper.checkName(request.cluster)
-            return try keeper.cluster(request.cluster).audit.read(request)
+        try await agent.host(as: caller) { hostState throws(GRPCStatus) in
+            try hostState.checkName(request.cluster)
+            return try hostState.cluster(request.cluster).audit.read(request)
         }
     }
 }

@@ -45,15 +45,15 @@ final class Reconciler: @unchecked Sendable {
 
     func begin() {
         let path = path
-        service.onHost { keeper in keeper.hostInventory = InventoryWatcher(path: path) }
+        service.onHost { hostState in hostState.hostInventory = InventoryWatcher(path: path) }
         tick()
     }
 
     private func tick() {
         let mailbox = loop.mailbox
-        service.onHost { [self] keeper in
-            _ = keeper.hostInventory?.reloadIfChanged()
-            let state = keeper.hostInventory?.state ?? .none
+        service.onHost { [self] hostState in
+            _ = hostState.hostInventory?.reloadIfChanged()
+            let state = hostState.hostInventory?.state ?? .none
             mailbox.post { self.handle(state) }
         }
         loop.schedule(after: Self.tickNanoseconds) { [weak self] in self?.tick() }
@@ -63,11 +63,11 @@ final class Reconciler: @unchecked Sendable {
         switch state {
         case .none:
             resetIfChanged("")
-            publishStatus(ReconcileStatus(isConducting: isCoordinating), nil)
+            publishStatus(ReconcileStatus(isCoordinating: isCoordinating), nil)
         case .broken(let lines):
             resetIfChanged(lines.joined())
             let text = lines.joined(separator: "; ")
-            publishStatus(ReconcileStatus(message: "ignored: \(text)", isConducting: isCoordinating), nil, broken: lines)
+            publishStatus(ReconcileStatus(message: "ignored: \(text)", isCoordinating: isCoordinating), nil, broken: lines)
         case .good(let content):
             resetIfChanged(content.digest + " \(content.generation)")
             poll(content)
@@ -143,8 +143,8 @@ final class Reconciler: @unchecked Sendable {
     private func coordinate(_ content: InventoryWatcher.Content, _ resuming: AgentPB.Operation?) {
         isCoordinating = true
         let what = resuming.map { "is resuming \($0.id)" } ?? "is coordinating the change"
-        publishStatus(ReconcileStatus(message: "this host \(what)", isConducting: true), content.inventory)
-        let work = Coordinator(
+        publishStatus(ReconcileStatus(message: "this host \(what)", isCoordinating: true), content.inventory)
+        let work = ReconcileCoordinator(
             content: content, path: path, directories: directories, host: host, resuming: resuming, soak: soak)
         let mailbox = loop.mailbox
         BackgroundThread(name: "coordinator") { [self] in
@@ -174,13 +174,13 @@ final class Reconciler: @unchecked Sendable {
         let isText = next.message != currentStatus.message
         currentStatus = next
         let (path, host) = (path, host)
-        service.onHost { keeper in
-            keeper.reconcileStatus = next
-            if let inventory { keeper.cluster(inventory.name).files.writeReconcileStatus(inventory, path, next) }
+        service.onHost { hostState in
+            hostState.reconcileStatus = next
+            if let inventory { hostState.cluster(inventory.name).files.writeReconcileStatus(inventory, path, next) }
         }
         guard isText, !next.message.isEmpty else { return }
         for line in broken.isEmpty ? ["\(path): \(next.message)"] : broken {
-            Output.error("\(UTCTime.clock(Clock.wall()))  \(inventory?.name ?? "-")  \(line)\n")
+            TerminalOutput.error("\(UTCTime.clock(Clock.wall()))  \(inventory?.name ?? "-")  \(line)\n")
             let event: HostEvent =
                 !broken.isEmpty
                 ? .fileRefused(line) : next.needsOperator ? .fileNeedsOperator(line) : .reconcileStatus(line, isFailure: failure != nil)

@@ -15,7 +15,7 @@ final class AgentService: @unchecked Sendable {
     let server: HTTPServer
     private let hostState: HostState
     private let work = BlockingQueue<@Sendable () -> Void>()
-    private let mailbox: Mailbox
+    private let mailbox: EventLoopMailbox
     /// The health of each cluster's member, from its own health page. Used on the loop.
     var health: [String: String] = [:]
     /// The sync times of each cluster's member, from its metrics. Used on the loop.
@@ -26,9 +26,9 @@ final class AgentService: @unchecked Sendable {
     /// How many libraries each cluster's member runs that have been replaced on disk, by its own metrics. Used on the loop.
     var replacedLibraries: [String: Int] = [:]
 
-    init(_ loop: EventLoop, _ keeper: HostState) {
+    init(_ loop: EventLoop, _ hostState: HostState) {
         self.loop = loop
-        self.hostState = keeper
+        self.hostState = hostState
         mailbox = loop.mailbox
         let router = GRPCRouter()
         server = HTTPServer(loop: loop, router: router)
@@ -44,14 +44,14 @@ final class AgentService: @unchecked Sendable {
 
     /// Runs on the host thread, in order.
     func onHost(_ body: @escaping @Sendable (HostState) -> Void) {
-        let unchecked = UncheckedHostState(hostState)
+        let unchecked = SendableHostStateBox(hostState)
         work.push { body(unchecked.value) }
     }
 
     /// The same for callers that wait without blocking.
     func host<Value: Sendable>(_ body: @escaping @Sendable (HostState) -> Value) async -> Value {
         await withCheckedContinuation { continuation in
-            onHost { keeper in continuation.resume(returning: body(keeper)) }
+            onHost { hostState in continuation.resume(returning: body(hostState)) }
         }
     }
 
@@ -59,18 +59,18 @@ final class AgentService: @unchecked Sendable {
     func host<Value: Sendable>(
         as caller: AuditCaller, _ body: @escaping @Sendable (HostState) throws(GRPCStatus) -> Value
     ) async throws(GRPCStatus) -> Value {
-        let result = await host { keeper in Self.runAuthorized(keeper, caller, body) }
+        let result = await host { hostState in Self.runAuthorized(hostState, caller, body) }
         return try result.get()
     }
 
     private static func runAuthorized<Value>(
-        _ keeper: HostState, _ caller: AuditCaller, _ body: (HostState) throws(GRPCStatus) -> Value
+        _ hostState: HostState, _ caller: AuditCaller, _ body: (HostState) throws(GRPCStatus) -> Value
     ) -> Result<Value, GRPCStatus> {
-        keeper.caller = caller
-        defer { keeper.caller = nil }
+        hostState.caller = caller
+        defer { hostState.caller = nil }
         do throws(GRPCStatus) {
-            try keeper.peerAllowlist.authorize(caller.name)
-            return .success(try body(keeper))
+            try hostState.peerAllowlist.authorize(caller.name)
+            return .success(try body(hostState))
         } catch { return .failure(error) }
     }
 
@@ -79,9 +79,9 @@ final class AgentService: @unchecked Sendable {
         router.unary(RPC.Agent.describe.path) { [unowned self] context, message in
             guard let request = authorizeAndDecode(context, message, AgentPB.DescribeRequest.self, forAgents: true) else { return }
             let (caller, replaced) = (context.peer.commonName ?? "", replacedLibraries[request.cluster])
-            run(context) { keeper throws(GRPCStatus) in
-                var response = try keeper.peerAllowlist.describe(request, by: caller)
-                if let replaced { response.checks.append(keeper.checks.libraries(replaced)) }
+            run(context) { hostState throws(GRPCStatus) in
+                var response = try hostState.peerAllowlist.describe(request, by: caller)
+                if let replaced { response.checks.append(hostState.checks.libraries(replaced)) }
                 return response
             }
         }
@@ -90,32 +90,32 @@ final class AgentService: @unchecked Sendable {
             let health = health[request.cluster] ?? ""
             let slowest = syncs[request.cluster]?.slowest(at: loop.now) ?? 0
             let elections = elections[request.cluster]?.report(at: loop.now)
-            let stragglers = lags[request.cluster]?.report(at: loop.now) ?? []
-            run(context) { keeper throws(GRPCStatus) in
-                var seen = try keeper.observe(request.cluster, against: request.inventory)
+            let laggingVoters = lags[request.cluster]?.report(at: loop.now) ?? []
+            run(context) { hostState throws(GRPCStatus) in
+                var seen = try hostState.observe(request.cluster, against: request.inventory)
                 seen.health = health
                 seen.syncTime = slowest
                 seen.elections = elections
-                seen.laggingVoters = stragglers
+                seen.laggingVoters = laggingVoters
                 return seen
             }
         }
         router.unary(RPC.Agent.acquireLock.path) { [unowned self] context, message in
             guard let request = authorizeAndDecode(context, message, AgentPB.AcquireLockRequest.self, forAgents: true) else { return }
             let caller = context.peer.commonName ?? ""
-            run(context) { keeper throws(GRPCStatus) in try keeper.acquireLock(request, by: caller) }
+            run(context) { hostState throws(GRPCStatus) in try hostState.acquireLock(request, by: caller) }
         }
         router.unary(RPC.Agent.releaseLock.path) { [unowned self] context, message in
             guard let request = authorizeAndDecode(context, message, AgentPB.ReleaseLockRequest.self, forAgents: true) else { return }
             let caller = context.peer.commonName ?? ""
-            run(context) { keeper throws(GRPCStatus) in try keeper.releaseLock(request, by: caller) }
+            run(context) { hostState throws(GRPCStatus) in try hostState.releaseLock(request, by: caller) }
         }
         router.unary(RPC.Agent.issueCertificates.path) { [unowned self] context, message in
             guard let request = authorizeAndDecode(context, message, AgentPB.IssueCertificatesRequest.self, forAgents: true) else { return }
             let caller = context.peer.commonName ?? ""
-            run(context) { keeper throws(GRPCStatus) in
-                try keeper.checkName(request.cluster)
-                return try keeper.cluster(request.cluster).intermediateIssuer.issueCertificates(request, caller: caller)
+            run(context) { hostState throws(GRPCStatus) in
+                try hostState.checkName(request.cluster)
+                return try hostState.cluster(request.cluster).intermediateIssuer.issueCertificates(request, caller: caller)
             }
         }
     }
@@ -146,8 +146,8 @@ final class AgentService: @unchecked Sendable {
         let mailbox = mailbox
         let call = context.call
         let caller = AuditCaller(name: context.peer.commonName ?? "", address: context.peer.address)
-        onHost { keeper in
-            let result = Self.runAuthorized(keeper, caller, serve).map { $0.encoded() }
+        onHost { hostState in
+            let result = Self.runAuthorized(hostState, caller, serve).map { $0.encoded() }
             mailbox.post { [self] in finish(call, result) }
         }
     }
@@ -166,7 +166,7 @@ final class AgentService: @unchecked Sendable {
         }
     }
 
-    private func finish(_ call: Call, _ result: Result<[UInt8], GRPCStatus>) {
+    private func finish(_ call: ServerCall, _ result: Result<[UInt8], GRPCStatus>) {
         switch result {
         case .success(let bytes): server.reply(call, bytes)
         case .failure(let status): server.finish(call, status)
@@ -174,7 +174,7 @@ final class AgentService: @unchecked Sendable {
     }
 
     /// Passed to its thread; no other one uses it.
-    private struct UncheckedHostState: @unchecked Sendable {
+    private struct SendableHostStateBox: @unchecked Sendable {
         let value: HostState
         init(_ value: HostState) { self.value = value }
     }

@@ -68,7 +68,7 @@ struct APIServerPaths: Sendable {
     }
 }
 
-struct StopAPIServerStep: JSONCommandStep, HostStep {
+struct StopAPIServerStep: JSONCommandStep, SynchronousStep {
     typealias Payload = StopAPIServerCommand
 
     private let host: HostState
@@ -90,7 +90,7 @@ struct StopAPIServerStep: JSONCommandStep, HostStep {
     }
 }
 
-struct StartAPIServerStep: JSONCommandStep, HostStep {
+struct StartAPIServerStep: JSONCommandStep, SynchronousStep {
     typealias Payload = StartAPIServerCommand
 
     private let host: HostState

@@ -10,7 +10,7 @@ import Protobuf
 
 extension AgentPB.ActivateReleaseRequest: StepRequest {}
 
-struct ActivateReleaseStep: HostStep {
+struct ActivateReleaseStep: SynchronousStep {
     static let method = RPC.Agent.activateRelease
     static let allowsCoordinators = true
     static func name(_ request: AgentPB.ActivateReleaseRequest) -> String { "activate" }

@@ -13,12 +13,12 @@ import Primitives
 import Protobuf
 import Recovery
 
-struct ActivateStagedDataStep: JSONCommandStep, HostStep {
+struct ActivateStagedDataStep: JSONCommandStep, SynchronousStep {
     typealias Payload = ActivateStagedDataCommand
 
     private let request: AuthorizedRequest<CommandRequest<ActivateStagedDataCommand>>
     private let host: HostState
-    private var newCluster: RebuildSpec { request.payload().newCluster }
+    private var newCluster: ClusterRebuildSpec { request.payload().newCluster }
 
     init(_ request: AuthorizedRequest<CommandRequest<ActivateStagedDataCommand>>, _ host: HostState) {
         (self.request, self.host) = (request, host)

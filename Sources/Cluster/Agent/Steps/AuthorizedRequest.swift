@@ -23,10 +23,10 @@ extension StepRequest {
     /// Ordered by another host's agent, which applies the inventory file that is on both hosts.
     let isFromCoordinator: Bool
 
-    fileprivate init(_ request: Request, _ header: AgentPB.StepHeader, isConducted: Bool) {
+    fileprivate init(_ request: Request, _ header: AgentPB.StepHeader, isFromCoordinator: Bool) {
         self.request = request
         self.header = header
-        self.isFromCoordinator = isConducted
+        self.isFromCoordinator = isFromCoordinator
     }
 
     var cluster: String { header.cluster }
@@ -42,12 +42,12 @@ extension HostState {
         guard let header = request.header else { throw GRPCStatus(.invalidArgument, "the step request has no header") }
         try checkName(header.cluster)
         let lock = cluster(header.cluster).operationLock
-        let isConducted = !Self.isOperator(caller)
-        if isConducted {
+        let isFromCoordinator = !Self.isOperator(caller)
+        if isFromCoordinator {
             guard Step.allowsCoordinators else { throw denied("\(caller) may not request the step \(Step.name(request))") }
             try Step.check(request, coordinatedBy: try lock.authorizeCoordinator(caller, header), self)
         }
         try lock.admit(header, Step.name(request))
-        return AuthorizedRequest(request, header, isConducted: isConducted)
+        return AuthorizedRequest(request, header, isFromCoordinator: isFromCoordinator)
     }
 }

@@ -9,10 +9,10 @@ import Protobuf
 
 extension AgentPB.ControlRequest: StepRequest {}
 
-struct ControlServerStep: HostStep {
+struct ControlServerStep: SynchronousStep {
     static let method = RPC.Agent.control
     static let allowsCoordinators = true
-    static func name(_ request: AgentPB.ControlRequest) -> String { request.actions.map(word).joined(separator: "+") }
+    static func name(_ request: AgentPB.ControlRequest) -> String { request.actions.map(actionName).joined(separator: "+") }
 
     private let request: AuthorizedRequest<AgentPB.ControlRequest>
     private let host: HostState
@@ -26,7 +26,7 @@ struct ControlServerStep: HostStep {
         _ request: AgentPB.ControlRequest, coordinatedBy file: InventoryWatcher.Content, _ host: HostState
     ) throws(GRPCStatus) {
         for action in request.actions where ![.start, .restart, .enable, .unmask].contains(action) {
-            throw host.denied("an agent may not \(word(action)) a server")
+            throw host.denied("an agent may not \(actionName(action)) a server")
         }
         guard request.actions.contains(.unmask) else { return }
         guard try host.ledger(file.inventory.name)?.members.contains(where: { $0.name == host.host.name }) == true else {
@@ -38,7 +38,8 @@ struct ControlServerStep: HostStep {
     func alreadyDone() throws(GRPCStatus) -> String? {
         guard request.isFromCoordinator, request.actions.contains(.restart) else { return nil }
         let unit = try state()
-        let isNeeded = hosted.server.needsRestart(unit, try hosted.files.wantedFiles()) || hosted.memberRelease.needsRestartForRelease(unit)
+        let isNeeded =
+            hosted.server.needsRestart(unit, try hosted.files.desiredFiles()) || hosted.memberRelease.needsRestartForRelease(unit)
         return isNeeded ? nil : "already running with the current settings"
     }
 
@@ -75,7 +76,7 @@ struct ControlServerStep: HostStep {
         }
     }
 
-    static func word(_ action: AgentPB.ControlRequest.Action) -> String {
+    static func actionName(_ action: AgentPB.ControlRequest.Action) -> String {
         switch action {
         case .start: "start"
         case .stop: "stop"

@@ -14,7 +14,7 @@ extension IntermediateCAKind {
     static func unknown(_ name: String) -> String { "unknown CA role \"\(name)\"" }
 }
 
-struct GenerateCAKeyStep: HostStep {
+struct GenerateCAKeyStep: SynchronousStep {
     static let method = RPC.Agent.generateCAKey
     static func name(_ request: AgentPB.GenerateCAKeyRequest) -> String { "ca-key" }
 
@@ -25,12 +25,13 @@ struct GenerateCAKeyStep: HostStep {
     init(_ request: AuthorizedRequest<AgentPB.GenerateCAKeyRequest>, _ host: HostState) { (self.request, self.host) = (request, host) }
 
     mutating func act() throws(GRPCStatus) -> String {
-        let directory = host.directories.caSet(request.cluster)
+        let directory = host.directories.intermediatesDirectory(request.cluster)
         signingRequest = try host.perform { () throws(PKIError) in
-            try PKIFile.makeDirectories(directory)
+            try PKIFileSystem.makeDirectories(directory)
             let key = try PrivateKey.generate()
-            try PKIFile.write(key.pem, to: "\(directory)/\(request.role).key.pending", mode: 0o600)
-            return AgentPB.SigningRequestFile(name: request.role, pem: try SigningRequest.create(key: key, commonName: host.host.name).pem)
+            try PKIFileSystem.write(key.pem, to: "\(directory)/\(request.role).key.pending", mode: 0o600)
+            return AgentPB.SigningRequestFile(
+                name: request.role, pem: try CertificateSigningRequest.create(key: key, commonName: host.host.name).pem)
         }
         return "generated a key for the intermediate \(request.role) CA"
     }

@@ -20,7 +20,7 @@ extension AgentPB.RequestCertificatesRequest: StepRequest {
     }
 }
 
-struct GenerateKeysStep: HostStep {
+struct GenerateKeysStep: SynchronousStep {
     static let method = RPC.Agent.requestCertificates
     static func name(_ request: AgentPB.RequestCertificatesRequest) -> String { request.isOfAgent ? "identity-key" : "keys" }
 
@@ -49,8 +49,9 @@ struct GenerateKeysStep: HostStep {
             requests.append(
                 try host.perform { () throws(PKIError) in
                     let key = try PrivateKey.generate()
-                    try PKIFile.write(key.pem, to: "\(directory)/\(name).key", mode: 0o600)
-                    return AgentPB.SigningRequestFile(name: name, pem: try SigningRequest.create(key: key, commonName: host.host.name).pem)
+                    try PKIFileSystem.write(key.pem, to: "\(directory)/\(name).key", mode: 0o600)
+                    return AgentPB.SigningRequestFile(
+                        name: name, pem: try CertificateSigningRequest.create(key: key, commonName: host.host.name).pem)
                 })
         }
         let made = requests.map(\.name).joined(separator: ", ")

@@ -14,7 +14,7 @@ extension AgentPB.InstallCertificatesRequest: StepRequest {
     fileprivate var ofAgent: AgentPB.CertificateFile? { certificates.first?.name == AgentIdentity.name ? certificates.first : nil }
 }
 
-struct InstallCertificatesStep: HostStep {
+struct InstallCertificatesStep: SynchronousStep {
     static let method = RPC.Agent.installCertificates
     static func name(_ request: AgentPB.InstallCertificatesRequest) -> String { request.ofAgent == nil ? "certificates" : "identity" }
 
@@ -49,7 +49,7 @@ struct InstallCertificatesStep: HostStep {
         let issued = CARole.allCases.filter { role in !given.contains { $0.ca == role } }.map { "\($0.rawValue)-ca" }
         for file in request.caBundles where issued.contains(file.name) {
             _ = try Certificate.chain(pem: file.pem, source: file.name)
-            try PKIFile.write(file.pem, to: "\(next)/\(file.name).crt", mode: 0o644)
+            try PKIFileSystem.write(file.pem, to: "\(next)/\(file.name).crt", mode: 0o644)
         }
         for file in request.certificates where CertificateKind(rawValue: file.name).map({ !given.contains($0) }) == true {
             let chain = try Certificate.chain(pem: file.pem, source: file.name)
@@ -60,7 +60,7 @@ struct InstallCertificatesStep: HostStep {
             guard chain[0].notBefore <= host.now else {
                 throw PKIError.library(what: file.name, reason: "is not valid yet; check for clock skew")
             }
-            try PKIFile.write(file.pem, to: "\(next)/\(file.name).crt", mode: 0o644)
+            try PKIFileSystem.write(file.pem, to: "\(next)/\(file.name).crt", mode: 0o644)
         }
     }
 }

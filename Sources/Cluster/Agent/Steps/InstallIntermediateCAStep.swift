@@ -14,13 +14,13 @@ extension AgentPB.InstallCARequest: StepRequest {
     var validationError: String? { IntermediateCAKind(rawValue: role) == nil ? IntermediateCAKind.unknown(role) : nil }
 }
 
-struct InstallIntermediateCAStep: HostStep {
+struct InstallIntermediateCAStep: SynchronousStep {
     static let method = RPC.Agent.installCA
     static func name(_ request: AgentPB.InstallCARequest) -> String { "install-ca" }
 
     private let request: AuthorizedRequest<AgentPB.InstallCARequest>
     private let host: HostState
-    private var path: String { "\(host.directories.caSet(request.cluster))/\(request.role)" }
+    private var path: String { "\(host.directories.intermediatesDirectory(request.cluster))/\(request.role)" }
 
     init(_ request: AuthorizedRequest<AgentPB.InstallCARequest>, _ host: HostState) { (self.request, self.host) = (request, host) }
 
@@ -40,8 +40,8 @@ struct InstallIntermediateCAStep: HostStep {
             guard certificate.isCA, certificate.belongs(to: try PrivateKey.load(path + ".key.pending")) else {
                 throw PKIError.mismatch(certificate: certificate.subject, key: "the key generated on \(host.host.name)")
             }
-            try PKIFile.write(request.pem, to: path + ".crt", mode: 0o600)
-            if !request.bundle.isEmpty { try PKIFile.write(request.bundle, to: path + ".bundle", mode: 0o644) }
+            try PKIFileSystem.write(request.pem, to: path + ".crt", mode: 0o600)
+            if !request.bundle.isEmpty { try PKIFileSystem.write(request.bundle, to: path + ".bundle", mode: 0o644) }
             return Hexadecimal.encode(certificate.serial)
         }
         try host.perform { try FileSystem.rename(path + ".key.pending", to: path + ".key") }

@@ -8,7 +8,7 @@ import Protobuf
 
 extension AgentPB.InstallReleaseRequest: StepRequest {}
 
-struct InstallReleaseStep: HostStep {
+struct InstallReleaseStep: SynchronousStep {
     static let method = RPC.Agent.installRelease
     static let allowsCoordinators = true
     static func name(_ request: AgentPB.InstallReleaseRequest) -> String { "install" }

@@ -22,8 +22,8 @@ extension AgentService {
     func runLongStep<Step: LongRunningStep>(
         _ type: Step.Type, _ request: Step.Request, by caller: AuditCaller
     ) async throws(GRPCStatus) -> Step.Response {
-        let opened = try await host(as: caller) { keeper throws(GRPCStatus) in
-            try RunningStep(type, try keeper.authorize(type, request, by: caller.name), keeper)
+        let opened = try await host(as: caller) { hostState throws(GRPCStatus) in
+            try RunningStep(type, try hostState.authorize(type, request, by: caller.name), hostState)
         }
         guard let plan = opened.plan else { return opened.respond(isChanged: false) }
         let result: Result<Step.Product, GRPCStatus>

@@ -12,7 +12,7 @@ struct ObtainCertificatesStep: LongRunningStep {
     struct Plan: Sendable {
         var request: RenewalRequest
         var requests: [AgentPB.SigningRequestFile]
-        var issuerClient: IssuerClient
+        var issuerClient: CertificateIssuerClient
     }
 
     static let method = RPC.Agent.obtainCertificates
@@ -48,11 +48,13 @@ struct ObtainCertificatesStep: LongRunningStep {
         let renewal = try planned()
         return Plan(
             request: renewal, requests: try hosted.certificates.beginRenewal(renewal),
-            issuerClient: IssuerClient(directories: host.directories, host: host.host.name))
+            issuerClient: CertificateIssuerClient(directories: host.directories, host: host.host.name))
     }
 
     static func work(_ plan: Plan) async throws(GRPCStatus) -> AgentPB.IssueCertificatesResponse {
-        do throws(IssuerClient.Failure) { return try await plan.issuerClient.requestCertificates(plan.request, plan.requests) } catch {
+        do throws(CertificateIssuerClient.Failure) {
+            return try await plan.issuerClient.requestCertificates(plan.request, plan.requests)
+        } catch {
             throw GRPCStatus(.unavailable, "\(plan.issuerClient.host): cannot obtain certificates: \(error)")
         }
     }

@@ -10,7 +10,7 @@ import Protobuf
 
 extension AgentPB.QuarantineRequest: StepRequest {}
 
-struct QuarantineDataStep: HostStep {
+struct QuarantineDataStep: SynchronousStep {
     static let method = RPC.Agent.quarantine
     static func name(_ request: AgentPB.QuarantineRequest) -> String { "quarantine" }
 

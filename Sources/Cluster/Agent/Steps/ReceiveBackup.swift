@@ -12,7 +12,7 @@ import Planner
 import Primitives
 import Protobuf
 
-struct ReceiveBackupStep: JSONCommandStep, HostStep {
+struct ReceiveBackupStep: JSONCommandStep, SynchronousStep {
     typealias Payload = ReceiveBackupCommand
 
     private let request: AuthorizedRequest<CommandRequest<ReceiveBackupCommand>>

@@ -11,7 +11,7 @@ import Protobuf
 
 extension AgentPB.RenderRequest: StepRequest {}
 
-struct RenderFilesStep: HostStep {
+struct RenderFilesStep: SynchronousStep {
     static let method = RPC.Agent.render
     static let allowsCoordinators = true
     static func name(_ request: AgentPB.RenderRequest) -> String { "render" }
@@ -34,7 +34,7 @@ struct RenderFilesStep: HostStep {
     }
 
     mutating func act() throws(GRPCStatus) -> String {
-        let (inventory, me) = try wanted()
+        let (inventory, me) = try requestedInventory()
         guard let ledger = try hosted.records.ledger() else {
             throw GRPCStatus(.failedPrecondition, "\(host.host.name) has no membership ledger for \(request.cluster)")
         }
@@ -61,7 +61,7 @@ struct RenderFilesStep: HostStep {
         return "\(hosted.files.identity(ledger).state.rawValue), \(changed.isEmpty ? "unchanged" : "\(changed.count) files")"
     }
 
-    private func wanted() throws(GRPCStatus) -> (Inventory, Inventory.Host) {
+    private func requestedInventory() throws(GRPCStatus) -> (Inventory, Inventory.Host) {
         let inventory: Inventory
         do throws(InventoryFile.Failure) { inventory = try InventoryFile.parse(Array(request.inventory.utf8), "inventory").inventory } catch
         {

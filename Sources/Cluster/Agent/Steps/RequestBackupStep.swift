@@ -8,7 +8,7 @@ import JSON
 import Linux
 import Planner
 
-struct RequestBackupStep: JSONCommandStep, HostStep {
+struct RequestBackupStep: JSONCommandStep, SynchronousStep {
     typealias Payload = BackupNowCommand
 
     private let request: AuthorizedRequest<CommandRequest<BackupNowCommand>>

@@ -9,7 +9,7 @@ import Protobuf
 
 extension AgentPB.RevokeRequest: StepRequest {}
 
-struct RevokeCertificatesStep: HostStep {
+struct RevokeCertificatesStep: SynchronousStep {
     static let method = RPC.Agent.revoke
     static func name(_ request: AgentPB.RevokeRequest) -> String { "revoke" }
 

@@ -8,7 +8,7 @@ import Linux
 import Operations
 import Planner
 
-struct SetRollbackTargetStep: JSONCommandStep, HostStep {
+struct SetRollbackTargetStep: JSONCommandStep, SynchronousStep {
     typealias Payload = RollbackTargetCommand
 
     private let request: AuthorizedRequest<CommandRequest<RollbackTargetCommand>>
@@ -19,29 +19,31 @@ struct SetRollbackTargetStep: JSONCommandStep, HostStep {
     }
 
     private var link: String { host.directories.previousBinaryLink(request.cluster) }
-    private var former: String { host.cluster(request.cluster).memberRelease.previousRelease() ?? "" }
+    private var previous: String { host.cluster(request.cluster).memberRelease.previousRelease() ?? "" }
     /// If the slot has been deleted meanwhile, there is no way back either.
-    private func wanted() throws(GRPCStatus) -> InstalledRelease? { try host.perform { try host.releases.release(request.payload().release) } }
+    private func requested() throws(GRPCStatus) -> InstalledRelease? {
+        try host.perform { try host.releases.release(request.payload().release) }
+    }
 
     func alreadyDone() throws(GRPCStatus) -> String? {
-        let name = try wanted()?.name ?? ""
-        guard former == name else { return nil }
-        return former.isEmpty ? "no rollback target" : "rollback target is \(former)"
+        let name = try requested()?.name ?? ""
+        guard previous == name else { return nil }
+        return previous.isEmpty ? "no rollback target" : "rollback target is \(previous)"
     }
 
     func act() throws(GRPCStatus) -> String {
-        if let wanted = try wanted() {
+        if let wanted = try requested() {
             try host.pointLink(link, to: host.releases.path(wanted))
             return "rollback target is \(wanted.name)"
         }
-        let given = former
+        let given = previous
         try host.perform { () throws(SystemError) in try FileSystem.removeDurably(link) }
         return "rollback target \(given) removed"
     }
 
     func verify() throws(GRPCStatus) {
-        let name = try wanted()?.name ?? ""
-        guard former != name else { return }
-        throw GRPCStatus(.failedPrecondition, "the rollback target on \(host.host.name) is still \(former)")
+        let name = try requested()?.name ?? ""
+        guard previous != name else { return }
+        throw GRPCStatus(.failedPrecondition, "the rollback target on \(host.host.name) is still \(previous)")
     }
 }

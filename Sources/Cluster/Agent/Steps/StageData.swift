@@ -13,19 +13,21 @@ import Primitives
 import Protobuf
 import Recovery
 
-struct StageDataStep: JSONCommandStep, LongRunningStep {
-    typealias Payload = StageDataCommand
+struct StageRecoveryDataStep: JSONCommandStep, LongRunningStep {
+    typealias Payload = StageRecoveryDataCommand
     struct Plan: Sendable {
         var places: MemberDataPaths
-        var newCluster: RebuildSpec
+        var newCluster: ClusterRebuildSpec
     }
 
-    private let request: AuthorizedRequest<CommandRequest<StageDataCommand>>
+    private let request: AuthorizedRequest<CommandRequest<StageRecoveryDataCommand>>
     private let host: HostState
-    private var newCluster: RebuildSpec { request.payload().newCluster }
+    private var newCluster: ClusterRebuildSpec { request.payload().newCluster }
     private var isInPlace = false
 
-    init(_ request: AuthorizedRequest<CommandRequest<StageDataCommand>>, _ host: HostState) { (self.request, self.host) = (request, host) }
+    init(_ request: AuthorizedRequest<CommandRequest<StageRecoveryDataCommand>>, _ host: HostState) {
+        (self.request, self.host) = (request, host)
+    }
 
     /// True when the new data is already in place, so that nothing needs to be set aside.
     var facts: JSONValue { .bool(isInPlace) }
@@ -66,7 +68,7 @@ struct StageDataStep: JSONCommandStep, LongRunningStep {
 }
 
 /// Gives up the new data before it is in use. The files stay beside the old ones but belong to no member.
-struct DiscardStagedDataStep: JSONCommandStep, HostStep {
+struct DiscardStagedDataStep: JSONCommandStep, SynchronousStep {
     typealias Payload = DiscardStagedDataCommand
 
     private let request: AuthorizedRequest<CommandRequest<DiscardStagedDataCommand>>

@@ -8,7 +8,7 @@ import JSON
 import Linux
 import Planner
 
-struct StoreEncryptedCAsStep: JSONCommandStep, HostStep {
+struct StoreEncryptedCAsStep: JSONCommandStep, SynchronousStep {
     typealias Payload = StoreCAArchiveCommand
 
     private let request: AuthorizedRequest<CommandRequest<StoreCAArchiveCommand>>

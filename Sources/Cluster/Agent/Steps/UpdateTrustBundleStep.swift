@@ -16,13 +16,13 @@ import Planner
 import Primitives
 import Protobuf
 
-struct UpdateTrustBundleStep: JSONCommandStep, HostStep {
+struct UpdateTrustBundleStep: JSONCommandStep, SynchronousStep {
     typealias Payload = TrustCAsCommand
 
     private let request: AuthorizedRequest<CommandRequest<TrustCAsCommand>>
     private let host: HostState
-    private var wanted: TrustCAsCommand { request.payload() }
-    private var pem: [UInt8] { Array(wanted.bundle.utf8) }
+    private var command: TrustCAsCommand { request.payload() }
+    private var pem: [UInt8] { Array(command.bundle.utf8) }
     private var caSet: [Certificate] = []
     /// Restores the old bundle.
     private var restorePreviousBundle: (() throws(GRPCStatus) -> Void)?
@@ -36,16 +36,16 @@ struct UpdateTrustBundleStep: JSONCommandStep, HostStep {
             throw GRPCStatus(.invalidArgument, "the bundle contains a certificate that is not a CA certificate")
         }
         try checkOwnCertificatesStayValid()
-        guard let file = host.trustFile(wanted.role, request.cluster), try host.perform({ try FileSystem.readIfExists(file) }) == pem,
+        guard let file = host.trustFile(command.role, request.cluster), try host.perform({ try FileSystem.readIfExists(file) }) == pem,
             try verificationFailure() == nil
         else { return nil }
         return names
     }
 
     mutating func act() throws(GRPCStatus) -> String {
-        let (pem, role, cluster, host) = (pem, wanted.role, request.cluster, host)
+        let (pem, role, cluster, host) = (pem, command.role, request.cluster, host)
         // This bundle is passed on to the hosts for which this one issues certificates.
-        let held = "\(host.directories.caSet(cluster))/\(role.rawValue).bundle"
+        let held = "\(host.directories.intermediatesDirectory(cluster))/\(role.rawValue).bundle"
         if try host.exists(held) { try host.perform { () throws(SystemError) in try FileSystem.write(pem, to: held, mode: 0o644) } }
         if let member = CARole(rawValue: role.rawValue) {
             let link = host.directories.tls(cluster)
@@ -76,7 +76,7 @@ struct UpdateTrustBundleStep: JSONCommandStep, HostStep {
 
     private func checkOwnCertificatesStayValid() throws(GRPCStatus) {
         let (host, cluster, caSet) = (host, request.cluster, caSet)
-        guard let role = CARole(rawValue: wanted.role.rawValue) else {
+        guard let role = CARole(rawValue: command.role.rawValue) else {
             return try host.perform { () throws(PKIError) in
                 let chain = try Certificate.load(host.directories.certificate), key = try PrivateKey.load(host.directories.key)
                 let problem = AgentIdentity.problem(chain, key, trusted: caSet, host.host, now: host.now)
@@ -101,8 +101,8 @@ struct UpdateTrustBundleStep: JSONCommandStep, HostStep {
     /// Why the port does not accept certificates of exactly these authorities; nil when it does, or when nothing runs there.
     private func verificationFailure() throws(GRPCStatus) -> String? {
         // Upstream's server reads the bundle at its next start, which the caller orders.
-        if wanted.role != .agent, host.storedInventory(request.cluster)?.installedBinary != nil { return nil }
-        guard let taken = try host.acceptedCAs(wanted.role, request.cluster) else { return nil }
+        if command.role != .agent, host.storedInventory(request.cluster)?.installedBinary != nil { return nil }
+        guard let taken = try host.acceptedCAs(command.role, request.cluster) else { return nil }
         return taken == Set(caSet.map(\.commonName))
             ? nil : "the port accepts certificates issued by \(taken.sorted().joined(separator: " and "))"
     }
@@ -143,15 +143,15 @@ extension HostState {
         let generations = self.cluster(cluster).generations
         try generations.remove(next)
         let serial = try perform { () throws(PKIError) in
-            try PKIFile.makeDirectories(next, mode: 0o750)
+            try PKIFileSystem.makeDirectories(next, mode: 0o750)
             for other in bundles {
-                let bytes = other == role ? pem : try PKIFile.read("\(current)/\(other.bundle)")
-                try PKIFile.write(bytes, to: "\(next)/\(other.bundle)", mode: 0o644)
+                let bytes = other == role ? pem : try PKIFileSystem.read("\(current)/\(other.bundle)")
+                try PKIFileSystem.write(bytes, to: "\(next)/\(other.bundle)", mode: 0o644)
             }
             for kind in leaves {
                 for (ending, mode) in [("crt", 0o644), ("key", 0o600)] as [(String, UInt32)] {
                     let name = "\(kind.rawValue).\(ending)"
-                    try PKIFile.write(try PKIFile.read("\(current)/\(name)"), to: "\(next)/\(name)", mode: mode)
+                    try PKIFileSystem.write(try PKIFileSystem.read("\(current)/\(name)"), to: "\(next)/\(name)", mode: mode)
                 }
             }
             return Hexadecimal.encode(try Certificate.load("\(next)/\(leaves.first?.rawValue ?? "").crt")[0].serial)
@@ -165,7 +165,7 @@ extension HostState {
         // A file that cannot be read names no trusted authority.
         func names(_ path: String?) -> Set<String>? { path.flatMap { try? Certificate.load($0) }.map { Set($0.map(\.commonName)) } }
         func issuer(_ path: String) -> String? { (try? Certificate.load(path).first).map { DistinguishedName.common($0.issuer) } }
-        var issuers: [String?] = [issuer("\(directories.caSet(cluster))/\(role.rawValue).crt")]
+        var issuers: [String?] = [issuer("\(directories.intermediatesDirectory(cluster))/\(role.rawValue).crt")]
         if let role = CARole(rawValue: role.rawValue) {
             issuers += CertificateKind.allCases.filter { $0.ca == role }.map { issuer("\(directories.tls(cluster))/\($0.rawValue).crt") }
         } else {

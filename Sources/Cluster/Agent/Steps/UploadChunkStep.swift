@@ -8,7 +8,7 @@ import Protobuf
 
 extension AgentPB.UploadReleaseRequest: StepRequest {}
 
-struct UploadChunkStep: HostStep {
+struct UploadChunkStep: SynchronousStep {
     static let method = RPC.Agent.uploadRelease
     static let isRecorded = false
     static func name(_ request: AgentPB.UploadReleaseRequest) -> String { "upload" }

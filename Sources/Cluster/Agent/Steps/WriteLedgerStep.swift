@@ -12,7 +12,7 @@ import Protobuf
 
 extension AgentPB.WriteLedgerRequest: StepRequest {}
 
-struct WriteLedgerStep: HostStep {
+struct WriteLedgerStep: SynchronousStep {
     static let method = RPC.Agent.writeLedger
     static let allowsCoordinators = true
     static func name(_ request: AgentPB.WriteLedgerRequest) -> String { "ledger" }
@@ -49,7 +49,7 @@ struct WriteLedgerStep: HostStep {
 
     func alreadyDone() throws(GRPCStatus) -> String? {
         let current = try hosted.records.ledger()
-        guard let wanted = try wanted() else {
+        guard let wanted = try requestedLedger() else {
             return try host.exists(host.directories.ledger(request.cluster)) ? nil : "no ledger to discard"
         }
         if let current, current != wanted { try check(wanted, after: current) }
@@ -59,7 +59,7 @@ struct WriteLedgerStep: HostStep {
     }
 
     func act() throws(GRPCStatus) -> String {
-        guard let wanted = try wanted() else { return try archiveLedger() }
+        guard let wanted = try requestedLedger() else { return try archiveLedger() }
         if try hosted.records.ledger() != wanted { try hosted.records.saveLedger(wanted) }
         guard try runsWithoutMembership(wanted) else { return summary(wanted) }
         try host.perform { () throws(SupervisorError) in try hosted.server.stopAndMask() }
@@ -69,7 +69,7 @@ struct WriteLedgerStep: HostStep {
     private func summary(_ ledger: Ledger) -> String { "\(ledger.state.rawValue), generation \(ledger.generation)" }
 
     /// The ledger in the order; nil to delete the current one.
-    private func wanted() throws(GRPCStatus) -> Ledger? {
+    private func requestedLedger() throws(GRPCStatus) -> Ledger? {
         if request.ledger.isEmpty { return nil }
         guard let json = try? JSONValue(parsing: request.ledger), let wanted = Ledger(json), wanted.cluster == request.cluster else {
             throw GRPCStatus(.invalidArgument, "the request does not contain a valid ledger for \(request.cluster)")

@@ -14,12 +14,12 @@ package enum ArchiveError: Error, Sendable, CustomStringConvertible {
     case disk(SystemError)
     case decryption(name: String, AgeError)
     case compressed(name: String, ZstandardError)
-    case segment(name: String, SegmentDamage)
+    case segment(name: String, ChangeSegmentCorruption)
     /// The snapshot itself is damaged.
     case database(path: String, BoltDamage)
     /// The file does not match its manifest.
     case differs(name: String, what: String)
-    case manifest(BackupManifest.Unreadable)
+    case manifest(BackupManifest.ParseError)
     case chain(RestoreChain.Refusal)
     /// No backup has this name, or more than one does.
     case unknown(String)

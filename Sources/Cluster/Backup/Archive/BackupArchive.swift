@@ -19,26 +19,26 @@ package final class BackupArchive {
     package struct Contents: Sendable {
         package var manifests: [BackupManifest] = []
         package var segments: [ChangeSegmentName] = []
-        package var known: [BackupTimeline: ChangesHeartbeat] = [:]
+        package var heartbeats: [BackupTimeline: ChangeRecorderHeartbeat] = [:]
         /// Backups without a manifest, which are being taken now or were interrupted.
         package var incomplete: [BackupName] = []
         /// Manifests that cannot be used, with the reason.
-        package var unreadable: [BackupManifest.Unreadable] = []
+        package var unreadable: [BackupManifest.ParseError] = []
 
         /// The timeline of the newest backup. A new timeline begins when a cluster is restored or recreated, because its ID changes.
-        package var newestHistory: BackupTimeline? { manifests.max { $0.name.taken < $1.name.taken }?.name.timeline }
+        package var newestTimeline: BackupTimeline? { manifests.max { $0.name.taken < $1.name.taken }?.name.timeline }
 
         /// The backup and change segments needed for a restore, from one timeline (nil for the newest).
         package func chain(
             _ restorePoint: RestoreChain.RestorePoint, in timeline: BackupTimeline? = nil, acceptsUnverified: Bool = false
         ) throws(ArchiveError) -> RestoreChain {
             let named: BackupTimeline? = if case .backup(let name) = restorePoint { name.timeline } else { nil }
-            guard let timeline = named ?? timeline ?? newestHistory else { throw .chain(.noBackup) }
+            guard let timeline = named ?? timeline ?? newestTimeline else { throw .chain(.noBackup) }
             do throws(RestoreChain.Refusal) {
                 return try RestoreChain(
                     restorePoint, manifests: manifests.filter { $0.name.timeline == timeline },
                     segments: segments.filter { $0.timeline == timeline },
-                    known: known[timeline], acceptsUnverified: acceptsUnverified)
+                    known: heartbeats[timeline], acceptsUnverified: acceptsUnverified)
             } catch { throw .chain(error) }
         }
 
@@ -66,10 +66,10 @@ package final class BackupArchive {
         package var path: String
         package var revision: Int64
         /// The time of the last change, or of the backup if no changes were applied.
-        package var moment: Moment
+        package var moment: BackupTimestamp
         /// How many changes were added to the full backup.
         package var changes: Int64
-        package var file: BackupManifest.Stored
+        package var file: BackupManifest.StoredFile
     }
 
     package let target: any BackupTarget
@@ -82,16 +82,16 @@ package final class BackupArchive {
         var backups: Set<BackupName> = []
         do throws(TargetError) {
             for object in try target.list(cluster.map { $0 + "/" } ?? "") {
-                switch StoredName(object.name) {
+                switch BackupObjectName(object.name) {
                 case .manifest(let name):
                     let bytes = try target.readAll(object.name, bytesMax: BackupManifest.bytesMax)
-                    do throws(BackupManifest.Unreadable) { contents.manifests.append(try BackupManifest(bytes, of: name)) } catch {
+                    do throws(BackupManifest.ParseError) { contents.manifests.append(try BackupManifest(bytes, of: name)) } catch {
                         contents.unreadable.append(error)
                     }
                 case .snapshot(let name, _): backups.insert(name)
                 case .changes(let name): contents.segments.append(name)
-                case .changesKnown(let timeline):
-                    contents.known[timeline] = ChangesHeartbeat(try target.readAll(object.name, bytesMax: 4096))
+                case .heartbeat(let timeline):
+                    contents.heartbeats[timeline] = ChangeRecorderHeartbeat(try target.readAll(object.name, bytesMax: 4096))
                 case .operatorBundle, nil: break
                 }
             }
@@ -119,7 +119,7 @@ package final class BackupArchive {
         if case .revision(let wanted) = chain.restorePoint, changes.revision != wanted {
             throw .chain(.missing(after: changes.revision, chain.restorePoint))
         }
-        let file = try ComposedSnapshot.write(try DatabaseFile(basePath), changes, to: path)
+        let file = try PointInTimeSnapshot.write(try DatabaseFile(basePath), changes, to: path)
         return Restored(
             path: path, revision: changes.revision, moment: changes.moment ?? manifest.name.taken, changes: changes.count, file: file)
     }
@@ -127,10 +127,10 @@ package final class BackupArchive {
     /// Fetches a full backup and compares it with its manifest.
     private func fetch(
         _ manifest: BackupManifest, with identities: [AgeIdentity], to path: String, _ progress: Progress
-    ) throws(ArchiveError) -> BackupManifest.Stored {
+    ) throws(ArchiveError) -> BackupManifest.StoredFile {
         if manifest.isEncrypted && identities.isEmpty { throw .needsKey(name: manifest.name.short, recipients: manifest.recipients) }
-        let reader = PackedReader(target, manifest.snapshotName, with: identities)
-        let file = try DigestedFile(path)
+        let reader = DecompressingReader(target, manifest.snapshotName, with: identities)
+        let file = try HashingFileWriter(path)
         var done: Int64 = 0
         while let chunk = try reader.next() {
             try file.append(chunk)
@@ -143,7 +143,7 @@ package final class BackupArchive {
         return found
     }
 
-    private func compare(_ found: BackupManifest.Stored?, _ wanted: BackupManifest.Stored, _ name: String) throws(ArchiveError) {
+    private func compare(_ found: BackupManifest.StoredFile?, _ wanted: BackupManifest.StoredFile, _ name: String) throws(ArchiveError) {
         guard let found, found.bytes == wanted.bytes else {
             throw .differs(name: name, what: "it has \(found?.bytes ?? 0) bytes instead of \(wanted.bytes)")
         }
@@ -152,43 +152,45 @@ package final class BackupArchive {
 
     private func add(_ segment: ChangeSegmentName, with identities: [AgeIdentity], _ changes: ReplayedChanges) throws(ArchiveError) {
         if segment.isEncrypted && identities.isEmpty { throw .needsKey(name: "\(segment)", recipients: ["the cluster's recipients"]) }
-        let packed = PackedReader(target, "\(segment)", with: identities)
-        var reader = SegmentReader(segment)
+        let packed = DecompressingReader(target, "\(segment)", with: identities)
+        var reader = ChangeSegmentReader(segment)
         changes.beginSegment()
         while let chunk = try packed.next() {
             reader.feed(chunk.rawSpan)
             while let record = try Self.next(&reader, segment) { try changes.add(record) }
         }
-        do throws(SegmentDamage) { try reader.finish() } catch { throw .segment(name: "\(segment)", error) }
+        do throws(ChangeSegmentCorruption) { try reader.finish() } catch { throw .segment(name: "\(segment)", error) }
     }
 
-    private static func next(_ reader: inout SegmentReader, _ segment: ChangeSegmentName) throws(ArchiveError) -> SegmentReader.Record? {
-        do throws(SegmentDamage) { return try reader.next() } catch { throw .segment(name: "\(segment)", error) }
+    private static func next(_ reader: inout ChangeSegmentReader, _ segment: ChangeSegmentName) throws(ArchiveError) -> ChangeSegmentReader
+        .Record?
+    {
+        do throws(ChangeSegmentCorruption) { return try reader.next() } catch { throw .segment(name: "\(segment)", error) }
     }
 
-    private static func opened(_ encrypted: [UInt8], _ identities: [AgeIdentity]) throws(AgeError) -> [BundledFile]? {
+    private static func opened(_ encrypted: [UInt8], _ identities: [AgeIdentity]) throws(AgeError) -> [OperatorBundleFile]? {
         let decryptor = AgeDecryptor(identities)
         var bytes: [UInt8] = []
         try decryptor.decrypt(encrypted.rawSpan, into: &bytes)
         try decryptor.finish(into: &bytes)
-        return BundledFile.read(bytes)
+        return OperatorBundleFile.read(bytes)
     }
 
     /// The files other than the data that are needed to rebuild the cluster; empty if the backup has none.
-    package func operatorFiles(of manifest: BackupManifest, with identities: [AgeIdentity]) throws(ArchiveError) -> [BundledFile] {
+    package func operatorFiles(of manifest: BackupManifest, with identities: [AgeIdentity]) throws(ArchiveError) -> [OperatorBundleFile] {
         guard let stored = manifest.operatorBundle else { return [] }
         if manifest.isEncrypted && identities.isEmpty { throw .needsKey(name: manifest.name.short, recipients: manifest.recipients) }
-        let reader = PackedReader(target, manifest.operatorName, with: identities)
+        let reader = DecompressingReader(target, manifest.operatorName, with: identities)
         var bytes: [UInt8] = []
         while let chunk = try reader.next() {
             bytes += chunk
-            guard bytes.count <= BundledFile.bytesMax else {
+            guard bytes.count <= OperatorBundleFile.bytesMax else {
                 throw .differs(name: manifest.operatorName, what: "it exceeds the size limit")
             }
         }
         try compare(reader.stored, stored, manifest.operatorName)
-        guard let files = BundledFile.read(bytes) else { throw .differs(name: manifest.operatorName, what: "it is not an archive") }
-        guard let encrypted = files.first(where: { $0.name == BundledFile.encryptedCAs }) else { return files }
+        guard let files = OperatorBundleFile.read(bytes) else { throw .differs(name: manifest.operatorName, what: "it is not an archive") }
+        guard let encrypted = files.first(where: { $0.name == OperatorBundleFile.encryptedCAs }) else { return files }
         // The CA archive is encrypted separately, and the verification key cannot decrypt it. In that case it is returned as it is.
         guard let caSet = try? Self.opened(encrypted.bytes, identities) else { return files }
         return files.filter { $0.name != encrypted.name } + caSet

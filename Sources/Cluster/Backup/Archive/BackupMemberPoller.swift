@@ -22,7 +22,7 @@ final class BackupMemberPoller: Sendable {
     private let host: String
     private let timeline: BackupTimeline
     private let state = Mutex(State())
-    let clock = ClusterClock()
+    let clock = ClusterRevisionClock()
     /// Members are polled one after another under load, so small differences are normal.
     private static let lagMax: UInt64 = 20_000
 

@@ -22,9 +22,9 @@ final class BackupReportFile: Sendable {
         self.report = Mutex(report)
     }
 
-    private static var now: Moment { Moment(nanoseconds: Int64(Clock.wall())) }
+    private static var now: BackupTimestamp { BackupTimestamp(nanoseconds: Int64(Clock.wall())) }
 
-    func known(_ target: String) -> BackupReport.Target {
+    func targetReport(_ target: String) -> BackupReport.Target {
         report.withLock { report in report.targets.first { $0.name == target } } ?? BackupReport.Target(name: target)
     }
 
@@ -39,7 +39,7 @@ final class BackupReportFile: Sendable {
         write()
     }
 
-    func isTaking(_ isElected: Bool) { report.withLock { $0.isTaking = isElected } }
+    func setElected(_ isElected: Bool) { report.withLock { $0.isTaking = isElected } }
 
     func write() {
         var current = report.withLock { $0 }

@@ -19,17 +19,17 @@ extension BackupRunner {
         package var directory: String
         /// The path of `covey`.
         package var binary: String
-        package var programVersion: String
+        package var coveyVersion: String
         package var inventoryDigest: String
         package var inventoryGeneration: Int64
         /// Returns the files other than the data that are needed to rebuild the cluster. Called for each backup, because they change.
-        package var operatorFiles: @Sendable () -> [BundledFile] = { [] }
+        package var operatorFiles: @Sendable () -> [OperatorBundleFile] = { [] }
         /// How many bytes must stay free on the disk.
         package var bytesFree: Int64 = 1 << 30
 
         package init(
             cluster: String, backupSettings: BackupSettings, host: String, endpoints: [String], tls: ClientConfiguration.TLS?,
-            directory: String, binary: String, programVersion: String, inventoryDigest: String, inventoryGeneration: Int64
+            directory: String, binary: String, coveyVersion: String, inventoryDigest: String, inventoryGeneration: Int64
         ) {
             self.cluster = cluster
             self.backup = backupSettings
@@ -38,7 +38,7 @@ extension BackupRunner {
             self.tls = tls
             self.directory = directory
             self.binary = binary
-            self.programVersion = programVersion
+            self.coveyVersion = coveyVersion
             self.inventoryDigest = inventoryDigest
             self.inventoryGeneration = inventoryGeneration
         }

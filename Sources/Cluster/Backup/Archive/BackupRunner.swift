@@ -36,9 +36,9 @@ package final class BackupRunner: Sendable {
 
     /// A target and its state.
     private final class TargetState: Sendable {
-        let thread: TargetThread
+        let thread: BackupTargetThread
         /// A separate thread for change segments, so that they need not wait for a full backup.
-        let changes: TargetThread
+        let changes: BackupTargetThread
         let recorder: Mutex<ChangeRecorder?> = Mutex(nil)
         /// When the target last failed. It is retried after `retrySeconds`.
         let failedAt: Mutex<Int64> = Mutex(0)
@@ -48,7 +48,7 @@ package final class BackupRunner: Sendable {
         var isFree: Bool { !isBusy.withLock { $0 } }
         var name: String { thread.settings.name }
 
-        init(_ settings: TargetSettings) { (thread, changes) = (TargetThread(settings), TargetThread(settings)) }
+        init(_ settings: TargetSettings) { (thread, changes) = (BackupTargetThread(settings), BackupTargetThread(settings)) }
     }
 
     /// A target that failed is tried again after this long, or when the next backup is due.
@@ -77,7 +77,7 @@ package final class BackupRunner: Sendable {
         reportFile = BackupReportFile(settings)
     }
 
-    private static var now: Moment { Moment(nanoseconds: Int64(Clock.wall())) }
+    private static var now: BackupTimestamp { BackupTimestamp(nanoseconds: Int64(Clock.wall())) }
 
     /// Deletes the files that a killed process may have left.
     package static func cleanUp(_ directory: String) {
@@ -98,7 +98,7 @@ package final class BackupRunner: Sendable {
             group.addTask { await self.trackRevisions() }
             while !Task.isCancelled && !poller.current.isReplaced {
                 await poller.poll()
-                reportFile.isTaking(poller.isBackupHost)
+                reportFile.setElected(poller.isBackupHost)
                 // Other hosts may have uploaded backups, so every host lists the targets itself.
                 with(targets.filter(\.isFree), &group) { await $0.refresh($1) }
                 if poller.isBackupHost {
@@ -184,7 +184,7 @@ package final class BackupRunner: Sendable {
                 // If no restore chain exists, the next full backup starts a new one.
                 let chain = try? contents.chain(.newest, in: timeline, acceptsUnverified: true)
                 target.changesRevision = chain?.revision ?? 0
-                let known = contents.known[timeline].flatMap { $0.revision <= target.changesRevision ? $0.moment : nil }
+                let known = contents.heartbeats[timeline].flatMap { $0.revision <= target.changesRevision ? $0.moment : nil }
                 target.changesMoment = [target.changesMoment, known, chain?.segments.last?.complete].compactMap { $0 }.max()
                 target.failure = nil
             }
@@ -194,15 +194,15 @@ package final class BackupRunner: Sendable {
     private func record(_ place: TargetState) async {
         guard settings.backup.changesSeconds > 0 else { return }
         // Before the first full backup there is nothing to continue from.
-        while reportFile.known(place.name).changesRevision == 0 {
+        while reportFile.targetReport(place.name).changesRevision == 0 {
             if Task.isCancelled { return }
             // Cancellation is checked above.
             try? await Task.sleep(nanoseconds: 500_000_000)
         }
         let recorderSettings = ChangeRecorder.Settings(
-            timeline, host: settings.host, programVersion: settings.programVersion, recipients: recipients,
+            timeline, host: settings.host, coveyVersion: settings.coveyVersion, recipients: recipients,
             everySeconds: settings.backup.changesSeconds, poller.clock, endpoint: poller.current.own)
-        let known = reportFile.known(place.name)
+        let known = reportFile.targetReport(place.name)
         let recorder = ChangeRecorder(client, place.changes, recorderSettings, after: known.changesRevision, moment: known.changesMoment)
         place.recorder.withLock { $0 = recorder }
         await recorder.run()
@@ -213,7 +213,9 @@ package final class BackupRunner: Sendable {
         let failedAt = place.failedAt.withLock { $0 }
         let last = settings.backup.schedule.last(until: now)
         if failedAt > 0 && now < failedAt + Self.retrySeconds && (last ?? 0) <= failedAt { return false }
-        guard let taken = reportFile.known(place.name).taken, !BackupHealth.isOfWrongClock(taken.taken, now: Self.now) else { return true }
+        guard let taken = reportFile.targetReport(place.name).taken, !BackupHealth.isOfWrongClock(taken.taken, now: Self.now) else {
+            return true
+        }
         if place.recorder.withLock({ $0?.progress.gap }) != nil { return true }
         let (users, saved) = (authRevision.withLock { $0 }, place.lastAuthRevision.withLock { $0 })
         if let saved, users > saved { return true }
@@ -249,7 +251,7 @@ package final class BackupRunner: Sendable {
     private func backUp(_ due: [TargetState], _ group: inout DiscardingTaskGroup) async {
         let copy = LocalCopy(settings.directory)
         let staged: StagedSnapshot
-        let verifier: BackupVerifier
+        let verifier: VoterHashVerifier
         do throws(ArchiveError) { (staged, verifier) = try await stage(copy.path) } catch {
             for place in due { failed(place, error) }
             return reportPhase()
@@ -272,14 +274,14 @@ package final class BackupRunner: Sendable {
         reportFile.phase(busy.isEmpty ? "idle" : "uploading to \(busy.joined(separator: ", ")) and running a test restore")
     }
 
-    private func stage(_ path: String) async throws(ArchiveError) -> (StagedSnapshot, BackupVerifier) {
+    private func stage(_ path: String) async throws(ArchiveError) -> (StagedSnapshot, VoterHashVerifier) {
         reportFile.phase("copying the store of \(settings.host)")
         let (own, voters) = try await poller.source()
         for isLast in [false, true] {
             var staged = try await StagedSnapshot.take(
                 client, own, to: path, rateBytesMax: settings.backup.rateBytesMax, leavesFree: settings.bytesFree)
-            do throws(BackupVerifier.Failure) {
-                let verifier = try await BackupVerifier.collect(client, voters, revision: staged.facts.revision)
+            do throws(VoterHashVerifier.Failure) {
+                let verifier = try await VoterHashVerifier.collect(client, voters, revision: staged.facts.revision)
                 (staged.facts.hashKV, staged.facts.keys) = (verifier.hash, verifier.keys)
                 // Record the compaction revision too, because the hash depends on it.
                 staged.facts.compactRevision = verifier.compactRevision
@@ -293,7 +295,7 @@ package final class BackupRunner: Sendable {
     }
 
     private func send(
-        _ staged: StagedSnapshot, _ verifier: BackupVerifier, _ place: TargetState
+        _ staged: StagedSnapshot, _ verifier: VoterHashVerifier, _ place: TargetState
     ) async throws(ArchiveError) -> BackupManifest {
         let backup = FullBackup(to: recipients, rateBytesMax: settings.backup.rateBytesMax)
         let (timeline, settings) = (timeline, settings)
@@ -303,7 +305,7 @@ package final class BackupRunner: Sendable {
             let manifest = try backup.take(staged, in: timeline, into: target, host: settings.host, operatorFiles: settings.operatorFiles())
             {
                 $0.verifiedBy = verifier.endpoints
-                ($0.serverVersion, $0.programVersion) = (version, settings.programVersion)
+                ($0.serverVersion, $0.coveyVersion) = (version, settings.coveyVersion)
                 ($0.inventoryDigest, $0.inventoryGeneration) = (settings.inventoryDigest, settings.inventoryGeneration)
             }
             do throws(ArchiveError) { try backup.readBack(manifest, from: target) } catch {
@@ -325,7 +327,7 @@ package final class BackupRunner: Sendable {
     }
 
     /// Runs a test restore of the copy. Returns how it differs from the cluster; nil if it matches.
-    private func testRestore(_ staged: StagedSnapshot, _ verifier: BackupVerifier) async -> String? {
+    private func testRestore(_ staged: StagedSnapshot, _ verifier: VoterHashVerifier) async -> String? {
         let testRestore = TestRestore(binary: settings.binary, directory: settings.directory + "/trial")
         do throws(TestRestore.Failure) {
             let outcome = try await testRestore.run(
@@ -341,7 +343,7 @@ package final class BackupRunner: Sendable {
         do throws(ArchiveError) {
             let pruned = try await place.thread.run { target throws(ArchiveError) in
                 try FullBackup.write(settled, target)
-                return problem == nil ? try Pruning.run(target, timeline, retention, now: now) : Pruning.Result()
+                return problem == nil ? try BackupPruner.run(target, timeline, retention, now: now) : BackupPruner.Result()
             }
             if let problem { throw .differs(name: manifest.name.short, what: problem) }
             place.failedAt.withLock { $0 = 0 }

@@ -16,21 +16,21 @@ package final class ChangeRecorder: Sendable {
     package struct Settings: Sendable {
         package var timeline: BackupTimeline
         package var host: String
-        package var programVersion: String
+        package var coveyVersion: String
         package var recipients: [AgeRecipient]
         package var everySeconds: Int64
-        package var clock: ClusterClock
+        package var clock: ClusterRevisionClock
         /// The only member to read from; nil for any.
         package var endpoint: String?
 
         package init(
-            _ timeline: BackupTimeline, host: String, programVersion: String, recipients: [AgeRecipient], everySeconds: Int64,
-            _ clock: ClusterClock, endpoint: String?
+            _ timeline: BackupTimeline, host: String, coveyVersion: String, recipients: [AgeRecipient], everySeconds: Int64,
+            _ clock: ClusterRevisionClock, endpoint: String?
         ) {
             self.endpoint = endpoint
             self.timeline = timeline
             self.host = host
-            self.programVersion = programVersion
+            self.coveyVersion = coveyVersion
             self.recipients = recipients
             self.everySeconds = everySeconds
             self.clock = clock
@@ -42,7 +42,7 @@ package final class ChangeRecorder: Sendable {
         /// The target has every change up to this revision.
         package var revision: Int64
         /// The time up to which the target is known to have every change.
-        package var moment: Moment?
+        package var moment: BackupTimestamp?
         /// Revisions that were compacted before they were read. A full backup is needed after them.
         package var gap: ClosedRange<Int64>?
         /// The error that currently prevents uploading changes, or nil.
@@ -53,8 +53,8 @@ package final class ChangeRecorder: Sendable {
         /// The number of the current reader. The results of earlier readers are ignored.
         var reader = 0
         /// All changes made before this time have been read. Nil if that is not known yet, or if changes are streamed by a watch.
-        var readUntil: Moment?
-        var segment: SegmentWriter
+        var readUntil: BackupTimestamp?
+        var segment: ChangeSegmentWriter
         /// The collected changes are being sent.
         var isSending = false
         /// The leases of changed keys whose TTLs have not been fetched yet.
@@ -67,7 +67,7 @@ package final class ChangeRecorder: Sendable {
     }
 
     private let client: Client
-    private let target: TargetThread
+    private let target: BackupTargetThread
     private let settings: Settings
     private let state: Mutex<State>
 
@@ -77,7 +77,9 @@ package final class ChangeRecorder: Sendable {
     private static let quietNanoseconds: UInt64 = 60_000_000_000
 
     /// `revision`: the target already has everything up to it. `moment`: the time up to which the target is complete.
-    package init(_ client: Client, _ target: TargetThread, _ recorderSettings: Settings, after revision: Int64, moment: Moment?) {
+    package init(
+        _ client: Client, _ target: BackupTargetThread, _ recorderSettings: Settings, after revision: Int64, moment: BackupTimestamp?
+    ) {
         self.client = client
         self.target = target
         self.settings = recorderSettings
@@ -93,8 +95,8 @@ package final class ChangeRecorder: Sendable {
         }
     }
 
-    private static func segment(_ recorderSettings: Settings) -> SegmentWriter {
-        SegmentWriter(recorderSettings.timeline, host: recorderSettings.host, programVersion: recorderSettings.programVersion)
+    private static func segment(_ recorderSettings: Settings) -> ChangeSegmentWriter {
+        ChangeSegmentWriter(recorderSettings.timeline, host: recorderSettings.host, coveyVersion: recorderSettings.coveyVersion)
     }
 
     /// Runs until the task is cancelled.
@@ -156,9 +158,9 @@ package final class ChangeRecorder: Sendable {
     private func readStored(from first: Int64, _ number: Int) async throws(ArchiveError) {
         var next = first
         // A revision and a time at which it was current. After reading up to that revision, all changes up to that time have been read.
-        var wanted: (revision: Int64, moment: Moment)?
+        var wanted: (revision: Int64, moment: BackupTimestamp)?
         while !Task.isCancelled {
-            let requestedAt = ClusterClock.now
+            let requestedAt = ClusterRevisionClock.now
             let response: CoveyPB.ChangesResponse
             do throws(ClientError) {
                 response = try await client.changes.read(.init(firstRevision: next), CallOptions(endpoint: settings.endpoint))
@@ -188,8 +190,8 @@ package final class ChangeRecorder: Sendable {
 
     private func buffer(_ records: [UInt8], _ number: Int) throws(ArchiveError) {
         if records.isEmpty { return }
-        do throws(SegmentDamage) {
-            try state.withLock { state throws(SegmentDamage) in
+        do throws(ChangeSegmentCorruption) {
+            try state.withLock { state throws(ChangeSegmentCorruption) in
                 guard state.reader == number else { return }
                 if state.segment.isEmpty { state.begun = Clock.monotonic() }
                 try state.segment.add(records: records, leases: &state.leases) { settings.clock.moment(of: $0) }
@@ -234,7 +236,7 @@ package final class ChangeRecorder: Sendable {
         }
     }
 
-    private func buffer(_ changes: [Change], _ number: Int) {
+    private func buffer(_ changes: [KeyChange], _ number: Int) {
         var (records, leases) = ([ChangeRecord](), Set<Int64>())
         for change in changes {
             let pair = change.pair
@@ -274,16 +276,16 @@ package final class ChangeRecorder: Sendable {
     private func send() async throws(ArchiveError) {
         var (segment, leases, now) = state.withLock { state in
             defer { (state.segment, state.leases, state.isSending) = (Self.segment(settings), [], true) }
-            return (state.segment, state.leases, state.readUntil ?? ClusterClock.now)
+            return (state.segment, state.leases, state.readUntil ?? ClusterRevisionClock.now)
         }
         for lease in await lifetimes(leases) { segment.add(lease) }
         guard let revisions = segment.revisions else { return }
         let (bytes, recipients) = (segment.finish(), settings.recipients)
         // After an outage of the target there is a backlog, so this segment may end before the present.
-        let end = settings.clock.end(of: revisions.upperBound, now: now) ?? progress.moment ?? Moment(seconds: 0)
+        let end = settings.clock.end(of: revisions.upperBound, now: now) ?? progress.moment ?? BackupTimestamp(seconds: 0)
         let name = ChangeSegmentName(settings.timeline, revisions, complete: end, isEncrypted: !recipients.isEmpty)
         try await target.run { target throws(ArchiveError) in
-            let writer = try PackedWriter(target, "\(name)", to: recipients, level: 1)
+            let writer = try CompressingWriter(target, "\(name)", to: recipients, level: 1)
             do throws(ArchiveError) {
                 try writer.append(bytes)
                 _ = try writer.finish()
@@ -313,7 +315,7 @@ package final class ChangeRecorder: Sendable {
 
     /// Writes a heartbeat which records that there have been no changes.
     private func writeHeartbeat() async throws(ArchiveError) {
-        let now = ClusterClock.now
+        let now = ClusterRevisionClock.now
         let revision: Int64
         do throws(ClientError) {
             var request = RangeRequest(key: [0], rangeEnd: [0])
@@ -322,7 +324,7 @@ package final class ChangeRecorder: Sendable {
         } catch { throw .cluster("cannot read the current revision: \(error)") }
         // A higher revision means that the cluster is not idle and a segment will follow, so no heartbeat is written.
         guard revision == progress.revision else { return }
-        let (name, text) = (settings.timeline.changesKnown, ChangesHeartbeat(revision: revision, moment: now).text)
+        let (name, text) = (settings.timeline.heartbeatPath, ChangeRecorderHeartbeat(revision: revision, moment: now).text)
         try await target.run { target throws(ArchiveError) in
             do throws(TargetError) { try target.writeAll(name, Array(text.utf8)) } catch { throw .target(error) }
         }

@@ -60,9 +60,9 @@ package final class DatabaseFile {
     }
 
     /// Reads the facts about the database in one pass. It does not count keys, because only a member knows which of them exist.
-    package func facts() throws(ArchiveError) -> SnapshotFacts {
+    package func facts() throws(ArchiveError) -> SnapshotSummary {
         let image = try image()
-        var facts = SnapshotFacts(revision: 1, compactRevision: 0)
+        var facts = SnapshotSummary(revision: 1, compactRevision: 0)
         do throws(BoltDamage) {
             for (name, bucket) in try image.buckets() {
                 switch String(decoding: name, as: UTF8.self) {
@@ -107,13 +107,13 @@ package final class DatabaseFile {
 }
 
 /// Writes a new local file, and computes its length and digest while doing so.
-package final class DigestedFile {
-    private var file: NewFile?
+package final class HashingFileWriter {
+    private var file: AtomicFileWriter?
     private let digest = SHA256Digest()
     private var bytes: Int64 = 0
 
     package init(_ path: String) throws(ArchiveError) {
-        do throws(SystemError) { file = try NewFile(path, temporaryPath: path + ".part") } catch { throw .disk(error) }
+        do throws(SystemError) { file = try AtomicFileWriter(path, temporaryPath: path + ".part") } catch { throw .disk(error) }
     }
 
     package func append(_ chunk: [UInt8]) throws(ArchiveError) {
@@ -123,9 +123,9 @@ package final class DigestedFile {
     }
 
     /// Syncs the file and gives it its name. Without this call, no file remains.
-    package func finish() throws(ArchiveError) -> BackupManifest.Stored {
+    package func finish() throws(ArchiveError) -> BackupManifest.StoredFile {
         do throws(SystemError) { try file?.finish() } catch { throw .disk(error) }
         file = nil
-        return BackupManifest.Stored(bytes: bytes, sha256: Hexadecimal.encode(digest.finish()))
+        return BackupManifest.StoredFile(bytes: bytes, sha256: Hexadecimal.encode(digest.finish()))
     }
 }

@@ -24,7 +24,8 @@ package struct FullBackup: Sendable {
 
     /// `complete` fills in the manifest's remaining fields. When this returns, the backup is `taken`.
     package func take(
-        _ staged: StagedSnapshot, in timeline: BackupTimeline, into target: any BackupTarget, host: String, operatorFiles: [BundledFile],
+        _ staged: StagedSnapshot, in timeline: BackupTimeline, into target: any BackupTarget, host: String,
+        operatorFiles: [OperatorBundleFile],
         _ complete: (inout BackupManifest) -> Void
     ) throws(ArchiveError) -> BackupManifest {
         let name = BackupName(timeline, revision: staged.facts.revision, taken: staged.taken)
@@ -46,7 +47,7 @@ package struct FullBackup: Sendable {
             name, staged.facts, stored: stored, snapshot: staged.file, recipients: recipients.map(\.description), host: host)
         if !operatorFiles.isEmpty {
             manifest.operatorBundle = try send(name.operatorBundle(isEncrypted: isEncrypted), target) { writer throws(ArchiveError) in
-                try writer.append(BundledFile.write(operatorFiles, at: name.taken))
+                try writer.append(OperatorBundleFile.write(operatorFiles, at: name.taken))
             }
         }
         complete(&manifest)
@@ -55,9 +56,9 @@ package struct FullBackup: Sendable {
     }
 
     private func send(
-        _ name: String, _ target: any BackupTarget, _ fill: (PackedWriter) throws(ArchiveError) -> Void
-    ) throws(ArchiveError) -> BackupManifest.Stored {
-        let writer = try PackedWriter(target, name, to: allRecipients)
+        _ name: String, _ target: any BackupTarget, _ fill: (CompressingWriter) throws(ArchiveError) -> Void
+    ) throws(ArchiveError) -> BackupManifest.StoredFile {
+        let writer = try CompressingWriter(target, name, to: allRecipients)
         do throws(ArchiveError) {
             try fill(writer)
             return try writer.finish()
@@ -69,7 +70,7 @@ package struct FullBackup: Sendable {
 
     /// Reads the backup from the target and decrypts it. Throws if anything differs from the manifest.
     package func readBack(_ manifest: BackupManifest, from target: any BackupTarget) throws(ArchiveError) {
-        let reader = PackedReader(target, manifest.snapshotName, with: [ownKey])
+        let reader = DecompressingReader(target, manifest.snapshotName, with: [ownKey])
         let digest = SHA256Digest()
         var limiter = ByteRateLimiter(bytesPerSecond: rateBytesMax)
         var bytes: Int64 = 0
@@ -81,7 +82,7 @@ package struct FullBackup: Sendable {
         guard reader.stored == manifest.stored else {
             throw .differs(name: manifest.snapshotName, what: "the \(reader.stored?.bytes ?? 0) bytes read back differ from those written")
         }
-        guard manifest.snapshot == BackupManifest.Stored(bytes: bytes, sha256: Hexadecimal.encode(digest.finish())) else {
+        guard manifest.snapshot == BackupManifest.StoredFile(bytes: bytes, sha256: Hexadecimal.encode(digest.finish())) else {
             throw .differs(name: manifest.snapshotName, what: "its content is different")
         }
         guard manifest.operatorBundle != nil else { return }

@@ -8,7 +8,7 @@ import Primitives
 import Zstandard
 
 /// Writes a file into a target.
-package final class PackedWriter {
+package final class CompressingWriter {
     private let upload: any TargetUpload
     private let compressor: ZstandardCompressor
     private let encryptor: AgeEncryptor?
@@ -30,13 +30,13 @@ package final class PackedWriter {
     }
 
     /// Returns the length and digest of the file in the target.
-    package func finish() throws(ArchiveError) -> BackupManifest.Stored {
+    package func finish() throws(ArchiveError) -> BackupManifest.StoredFile {
         compressor.finish(into: &compressed)
         try pass()
         encryptor?.finish(into: &output)
         try send()
         do throws(TargetError) { try upload.finish() } catch { throw .target(error) }
-        return BackupManifest.Stored(bytes: bytes, sha256: Hexadecimal.encode(digest.finish()))
+        return BackupManifest.StoredFile(bytes: bytes, sha256: Hexadecimal.encode(digest.finish()))
     }
 
     package func abandon() { upload.abandon() }
@@ -68,7 +68,7 @@ package final class PackedWriter {
 }
 
 /// Reads a file back from a target.
-package final class PackedReader {
+package final class DecompressingReader {
     private let target: any BackupTarget
     private let name: String
     private let decryptor: AgeDecryptor?
@@ -81,7 +81,7 @@ package final class PackedReader {
     private static let chunkBytes = 8 << 20
 
     /// The length and digest of what was read; set at the end of the file.
-    package private(set) var stored: BackupManifest.Stored?
+    package private(set) var stored: BackupManifest.StoredFile?
 
     package init(_ target: any BackupTarget, _ name: String, with identities: [AgeIdentity]) {
         self.target = target
@@ -121,7 +121,7 @@ package final class PackedReader {
             guard chunk.count < Self.chunkBytes else { return }
             isAtEnd = true
             try decryptor?.finish(into: &opened)
-            stored = BackupManifest.Stored(bytes: offset, sha256: Hexadecimal.encode(digest.finish()))
+            stored = BackupManifest.StoredFile(bytes: offset, sha256: Hexadecimal.encode(digest.finish()))
         } catch { throw .decryption(name: name, error) }
     }
 }

@@ -8,13 +8,13 @@ import Protobuf
 
 final class ReplayedChanges {
     private let restorePoint: RestoreChain.RestorePoint
-    let pairs: SpooledPairs
+    let pairs: SpooledKeyValues
     /// The granted TTL of each lease, in seconds.
     private(set) var leases: [Int64: Int64] = [:]
     private(set) var count: Int64 = 0
     private(set) var revision: Int64
     /// The time by which the last of these changes had been committed.
-    private(set) var moment: Moment?
+    private(set) var moment: BackupTimestamp?
     private var sub: Int64 = 0
     /// The revision that is being read from the current segment.
     private var currentRevision: Int64 = 0
@@ -25,13 +25,13 @@ final class ReplayedChanges {
     init(after revision: Int64, _ restorePoint: RestoreChain.RestorePoint, near path: String) throws(ArchiveError) {
         self.revision = revision
         self.restorePoint = restorePoint
-        pairs = try SpooledPairs(near: path)
+        pairs = try SpooledKeyValues(near: path)
     }
 
     /// Must be called before the first record of each segment.
     func beginSegment() { currentRevision = 0 }
 
-    func add(_ record: SegmentReader.Record) throws(ArchiveError) {
+    func add(_ record: ChangeSegmentReader.Record) throws(ArchiveError) {
         switch record {
         case .lease(let lease): leases[lease.id] = lease.grantedSeconds
         case .change(let change, let timestamp):
@@ -64,7 +64,7 @@ final class ReplayedChanges {
 
     private static let unknownLifeSeconds: Int64 = 60
 
-    private func isBeyond(_ change: ChangeRecord, _ timestamp: Moment) -> Bool {
+    private func isBeyond(_ change: ChangeRecord, _ timestamp: BackupTimestamp) -> Bool {
         switch restorePoint {
         case .revision(let wanted): change.revision > wanted
         case .moment(let wanted): timestamp > wanted

@@ -13,12 +13,12 @@ import Protobuf
 
 package struct StagedSnapshot: Sendable {
     package var path: String
-    package var file: BackupManifest.Stored
-    package var facts: SnapshotFacts
+    package var file: BackupManifest.StoredFile
+    package var facts: SnapshotSummary
     /// The time of the copy. It contains every change made before this time.
-    package var taken: Moment
+    package var taken: BackupTimestamp
 
-    package init(path: String, file: BackupManifest.Stored, facts: SnapshotFacts, taken: Moment) {
+    package init(path: String, file: BackupManifest.StoredFile, facts: SnapshotSummary, taken: BackupTimestamp) {
         self.path = path
         self.file = file
         self.facts = facts
@@ -29,10 +29,10 @@ package struct StagedSnapshot: Sendable {
     package static func take(
         _ client: Client, _ endpoint: String, to path: String, rateBytesMax: Int64, leavesFree bytesFree: Int64
     ) async throws(ArchiveError) -> StagedSnapshot {
-        let file = try DigestedFile(path)
+        let file = try HashingFileWriter(path)
         var limiter = ByteRateLimiter(bytesPerSecond: rateBytesMax)
-        var check = ImageCheck()
-        var taken: Moment?
+        var check = SnapshotImageCheck()
+        var taken: BackupTimestamp?
         let stream = client.maintenance.snapshot(SnapshotRequest(), CallOptions(endpoint: endpoint))
         while true {
             let chunk: SnapshotResponse?
@@ -41,7 +41,7 @@ package struct StagedSnapshot: Sendable {
             }
             guard let chunk else { break }
             if taken == nil {
-                taken = Moment(nanoseconds: Int64(Clock.wall()))
+                taken = BackupTimestamp(nanoseconds: Int64(Clock.wall()))
                 // Require space for the copy and for a test restore, because the cluster's own data may be on the same disk.
                 try requireFreeSpace(for: 2 * Int64(clamping: chunk.remainingBytes) + bytesFree, at: path)
             }
@@ -52,7 +52,7 @@ package struct StagedSnapshot: Sendable {
         if let damage = check.damage() { throw .cluster("the snapshot of \(endpoint) \(damage)") }
         let stored = try file.finish()
         let facts = try DatabaseFile(path).facts()
-        return StagedSnapshot(path: path, file: stored, facts: facts, taken: taken ?? Moment(nanoseconds: Int64(Clock.wall())))
+        return StagedSnapshot(path: path, file: stored, facts: facts, taken: taken ?? BackupTimestamp(nanoseconds: Int64(Clock.wall())))
     }
 
     private static func requireFreeSpace(for bytes: Int64, at path: String) throws(ArchiveError) {
@@ -63,7 +63,7 @@ package struct StagedSnapshot: Sendable {
 }
 
 /// Verifies a snapshot's trailing digest while it streams, by always holding back the last 32 bytes.
-private struct ImageCheck {
+private struct SnapshotImageCheck {
     private let digest = SHA256Digest()
     private var tail: [UInt8] = []
     private var count = 0

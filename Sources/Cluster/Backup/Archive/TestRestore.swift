@@ -69,7 +69,7 @@ package struct TestRestore {
                 _ = try await client.kv.compact(CompactionRequest(revision: compactRevision, physical: true))
             }
             let response = try await client.maintenance.hashKV(HashKVRequest(revision: revision))
-            let keys = try await BackupVerifier.counted(client, revision)
+            let keys = try await VoterHashVerifier.counted(client, revision)
             // Also read some keys, because a correct count does not prove that they are readable.
             _ = try await client.kv.range(RangeRequest(key: [0], rangeEnd: [0], limit: 1000))
             return Outcome(hash: response.hash, compactRevision: max(0, response.compactRevision), keys: keys, version: version)

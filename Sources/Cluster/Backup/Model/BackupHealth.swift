@@ -10,7 +10,7 @@ package struct BackupHealth: Equatable, Sendable {
 
     package var level: Level
     /// When the next verified backup is due. The health level drops if there is none by then.
-    package var due: Moment?
+    package var due: BackupTimestamp?
 
     /// The grace period for taking, uploading and verifying a backup; capped at half the interval between backups.
     private static let timeout: Int64 = 1800
@@ -19,10 +19,12 @@ package struct BackupHealth: Equatable, Sendable {
     /// date would hide missing backups until that date.
     private static let skewSeconds: Int64 = 300
 
-    package static func isOfWrongClock(_ moment: Moment, now: Moment) -> Bool { moment.seconds > now.seconds + skewSeconds }
+    package static func isOfWrongClock(_ moment: BackupTimestamp, now: BackupTimestamp) -> Bool {
+        moment.seconds > now.seconds + skewSeconds
+    }
 
     /// `verified`: when the last verified backup was taken. `since`: when backups were configured; earlier ones are not missed.
-    package init(_ schedule: Schedule, verified: Moment?, since: Moment, now: Moment) {
+    package init(_ schedule: BackupSchedule, verified: BackupTimestamp?, since: BackupTimestamp, now: BackupTimestamp) {
         let start = [verified, since].compactMap { $0 }.filter { !Self.isOfWrongClock($0, now: now) }.max()?.seconds ?? 0
         guard let first = schedule.next(after: start) else {
             (level, due) = (.good, nil)
@@ -30,7 +32,7 @@ package struct BackupHealth: Equatable, Sendable {
         }
         let second = schedule.next(after: first)
         let timeout = min(Self.timeout, second.map { ($0 - first) / 2 } ?? Self.timeout)
-        due = Moment(seconds: first + timeout)
+        due = BackupTimestamp(seconds: first + timeout)
         if let second, now.seconds >= second + timeout {
             level = .missedTwo
         } else {

@@ -9,11 +9,11 @@ package struct BackupManifest: Equatable, Sendable {
         /// The backup is in the target but not verified yet.
         case taken
         /// The backup was read back from the target and decrypted, and passed a test restore.
-        case verified(Moment)
+        case verified(BackupTimestamp)
         /// A check found a mismatch. The backup is kept, but never counted.
         case suspect(String)
 
-        package var word: String {
+        package var label: String {
             switch self {
             case .taken: "taken"
             case .verified: "verified"
@@ -25,7 +25,7 @@ package struct BackupManifest: Equatable, Sendable {
     }
 
     /// The size and digest of a file.
-    package struct Stored: Equatable, Sendable {
+    package struct StoredFile: Equatable, Sendable {
         package var bytes: Int64
         /// 64 hexadecimal digits.
         package var sha256: String
@@ -38,17 +38,17 @@ package struct BackupManifest: Equatable, Sendable {
 
     package var name: BackupName
     /// The state of the store when it was copied.
-    package var facts: SnapshotFacts
+    package var facts: SnapshotSummary
     /// The size and digest of the encrypted file (`stored`), and of the snapshot inside it, including its trailing digest.
-    package var stored: Stored
-    package var snapshot: Stored
-    package var operatorBundle: Stored?
+    package var stored: StoredFile
+    package var snapshot: StoredFile
+    package var operatorBundle: StoredFile?
     /// The public keys to which it is encrypted: `age1...`. Empty if it is not encrypted.
     package var recipients: [String]
     /// The host whose member was copied, and the versions of the software involved.
     package var host: String
     package var serverVersion: String
-    package var programVersion: String
+    package var coveyVersion: String
     /// The names of the voters that had the same hash at that revision.
     package var verifiedBy: [String]
     /// The digest of the inventory in effect.
@@ -61,7 +61,7 @@ package struct BackupManifest: Equatable, Sendable {
     package var operatorName: String { name.operatorBundle(isEncrypted: isEncrypted) }
 
     package init(
-        _ name: BackupName, _ facts: SnapshotFacts, stored: Stored, snapshot: Stored, recipients: [String], host: String
+        _ name: BackupName, _ facts: SnapshotSummary, stored: StoredFile, snapshot: StoredFile, recipients: [String], host: String
     ) {
         self.name = name
         self.facts = facts
@@ -69,14 +69,14 @@ package struct BackupManifest: Equatable, Sendable {
         self.snapshot = snapshot
         self.recipients = recipients
         self.host = host
-        (serverVersion, programVersion, verifiedBy) = ("", "", [])
+        (serverVersion, coveyVersion, verifiedBy) = ("", "", [])
         (inventoryDigest, inventoryGeneration) = ("", 0)
         state = .taken
     }
 }
 
 /// What a snapshot contains, counted while reading it.
-package struct SnapshotFacts: Equatable, Sendable {
+package struct SnapshotSummary: Equatable, Sendable {
     package var revision: Int64
     /// The history before this revision was compacted.
     package var compactRevision: Int64
@@ -106,13 +106,13 @@ extension BackupManifest {
     package static let bytesMax = 1 << 20
 
     /// Why a manifest cannot be used.
-    package struct Unreadable: Error, Equatable, CustomStringConvertible { package var description: String }
+    package struct ParseError: Error, Equatable, CustomStringConvertible { package var description: String }
 
     package var json: JSONValue {
         var members: [JSONValue.Member] = [
             .init("schemaVersion", .number(Self.schemaVersion)), .init("kind", .string("covey-backup")),
             .init("cluster", .string(name.timeline.cluster)), .init("clusterID", .string(ClusterIDText.text(name.timeline.id))),
-            .init("state", .string(state.word)),
+            .init("state", .string(state.label)),
         ]
         if case .verified(let at) = state { members.append(.init("verifiedAt", .string("\(at)"))) }
         if case .suspect(let why) = state { members.append(.init("suspectBecause", .string(why))) }
@@ -126,7 +126,7 @@ extension BackupManifest {
         ]
         if let operatorBundle { members.append(.init("operatorBundle", operatorBundle.json)) }
         members += [
-            .init("host", .string(host)), .init("serverVersion", .string(serverVersion)), .init("coveyVersion", .string(programVersion)),
+            .init("host", .string(host)), .init("serverVersion", .string(serverVersion)), .init("coveyVersion", .string(coveyVersion)),
             .init("inventoryDigest", .string(inventoryDigest)), .init("inventoryGeneration", .number(inventoryGeneration)),
         ]
         return .object(members)
@@ -139,44 +139,44 @@ extension BackupManifest {
     }
 
     /// Parses the file with this name. Its content must agree with the name.
-    package init(_ bytes: [UInt8], of name: BackupName) throws(Unreadable) {
+    package init(_ bytes: [UInt8], of name: BackupName) throws(ParseError) {
         let json: JSONValue
-        do throws(JSONError) { json = try JSONValue(parsing: bytes) } catch { throw Unreadable(description: "\(name.manifest): \(error)") }
-        func bad(_ field: String) -> Unreadable { Unreadable(description: "\(name.manifest): \(field) is missing or invalid") }
-        func number(_ field: String) throws(Unreadable) -> Int64 {
+        do throws(JSONError) { json = try JSONValue(parsing: bytes) } catch { throw ParseError(description: "\(name.manifest): \(error)") }
+        func bad(_ field: String) -> ParseError { ParseError(description: "\(name.manifest): \(field) is missing or invalid") }
+        func number(_ field: String) throws(ParseError) -> Int64 {
             guard let value = json[field]?.int64, value >= 0 else { throw bad(field) }
             return value
         }
-        func texts(_ field: String) throws(Unreadable) -> [String] {
+        func texts(_ field: String) throws(ParseError) -> [String] {
             guard let values = json[field]?.array else { throw bad(field) }
             return values.compactMap(\.string)
         }
         guard let version = json["schemaVersion"]?.int64, json["kind"]?.string == "covey-backup" else { throw bad("schemaVersion") }
         guard version <= Self.schemaVersion else {
-            throw Unreadable(
+            throw ParseError(
                 description: "\(name.manifest) was written by a newer version of Covey (schema \(version)); upgrade Covey to read it")
         }
         guard json["cluster"]?.string == name.timeline.cluster, json["clusterID"]?.string == ClusterIDText.text(name.timeline.id),
-            json["takenAt"]?.string.flatMap(Moment.parse) == name.taken, json["revision"]?.int64 == name.revision
-        else { throw Unreadable(description: "\(name.manifest) is the manifest of another backup") }
-        var facts = SnapshotFacts(revision: name.revision, compactRevision: try number("compactRevision"))
+            json["takenAt"]?.string.flatMap(BackupTimestamp.parse) == name.taken, json["revision"]?.int64 == name.revision
+        else { throw ParseError(description: "\(name.manifest) is the manifest of another backup") }
+        var facts = SnapshotSummary(revision: name.revision, compactRevision: try number("compactRevision"))
         facts.hashKV = json["hashKV"]?.uint64.flatMap { UInt32(exactly: $0) }
         (facts.keys, facts.records, facts.leases) = (try number("keys"), try number("records"), try number("leases"))
         (facts.usesAuth, facts.authRevision) = (json["auth"]?.bool ?? false, try number("authRevision"))
         facts.alarms = try texts("alarms")
-        guard let stored = Stored(json["stored"]) else { throw bad("stored") }
-        guard let snapshot = Stored(json["snapshot"]) else { throw bad("snapshot") }
+        guard let stored = StoredFile(json["stored"]) else { throw bad("stored") }
+        guard let snapshot = StoredFile(json["snapshot"]) else { throw bad("snapshot") }
         self.init(name, facts, stored: stored, snapshot: snapshot, recipients: try texts("recipients"), host: json["host"]?.string ?? "")
-        operatorBundle = Stored(json["operatorBundle"])
+        operatorBundle = StoredFile(json["operatorBundle"])
         serverVersion = json["serverVersion"]?.string ?? ""
-        programVersion = json["coveyVersion"]?.string ?? ""
+        coveyVersion = json["coveyVersion"]?.string ?? ""
         verifiedBy = try texts("verifiedBy")
         inventoryDigest = json["inventoryDigest"]?.string ?? ""
         inventoryGeneration = try number("inventoryGeneration")
         switch json["state"]?.string {
         case "taken": state = .taken
         case "verified":
-            guard let at = json["verifiedAt"]?.string.flatMap(Moment.parse) else { throw bad("verifiedAt") }
+            guard let at = json["verifiedAt"]?.string.flatMap(BackupTimestamp.parse) else { throw bad("verifiedAt") }
             state = .verified(at)
         case "suspect": state = .suspect(json["suspectBecause"]?.string ?? "")
         default: throw bad("state")
@@ -184,7 +184,7 @@ extension BackupManifest {
     }
 }
 
-extension BackupManifest.Stored {
+extension BackupManifest.StoredFile {
     fileprivate var json: JSONValue { .object([.init("bytes", .number(bytes)), .init("sha256", .string(sha256))]) }
 
     fileprivate init?(_ json: JSONValue?) {

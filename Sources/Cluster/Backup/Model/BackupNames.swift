@@ -22,7 +22,7 @@ package struct BackupTimeline: Hashable, Sendable, Comparable, CustomStringConve
     }
 
     package var directory: String { "\(cluster)/\(ClusterIDText.text(id))/" }
-    package var changesKnown: String { directory + "changes/known.json" }
+    package var heartbeatPath: String { directory + "changes/known.json" }
     package var description: String { "\(cluster) \(ClusterIDText.text(id))" }
 
     package static func < (a: BackupTimeline, b: BackupTimeline) -> Bool { (a.cluster, a.id) < (b.cluster, b.id) }
@@ -42,12 +42,12 @@ package struct BackupName: Hashable, Sendable, Comparable, CustomStringConvertib
     package var timeline: BackupTimeline
     package var revision: Int64
     /// The time of the backup, rounded down to a second.
-    package var taken: Moment
+    package var taken: BackupTimestamp
 
-    package init(_ timeline: BackupTimeline, revision: Int64, taken: Moment) {
+    package init(_ timeline: BackupTimeline, revision: Int64, taken: BackupTimestamp) {
         self.timeline = timeline
         self.revision = revision
-        self.taken = Moment(seconds: taken.seconds)
+        self.taken = BackupTimestamp(seconds: taken.seconds)
     }
 
     /// The short form that people see and type: `918204-20261218T140000Z`.
@@ -70,14 +70,14 @@ package struct ChangeSegmentName: Hashable, Sendable, Comparable, CustomStringCo
     package var first: Int64
     package var last: Int64
     /// The time up to which this segment and its predecessors contain every change.
-    package var complete: Moment
+    package var complete: BackupTimestamp
     package var isEncrypted: Bool
 
-    package init(_ timeline: BackupTimeline, _ revisions: ClosedRange<Int64>, complete: Moment, isEncrypted: Bool) {
+    package init(_ timeline: BackupTimeline, _ revisions: ClosedRange<Int64>, complete: BackupTimestamp, isEncrypted: Bool) {
         self.timeline = timeline
         first = revisions.lowerBound
         last = revisions.upperBound
-        self.complete = Moment(seconds: complete.seconds)
+        self.complete = BackupTimestamp(seconds: complete.seconds)
         self.isEncrypted = isEncrypted
     }
 
@@ -101,12 +101,12 @@ enum RevisionText {
 }
 
 /// The kind of file in a backup target, parsed from its name.
-package enum StoredName: Equatable, Sendable {
+package enum BackupObjectName: Equatable, Sendable {
     case manifest(BackupName)
     case snapshot(BackupName, isEncrypted: Bool)
     case operatorBundle(BackupName, isEncrypted: Bool)
     case changes(ChangeSegmentName)
-    case changesKnown(BackupTimeline)
+    case heartbeat(BackupTimeline)
 
     /// Nil if Covey did not write the file; such files are left alone.
     package init?(_ name: String) {
@@ -114,12 +114,12 @@ package enum StoredName: Equatable, Sendable {
         guard parts.count == 4, !parts[0].isEmpty, let id = ClusterIDText.id(parts[1]) else { return nil }
         let timeline = BackupTimeline(cluster: String(parts[0]), id: id)
         if parts[2] == "changes" && parts[3] == "known.json" {
-            self = .changesKnown(timeline)
+            self = .heartbeat(timeline)
             return
         }
         let dot = parts[3].firstIndex(of: ".") ?? parts[3].endIndex
         let (stem, suffix) = (parts[3][..<dot].split(separator: "-"), parts[3][dot...])
-        guard let last = stem.last, let moment = Moment.parse(compact: last) else { return nil }
+        guard let last = stem.last, let moment = BackupTimestamp.parse(compact: last) else { return nil }
         let revisions = stem.dropLast().compactMap { RevisionText.revision($0) }
         guard revisions.count == stem.count - 1 else { return nil }
         switch parts[2] {

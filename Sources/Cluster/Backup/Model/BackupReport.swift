@@ -12,7 +12,7 @@ package struct BackupReport: Equatable, Sendable {
         package var storedBytes: Int64 = 0
         /// The target has every change up to this revision, which was the newest one at `changesMoment`.
         package var changesRevision: Int64 = 0
-        package var changesMoment: Moment?
+        package var changesMoment: BackupTimestamp?
         /// What is wrong with the target; nil when it works.
         package var failure: String?
         /// Why change segments cannot be uploaded to this target; nil if they can.
@@ -25,8 +25,8 @@ package struct BackupReport: Equatable, Sendable {
 
     package var cluster: String
     /// When backups were first configured.
-    package var since: Moment
-    package var written: Moment
+    package var since: BackupTimestamp
+    package var written: BackupTimestamp
     /// `idle`, or the work in progress.
     package var phase = "idle"
     package var targets: [Target] = []
@@ -36,7 +36,7 @@ package struct BackupReport: Equatable, Sendable {
     /// The newest verified backup in any target.
     package var verified: BackupName? { targets.compactMap(\.verified).max { $0.taken < $1.taken } }
 
-    package init(cluster: String, since: Moment, written: Moment) {
+    package init(cluster: String, since: BackupTimestamp, written: BackupTimestamp) {
         self.cluster = cluster
         self.since = since
         self.written = written
@@ -62,7 +62,8 @@ package struct BackupReport: Equatable, Sendable {
 
     package init?(_ json: JSONValue) {
         guard json["schemaVersion"]?.int64 == 1, let cluster = json["cluster"]?.string,
-            let since = json["since"]?.string.flatMap(Moment.parse), let written = json["written"]?.string.flatMap(Moment.parse)
+            let since = json["since"]?.string.flatMap(BackupTimestamp.parse),
+            let written = json["written"]?.string.flatMap(BackupTimestamp.parse)
         else { return nil }
         self.init(cluster: cluster, since: since, written: written)
         phase = json["phase"]?.string ?? ""
@@ -89,13 +90,13 @@ extension BackupReport.Target {
         guard let name = json["name"]?.string else { return nil }
         self.init(name: name)
         func backup(_ key: String) -> BackupName? {
-            guard let text = json[key]?.string, case .manifest(let name) = StoredName(text) else { return nil }
+            guard let text = json[key]?.string, case .manifest(let name) = BackupObjectName(text) else { return nil }
             return name
         }
         (verified, taken) = (backup("verified"), backup("taken"))
         storedBytes = json["storedBytes"]?.int64 ?? 0
         changesRevision = json["changesRevision"]?.int64 ?? 0
-        changesMoment = json["changesMoment"]?.string.flatMap(Moment.parse)
+        changesMoment = json["changesMoment"]?.string.flatMap(BackupTimestamp.parse)
         failure = json["failure"]?.string
         changesFailure = json["changesFailure"]?.string
         failures = json["failures"]?.int64 ?? 0

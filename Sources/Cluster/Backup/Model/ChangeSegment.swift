@@ -41,7 +41,7 @@ package struct LeaseRecord: Hashable, Sendable {
     }
 }
 
-enum SegmentFormat {
+enum ChangeSegmentFormat {
     static let magic = Array("covey-changes 1\n".utf8)
     /// No client request can be this large, so a longer record indicates corruption.
     static let recordBytesMax = 256 << 20
@@ -62,17 +62,17 @@ enum SegmentFormat {
 }
 
 /// Collects changes until the segment is written. Revisions ascend, and all changes of one revision are added together.
-package struct SegmentWriter: Sendable {
+package struct ChangeSegmentWriter: Sendable {
     package private(set) var bytes: [UInt8]
     package private(set) var revisions: ClosedRange<Int64>?
     private var count: UInt64 = 0
-    private var timestamp: Moment?
+    private var timestamp: BackupTimestamp?
 
-    package init(_ timeline: BackupTimeline, host: String, programVersion: String) {
-        bytes = SegmentFormat.magic
+    package init(_ timeline: BackupTimeline, host: String, coveyVersion: String) {
+        bytes = ChangeSegmentFormat.magic
         let head: JSONValue = .object([
             .init("cluster", .string(timeline.cluster)), .init("clusterID", .string(ClusterIDText.text(timeline.id))),
-            .init("host", .string(host)), .init("coveyVersion", .string(programVersion)),
+            .init("host", .string(host)), .init("coveyVersion", .string(coveyVersion)),
         ])
         append("H", Array(head.text().utf8))
     }
@@ -84,7 +84,7 @@ package struct SegmentWriter: Sendable {
     }
 
     /// Adds the changes of one revision.
-    package mutating func add(_ changes: [ChangeRecord], timestamp moment: Moment) {
+    package mutating func add(_ changes: [ChangeRecord], timestamp moment: BackupTimestamp) {
         guard let revision = changes.first?.revision else { return }
         invariant(revision > revisions?.upperBound ?? 0, "revision \(revision) follows \(revisions?.upperBound ?? 0)")
         if moment != timestamp {
@@ -102,18 +102,21 @@ package struct SegmentWriter: Sendable {
     /// Adds whole revisions as a member sends them, which is also the file format (`P` and `D`). They are copied unchanged, in runs between
     /// timestamps. `timestamp`: returns a revision's timestamp, and the last revision with the same timestamp.
     package mutating func add(
-        records: [UInt8], leases: inout Set<Int64>, timestamp moment: (Int64) -> (moment: Moment, through: Int64)
-    ) throws(SegmentDamage) {
+        records: [UInt8], leases: inout Set<Int64>, timestamp moment: (Int64) -> (moment: BackupTimestamp, through: Int64)
+    ) throws(ChangeSegmentCorruption) {
         let all = records.rawSpan
         // The records from `start` to `at` are not copied yet.
         var (start, at) = (0, 0)
         var (last, through, lastLease): (Int64, Int64, Int64) = (revisions?.upperBound ?? 0, 0, 0)
         while at < records.count {
             let kind = records[at]
-            guard kind == 0x50 || kind == 0x44, let payload = SegmentFormat.payload(records, at + 1), payload.upperBound <= records.count
-            else { throw SegmentDamage("the member sent an invalid change record") }
+            guard kind == 0x50 || kind == 0x44, let payload = ChangeSegmentFormat.payload(records, at + 1),
+                payload.upperBound <= records.count
+            else { throw ChangeSegmentCorruption("the member sent an invalid change record") }
             let (revision, lease) = try Self.facts(all.extracting(payload))
-            guard revision > last || revision == last && at > 0 else { throw SegmentDamage("revision \(revision) follows \(last)") }
+            guard revision > last || revision == last && at > 0 else {
+                throw ChangeSegmentCorruption("revision \(revision) follows \(last)")
+            }
             if revision > through {
                 let found = moment(revision)
                 if found.moment != timestamp {
@@ -133,12 +136,12 @@ package struct SegmentWriter: Sendable {
         bytes.append(all.extracting(start..<at))
     }
 
-    private static func facts(_ pair: RawSpan) throws(SegmentDamage) -> (revision: Int64, lease: Int64) {
+    private static func facts(_ pair: RawSpan) throws(ChangeSegmentCorruption) -> (revision: Int64, lease: Int64) {
         do {
             let pair = try KeyValueView(decoding: pair)
             if !pair.key.isEmpty { return (pair.modRevision, pair.lease) }
-        } catch { throw SegmentDamage("a change cannot be decoded") }
-        throw SegmentDamage("a change has no key")
+        } catch { throw ChangeSegmentCorruption("a change cannot be decoded") }
+        throw ChangeSegmentCorruption("a change has no key")
     }
 
     /// Returns the whole segment.
@@ -158,17 +161,17 @@ package struct SegmentWriter: Sendable {
 }
 
 /// Why a segment cannot be used.
-package struct SegmentDamage: Error, Equatable, Sendable, CustomStringConvertible {
+package struct ChangeSegmentCorruption: Error, Equatable, Sendable, CustomStringConvertible {
     package var what: String
     package init(_ what: String) { self.what = what }
     package var description: String { "the change segment is corrupt: \(what)" }
 }
 
 /// Parses a segment incrementally. `next` returns nil when it needs more bytes; `finish` throws if the segment is incomplete.
-package struct SegmentReader: Sendable {
+package struct ChangeSegmentReader: Sendable {
     package enum Record: Equatable, Sendable {
         case lease(LeaseRecord)
-        case change(ChangeRecord, timestamp: Moment)
+        case change(ChangeRecord, timestamp: BackupTimestamp)
     }
 
     private let name: ChangeSegmentName
@@ -177,7 +180,7 @@ package struct SegmentReader: Sendable {
     private var hasBegun = false
     private var hasHead = false
     private var isOver = false
-    private var timestamp = Moment(nanoseconds: 0)
+    private var timestamp = BackupTimestamp(nanoseconds: 0)
     private var count: Int64 = 0
     private var last: Int64 = 0
 
@@ -188,26 +191,26 @@ package struct SegmentReader: Sendable {
         bytes.append(more)
     }
 
-    package mutating func next() throws(SegmentDamage) -> Record? {
+    package mutating func next() throws(ChangeSegmentCorruption) -> Record? {
         if !hasBegun {
-            guard bytes.count >= SegmentFormat.magic.count else { return nil }
-            guard bytes.starts(with: SegmentFormat.magic) else { throw SegmentDamage("its format marker is missing") }
-            start = SegmentFormat.magic.count
+            guard bytes.count >= ChangeSegmentFormat.magic.count else { return nil }
+            guard bytes.starts(with: ChangeSegmentFormat.magic) else { throw ChangeSegmentCorruption("its format marker is missing") }
+            start = ChangeSegmentFormat.magic.count
             hasBegun = true
         }
         while let (kind, payload) = try record() {
-            if isOver { throw SegmentDamage("there is data after its end") }
+            if isOver { throw ChangeSegmentCorruption("there is data after its end") }
             if let found = try decode(kind, payload) { return found }
         }
         return nil
     }
 
-    package func finish() throws(SegmentDamage) {
-        guard isOver, start == bytes.count else { throw SegmentDamage("its end is missing") }
+    package func finish() throws(ChangeSegmentCorruption) {
+        guard isOver, start == bytes.count else { throw ChangeSegmentCorruption("its end is missing") }
     }
 
     /// Removes the next whole record from the front and returns it.
-    private mutating func record() throws(SegmentDamage) -> (kind: UInt8, payload: [UInt8])? {
+    private mutating func record() throws(ChangeSegmentCorruption) -> (kind: UInt8, payload: [UInt8])? {
         var at = start
         guard at < bytes.count else {
             bytes.removeAll(keepingCapacity: true)
@@ -224,9 +227,9 @@ package struct SegmentReader: Sendable {
             length |= UInt64(byte & 0x7f) << shift
             if byte < 0x80 { break }
             shift += 7
-            guard shift < 35 else { throw SegmentDamage("a record has an invalid length") }
+            guard shift < 35 else { throw ChangeSegmentCorruption("a record has an invalid length") }
         }
-        guard length <= UInt64(SegmentFormat.recordBytesMax) else { throw SegmentDamage("a record has \(length) bytes") }
+        guard length <= UInt64(ChangeSegmentFormat.recordBytesMax) else { throw ChangeSegmentCorruption("a record has \(length) bytes") }
         guard bytes.count - at >= Int(length) else { return nil }
         let payload = Array(bytes[at..<at + Int(length)])
         start = at + Int(length)
@@ -234,19 +237,19 @@ package struct SegmentReader: Sendable {
         return (kind, payload)
     }
 
-    private mutating func decode(_ kind: UInt8, _ payload: [UInt8]) throws(SegmentDamage) -> Record? {
-        guard hasHead || kind == 0x48 else { throw SegmentDamage("its header is missing") }
+    private mutating func decode(_ kind: UInt8, _ payload: [UInt8]) throws(ChangeSegmentCorruption) -> Record? {
+        guard hasHead || kind == 0x48 else { throw ChangeSegmentCorruption("its header is missing") }
         switch kind {
         case 0x48:  // H
             // A payload that is not JSON fails the check below.
             let head = try? JSONValue(parsing: payload)
             guard !hasHead, head?["cluster"]?.string == name.timeline.cluster,
                 head?["clusterID"]?.string == ClusterIDText.text(name.timeline.id)
-            else { throw SegmentDamage("it belongs to another cluster") }
+            else { throw ChangeSegmentCorruption("it belongs to another cluster") }
             hasHead = true
             return nil
         case 0x54:  // T
-            timestamp = Moment(nanoseconds: try numbers(payload, 1)[0])
+            timestamp = BackupTimestamp(nanoseconds: try numbers(payload, 1)[0])
             return nil
         case 0x4c:  // L
             let values = try numbers(payload, 2)
@@ -256,26 +259,31 @@ package struct SegmentReader: Sendable {
         case 0x45:  // E
             let values = try numbers(payload, 3)
             guard values == [name.first, name.last, count], last == name.last else {
-                throw SegmentDamage("it has \(count) changes up to revision \(last), but should have \(values[2]) up to \(values[1])")
+                throw ChangeSegmentCorruption(
+                    "it has \(count) changes up to revision \(last), but should have \(values[2]) up to \(values[1])")
             }
             isOver = true
             return nil
-        default: throw SegmentDamage("a record of kind \(kind) is not known; a newer version of Covey may read it")
+        default: throw ChangeSegmentCorruption("a record of kind \(kind) is not known; a newer version of Covey may read it")
         }
     }
 
-    private mutating func change(_ kind: ChangeRecord.Kind, _ payload: [UInt8]) throws(SegmentDamage) -> ChangeRecord {
-        guard let pair = try? KeyValue(decoding: payload), !pair.key.isEmpty else { throw SegmentDamage("a change cannot be decoded") }
+    private mutating func change(_ kind: ChangeRecord.Kind, _ payload: [UInt8]) throws(ChangeSegmentCorruption) -> ChangeRecord {
+        guard let pair = try? KeyValue(decoding: payload), !pair.key.isEmpty else {
+            throw ChangeSegmentCorruption("a change cannot be decoded")
+        }
         guard pair.modRevision >= max(last, name.first), pair.modRevision <= name.last, count > 0 || pair.modRevision == name.first else {
-            throw SegmentDamage("revision \(pair.modRevision) follows \(last)")
+            throw ChangeSegmentCorruption("revision \(pair.modRevision) follows \(last)")
         }
         last = pair.modRevision
         count += 1
         return ChangeRecord(kind, revision: last, pair: payload)
     }
 
-    private func numbers(_ payload: [UInt8], _ count: Int) throws(SegmentDamage) -> [Int64] {
-        guard payload.count == 8 * count else { throw SegmentDamage("a record has \(payload.count) bytes instead of \(8 * count)") }
+    private func numbers(_ payload: [UInt8], _ count: Int) throws(ChangeSegmentCorruption) -> [Int64] {
+        guard payload.count == 8 * count else {
+            throw ChangeSegmentCorruption("a record has \(payload.count) bytes instead of \(8 * count)")
+        }
         return (0..<count).map { i in payload[8 * i..<8 * i + 8].reduce(0) { $0 << 8 | Int64($1) } }
     }
 }

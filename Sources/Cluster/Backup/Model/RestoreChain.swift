@@ -5,11 +5,11 @@ import JSON
 import Primitives
 
 /// A heartbeat stored beside the segments: at `moment` the cluster had no changes after `revision`.
-package struct ChangesHeartbeat: Equatable, Sendable {
+package struct ChangeRecorderHeartbeat: Equatable, Sendable {
     package var revision: Int64
-    package var moment: Moment
+    package var moment: BackupTimestamp
 
-    package init(revision: Int64, moment: Moment) {
+    package init(revision: Int64, moment: BackupTimestamp) {
         self.revision = revision
         self.moment = moment
     }
@@ -22,7 +22,7 @@ package struct ChangesHeartbeat: Equatable, Sendable {
     package init?(_ bytes: [UInt8]) {
         // The reason does not matter, because the heartbeat is rewritten within a minute.
         guard let json = try? JSONValue(parsing: bytes), let revision = json["revision"]?.int64,
-            let moment = json["moment"]?.string.flatMap(Moment.parse)
+            let moment = json["moment"]?.string.flatMap(BackupTimestamp.parse)
         else { return nil }
         self.init(revision: revision, moment: moment)
     }
@@ -37,7 +37,7 @@ package struct RestoreChain: Equatable, Sendable {
         /// Everything up to and including this revision.
         case revision(Int64)
         /// Everything that existed at this time.
-        case moment(Moment)
+        case moment(BackupTimestamp)
     }
 
     package enum Refusal: Error, Equatable, Sendable, CustomStringConvertible {
@@ -71,7 +71,7 @@ package struct RestoreChain: Equatable, Sendable {
 
     /// Unverified backups are used only when `acceptsUnverified` is set, and suspect ones only when asked for by name.
     package init(
-        _ restorePoint: RestorePoint, manifests: [BackupManifest], segments: [ChangeSegmentName], known: ChangesHeartbeat? = nil,
+        _ restorePoint: RestorePoint, manifests: [BackupManifest], segments: [ChangeSegmentName], known: ChangeRecorderHeartbeat? = nil,
         acceptsUnverified: Bool = false
     ) throws(Refusal) {
         self.restorePoint = restorePoint

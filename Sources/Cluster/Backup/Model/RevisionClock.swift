@@ -8,8 +8,8 @@ package struct RevisionClock: Sendable {
     private struct Sample: Sendable {
         var revision: Int64
         /// When the revision was first and last seen.
-        var first: Moment
-        var last: Moment
+        var first: BackupTimestamp
+        var last: BackupTimestamp
     }
 
     private var samples: [Sample] = []
@@ -18,7 +18,7 @@ package struct RevisionClock: Sendable {
 
     package init() {}
 
-    package mutating func record(_ revision: Int64, at moment: Moment) {
+    package mutating func record(_ revision: Int64, at moment: BackupTimestamp) {
         if let mark = samples.last, revision <= mark.revision {
             // A lower revision comes from a lagging member and is ignored.
             if revision == mark.revision { samples[samples.count - 1].last = max(mark.last, moment) }
@@ -40,7 +40,7 @@ package struct RevisionClock: Sendable {
     }
 
     /// The first time at which this revision or a later one was observed; `now` if none has been.
-    package func moment(of revision: Int64, now: Moment) -> Moment {
+    package func moment(of revision: Int64, now: BackupTimestamp) -> BackupTimestamp {
         let index = count(before: revision)
         return index < samples.count ? min(samples[index].first, now) : now
     }
@@ -53,7 +53,7 @@ package struct RevisionClock: Sendable {
 
     /// The last time at which the cluster was observed at or below this revision; `now` if nothing newer has been observed. Nil if all
     /// samples are newer.
-    package func end(of revision: Int64, now: Moment) -> Moment? {
+    package func end(of revision: Int64, now: BackupTimestamp) -> BackupTimestamp? {
         let index = count(before: revision + 1)
         return index == samples.count ? now : index == 0 ? nil : samples[index - 1].last
     }

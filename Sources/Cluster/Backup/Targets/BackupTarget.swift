@@ -20,7 +20,7 @@ package protocol BackupTarget: AnyObject {
     func remove(_ name: String) throws(TargetError)
 
     /// Deletes the leftovers of interrupted uploads under `prefix` that are more than a day old.
-    func removeUnfinished(_ prefix: String, now: Moment) throws(TargetError)
+    func removeUnfinished(_ prefix: String, now: BackupTimestamp) throws(TargetError)
 }
 
 /// A file that is being written. `finish` or `abandon` ends it.
@@ -92,7 +92,7 @@ extension BackupTarget {
     }
 }
 
-package enum Targets {
+package enum BackupTargetFactory {
     /// Opens a target of the inventory, with the credentials on this machine.
     package static func open(_ settings: TargetSettings) throws(TargetError) -> any BackupTarget {
         switch settings.location {

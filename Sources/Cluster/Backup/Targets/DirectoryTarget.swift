@@ -28,7 +28,7 @@ package final class DirectoryTarget: BackupTarget {
         return found.sorted { $0.name < $1.name }
     }
 
-    package func removeUnfinished(_ prefix: String, now: Moment) throws(TargetError) {
+    package func removeUnfinished(_ prefix: String, now: BackupTimestamp) throws(TargetError) {
         try checkRoot()
         var old: [String] = []
         try visit("", prefix) { name, status in
@@ -65,7 +65,7 @@ package final class DirectoryTarget: BackupTarget {
         let path = root + "/" + name
         try makeDirectories(of: name)
         do throws(SystemError) {
-            return DirectoryUpload(self, try NewFile(path, temporaryPath: path + Self.unfinished))
+            return DirectoryUpload(self, try AtomicFileWriter(path, temporaryPath: path + Self.unfinished))
         } catch { throw failure(error) }
     }
 
@@ -104,9 +104,9 @@ package final class DirectoryTarget: BackupTarget {
 
 private final class DirectoryUpload: TargetUpload {
     private let target: DirectoryTarget
-    private var file: NewFile?
+    private var file: AtomicFileWriter?
 
-    init(_ target: DirectoryTarget, _ file: consuming NewFile) {
+    init(_ target: DirectoryTarget, _ file: consuming AtomicFileWriter) {
         self.target = target
         self.file = consume file
     }

@@ -62,7 +62,7 @@ struct S3Request {
     }
 
     /// The fields to send, including the signature. `host`: as in the request.
-    func signed(_ credentials: S3Credentials, host: String, region: String, at moment: Moment) -> HTTPFields {
+    func signed(_ credentials: S3Credentials, host: String, region: String, at moment: BackupTimestamp) -> HTTPFields {
         let digest = Hexadecimal.encode(SHA256Digest.hash(body))
         let (time, day) = (moment.compact, String(moment.compact.prefix(8)))
         var all = fields.map { ($0.name.lowercased(), $0.value) }

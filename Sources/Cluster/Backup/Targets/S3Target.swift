@@ -88,12 +88,12 @@ package final class S3Target: BackupTarget {
         _ = try send(S3Request("DELETE", path(name)), "remove \(name)", accepts: [200, 204, 404])
     }
 
-    package func removeUnfinished(_ prefix: String, now: Moment) throws(TargetError) {
+    package func removeUnfinished(_ prefix: String, now: BackupTimestamp) throws(TargetError) {
         var request = S3Request("GET", "/\(bucket)")
         request.query = [("uploads", ""), ("prefix", self.prefix + prefix)]
         for upload in try S3Response(send(request, "list unfinished files").body).blocks("Upload") {
             guard let key = upload.first("Key"), let id = upload.first("UploadId"),
-                let begun = upload.first("Initiated").flatMap(Moment.parse), begun.seconds < now.seconds - 86_400
+                let begun = upload.first("Initiated").flatMap(BackupTimestamp.parse), begun.seconds < now.seconds - 86_400
             else { continue }
             try abort("/\(bucket)/\(key)", id)
         }
@@ -147,7 +147,7 @@ package final class S3Target: BackupTarget {
 
     private var lockFields: [(name: String, value: String)] {
         guard lockSeconds > 0 else { return [] }
-        let until = Moment(seconds: Int64(Clock.wall() / 1_000_000_000) + lockSeconds)
+        let until = BackupTimestamp(seconds: Int64(Clock.wall() / 1_000_000_000) + lockSeconds)
         return [("x-amz-object-lock-mode", "COMPLIANCE"), ("x-amz-object-lock-retain-until-date", "\(until)")]
     }
 
@@ -160,7 +160,7 @@ package final class S3Target: BackupTarget {
         let end = Clock.monotonic() + timeoutSeconds * 1_000_000_000
         var pause: UInt64 = 250_000_000
         while true {
-            let now = Moment(nanoseconds: Int64(Clock.wall()))
+            let now = BackupTimestamp(nanoseconds: Int64(Clock.wall()))
             let fields = request.signed(credentials, host: client.origin.authority, region: region, at: now)
             var problem: TargetError
             switch client.send(request.method, request.target, fields, request.body) {

@@ -90,7 +90,7 @@ package final class SFTPTarget: BackupTarget {
         }
     }
 
-    package func removeUnfinished(_ prefix: String, now: Moment) throws(TargetError) {
+    package func removeUnfinished(_ prefix: String, now: BackupTimestamp) throws(TargetError) {
         for file in try files(prefix) where file.name.hasSuffix(DirectoryTarget.unfinished) && file.modifiedSeconds < now.seconds - 86_400 {
             try remove(file.name)
         }

@@ -31,11 +31,11 @@ package struct BackupWorker: Sendable {
     /// `parent`: 0 when systemd ends this process.
     package func run(parent: Int32) -> Int32 {
         guard isPlainName(cluster) else {
-            Output.error("covey \(Self.subcommandName): missing cluster name\n")
+            TerminalOutput.error("covey \(Self.subcommandName): missing cluster name\n")
             return 2
         }
         if parent > 0 && !SupervisedProcess.endWithParent(parent, SIGTERM) { return 1 }
-        let signals = StopSignals()
+        let signals = StopSignalWaiter()
         signal(SIGPIPE, SIG_IGN)
         let outcome = Outcome()
         Task {
@@ -85,7 +85,7 @@ package struct BackupWorker: Sendable {
         }
     }
 
-    private func logError(_ text: String) { Output.error("\(cluster): \(text)\n") }
+    private func logError(_ text: String) { TerminalOutput.error("\(cluster): \(text)\n") }
 
     private func text(_ path: String) -> [UInt8] {
         // The file may be missing for a moment while it is being replaced; then it has changed.
@@ -108,7 +108,7 @@ package struct BackupWorker: Sendable {
         var settings = BackupRunner.Settings(
             cluster: cluster, backupSettings: backupSettings, host: host, endpoints: inventory.voters.map(\.clientURL),
             tls: TLSCredentials(toMembersOf: inventory, in: configuration + "/client").tls,
-            directory: directories.backups(cluster), binary: binary, programVersion: ReleaseVersion.covey,
+            directory: directories.backups(cluster), binary: binary, coveyVersion: ReleaseVersion.covey,
             inventoryDigest: inventory.digest.hex, inventoryGeneration: inventory.generation)
         settings.login = try login()
         settings.operatorFiles = { operatorFiles }
@@ -116,13 +116,15 @@ package struct BackupWorker: Sendable {
     }
 
     /// The current contents of the files.
-    private var operatorFiles: [BundledFile] {
-        let files = [(BundledFile.inventory, directories.inventory(cluster)), (BundledFile.ledger, directories.ledgerCopy(cluster))]
+    private var operatorFiles: [OperatorBundleFile] {
+        let files = [
+            (OperatorBundleFile.inventory, directories.inventory(cluster)), (OperatorBundleFile.ledger, directories.ledgerCopy(cluster)),
+        ]
         let caSet = CARole.allCases.map { ($0.bundle, directories.tls(cluster) + "/" + $0.bundle) }
-        let encryptedCAs = [(BundledFile.encryptedCAs, directories.encryptedCAs(cluster))]
+        let encryptedCAs = [(OperatorBundleFile.encryptedCAs, directories.encryptedCAs(cluster))]
         return (files + caSet + encryptedCAs).compactMap { name, path in
             let bytes = text(path)
-            return bytes.isEmpty ? nil : BundledFile(name, bytes)
+            return bytes.isEmpty ? nil : OperatorBundleFile(name, bytes)
         }
     }
 

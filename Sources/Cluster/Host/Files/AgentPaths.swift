@@ -41,7 +41,7 @@ package struct AgentPaths: Sendable, Equatable {
     package func tls(_ cluster: String) -> String { configuration(cluster) + "/tls" }
     /// Certificates that the agent renewed itself, beside those of an operator's operation.
     func renewedTLS(_ cluster: String) -> String { configuration(cluster) + "/tls-renewed" }
-    package func caSet(_ cluster: String) -> String { identity + "/intermediates/" + cluster }
+    package func intermediatesDirectory(_ cluster: String) -> String { identity + "/intermediates/" + cluster }
     package func nextTLS(_ cluster: String) -> String { configuration(cluster) + "/tls-next" }
 
     package func records(_ cluster: String) -> String { "\(state)/\(cluster)" }
@@ -53,7 +53,7 @@ package struct AgentPaths: Sendable, Equatable {
     package func journal(_ cluster: String) -> String { records(cluster) + "/journal" }
 
     /// The operator's authorities, sealed for those who can open backups.
-    package func encryptedCAs(_ cluster: String) -> String { configuration(cluster) + "/" + BundledFile.encryptedCAs }
+    package func encryptedCAs(_ cluster: String) -> String { configuration(cluster) + "/" + OperatorBundleFile.encryptedCAs }
 
     /// The folder in which the backup process works and leaves its report.
     package func backups(_ cluster: String) -> String { "\(root)/var/lib/covey-backup/\(cluster)" }

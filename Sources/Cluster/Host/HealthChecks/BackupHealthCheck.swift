@@ -17,7 +17,7 @@ enum BackupHealthCheck: HostHealthCheck {
     static func evaluate(_ member: HealthCheckContext, _ host: HostState) throws(SystemError) -> HealthFinding? {
         // Before the first report there is nothing to say.
         guard let backupSettings = member.inventory?.backup, let report = try host.backupReport(member.cluster) else { return nil }
-        let now = Moment(seconds: host.now)
+        let now = BackupTimestamp(seconds: host.now)
         let journal = "journalctl -u covey-backup@\(member.cluster)"
         let reportAge = now.seconds - report.written.seconds
         let isStale = reportAge > staleReportSeconds
@@ -46,10 +46,10 @@ enum BackupHealthCheck: HostHealthCheck {
     /// A target that hangs reports nothing, so it counts as failed after this long.
     private static let lagSeconds: Int64 = 180
 
-    private static func laggingTarget(_ report: BackupReport, _ now: Moment) -> String? {
+    private static func laggingTarget(_ report: BackupReport, _ now: BackupTimestamp) -> String? {
         report.targets.lazy.compactMap { target in
             guard let last = target.changesMoment ?? target.verified?.taken, now.seconds - last.seconds > lagSeconds else { return nil }
-            return "no changes have been uploaded to \(target.name) since \(Moment(seconds: last.seconds))"
+            return "no changes have been uploaded to \(target.name) since \(BackupTimestamp(seconds: last.seconds))"
         }.first
     }
 
@@ -58,7 +58,7 @@ enum BackupHealthCheck: HostHealthCheck {
         var text = last + (report.verified.map { ", revision \($0.revision)" } ?? "")
         // Only the state of the target that is furthest behind can be relied on.
         if let until = report.targets.compactMap(\.changesMoment).min() {
-            text += "; point-in-time recovery up to \(Moment(seconds: until.seconds))"
+            text += "; point-in-time recovery up to \(BackupTimestamp(seconds: until.seconds))"
         }
         return text + (report.isEncrypted ? "" : "; NOT ENCRYPTED")
     }
@@ -71,7 +71,7 @@ package struct BackupAge: Sendable, Equatable {
     /// The time between two scheduled backups; nil when no more are scheduled.
     package var interval: Int64?
 
-    init(_ report: BackupReport, _ schedule: Schedule, now: Int64) {
+    init(_ report: BackupReport, _ schedule: BackupSchedule, now: Int64) {
         seconds = now - (report.verified?.taken ?? report.since).seconds
         if let last = schedule.last(until: now), let next = schedule.next(after: now) { interval = next - last }
     }
@@ -80,7 +80,9 @@ package struct BackupAge: Sendable, Equatable {
 extension HostState {
     /// Nil when no backups are configured.
     package func backupAge(_ cluster: String, _ inventory: Inventory) -> BackupAge? {
-        guard let backupSettings = inventory.backup, let report = fileErrors.reporting(else: nil, { try backupReport(cluster) }) else { return nil }
+        guard let backupSettings = inventory.backup, let report = fileErrors.reporting(else: nil, { try backupReport(cluster) }) else {
+            return nil
+        }
         return BackupAge(report, backupSettings.schedule, now: now)
     }
 

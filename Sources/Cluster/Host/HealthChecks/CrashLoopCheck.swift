@@ -4,7 +4,7 @@ import Planner
 
 enum CrashLoopCheck: HostHealthCheck {
     static func evaluate(_ member: HealthCheckContext, _ host: HostState) -> HealthFinding? {
-        let watch = host.cluster(member.cluster).restartWatch
+        let watch = host.cluster(member.cluster).crashLoopDetector
         guard watch.isCrashLooping else { return nil }
         return HealthFinding(
             problem: .restarts,

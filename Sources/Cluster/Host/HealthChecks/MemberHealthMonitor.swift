@@ -6,11 +6,11 @@ import Inventory
 import Planner
 import Protobuf
 
-package struct MemberHealthMonitor: ClusterComponent {
+package struct MemberHealthMonitor: HostedClusterComponent {
     let hosted: HostedCluster
 
     func findings(_ inventory: Inventory?, _ unit: AgentPB.UnitState) -> [AgentPB.Check] {
-        hosted.restartWatch.record(unit.restarts, at: now)
+        hosted.crashLoopDetector.record(unit.restarts, at: now)
         // The steps report a ledger that cannot be read.
         guard let ledger = try? hosted.records.ledger(), ledger.state == .active,
             ledger.members.contains(where: { $0.name == host.name && $0.wasStarted })
@@ -19,14 +19,14 @@ package struct MemberHealthMonitor: ClusterComponent {
         let log = inventory?.walDirectory.map { directories.root + $0 } ?? data + "/member/wal"
         let member = HealthCheckContext(cluster: cluster, inventory: inventory, unit: unit, data: data, log: log)
         return HostHealthCheckRegistry.all.compactMap { check in
-            keeper.fileErrors.reporting(else: nil) { try check.evaluate(member, keeper)?.check }
+            hostState.fileErrors.reporting(else: nil) { try check.evaluate(member, hostState)?.check }
         }
     }
 
     /// A server's last message is read only when it does not run as it should, because this means reading the journal.
     func withLastError(_ unit: AgentPB.UnitState) -> AgentPB.UnitState {
         var unit = unit
-        let isWell = unit.active == "active" && !hosted.restartWatch.isCrashLooping
+        let isWell = unit.active == "active" && !hosted.crashLoopDetector.isCrashLooping
         if !isWell, !unit.isMasked { unit.lastError = backend.lastErrorMessage(cluster) }
         return unit
     }

@@ -24,7 +24,7 @@ struct AuditLog {
     static let textBytesMax = 4096
 
     let directory: String
-    private let owner: AuditChain.Owner
+    private let owner: AuditChain.LogOwner
     private let bytesMax: Int
     private let filesMax: Int
     private(set) var count: UInt64 = 0
@@ -37,15 +37,15 @@ struct AuditLog {
     private var length = 0
 
     init(
-        _ directory: String, of owner: AuditChain.Owner, now: Int64, bytesMax: Int = AuditLog.segmentBytesMax,
+        _ directory: String, of owner: AuditChain.LogOwner, now: Int64, bytesMax: Int = AuditLog.segmentBytesMax,
         filesMax: Int = AuditLog.segmentsMax
     ) throws(PKIError) {
         self.directory = directory
         self.owner = owner
         self.bytesMax = bytesMax
         self.filesMax = filesMax
-        try PKIFile.makeDirectories(directory)
-        let segments = try PKIFile.perform { () throws(SystemError) in try AuditLogReader.segments(directory) }
+        try PKIFileSystem.makeDirectories(directory)
+        let segments = try PKIFileSystem.perform { () throws(SystemError) in try AuditLogReader.segments(directory) }
         guard let last = segments.last else { return }
         segment = last
         let bytes = try AuditLogReader.read(directory, last)

@@ -44,7 +44,7 @@ package enum HostEvent {
     /// `cluster`: empty when the event concerns none.
     package func emit(on host: String, of cluster: String) {
         let message = message(on: host, of: cluster)
-        if !message.line.isEmpty { Output.withoutJournal(message.line + "\n") }
+        if !message.line.isEmpty { TerminalOutput.withoutJournal(message.line + "\n") }
         JournalRecord.send(
             message.text, id: message.id, priority: message.level.rawValue,
             fields: [("COVEY_CLUSTER", cluster), ("COVEY_MEMBER", host)] + message.fields)
@@ -73,59 +73,61 @@ package enum HostEvent {
         switch self {
         case .ready(let address, let supervisor):
             return Message(
-                MessageID.agentReady, .information, "agent of \(host) ready on \(address)",
+                JournalMessageID.agentReady, .information, "agent of \(host) ready on \(address)",
                 line: "covey agent: \(host) listening on \(address), supervisor: \(supervisor)")
         case .stepDone(let header, let step, let evidence): return Self.step(header, step, "done", evidence, line)
         case .stepFailed(let header, let step, let reason): return Self.step(header, step, "failed", reason, line)
-        case .startRefused(let reason): return Message(MessageID.identityGuard, .critical, "server start refused: \(reason)")
+        case .startRefused(let reason): return Message(JournalMessageID.identityGuard, .critical, "server start refused: \(reason)")
         case .recordsRecovered(let directory):
             return whole(
-                MessageID.recordsRecovered, .warning,
+                JournalMessageID.recordsRecovered, .warning,
                 "the membership ledger of \(cluster) was missing from \(directory); it was restored from the configuration on \(host)")
         case .health(let before, let now):
-            return Message(MessageID.healthChanged, now == "healthy" ? .notice : .warning, "\(cluster) on \(host): \(before) -> \(now)")
+            return Message(
+                JournalMessageID.healthChanged, now == "healthy" ? .notice : .warning, "\(cluster) on \(host): \(before) -> \(now)")
         case .unitsReloaded(let supervisor):
             return whole(
-                MessageID.unitsRead, .notice,
+                JournalMessageID.unitsRead, .notice,
                 "\(cluster): reloaded \(supervisor) because the unit files had changed on disk")
         case .leaderMoved(let outcome, let reason):
-            return whole(MessageID.leaderMoved, .warning, "\(cluster) on \(host) \(outcome); \(reason)")
+            return whole(JournalMessageID.leaderMoved, .warning, "\(cluster) on \(host) \(outcome); \(reason)")
         case .supersededMemberStopped:
             return whole(
-                MessageID.succeeded, .warning,
+                JournalMessageID.succeeded, .warning,
                 "\(cluster) was recreated while \(host) was offline; the local member belongs to the old cluster and was "
                     + "stopped and masked. To rejoin: covey apply")
-        case .problemFound(let text): return here(MessageID.hostTrouble, .error, text)
-        case .problemResolved(let text): return here(MessageID.hostTrouble, .notice, "resolved: " + text)
-        case .driftFound(let text): return here(MessageID.hostDiffers, .warning, text)
-        case .driftResolved(let text): return here(MessageID.hostDiffers, .notice, "resolved: " + text)
+        case .problemFound(let text): return here(JournalMessageID.hostProblem, .error, text)
+        case .problemResolved(let text): return here(JournalMessageID.hostProblem, .notice, "resolved: " + text)
+        case .driftFound(let text): return here(JournalMessageID.hostDiffers, .warning, text)
+        case .driftResolved(let text): return here(JournalMessageID.hostDiffers, .notice, "resolved: " + text)
         // The code that reads the file has already told people on the host.
-        case .fileRefused(let line): return Message(MessageID.inventoryFileRefused, .warning, line)
-        case .reconcileStatus(let text, let isFailure): return Message(MessageID.reconcileStatus, isFailure ? .warning : .notice, text)
-        case .fileNeedsOperator(let text): return Message(MessageID.convergenceNeedsOperator, .warning, text)
+        case .fileRefused(let line): return Message(JournalMessageID.inventoryFileRefused, .warning, line)
+        case .reconcileStatus(let text, let isFailure):
+            return Message(JournalMessageID.reconcileStatus, isFailure ? .warning : .notice, text)
+        case .fileNeedsOperator(let text): return Message(JournalMessageID.convergenceNeedsOperator, .warning, text)
         case .certificatesAge(let expiry):
             let text = expiry.level == .good ? "certificates of \(cluster) are valid" : "\(cluster): \(expiry.text)"
-            return Message(MessageID.certificatesAge, Level(expiry.level), text, line: line(text))
+            return Message(JournalMessageID.certificatesAge, Level(expiry.level), text, line: line(text))
         case .certificatesRenewed(let evidence):
             return Message(
-                MessageID.certificatesRenewed, .notice, "certificates of \(cluster) renewed: \(evidence)",
+                JournalMessageID.certificatesRenewed, .notice, "certificates of \(cluster) renewed: \(evidence)",
                 line: line("certificates renewed: \(evidence)"), [("COVEY_RESULT", "done")])
         case .certificatesNotRenewed(let reason):
             return Message(
-                MessageID.certificatesNotRenewed, .warning, "certificates of \(cluster) were not renewed: \(reason)",
+                JournalMessageID.certificatesNotRenewed, .warning, "certificates of \(cluster) were not renewed: \(reason)",
                 line: line("certificates were not renewed: \(reason)"), [("COVEY_RESULT", "failed")])
         case .certificatesIssued(let what):
-            return Message(MessageID.certificatesIssued, .information, "issued certificates of \(host) for \(cluster): \(what)")
+            return Message(JournalMessageID.certificatesIssued, .information, "issued certificates of \(host) for \(cluster): \(what)")
         case .identityAge(let expiry):
             let text = expiry.level == .good ? "the agent certificate is valid" : expiry.text
-            return Message(MessageID.identityAge, Level(expiry.level), text, line: line(text))
+            return Message(JournalMessageID.identityAge, Level(expiry.level), text, line: line(text))
         case .identityRenewed(let serial):
             return Message(
-                MessageID.identityRenewed, .notice, "agent certificate of \(host) renewed: now serving serial \(serial)",
+                JournalMessageID.identityRenewed, .notice, "agent certificate of \(host) renewed: now serving serial \(serial)",
                 line: line("agent certificate renewed: now serving serial \(serial)"), [("COVEY_RESULT", "done")])
         case .identityNotRenewed(let reason):
             return Message(
-                MessageID.identityNotRenewed, .warning, "agent certificate of \(host) was not renewed: \(reason)",
+                JournalMessageID.identityNotRenewed, .warning, "agent certificate of \(host) was not renewed: \(reason)",
                 line: line("agent certificate was not renewed: \(reason)"), [("COVEY_RESULT", "failed")])
         }
     }
@@ -136,7 +138,7 @@ package enum HostEvent {
         let text = "op \(header.operation) \(name): \(result)\(evidence.isEmpty ? "" : ", \(evidence)")"
         let isDone = result == "done"
         return Message(
-            isDone ? MessageID.stepDone : MessageID.stepFailed, isDone ? .information : .warning, text, line: line(text),
+            isDone ? JournalMessageID.stepDone : JournalMessageID.stepFailed, isDone ? .information : .warning, text, line: line(text),
             [("COVEY_OP", header.operation), ("COVEY_STEP", name), ("COVEY_RESULT", result), ("COVEY_EPOCH", String(header.epoch))])
     }
 }
@@ -146,7 +148,7 @@ extension HostEvent.Level {
 }
 
 /// The permanent ids of the events, for `journalctl MESSAGE_ID=` and the catalog.
-enum MessageID {
+enum JournalMessageID {
     static let stepDone = "7d3c0b5a2f8e4c0f9a5d1e6b4c2f7a10"
     static let stepFailed = "7d3c0b5a2f8e4c0f9a5d1e6b4c2f7a11"
     static let recordsRecovered = "c2f1a9d47be04b6e8a35d90e6f7b1c48"
@@ -155,7 +157,7 @@ enum MessageID {
     static let healthChanged = "7d3c0b5a2f8e4c0f9a5d1e6b4c2f7a14"
     static let unitsRead = "7d3c0b5a2f8e4c0f9a5d1e6b4c2f7a15"
     static let leaderMoved = "7d3c0b5a2f8e4c0f9a5d1e6b4c2f7a16"
-    static let hostTrouble = "7d3c0b5a2f8e4c0f9a5d1e6b4c2f7a17"
+    static let hostProblem = "7d3c0b5a2f8e4c0f9a5d1e6b4c2f7a17"
     static let succeeded = "6f0c2f4f1d5b4f0e9a7c3b8d2e1f4a61"
     static let hostDiffers = "7d3c0b5a2f8e4c0f9a5d1e6b4c2f7a18"
     static let inventoryFileRefused = "5e1d70c94b3a4d1f8c26a0f7e9b31c01"

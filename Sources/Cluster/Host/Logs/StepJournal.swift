@@ -31,7 +31,7 @@ package struct StepJournal {
 
     init(_ path: String) throws(PKIError) {
         self.path = path
-        guard let bytes = try PKIFile.readIfExists(path) else { return }
+        guard let bytes = try PKIFileSystem.readIfExists(path) else { return }
         var whole = 0
         for (number, line) in bytes.split(separator: 0x0a, omittingEmptySubsequences: false).enumerated() {
             let isTorn = whole + line.count >= bytes.count
@@ -49,7 +49,7 @@ package struct StepJournal {
             whole += line.count + 1
         }
         guard damage == nil && whole < bytes.count else { return }
-        try PKIFile.perform { () throws(SystemError) in try DiskFile(opening: path, O_WRONLY).truncate(to: whole) }
+        try PKIFileSystem.perform { () throws(SystemError) in try DiskFile(opening: path, O_WRONLY).truncate(to: whole) }
     }
 
     private mutating func note(_ step: String, _ phase: String) {

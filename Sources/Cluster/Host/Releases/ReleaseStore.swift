@@ -33,7 +33,7 @@ package struct ReleaseStore: Sendable {
     let directory: String
 
     /// Slots kept beside those in use.
-    static let keptMax = 3
+    static let unusedReleasesMax = 3
     /// How long an unfinished upload is kept, in seconds.
     static let incomingAgeMax: Int64 = 86_400
 
@@ -217,7 +217,7 @@ package struct ReleaseStore: Sendable {
     /// Removes unused slots beyond the newest few, and unfinished uploads.
     @discardableResult
     package func clean(inUse: Set<String>, now: Int64) throws(ReleaseError) -> [String] {
-        let old = try all().filter { !inUse.contains($0.name) }.dropFirst(Self.keptMax).map(\.name)
+        let old = try all().filter { !inUse.contains($0.name) }.dropFirst(Self.unusedReleasesMax).map(\.name)
         var removed: [String] = []
         for name in old {
             // The folder is renamed first, so that it is no longer a slot, and then deleted.

@@ -16,7 +16,7 @@ import Planner
 import Primitives
 import Protobuf
 
-package struct AdoptedUnit: ClusterComponent {
+package struct AdoptedUnit: HostedClusterComponent {
     let hosted: HostedCluster
 
     private var units: AdoptedUnitRegistry { AdoptedUnitRegistry(directories: directories) }
@@ -69,8 +69,8 @@ package struct AdoptedUnit: ClusterComponent {
 
     /// The member is down, and its data is about to be changed by the server's user. Whose it was is written down first.
     package func takeDataOwnership() throws(GRPCStatus) {
-        guard try name != nil, let owner = keeper.serverOwner else { return }
-        if try !keeper.exists(ownerRecord) {
+        guard try name != nil, let owner = hostState.serverOwner else { return }
+        if try !hostState.exists(ownerRecord) {
             let status = try perform { try FileSystem.status(dataDirectories[0]) }
             try perform { () throws(SystemError) in
                 try FileSystem.write(Array("\(status.user) \(status.group)".utf8), to: ownerRecord, mode: 0o600)
@@ -78,7 +78,7 @@ package struct AdoptedUnit: ClusterComponent {
             try perform { () throws(SystemError) in try FileSystem.syncParent(of: ownerRecord) }
         }
         for place in dataDirectories {
-            try MemberDataPaths.makeParentTraversable(to: place, keeper)
+            try MemberDataPaths.makeParentTraversable(to: place, hostState)
             try chownRecursively(place, owner.user, owner.group)
         }
     }

@@ -26,7 +26,7 @@ package struct AgentRenewalRequest: Sendable {
 struct AgentCertificateState: Sendable {
     var certificate: Certificate?
     var problem: String?
-    var age: RenewalRules.Age
+    var age: RenewalRules.CertificateAge
     /// Seconds.
     var left: Int64
     /// Seconds since 1970.
@@ -67,14 +67,14 @@ extension AgentPaths {
     }
 }
 
-package struct AgentCertificateManager: HostComponent {
-    unowned let keeper: HostState
+package struct AgentCertificateManager: HostStateComponent {
+    unowned let hostState: HostState
 
     func state() -> AgentCertificateState {
         // A certificate that cannot be read counts as missing; `problem` says so.
         let chain = (try? Certificate.load(directories.certificate)) ?? []
         let cluster = chain.first?.organizations.first ?? ""
-        let inventory = isPlainName(cluster) ? keeper.storedInventory(cluster) : nil
+        let inventory = isPlainName(cluster) ? hostState.storedInventory(cluster) : nil
         let rules = AgentIdentity.rules(inventory, host.name)
         let (first, last) = (chain.first?.notBefore ?? 0, chain.first?.notAfter ?? 0)
         let issuerHosts = inventory.map { IntermediateCAKind.agent.issuerHosts($0) } ?? []
@@ -95,7 +95,7 @@ package struct AgentCertificateManager: HostComponent {
             issuer: own.certificate?.issuer ?? "", notBefore: own.certificate?.notBefore ?? 0,
             notAfter: own.certificate?.notAfter ?? 0,
             fingerprint: own.certificate.map { Hexadecimal.encode($0.fingerprint) } ?? "", problem: own.problem ?? "", due: own.due)
-        if let failure = keeper.identityRenewal.failure {
+        if let failure = hostState.identityRenewal.failure {
             seen.agentRenewal = "failed: \(failure)"
             seen.isAgentRenewalFailing = true
         } else if own.issuerHosts.isEmpty {
@@ -109,10 +109,10 @@ package struct AgentCertificateManager: HostComponent {
     /// For the status line. The journal is told when it gets better or worse.
     package func expiryStatus() -> CertificateExpiryWarning {
         let own = state()
-        keeper.fileErrors.reporting { try removeOldIdentity() }
-        let warning = CertificateExpiryWarning(identity: own, failure: keeper.identityRenewal.failure, host.name)
-        if warning.level != keeper.identityRenewal.loggedLevel {
-            keeper.identityRenewal.loggedLevel = warning.level
+        hostState.fileErrors.reporting { try removeOldIdentity() }
+        let warning = CertificateExpiryWarning(identity: own, failure: hostState.identityRenewal.failure, host.name)
+        if warning.level != hostState.identityRenewal.loggedLevel {
+            hostState.identityRenewal.loggedLevel = warning.level
             HostEvent.identityAge(warning).emit(on: host.name, of: own.cluster)
         }
         return warning
@@ -120,11 +120,11 @@ package struct AgentCertificateManager: HostComponent {
 
     /// The renewal that is due now; nil when there is none. With an expired certificate nobody would answer, so nobody is asked.
     package func dueRenewal() -> AgentRenewalRequest? {
-        guard now >= keeper.identityRenewal.nextTry else { return nil }
+        guard now >= hostState.identityRenewal.nextTry else { return nil }
         let own = state()
         guard !own.issuerHosts.isEmpty, own.problem == nil, now >= own.begins else { return nil }
-        let isBusy = keeper.cluster(own.cluster).records.isBusy
-        guard AgentIdentity.rules(keeper.storedInventory(own.cluster), host.name).mayBegin(own.age, isBusy: isBusy),
+        let isBusy = hostState.cluster(own.cluster).records.isBusy
+        guard AgentIdentity.rules(hostState.storedInventory(own.cluster), host.name).mayBegin(own.age, isBusy: isBusy),
             let leaf = own.certificate
         else { return nil }
         return AgentRenewalRequest(
@@ -135,8 +135,8 @@ package struct AgentCertificateManager: HostComponent {
     package func createCSR() throws(GRPCStatus) -> AgentPB.SigningRequestFile {
         try perform { () throws(PKIError) in
             let key = try PrivateKey.generate()
-            try PKIFile.write(key.pem, to: directories.nextKey, mode: 0o600)
-            let csr = try SigningRequest.create(key: key, commonName: AgentIdentity.commonName(host.name))
+            try PKIFileSystem.write(key.pem, to: directories.nextKey, mode: 0o600)
+            let csr = try CertificateSigningRequest.create(key: key, commonName: AgentIdentity.commonName(host.name))
             return AgentPB.SigningRequestFile(name: AgentIdentity.name, pem: csr.pem)
         }
     }
@@ -149,24 +149,24 @@ package struct AgentCertificateManager: HostComponent {
             let problem = AgentIdentity.problem(
                 chain, try PrivateKey.load(directories.nextKey), trusted: try Certificate.load(directories.ca), host, now: now)
             if let problem { throw PKIError.library(what: "the new agent certificate", reason: problem) }
-            try PKIFile.write(pem, to: directories.nextCertificate, mode: 0o644)
-            try PKIFile.write(try PKIFile.read(directories.key), to: directories.previousKey, mode: 0o600)
-            try PKIFile.write(try PKIFile.read(directories.certificate), to: directories.previousCertificate, mode: 0o644)
+            try PKIFileSystem.write(pem, to: directories.nextCertificate, mode: 0o644)
+            try PKIFileSystem.write(try PKIFileSystem.read(directories.key), to: directories.previousKey, mode: 0o600)
+            try PKIFileSystem.write(try PKIFileSystem.read(directories.certificate), to: directories.previousCertificate, mode: 0o644)
             return chain
         }
         try perform { try FileSystem.rename(directories.nextKey, to: directories.key) }
-        keeper.crashPoint("identity/switching")
+        hostState.crashPoint("identity/switching")
         try perform { try FileSystem.rename(directories.nextCertificate, to: directories.certificate) }
-        try keeper.perform { () throws(SystemError) in try FileSystem.syncParent(of: directories.key) }
+        try hostState.perform { () throws(SystemError) in try FileSystem.syncParent(of: directories.key) }
         let serial = Hexadecimal.encode(chain[0].serial)
-        if let failure = keeper.verifyAgentCertificate(directories, host, serial) {
+        if let failure = hostState.verifyAgentCertificate(directories, host, serial) {
             try perform { () throws(SystemError) in
                 try FileSystem.write(try FileSystem.read(directories.previousKey), to: directories.key, mode: 0o600)
                 try FileSystem.write(try FileSystem.read(directories.previousCertificate), to: directories.certificate, mode: 0o644)
             }
             throw GRPCStatus(.failedPrecondition, failure + "; the previous agent certificate was restored")
         }
-        keeper.identityRenewal.failure = nil
+        hostState.identityRenewal.failure = nil
         HostEvent.identityRenewed(serial: serial).emit(on: host.name, of: "")
         return serial
     }
@@ -182,11 +182,11 @@ package struct AgentCertificateManager: HostComponent {
     }
 
     package func recordFailure(_ cluster: String, _ reason: String, retrySeconds: Int64, isWaiting: Bool) {
-        keeper.identityRenewal.nextTry = now + retrySeconds
+        hostState.identityRenewal.nextTry = now + retrySeconds
         // Waiting for another host's turn is not a failure.
         if isWaiting { return }
-        let before = keeper.identityRenewal.failure
-        keeper.identityRenewal.failure = reason
+        let before = hostState.identityRenewal.failure
+        hostState.identityRenewal.failure = reason
         // The step journal may be what fails; the system's journal is told in any case.
         try? recordStep(cluster, .failed, reason)
         guard before != reason else { return }
@@ -194,14 +194,14 @@ package struct AgentCertificateManager: HostComponent {
     }
 
     package func recordStep(_ cluster: String, _ phase: StepJournal.Record.Phase, _ evidence: String) throws(GRPCStatus) {
-        try keeper.cluster(cluster).records.appendToJournal(
+        try hostState.cluster(cluster).records.appendToJournal(
             .init(
-                operation: "identity", epoch: keeper.lastOperation(cluster)?.epoch ?? 0, step: "identity", phase: phase,
+                operation: "identity", epoch: hostState.lastOperation(cluster)?.epoch ?? 0, step: "identity", phase: phase,
                 evidence: evidence))
     }
 
     private func removeOldIdentity() throws(SystemError) {
-        guard let status = try FileSystem.statusIfExists(directories.previousKey), now - status.modified > TLSGenerations.keptSeconds
+        guard let status = try FileSystem.statusIfExists(directories.previousKey), now - status.modified > TLSGenerations.retentionSeconds
         else { return }
         try FileSystem.remove(directories.previousKey)
         try FileSystem.remove(directories.previousCertificate)
@@ -210,10 +210,10 @@ package struct AgentCertificateManager: HostComponent {
     /// The list for the agent's port, which all clusters of the host share.
     package func writeRevoked() throws(PKIError) {
         var all: [AgentPB.IssuedCertificate] = []
-        for name in try PKIFile.perform({ () throws(SystemError) in try directories.subdirectories(of: directories.state) }) {
-            all += try keeper.cluster(name).revocations.all()
+        for name in try PKIFileSystem.perform({ () throws(SystemError) in try directories.subdirectories(of: directories.state) }) {
+            all += try hostState.cluster(name).revocations.all()
         }
-        try PKIFile.makeDirectories(directories.identity)
+        try PKIFileSystem.makeDirectories(directories.identity)
         try RevocationFile.write(
             all.filter { $0.ca == IntermediateCAKind.agent.rawValue }.map(\.serial), to: directories.revokedIdentities, now: now)
     }

@@ -23,7 +23,7 @@ package struct AuditCaller: Sendable, Equatable {
     }
 }
 
-package struct AuditRecorder: ClusterComponent {
+package struct AuditRecorder: HostedClusterComponent {
     let hosted: HostedCluster
 
     /// Copies records that the journal has and the audit log lacks after a crash.
@@ -52,7 +52,7 @@ package struct AuditRecorder: ClusterComponent {
 
     /// Copies one record of the journal, which is already on the disk.
     func copy(_ record: StepJournal.Record, journal number: Int64) throws(GRPCStatus) {
-        try append(members(record, caller: keeper.caller), journal: number)
+        try append(members(record, caller: hostState.caller), journal: number)
     }
 
     /// Records what was refused, or what the agent did by itself.
@@ -60,16 +60,16 @@ package struct AuditRecorder: ClusterComponent {
         throws(GRPCStatus)
     {
         // Nothing is recorded for a cluster that was never claimed here.
-        guard try keeper.exists(directories.records(cluster)) else { return }
+        guard try hostState.exists(directories.records(cluster)) else { return }
         try open()
         try append(
-            header(operation, keeper.caller) + [
+            header(operation, hostState.caller) + [
                 .init("step", .string(step)), .init("phase", .string(phase)), .init("result", .string(result)),
             ])
     }
 
     private func members(_ record: StepJournal.Record, caller: AuditCaller?) -> [JSONValue.Member] {
-        let last = keeper.lastOperation(cluster)
+        let last = hostState.lastOperation(cluster)
         let operation = last?.id == record.operation ? last : nil
         var members = header(operation, caller)
         if operation == nil { members.append(.init("op", .string(record.operation))) }
@@ -134,7 +134,7 @@ package struct AuditRecorder: ClusterComponent {
     func describe(_ seen: inout AgentPB.ObserveResponse) {
         // A log that was never written has nothing to report.
         guard FileSystem.mayExist(directories.audit(cluster)) else { return }
-        keeper.fileErrors.reporting { try open() }
+        hostState.fileErrors.reporting { try open() }
         guard let log = hosted.auditLog else { return }
         seen.auditCount = log.count
         seen.auditHead = log.head

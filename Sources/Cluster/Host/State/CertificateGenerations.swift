@@ -7,15 +7,15 @@ import Inventory
 import Linux
 import Planner
 
-package struct CertificateGenerations: ClusterComponent {
+package struct CertificateGenerations: HostedClusterComponent {
     let hosted: HostedCluster
 
     package func removeOld() {
         let directory = directories.configuration(cluster)
-        keeper.fileErrors.reporting {
+        hostState.fileErrors.reporting {
             let current = try FileSystem.linkTarget(directories.tls(cluster))
             for name in TLSGenerations.old(try FileSystem.namesIfExists(in: directory), current: current, now: now) {
-                keeper.fileErrors.reporting { try remove("\(directory)/\(name)") }
+                hostState.fileErrors.reporting { try remove("\(directory)/\(name)") }
             }
         }
     }
@@ -28,13 +28,13 @@ package struct CertificateGenerations: ClusterComponent {
     /// Readers see the old files or the new ones, never half of each.
     package func activate(_ name: String, from next: String) throws(GRPCStatus) {
         try perform { try FileSystem.rename(next, to: "\(directories.configuration(cluster))/\(name)") }
-        try keeper.pointLink(directories.tls(cluster), to: name)
+        try hostState.pointLink(directories.tls(cluster), to: name)
     }
 
     /// The name contains the time of creation. Two attempts may fall in the same second, and contain the same certificates when
     /// others issue them.
     package func newGenerationName(_ serial: String) -> String {
-        let made = TLSGenerations.made(keeper.linkTarget(directories.tls(cluster))) ?? 0
+        let made = TLSGenerations.made(hostState.linkTarget(directories.tls(cluster))) ?? 0
         let moment = HostState.unusedTimestamp(max(now, made + 1)) {
             ["\(directories.configuration(cluster))/\(TLSGenerations.name(made: $0, serial))"]
         }
@@ -44,10 +44,10 @@ package struct CertificateGenerations: ClusterComponent {
     /// `covey status` takes the certificate that it shows to members from here.
     package func linkClientFiles() throws(GRPCStatus) {
         // Members that speak without TLS with clients are shown none.
-        guard try keeper.exists(directories.tls(cluster) + "/client.crt") else { return }
+        guard try hostState.exists(directories.tls(cluster) + "/client.crt") else { return }
         let directory = directories.configuration(cluster) + "/client"
         try perform { () throws(SystemError) in try FileSystem.makeDirectories(directory, mode: 0o750) }
-        try keeper.chownToServer(directory)
+        try hostState.chownToServer(directory)
         for (name, target) in [("ca.crt", "client-ca.crt"), ("client.crt", "client.crt"), ("client.key", "client.key")]
         where !FileSystem.isAccessible("\(directory)/\(name)") {
             try perform {
@@ -58,10 +58,10 @@ package struct CertificateGenerations: ClusterComponent {
     }
 
     package func chownAllToServer(_ directory: String) throws(GRPCStatus) {
-        try keeper.chownToServer(directory)
+        try hostState.chownToServer(directory)
         for name in ["server", "peer", "client"] {
-            for ending in ["crt", "key"] where try keeper.exists("\(directory)/\(name).\(ending)") {
-                try keeper.chownToServer("\(directory)/\(name).\(ending)")
+            for ending in ["crt", "key"] where try hostState.exists("\(directory)/\(name).\(ending)") {
+                try hostState.chownToServer("\(directory)/\(name).\(ending)")
             }
         }
     }

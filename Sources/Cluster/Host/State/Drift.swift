@@ -10,7 +10,7 @@ import Operations
 import Planner
 import Protobuf
 
-package struct Drift: ClusterComponent {
+package struct Drift: HostedClusterComponent {
     let hosted: HostedCluster
 
     /// Finds drop-ins of the unit and settings files that Covey does not write.
@@ -23,7 +23,7 @@ package struct Drift: ClusterComponent {
         }
         guard backend.name == "systemd" else { return }
         for directory in ["covey-server@\(cluster).service.d", "covey-server@.service.d"] {
-            let names = keeper.fileErrors.reporting(else: []) {
+            let names = hostState.fileErrors.reporting(else: []) {
                 try FileSystem.namesIfExists(in: "\(directories.root)\(Self.units)/\(directory)")
             }
             for name in names where name.hasSuffix(".conf") {
@@ -51,9 +51,9 @@ package struct Drift: ClusterComponent {
         seen.needsRestart = hosted.server.needsRestart(unit, wanted)
         guard ledger.state == .active, ledger.members.contains(where: { $0.name == host.name && $0.wasStarted }) else { return }
         seen.differences += wanted.compactMap(difference)
-        let overriding = keeper.fileErrors.reporting(else: []) { try overridingUnits() }
+        let overriding = hostState.fileErrors.reporting(else: []) { try overridingUnits() }
         seen.differences += overriding.map { .init(kind: .file, what: "\($0) overrides the packaged unit") }
-        let problems = keeper.fileErrors.reporting(else: []) { try hosted.permissions.problems(wanted) }
+        let problems = hostState.fileErrors.reporting(else: []) { try hosted.permissions.problems(wanted) }
         seen.differences += problems.map { .init(kind: .file, what: $0) }
         let client = directories.configuration(cluster) + "/client"
         let isWhole = ["ca.crt", "client.crt", "client.key"].allSatisfy { FileSystem.isAccessible("\(client)/\($0)") }
@@ -104,7 +104,7 @@ package struct Drift: ClusterComponent {
 
     /// Keys that root copied back belong to root, and the server fails at its next start.
     private func unreadable(_ path: String) -> String? {
-        guard let owner = keeper.serverOwner else { return nil }
+        guard let owner = hostState.serverOwner else { return nil }
         do throws(SystemError) { if try FilePermissionCheck.hasAccess(owner, read: path) { return nil } } catch { return "\(error)" }
         return "the server cannot read the private key"
     }

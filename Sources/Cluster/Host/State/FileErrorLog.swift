@@ -39,6 +39,6 @@ package final class FileErrorLog {
         loggedAt = loggedAt.filter { now - $0.value < Self.repeatInterval }
         guard loggedAt[text] == nil else { return }
         loggedAt[text] = now
-        Output.error("covey agent: \(text)\n")
+        TerminalOutput.error("covey agent: \(text)\n")
     }
 }

@@ -7,7 +7,7 @@ import Glibc
 import Inventory
 import Linux
 
-package struct FilePermissionCheck: ClusterComponent {
+package struct FilePermissionCheck: HostedClusterComponent {
     let hosted: HostedCluster
 
     /// Of a data directory: segments of the log and snapshots are few. What is beyond was made by the same hand.
@@ -16,18 +16,18 @@ package struct FilePermissionCheck: ClusterComponent {
     /// What is wrong, a line each; nothing where everything belongs to one user.
     func problems(_ files: [RenderedFile]) throws -> [String] {
         // What runs under somebody else's unit has another user.
-        guard let owner = keeper.serverOwner, try hosted.adoptedUnit.name == nil else { return [] }
+        guard let owner = hostState.serverOwner, try hosted.adoptedUnit.name == nil else { return [] }
         let closed = try readable(files).first { try !Self.hasAccess(owner, read: $0.path, isDirectory: $0.isDirectory) }
         let foreign = try dataDirectories().compactMap { try firstForeignOwnedPath(owner, $0) }.first
         return [
-            closed.map { "the server cannot read \(keeper.displayPath($0.path))" },
-            foreign.map { "\(keeper.displayPath($0)) is not owned by the server's user" },
+            closed.map { "the server cannot read \(hostState.displayPath($0.path))" },
+            foreign.map { "\(hostState.displayPath($0)) is not owned by the server's user" },
         ].compactMap { $0 }
     }
 
     /// What was found is put right, and nothing else is touched.
     package func repair(_ files: [RenderedFile]) throws(GRPCStatus) -> [String] {
-        guard let owner = keeper.serverOwner else { return [] }
+        guard let owner = hostState.serverOwner else { return [] }
         var repaired: [String] = []
         let closed = try perform { try readable(files).filter { try !Self.hasAccess(owner, read: $0.path, isDirectory: $0.isDirectory) } }
         for place in closed {
@@ -37,7 +37,7 @@ package struct FilePermissionCheck: ClusterComponent {
         for directory in dataDirectories() {
             let foreign = try perform { try Self.pathsUnder(directory).filter { try Self.isForeign($0, owner.user) } }
             if foreign.isEmpty { continue }
-            for path in foreign { try keeper.chownToServer(path) }
+            for path in foreign { try hostState.chownToServer(path) }
             repaired.append(directory)
         }
         return repaired

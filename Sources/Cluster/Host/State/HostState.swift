@@ -50,9 +50,9 @@ package final class HostState {
     package var releases: ReleaseStore { ReleaseStore(directories.versions, BinarySandbox(backend)) }
 
     // These belong to the host and not to a cluster.
-    package var identity: AgentCertificateManager { AgentCertificateManager(keeper: self) }
-    package var peerAllowlist: PeerAllowlist { PeerAllowlist(keeper: self) }
-    package var checks: PreflightChecks { PreflightChecks(keeper: self) }
+    package var identity: AgentCertificateManager { AgentCertificateManager(hostState: self) }
+    package var peerAllowlist: PeerAgentAllowlist { PeerAgentAllowlist(hostState: self) }
+    package var checks: PreflightChecks { PreflightChecks(hostState: self) }
 
     // MARK: Clusters
 
@@ -83,7 +83,7 @@ package final class HostState {
 
     package func storedInventory(_ cluster: String) -> Inventory? { self.cluster(cluster).inventory }
     package func ledger(_ cluster: String) throws(GRPCStatus) -> Ledger? { try self.cluster(cluster).records.ledger() }
-    /// For display and monitoring: an unreadable record is reported and gives nil. Decisions use `ClusterRecords.lastOperation`.
+    /// For display and monitoring: an unreadable record is reported and gives nil. Decisions use `HostClusterRecords.lastOperation`.
     package func lastOperation(_ cluster: String) -> AgentPB.Operation? {
         fileErrors.reporting(else: nil) { try self.cluster(cluster).records.lastOperation() }
     }
@@ -174,15 +174,15 @@ extension AgentPaths {
 }
 
 /// Looks after something that concerns the whole host.
-protocol HostComponent {
-    var keeper: HostState { get }
+protocol HostStateComponent {
+    var hostState: HostState { get }
 }
 
-extension HostComponent {
-    var directories: AgentPaths { keeper.directories }
-    var host: HostRecord { keeper.host }
-    var backend: any ServiceBackend { keeper.backend }
-    var now: Int64 { keeper.now }
+extension HostStateComponent {
+    var directories: AgentPaths { hostState.directories }
+    var host: HostRecord { hostState.host }
+    var backend: any ServiceBackend { hostState.backend }
+    var now: Int64 { hostState.now }
 
-    func perform<Value, Failure: Error>(_ body: () throws(Failure) -> Value) throws(GRPCStatus) -> Value { try keeper.perform(body) }
+    func perform<Value, Failure: Error>(_ body: () throws(Failure) -> Value) throws(GRPCStatus) -> Value { try hostState.perform(body) }
 }

@@ -14,7 +14,7 @@ import Protobuf
 
 package final class HostedCluster {
     let name: String
-    package unowned let keeper: HostState
+    package unowned let hostState: HostState
 
     var journal: StepJournal?
     var auditLog: AuditLog?
@@ -22,11 +22,11 @@ package final class HostedCluster {
     var auditTail: (count: UInt64, records: [JSONValue])?
     /// The agent's attempts to renew certificates, and the host whose turn it is to get new ones from here.
     package var renewal = RenewalState()
-    var renewalQueue = RenewalThrottle()
+    var renewalThrottle = RenewalThrottle()
     /// The settings with which the running server was started, how often its unit was restarted, and what was reported about its
     /// host.
-    var running: RunningSettings?
-    var restartWatch = CrashLoopDetector()
+    var running: RunningServerSettings?
+    var crashLoopDetector = CrashLoopDetector()
     var loggedFindings: Set<String> = []
     /// The unit still differs from the files on disk although systemd was asked to read them again.
     var reloadHadNoEffect = false
@@ -35,14 +35,14 @@ package final class HostedCluster {
     /// The names of steps whose main part is running beside this thread.
     package var longSteps: Set<String> = []
 
-    init(_ name: String, _ keeper: HostState) {
+    init(_ name: String, _ hostState: HostState) {
         self.name = name
-        self.keeper = keeper
+        self.hostState = hostState
     }
 
     // MARK: Parts
 
-    package var records: ClusterRecords { ClusterRecords(hosted: self) }
+    package var records: HostClusterRecords { HostClusterRecords(hosted: self) }
     package var audit: AuditRecorder { AuditRecorder(hosted: self) }
     package var operationLock: OperationLock { OperationLock(hosted: self) }
     package var steps: StepRecorder { StepRecorder(hosted: self) }
@@ -51,37 +51,37 @@ package final class HostedCluster {
     package var intermediateIssuer: IntermediateIssuer { IntermediateIssuer(hosted: self) }
     package var revocations: RevocationStore { RevocationStore(hosted: self) }
     package var data: MemberDataGuard { MemberDataGuard(hosted: self) }
-    package var admission: BootstrapAdmission { BootstrapAdmission(hosted: self) }
+    package var admission: BootstrapAllowlistFile { BootstrapAllowlistFile(hosted: self) }
     package var files: MemberFiles { MemberFiles(hosted: self) }
     package var permissions: FilePermissionCheck { FilePermissionCheck(hosted: self) }
     package var drift: Drift { Drift(hosted: self) }
     package var server: ServerLifecycle { ServerLifecycle(hosted: self) }
     package var health: MemberHealthMonitor { MemberHealthMonitor(hosted: self) }
     package var adoptedUnit: AdoptedUnit { AdoptedUnit(hosted: self) }
-    package var memberRelease: MemberRelease { MemberRelease(hosted: self) }
+    package var memberRelease: MemberReleaseSelector { MemberReleaseSelector(hosted: self) }
 
     // MARK: Looking
 
     /// The inventory in effect here; nil before the first rendering.
     package var inventory: Inventory? {
-        let path = keeper.directories.inventory(name)
+        let path = hostState.directories.inventory(name)
         if let file = try? InventoryFile.read(path) { return file.inventory }
         // Report a file that exists but cannot be read.
-        keeper.fileErrors.reporting { _ = try FileSystem.readIfExists(path) }
+        hostState.fileErrors.reporting { _ = try FileSystem.readIfExists(path) }
         return nil
     }
 
     /// `wanted`: the inventory with which its files are compared; empty: the one in effect here.
     func observe(against wanted: String) throws(GRPCStatus) -> AgentPB.ObserveResponse {
-        let (paths, inventory) = (keeper.directories, inventory)
+        let (paths, inventory) = (hostState.directories, inventory)
         var seen = AgentPB.ObserveResponse()
-        seen.host = keeper.host.name
-        keeper.fileErrors.beginObservation()
+        seen.host = hostState.host.name
+        hostState.fileErrors.beginObservation()
         // Plans treat an empty ledger or identity as proof that there is none, so errors in reading them fail the observation. Other
         // errors become a finding. A missing ledger may have to be restored first; the steps report an invalid one.
-        if try !keeper.exists(paths.ledger(name)) { _ = try records.recoveredLedger() }
-        seen.ledger = try keeper.perform { try OptionalFile.text(paths.ledger(name)) }
-        seen.identity = try keeper.perform { try OptionalFile.text(keeper.identityFile(name, inventory)) }
+        if try !hostState.exists(paths.ledger(name)) { _ = try records.recoveredLedger() }
+        seen.ledger = try hostState.perform { try OptionalFile.text(paths.ledger(name)) }
+        seen.identity = try hostState.perform { try OptionalFile.text(hostState.identityFile(name, inventory)) }
         var directories = [paths.data(name, inventory)]
         // A bootstrap would use the directory in the operator's inventory, which is not in effect here yet. An invalid inventory is
         // refused by the steps.
@@ -90,23 +90,23 @@ package final class HostedCluster {
         }
         seen.hasData = directories.contains(where: MemberDataGuard.mayExist)
         if let usage = DiskSpace.usage(paths.data(name, inventory)) { (seen.diskFree, seen.diskSize) = (usage.free, usage.size) }
-        seen.engine = keeper.fileErrors.reporting(else: "") { try DataDirectoryFormat.engine(paths.data(name, inventory)) }
-        let unit = health.withLastError(try keeper.perform { () throws(SupervisorError) in try keeper.backend.state(name) })
+        seen.engine = hostState.fileErrors.reporting(else: "") { try DataDirectoryFormat.engine(paths.data(name, inventory)) }
+        let unit = health.withLastError(try hostState.perform { () throws(SupervisorError) in try hostState.backend.state(name) })
         seen.unit = unit
         seen.problems = health.findings(inventory, unit)
         seen.certificates = certificates.states(inventory)
-        var operation = keeper.lastOperation(name)
+        var operation = hostState.lastOperation(name)
         if let operationProgress, let open = operation, open.state == "open", open.id == operationProgress.operation {
             operation?.progress = operationProgress.json.text()
         }
         seen.epoch = operation?.epoch ?? 0
         seen.operation = operation
-        seen.pausedReason = keeper.fileErrors.reporting(else: "the pause file cannot be read") {
+        seen.pausedReason = hostState.fileErrors.reporting(else: "the pause file cannot be read") {
             try OptionalFile.text(paths.records(name) + "/paused")
         }
         seen.isPaused = !seen.pausedReason.isEmpty
         seen.inventoryDigest = inventory?.digest.hex ?? ""
-        seen.configurationDigest = keeper.fileErrors.reporting(else: "") {
+        seen.configurationDigest = hostState.fileErrors.reporting(else: "") {
             try OptionalFile.digest(paths.configuration(name) + "/server.yaml")
         }
         seen.wallClock = Int64(Clock.wall())
@@ -114,14 +114,14 @@ package final class HostedCluster {
         seen.inventoryGeneration = inventory?.generation ?? 0
         seen.discardedTokens = try records.discardedTokens()
         seen.hadLedger = !seen.discardedTokens.isEmpty
-        seen.intermediates = intermediateIssuer.caSet()
+        seen.intermediates = intermediateIssuer.intermediates()
         certificates.describe(&seen)
         audit.describe(&seen)
         memberRelease.describe(&seen)
-        keeper.identity.describe(&seen)
+        hostState.identity.describe(&seen)
         revocations.describe(&seen)
         drift.compare(wanted, &seen)
-        if let finding = keeper.fileErrors.finding(on: keeper.host.name) { seen.problems.append(finding.check) }
+        if let finding = hostState.fileErrors.finding(on: hostState.host.name) { seen.problems.append(finding.check) }
         return seen
     }
 
@@ -129,29 +129,29 @@ package final class HostedCluster {
     package func recover() {
         // A ledger that cannot be read does not stop a running server; the steps report what is wrong with it.
         guard let ledger = try? records.ledger(), ledger.state == .active,
-            !ledger.members.contains(where: { $0.name == keeper.host.name })
+            !ledger.members.contains(where: { $0.name == hostState.host.name })
         else { return }
         // Even if this cannot be recorded, the host is still not a member.
-        try? audit.add(step: "recover", phase: "intent", "\(keeper.host.name) is not a member: its server was stopped and masked")
-        do throws(SupervisorError) { try server.stopAndMask() } catch { Output.error("covey agent: \(name): \(error)\n") }
+        try? audit.add(step: "recover", phase: "intent", "\(hostState.host.name) is not a member: its server was stopped and masked")
+        do throws(SupervisorError) { try server.stopAndMask() } catch { TerminalOutput.error("covey agent: \(name): \(error)\n") }
     }
 }
 
 /// Looks after one side of a cluster on this host. A part has no state of its own.
-protocol ClusterComponent {
+protocol HostedClusterComponent {
     var hosted: HostedCluster { get }
 }
 
-extension ClusterComponent {
+extension HostedClusterComponent {
     var cluster: String { hosted.name }
-    var keeper: HostState { hosted.keeper }
-    var directories: AgentPaths { keeper.directories }
-    var host: HostRecord { keeper.host }
-    var backend: any ServiceBackend { keeper.backend }
-    var now: Int64 { keeper.now }
+    var hostState: HostState { hosted.hostState }
+    var directories: AgentPaths { hostState.directories }
+    var host: HostRecord { hostState.host }
+    var backend: any ServiceBackend { hostState.backend }
+    var now: Int64 { hostState.now }
 
     func emit(_ event: HostEvent) { event.emit(on: host.name, of: cluster) }
-    func perform<Value, Failure: Error>(_ body: () throws(Failure) -> Value) throws(GRPCStatus) -> Value { try keeper.perform(body) }
+    func perform<Value, Failure: Error>(_ body: () throws(Failure) -> Value) throws(GRPCStatus) -> Value { try hostState.perform(body) }
 }
 
 /// Reads a file that may be missing; it then counts as empty.

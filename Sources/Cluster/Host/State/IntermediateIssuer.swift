@@ -14,10 +14,10 @@ import Planner
 import Primitives
 import Protobuf
 
-package struct IntermediateIssuer: ClusterComponent {
+package struct IntermediateIssuer: HostedClusterComponent {
     let hosted: HostedCluster
 
-    func caSet() -> [AgentPB.CertificateState] {
+    func intermediates() -> [AgentPB.CertificateState] {
         IntermediateCAKind.allCases.compactMap { role in
             // An authority without its key, or one that cannot be read, is not held.
             guard let held = try? ca(role) else { return nil }
@@ -31,7 +31,7 @@ package struct IntermediateIssuer: ClusterComponent {
     }
 
     private func ca(_ role: IntermediateCAKind) throws(PKIError) -> CertificateAuthority {
-        let path = "\(directories.caSet(cluster))/\(role.rawValue)"
+        let path = "\(directories.intermediatesDirectory(cluster))/\(role.rawValue)"
         return try CertificateAuthority(
             certificate: try Certificate.load(path + ".crt")[0], key: try PrivateKey.load(path + ".key", mustBePrivate: true))
     }
@@ -65,7 +65,7 @@ package struct IntermediateIssuer: ClusterComponent {
                 .failedPrecondition, "\(host.name) is not configured to hold an intermediate \(kind.ca.rawValue) CA")
         }
         // First certificates disturb nobody; only renewals take turns.
-        if joiningInventory == nil, let other = hosted.renewalQueue.begin(request.host, now: now) {
+        if joiningInventory == nil, let other = hosted.renewalThrottle.begin(request.host, now: now) {
             throw GRPCStatus(AgentStatusCode.renewalInProgress, "hosts renew certificates one at a time, and \(other) is renewing now")
         }
         var response = AgentPB.IssueCertificatesResponse()
@@ -84,14 +84,16 @@ package struct IntermediateIssuer: ClusterComponent {
     func recordIssued(_ what: String, to request: AgentPB.IssueCertificatesRequest) throws(GRPCStatus) {
         try hosted.records.appendToJournal(
             .init(
-                operation: "issue", epoch: keeper.lastOperation(cluster)?.epoch ?? 0, step: "issue", phase: .done,
+                operation: "issue", epoch: hostState.lastOperation(cluster)?.epoch ?? 0, step: "issue", phase: .done,
                 evidence: "\(what) of \(request.host)"))
         HostEvent.certificatesIssued(what).emit(on: request.host, of: cluster)
     }
 
     /// The bundle that came with the authority, or the one that this host's member trusts; empty when there is neither.
     private func trustBundle(_ role: CARole) throws(GRPCStatus) -> [UInt8] {
-        for path in ["\(directories.caSet(cluster))/\(role.rawValue).bundle", "\(directories.tls(cluster))/\(role.bundle)"] {
+        for path in [
+            "\(directories.intermediatesDirectory(cluster))/\(role.rawValue).bundle", "\(directories.tls(cluster))/\(role.bundle)",
+        ] {
             if let bytes = try perform({ try FileSystem.readIfExists(path) }) { return bytes }
         }
         return []
@@ -113,7 +115,7 @@ package struct IntermediateIssuer: ClusterComponent {
         let now = now
         do throws(PKIError) {
             let ca = try ca(role)
-            let request = try SigningRequest(pem: pem)
+            let request = try CertificateSigningRequest(pem: pem)
             guard request.commonName == name else {
                 throw .malformedRequest(reason: "the CSR is for \"\(request.commonName)\", not for \(name)")
             }
@@ -126,7 +128,7 @@ package struct IntermediateIssuer: ClusterComponent {
             // Recorded before it is handed out, because a certificate that is not in the book could not be revoked.
             try IssuedCertificateIndex(directories.issued(cluster)).add([.init(leaf, by: role, owner: owner)], now: now)
             // The issuing authority's own certificate is added for those who do not trust the present root yet.
-            return leaf.pem + (try PKIFile.read("\(directories.caSet(cluster))/\(role.rawValue).crt"))
+            return leaf.pem + (try PKIFileSystem.read("\(directories.intermediatesDirectory(cluster))/\(role.rawValue).crt"))
         } catch {
             if case .file = error {
                 throw GRPCStatus(
@@ -149,7 +151,7 @@ package struct IntermediateIssuer: ClusterComponent {
         guard IntermediateCAKind.agent.issuerHosts(inventory).contains(host.name) else {
             throw GRPCStatus(.failedPrecondition, "\(host.name) is not configured to hold an intermediate agent CA")
         }
-        if let other = hosted.renewalQueue.begin(request.host, now: now) {
+        if let other = hosted.renewalThrottle.begin(request.host, now: now) {
             throw GRPCStatus(AgentStatusCode.renewalInProgress, "hosts renew certificates one at a time, and \(other) is renewing now")
         }
         let profile = AgentIdentity.profile(asking, request.cluster, now: now)
@@ -167,7 +169,7 @@ package struct IntermediateIssuer: ClusterComponent {
             let inventory = (try? InventoryFile.parse(Array(operation.inventory.utf8), "inventory"))?.inventory
             return inventory?.hosts.contains { $0.name == name } == true ? inventory : nil
         }
-        _ = keeper.hostInventory?.reloadIfChanged()
+        _ = hostState.hostInventory?.reloadIfChanged()
         guard let content = hosted.operationLock.localInventory(), content.isSame(as: operation.inventory),
             content.inventory.voters.contains(where: { $0.name == name })
         else { return nil }

@@ -18,7 +18,7 @@ package struct MemberCertificateState: Sendable {
     var certificate: Certificate?
     /// Why the certificate cannot be used; nil when it can.
     package var problem: String?
-    package var age: RenewalRules.Age
+    package var age: RenewalRules.CertificateAge
     /// Seconds since 1970.
     var due: Int64
     var begins: Int64
@@ -83,14 +83,14 @@ package struct PendingRenewal: Sendable, Equatable {
     }
 }
 
-package struct MemberCertificates: ClusterComponent {
+package struct MemberCertificates: HostedClusterComponent {
     let hosted: HostedCluster
 
     package func leaves(_ inventory: Inventory) -> [MemberCertificateState] {
         guard let me = inventory.hosts.first(where: { $0.name == host.name }) else { return [] }
         let rules = RenewalRules(inventory, host.name)
         let directory = directories.tls(cluster)
-        let revoked = Set(keeper.fileErrors.reporting(else: []) { try hosted.revocations.all() }.map(\.serial))
+        let revoked = Set(hostState.fileErrors.reporting(else: []) { try hosted.revocations.all() }.map(\.serial))
         var all = CertificateKind.inUse(inventory).map { kind in
             // A certificate that cannot be read counts as missing; `problem` says so.
             let chain = (try? Certificate.load("\(directory)/\(kind.rawValue).crt")) ?? []
@@ -215,8 +215,8 @@ package struct MemberCertificates: ClusterComponent {
             var requests: [AgentPB.SigningRequestFile] = []
             for kind in request.kinds where ExternalCertificate.directory(kind, request.inventory) == nil {
                 let key = try PrivateKey.generate()
-                try PKIFile.write(key.pem, to: "\(directory)/\(kind.rawValue).key", mode: 0o600)
-                let csr = try SigningRequest.create(key: key, commonName: host.name)
+                try PKIFileSystem.write(key.pem, to: "\(directory)/\(kind.rawValue).key", mode: 0o600)
+                let csr = try CertificateSigningRequest.create(key: key, commonName: host.name)
                 requests.append(AgentPB.SigningRequestFile(name: kind.rawValue, pem: csr.pem))
             }
             return requests
@@ -239,20 +239,20 @@ package struct MemberCertificates: ClusterComponent {
                 let isGiven = request.kinds.contains { $0.ca == role && ExternalCertificate.directory($0, request.inventory) != nil }
                 if isGiven { continue }
                 var bundle = trusted.first { "\($0.name).crt" == role.bundle }?.pem ?? []
-                if bundle.isEmpty { bundle = try PKIFile.read("\(current)/\(role.bundle)") }
-                try PKIFile.write(bundle, to: "\(next)/\(role.bundle)", mode: 0o644)
+                if bundle.isEmpty { bundle = try PKIFileSystem.read("\(current)/\(role.bundle)") }
+                try PKIFileSystem.write(bundle, to: "\(next)/\(role.bundle)", mode: 0o644)
             }
             for kind in CertificateKind.inUse(request.inventory) {
                 let name = kind.rawValue
                 guard request.kinds.contains(kind) else {
-                    try PKIFile.write(
-                        try PKIFile.read("\(current)/\(name).crt"), to: "\(next)/\(name).crt", mode: 0o644)
-                    try PKIFile.write(
-                        try PKIFile.read("\(current)/\(name).key"), to: "\(next)/\(name).key", mode: 0o600)
+                    try PKIFileSystem.write(
+                        try PKIFileSystem.read("\(current)/\(name).crt"), to: "\(next)/\(name).crt", mode: 0o644)
+                    try PKIFileSystem.write(
+                        try PKIFileSystem.read("\(current)/\(name).key"), to: "\(next)/\(name).key", mode: 0o600)
                     continue
                 }
                 let isGiven = ExternalCertificate.directory(kind, request.inventory) != nil
-                guard let pem = isGiven ? try PKIFile.read("\(next)/\(name).crt") : issued.first(where: { $0.name == name })?.pem
+                guard let pem = isGiven ? try PKIFileSystem.read("\(next)/\(name).crt") : issued.first(where: { $0.name == name })?.pem
                 else { throw PKIError.library(what: name, reason: "was not issued") }
                 let chain = try Certificate.chain(pem: pem, source: name)
                 let trusted = try Certificate.load("\(next)/\(kind.ca.bundle)")
@@ -260,7 +260,7 @@ package struct MemberCertificates: ClusterComponent {
                 if let problem = kind.problem(chain, key, trusted: trusted, me, request.inventory, now: now) {
                     throw PKIError.library(what: "the new certificate \(name)", reason: problem)
                 }
-                try PKIFile.write(pem, to: "\(next)/\(name).crt", mode: 0o644)
+                try PKIFileSystem.write(pem, to: "\(next)/\(name).crt", mode: 0o644)
                 serials[name] = Hexadecimal.encode(chain[0].serial)
             }
         }
@@ -274,14 +274,14 @@ package struct MemberCertificates: ClusterComponent {
         }
         try perform { () throws(SystemError) in try FileSystem.syncParent(of: directories.pendingRenewalFile(request.cluster)) }
         try hosted.generations.activate(new, from: next)
-        keeper.crashPoint("renewal/switched")
+        hostState.crashPoint("renewal/switched")
         return proof
     }
 
     /// A switch that has not been proven yet.
     package func pendingRenewal() -> PendingRenewal? {
         let path = directories.pendingRenewalFile(cluster)
-        return keeper.fileErrors.reporting(else: nil) {
+        return hostState.fileErrors.reporting(else: nil) {
             guard let bytes = try FileSystem.readIfExists(path) else { return nil }
             guard let json = try? JSONValue(parsing: bytes), let proof = PendingRenewal(json),
                 try FileSystem.linkTarget(directories.tls(cluster)) == proof.new
@@ -298,13 +298,13 @@ package struct MemberCertificates: ClusterComponent {
     package func endRenewal(_ proof: PendingRenewal, _ evidence: String, failure: String?) throws(GRPCStatus) {
         let link = directories.tls(proof.cluster)
         if let failure {
-            let isBack = !proof.old.isEmpty && keeper.linkTarget(link) == proof.new
-            if isBack { try keeper.pointLink(link, to: proof.old) }
-            keeper.fileErrors.reporting { try FileSystem.remove(directories.pendingRenewalFile(proof.cluster)) }
+            let isBack = !proof.old.isEmpty && hostState.linkTarget(link) == proof.new
+            if isBack { try hostState.pointLink(link, to: proof.old) }
+            hostState.fileErrors.reporting { try FileSystem.remove(directories.pendingRenewalFile(proof.cluster)) }
             throw GRPCStatus(
                 .failedPrecondition, failure + (isBack ? "; the previous certificates were restored" : ""))
         }
-        keeper.fileErrors.reporting { try FileSystem.remove(directories.pendingRenewalFile(proof.cluster)) }
+        hostState.fileErrors.reporting { try FileSystem.remove(directories.pendingRenewalFile(proof.cluster)) }
         hosted.renewal.failure = nil
         try recordRenewal(.done, evidence)
         emit(.certificatesRenewed(evidence))
@@ -328,7 +328,7 @@ package struct MemberCertificates: ClusterComponent {
     ) throws(GRPCStatus) {
         try hosted.records.appendToJournal(
             .init(
-                operation: "renewal", epoch: keeper.lastOperation(cluster)?.epoch ?? 0, step: "renewal", phase: phase,
+                operation: "renewal", epoch: hostState.lastOperation(cluster)?.epoch ?? 0, step: "renewal", phase: phase,
                 evidence: evidence))
     }
 

@@ -11,24 +11,24 @@ import Operations
 import Planner
 import Primitives
 
-package struct MemberDataGuard: ClusterComponent {
+package struct MemberDataGuard: HostedClusterComponent {
     let hosted: HostedCluster
 
     /// False only when the directory is known to hold no member data. A directory that cannot be read may hold some.
     static func mayExist(in dataDirectory: String) -> Bool { FileSystem.mayExist(dataDirectory + "/member") }
 
     /// The member that wrote the data, according to its log. Nil when there is no valid log.
-    func storedOwner() throws(SystemError) -> LogIdentity? {
+    func storedOwner() throws(SystemError) -> WALMemberIdentity? {
         let inventory = hosted.inventory
         let directory = inventory?.walDirectory.map { directories.root + $0 } ?? directories.data(cluster, inventory) + "/member/wal"
-        return try LogIdentity(log: directory)
+        return try WALMemberIdentity(log: directory)
     }
 
     /// Why the data is not that of the member in the ledger; nil when it is, or when either of them does not say.
     func ownershipMismatch(_ ledger: Ledger) throws(SystemError) -> String? {
         guard let me = ledger.members.first(where: { $0.name == host.name }), let owner = try storedOwner(),
             let cluster = UInt64(ledger.clusterID, radix: 16), let member = UInt64(me.id, radix: 16),
-            owner != LogIdentity(member: MemberID(member), cluster: ClusterID(cluster))
+            owner != WALMemberIdentity(member: MemberID(member), cluster: ClusterID(cluster))
         else { return nil }
         let other = ledger.members.first { UInt64($0.id, radix: 16) == owner.member.rawValue }
         return "the data on \(host.name) belongs to \(owner)\(other.map { " (\($0.name), \($0.peerURL))" } ?? ""); \(host.name) is "
@@ -46,8 +46,8 @@ package struct MemberDataGuard: ClusterComponent {
         }
         if let foreign = try perform({ try ownershipMismatch(ledger) }) { throw refused(foreign) }
         let inventory = hosted.inventory
-        let path = keeper.identityFile(cluster, inventory)
-        let hasData = try keeper.exists(directories.data(cluster, inventory) + "/member")
+        let path = hostState.identityFile(cluster, inventory)
+        let hasData = try hostState.exists(directories.data(cluster, inventory) + "/member")
         let token = try perform { try MemberIdentityFile.token(path) }
         if hasData, token != ledger.token, try !isOwn(ledger, me) {
             throw refused(
@@ -62,7 +62,7 @@ package struct MemberDataGuard: ClusterComponent {
         }
         if token != ledger.token {
             try perform { () throws(PKIError) in
-                if let slash = path.lastIndex(of: "/") { try PKIFile.makeDirectories(String(path[..<slash]), mode: 0o755) }
+                if let slash = path.lastIndex(of: "/") { try PKIFileSystem.makeDirectories(String(path[..<slash]), mode: 0o755) }
                 try MemberIdentityFile.write(path, cluster, host.name, token: ledger.token)
             }
         }

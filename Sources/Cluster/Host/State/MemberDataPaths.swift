@@ -27,7 +27,7 @@ package struct MemberDataPaths: Sendable {
     /// Upstream's server runs on it.
     private var isEtcdFormat: Bool
     private var ackWatermarkFile: String
-    private var tool: DataToolRunner
+    private var tool: OfflineToolRunner
 
     package init(_ cluster: String, _ host: HostState) throws(GRPCStatus) {
         try host.checkName(cluster)
@@ -41,8 +41,9 @@ package struct MemberDataPaths: Sendable {
         wal = inventory?.walDirectory.map { directories.root + $0 }
         isEtcdFormat = inventory?.engine.binary != nil
         ackWatermarkFile =
-            isUnit ? directories.root + HostFiles.ackWatermarkFile(cluster) : directories.ackWatermarkDirectory(cluster) + "/watermark"
-        tool = DataToolRunner(binary: binary, isUnit: isUnit)
+            isUnit
+            ? directories.root + HostFileRenderer.ackWatermarkFile(cluster) : directories.ackWatermarkDirectory(cluster) + "/watermark"
+        tool = OfflineToolRunner(binary: binary, isUnit: isUnit)
     }
 
     package var member: String { data + "/member" }
@@ -71,7 +72,7 @@ package struct MemberDataPaths: Sendable {
     }
 
     /// Creates the new data. Returns the error, or nil when it worked.
-    package func stage(_ spec: RebuildSpec) -> String? {
+    package func stage(_ spec: ClusterRebuildSpec) -> String? {
         var source = data
         if let backup = spec.backup {
             source = received(backup.sha256)
@@ -125,27 +126,27 @@ extension MemberDataPaths {
     }
 }
 
-extension RebuildSpec {
-    package var identity: LogIdentity { LogIdentity(member: member, cluster: cluster) }
+extension ClusterRebuildSpec {
+    package var identity: WALMemberIdentity { WALMemberIdentity(member: member, cluster: cluster) }
 }
 
 extension MemberDataPaths {
     /// The new data is the member's.
-    package func isActivated(_ spec: RebuildSpec) throws(SystemError) -> Bool {
+    package func isActivated(_ spec: ClusterRebuildSpec) throws(SystemError) -> Bool {
         guard try FileSystem.exists(member) else { return false }
-        return try LogIdentity(log: log) == spec.identity
+        return try WALMemberIdentity(log: log) == spec.identity
     }
 
     /// The new data has been made, and waits.
-    package func isStaged(_ spec: RebuildSpec) throws(SystemError) -> Bool {
+    package func isStaged(_ spec: ClusterRebuildSpec) throws(SystemError) -> Bool {
         guard try FileSystem.exists(stagedMember) else { return false }
-        return try LogIdentity(log: stagedLog ?? stagedMember + "/wal") == spec.identity
+        return try WALMemberIdentity(log: stagedLog ?? stagedMember + "/wal") == spec.identity
     }
 
     /// The new data is in place, but its log, which is elsewhere, still waits: a crash came between the two.
-    package func isPartlyActivated(_ spec: RebuildSpec) throws(SystemError) -> Bool {
+    package func isPartlyActivated(_ spec: ClusterRebuildSpec) throws(SystemError) -> Bool {
         guard let stagedLog, try !FileSystem.exists(stagedMember), try FileSystem.exists(member) else { return false }
-        return try LogIdentity(log: stagedLog) == spec.identity
+        return try WALMemberIdentity(log: stagedLog) == spec.identity
     }
 }
 

@@ -11,7 +11,7 @@ import Operations
 import Planner
 import YAML
 
-package struct MemberFiles: ClusterComponent {
+package struct MemberFiles: HostedClusterComponent {
     let hosted: HostedCluster
 
     package func makeDirectory() throws(GRPCStatus) {
@@ -34,7 +34,7 @@ package struct MemberFiles: ClusterComponent {
         let own = try perform { () throws(LocalOverride.Refusal) in try localSettings() }
         let names = try upstreamNames(inventory, forNextStart: forNextStart)
         if backend.name == "systemd" {
-            return HostFiles.all(
+            return HostFileRenderer.all(
                 inventory, me, identity(ledger), binary: unitBinaryPath(),
                 admission: hosted.admission.file(inventory, directories.admission),
                 hasRevocations: true, own: own, names: names
@@ -47,7 +47,7 @@ package struct MemberFiles: ClusterComponent {
             ackWatermark: directories.ackWatermarkDirectory(inventory.name) + "/watermark",
             accessLog: directories.ackWatermarkDirectory(inventory.name) + "/access.log")
         var settings = ServerSettings(inventory, me, identity(ledger), places, names: names)
-        settings.own = own
+        settings.localOverrides = own
         return [
             RenderedFile(path: directories.configuration(inventory.name) + "/server.yaml", text: settings.configurationFile)
         ]
@@ -65,9 +65,9 @@ package struct MemberFiles: ClusterComponent {
 
     /// Empty when the program does not say it.
     private func nextVersion(_ inventory: Inventory) throws(GRPCStatus) -> String {
-        let release = try perform { try hosted.memberRelease.activeRelease().flatMap { try keeper.releases.release($0)?.manifest } }
+        let release = try perform { try hosted.memberRelease.activeRelease().flatMap { try hostState.releases.release($0)?.manifest } }
         if let release, release.engine == "etcd" { return release.version }
-        return inventory.installedBinary.map(keeper.checks.engineVersion) ?? ""
+        return inventory.installedBinary.map(hostState.checks.engineVersion) ?? ""
     }
 
     package func writeIfChanged(_ file: RenderedFile) throws(GRPCStatus) -> Bool {
@@ -88,11 +88,11 @@ package struct MemberFiles: ClusterComponent {
         let isOwn = inventory.dataDirectory != "/var/lib/covey/\(inventory.name)" || backend.name == "processes"
         let watermarkDirectories = backend.name == "processes" ? [directories.ackWatermarkDirectory(inventory.name)] : []
         let all = (isOwn ? [data] : []) + watermarkDirectories + (inventory.walDirectory.map { [directories.root + $0] } ?? [])
-        for directory in all where try !keeper.exists(directory) {
+        for directory in all where try !hostState.exists(directory) {
             try perform { () throws(SystemError) in try FileSystem.makeDirectories(directory, mode: 0o755) }
             try perform { try FileSystem.setMode(directory, 0o700) }
-            try keeper.chownToServer(directory)
-            try MemberDataPaths.makeParentTraversable(to: directory, keeper)
+            try hostState.chownToServer(directory)
+            try MemberDataPaths.makeParentTraversable(to: directory, hostState)
         }
     }
 
@@ -135,7 +135,7 @@ package struct MemberFiles: ClusterComponent {
     /// A file that the server would refuse is not written, because the member would be gone after its next start.
     package func checkSettings(_ inventory: Inventory, _ files: [RenderedFile]) throws(GRPCStatus) {
         guard inventory.engine.binary == nil, let file = files.first(where: { $0.path.hasSuffix("/server.yaml") }),
-            let reason = keeper.validateConfiguration(Array(file.text.utf8))
+            let reason = hostState.validateConfiguration(Array(file.text.utf8))
         else { return }
         throw GRPCStatus(
             .failedPrecondition,
@@ -144,7 +144,7 @@ package struct MemberFiles: ClusterComponent {
     }
 
     /// The files of this host, according to the inventory in effect.
-    package func wantedFiles(forNextStart: Bool = false) throws(GRPCStatus) -> [RenderedFile] {
+    package func desiredFiles(forNextStart: Bool = false) throws(GRPCStatus) -> [RenderedFile] {
         guard let inventory = hosted.inventory, let ledger = try hosted.records.ledger(),
             let me = inventory.hosts.first(where: { $0.name == host.name })
         else { return [] }
@@ -155,13 +155,13 @@ package struct MemberFiles: ClusterComponent {
     /// settings. Before the first rendering there are no files.
     package func renderForRelease() throws(GRPCStatus) {
         if hosted.inventory?.engine.binary != nil {
-            let files = try wantedFiles(forNextStart: true)
+            let files = try desiredFiles(forNextStart: true)
             hosted.server.recordRunningSettings(try perform { () throws(SupervisorError) in try backend.state(cluster) }, files)
             for file in files where file.path.hasSuffix("/server.yaml") && FileSystem.mayExist(file.path) { _ = try writeIfChanged(file) }
         }
         guard backend.name == "systemd", let inventory = hosted.inventory else { return }
-        let file = HostFiles.dropIn(inventory, binary: unitBinaryPath())
-        guard try keeper.exists(directories.root + file.path) else { return }
+        let file = HostFileRenderer.dropIn(inventory, binary: unitBinaryPath())
+        guard try hostState.exists(directories.root + file.path) else { return }
         if try writeIfChanged(RenderedFile(path: directories.root + file.path, text: file.text)) {
             try perform { () throws(SupervisorError) in try backend.reload() }
         }
@@ -169,6 +169,6 @@ package struct MemberFiles: ClusterComponent {
 
     /// The link for the unit, if it exists.
     func unitBinaryPath() -> String? {
-        keeper.linkTarget(directories.binaryLink(cluster)).isEmpty ? nil : "/etc/covey/\(cluster)/program"
+        hostState.linkTarget(directories.binaryLink(cluster)).isEmpty ? nil : "/etc/covey/\(cluster)/program"
     }
 }

@@ -13,20 +13,20 @@ import Operations
 import Planner
 import Protobuf
 
-package struct OperationLock: ClusterComponent {
+package struct OperationLock: HostedClusterComponent {
     package let hosted: HostedCluster
 
     /// The inventory file on this host, if it is about this cluster.
     func localInventory() -> InventoryWatcher.Content? {
-        guard let content = keeper.hostInventory?.content, content.inventory.name == cluster else { return nil }
+        guard let content = hostState.hostInventory?.content, content.inventory.name == cluster else { return nil }
         return content
     }
 
     func fileState() -> AgentPB.InventoryFileState? {
-        guard let file = keeper.hostInventory else { return nil }
+        guard let file = hostState.hostInventory else { return nil }
         var state = AgentPB.InventoryFileState(
-            path: file.path, message: keeper.reconcileStatus.message, needsOperator: keeper.reconcileStatus.needsOperator,
-            isCoordinating: keeper.reconcileStatus.isCoordinating, isSettled: keeper.reconcileStatus.isSettled)
+            path: file.path, message: hostState.reconcileStatus.message, needsOperator: hostState.reconcileStatus.needsOperator,
+            isCoordinating: hostState.reconcileStatus.isCoordinating, isSettled: hostState.reconcileStatus.isSettled)
         switch file.state {
         case .none: return nil
         case .broken(let lines): state.problem = lines.joined(separator: "; ")
@@ -43,13 +43,16 @@ package struct OperationLock: ClusterComponent {
 
     /// The inventory file that both hosts must have. It is read now, not when the operation began.
     private func requireMatchingInventory(_ caller: String, _ text: String) throws(GRPCStatus) -> InventoryWatcher.Content {
-        _ = keeper.hostInventory?.reloadIfChanged()
-        guard let content = localInventory() else { throw keeper.denied("this host has no usable inventory file for cluster \(cluster)") }
-        let hosts = content.inventory.hosts
-        guard hosts.contains(where: { ReconcileOperation.name($0.name) == caller }), hosts.contains(where: { $0.name == host.name }) else {
-            throw keeper.denied("the inventory file does not list both \(caller) and this host")
+        _ = hostState.hostInventory?.reloadIfChanged()
+        guard let content = localInventory() else {
+            throw hostState.denied("this host has no usable inventory file for cluster \(cluster)")
         }
-        guard content.isSame(as: text) else { throw keeper.denied("this host's inventory file differs from the operation's inventory") }
+        let hosts = content.inventory.hosts
+        guard hosts.contains(where: { ReconcileOperationNames.name($0.name) == caller }), hosts.contains(where: { $0.name == host.name })
+        else {
+            throw hostState.denied("the inventory file does not list both \(caller) and this host")
+        }
+        guard content.isSame(as: text) else { throw hostState.denied("this host's inventory file differs from the operation's inventory") }
         return content
     }
 
@@ -59,7 +62,7 @@ package struct OperationLock: ClusterComponent {
         let operation = try hosted.records.lastOperation()
         do throws(GRPCStatus) {
             guard let operation, operation.isOwnedByAgent, operation.owner == caller else {
-                throw keeper.denied("\(caller) may not run steps of an operation that it does not own")
+                throw hostState.denied("\(caller) may not run steps of an operation that it does not own")
             }
             return try requireMatchingInventory(caller, operation.inventory)
         } catch {
@@ -70,8 +73,8 @@ package struct OperationLock: ClusterComponent {
 
     func acquire(_ request: AgentPB.AcquireLockRequest, by caller: String) throws(GRPCStatus) -> AgentPB.AcquireLockResponse {
         if HostState.isOperator(caller) { return try acquire(request) }
-        guard let wanted = request.operation, wanted.kind == ReconcileOperation.kind, wanted.owner == caller, wanted.arguments.isEmpty
-        else { throw keeper.denied("\(caller) may lock a cluster only to reconcile it, and may not override safety checks") }
+        guard let wanted = request.operation, wanted.kind == ReconcileOperationNames.kind, wanted.owner == caller, wanted.arguments.isEmpty
+        else { throw hostState.denied("\(caller) may lock a cluster only to reconcile it, and may not override safety checks") }
         _ = try requireMatchingInventory(caller, wanted.inventory)
         if let held = try hosted.records.lastOperation(), held.state == "open" {
             guard held.isOwnedByAgent else {
@@ -143,7 +146,7 @@ package struct OperationLock: ClusterComponent {
         try checkFencingToken(header)
         guard var operation = try hosted.records.lastOperation() else { return AgentPB.StepResponse() }
         guard HostState.isOperator(caller) || operation.isOwnedByAgent && operation.owner == caller else {
-            throw keeper.denied("\(caller) may only end its own operations")
+            throw hostState.denied("\(caller) may only end its own operations")
         }
         guard request.state == "done" || request.state == "aborted" || request.state == "failed" else {
             throw GRPCStatus(.invalidArgument, "the final state of an operation must be done, aborted or failed")

@@ -12,23 +12,23 @@ import Operations
 import Planner
 import Protobuf
 
-package struct PreflightChecks: HostComponent {
-    unowned let keeper: HostState
+package struct PreflightChecks: HostStateComponent {
+    unowned let hostState: HostState
 
     func describe(_ request: AgentPB.DescribeRequest) throws(GRPCStatus) -> AgentPB.DescribeResponse {
         var response = AgentPB.DescribeResponse(
             host: host.name, version: ReleaseVersion.covey, machineId: firstLine("/etc/machine-id"), kernel: kernel,
             supervisor: backend.name, wallClock: Int64(Clock.wall()))
         if !request.binary.isEmpty { response.engineVersion = engineVersion(request.binary) }
-        response.binaryDigest = keeper.packageDigest.of(keeper.packagedBinary)
+        response.binaryDigest = hostState.packageDigest.of(hostState.packagedBinary)
         response.isClockSynchronized = isClockSynchronized
         guard !request.cluster.isEmpty else { return response }
-        try keeper.checkName(request.cluster)
+        try hostState.checkName(request.cluster)
         let parent = parentOfData(request)
         var checks = [clock, swap, diskSpace(parent), fileSystem(parent)]
-        if let ledger = try keeper.cluster(request.cluster).records.ledger() {
+        if let ledger = try hostState.cluster(request.cluster).records.ledger() {
             do throws(SystemError) {
-                let foreign = try keeper.cluster(request.cluster).data.ownershipMismatch(ledger)
+                let foreign = try hostState.cluster(request.cluster).data.ownershipMismatch(ledger)
                 checks.append(
                     check(
                         "data.owner", foreign == nil ? .pass : .fail, foreign ?? "the data belongs to this member",
@@ -104,7 +104,7 @@ package struct PreflightChecks: HostComponent {
     private func diskSpace(_ path: String) -> AgentPB.Check {
         let free: UInt64
         do throws(SystemError) { free = try FileSystem.volume(of: path).freeBytes } catch { return check("disk.space", .fail, "\(error)") }
-        let text = "\(ByteSize.format(free)) free in \(path)"
+        let text = "\(ByteSizeFormatter.format(free)) free in \(path)"
         return check(
             "disk.space", free < 256 << 20 ? .fail : free < 4 << 30 ? .warn : .pass, text,
             "free some space or use another disk")
@@ -128,7 +128,7 @@ package struct PreflightChecks: HostComponent {
     private func emptyDataCheck(_ path: String, _ cluster: String, isInUse: Bool) -> AgentPB.Check {
         guard FileSystem.mayExist(path + "/member") else { return check("data.empty", .pass, path) }
         let owner: String
-        do throws(SystemError) { owner = try keeper.cluster(cluster).data.storedOwner().map { "the data of \($0)" } ?? "data" } catch {
+        do throws(SystemError) { owner = try hostState.cluster(cluster).data.storedOwner().map { "the data of \($0)" } ?? "data" } catch {
             return check("data.empty", .fail, "\(error)")
         }
         if isInUse {
@@ -233,6 +233,6 @@ package struct PreflightChecks: HostComponent {
 
     /// For example `3.5.1`; empty when the program does not run or is not an etcd of these versions.
     func engineVersion(_ binary: String) -> String {
-        EtcdUpgradeCheck.version(saying: BinarySandbox(backend).firstLine(binary) ?? "")
+        EtcdUpgradeCheck.version(fromVersionLine: BinarySandbox(backend).firstLine(binary) ?? "")
     }
 }

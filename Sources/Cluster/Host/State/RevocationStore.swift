@@ -19,7 +19,7 @@ extension AgentPaths {
     package var revokedIdentities: String { identity + "/revoked.crl" }
     package func revoked(_ cluster: String) -> String { records(cluster) + "/revoked" }
     /// The certificates issued by hosts that hold an authority.
-    func issued(_ cluster: String) -> String { caSet(cluster) + "/issued" }
+    func issued(_ cluster: String) -> String { intermediatesDirectory(cluster) + "/issued" }
     func revokedList(_ cluster: String, _ role: CARole) -> String {
         configuration(cluster) + "/" + (role == .client ? CertificateFiles.revokedClients : CertificateFiles.revokedPeers)
     }
@@ -33,11 +33,11 @@ enum RevocationFile {
         if let there = try? RevocationList.load(path), there.count == bytes.count, bytes.allSatisfy(there.contains) { return }
         let signer = try CertificateAuthority.create(name: "revoked here", now: now, validitySeconds: 10 * year)
         let list = try signer.revoke(bytes, number: UInt64(clamping: now), now: now, validitySeconds: 10 * year)
-        try PKIFile.write(list.pem, to: path, mode: 0o644)
+        try PKIFileSystem.write(list.pem, to: path, mode: 0o644)
     }
 }
 
-package struct RevocationStore: ClusterComponent {
+package struct RevocationStore: HostedClusterComponent {
     let hosted: HostedCluster
 
     package func all() throws(PKIError) -> [AgentPB.IssuedCertificate] {
@@ -54,12 +54,12 @@ package struct RevocationStore: ClusterComponent {
                 try RevocationFile.write(serials, to: directories.revokedList(cluster, role), now: now)
             }
         }
-        try perform { () throws(PKIError) in try keeper.identity.writeRevoked() }
+        try perform { () throws(PKIError) in try hostState.identity.writeRevoked() }
     }
 
     func describe(_ seen: inout AgentPB.ObserveResponse) {
-        seen.revoked = keeper.fileErrors.reporting(else: []) { try all() }
-        seen.issued = keeper.fileErrors.reporting(else: []) { try IssuedCertificateIndex(directories.issued(cluster)).all(now: now) }
+        seen.revoked = hostState.fileErrors.reporting(else: []) { try all() }
+        seen.issued = hostState.fileErrors.reporting(else: []) { try IssuedCertificateIndex(directories.issued(cluster)).all(now: now) }
         func trusted(_ role: CARole) -> [String] {
             // A host without a member has no authorities for members.
             ((try? Certificate.load("\(directories.tls(cluster))/\(role.bundle)")) ?? []).map { Hexadecimal.encode($0.fingerprint) }

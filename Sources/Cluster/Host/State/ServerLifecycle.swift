@@ -9,7 +9,7 @@ import Operations
 import Protobuf
 
 /// A server process and the settings it was started with.
-package struct RunningSettings: Sendable, Equatable {
+package struct RunningServerSettings: Sendable, Equatable {
     var process: String
     var settings: [String]
 
@@ -27,7 +27,7 @@ package struct RunningSettings: Sendable, Equatable {
     }
 }
 
-package struct ServerLifecycle: ClusterComponent {
+package struct ServerLifecycle: HostedClusterComponent {
     let hosted: HostedCluster
 
     private func record() -> String { directories.records(cluster) + "/running-settings" }
@@ -58,18 +58,18 @@ package struct ServerLifecycle: ClusterComponent {
 
     /// Called at each look, and before files are written. `files`: those of the member, wherever they come from.
     @discardableResult
-    package func recordRunningSettings(_ unit: AgentPB.UnitState, _ files: [RenderedFile]) -> RunningSettings? {
+    package func recordRunningSettings(_ unit: AgentPB.UnitState, _ files: [RenderedFile]) -> RunningServerSettings? {
         guard unit.mainProcess > 0 else { return nil }
         let process = "\(boot) \(unit.mainProcess)"
         if let known = hosted.running, known.process == process { return known }
         // A record that cannot be read is reported, and then replaced.
-        let bytes = keeper.fileErrors.reporting(else: nil) { try FileSystem.readIfExists(record()) }
-        if let known = bytes.flatMap({ RunningSettings(String(decoding: $0, as: UTF8.self)) }), known.process == process {
+        let bytes = hostState.fileErrors.reporting(else: nil) { try FileSystem.readIfExists(record()) }
+        if let known = bytes.flatMap({ RunningServerSettings(String(decoding: $0, as: UTF8.self)) }), known.process == process {
             hosted.running = known
             return known
         }
-        guard let there = keeper.fileErrors.reporting(else: nil, { try settings(files) }) else { return nil }
-        let found = RunningSettings(process: process, settings: there)
+        guard let there = hostState.fileErrors.reporting(else: nil, { try settings(files) }) else { return nil }
+        let found = RunningServerSettings(process: process, settings: there)
         hosted.running = found
         // On a full disk it is at least remembered while this agent runs.
         bestEffort { try FileSystem.write(Array(found.text.utf8), to: record(), mode: 0o600) }
@@ -96,7 +96,7 @@ package struct ServerLifecycle: ClusterComponent {
             emit(.unitsReloaded(by: backend.name))
         } catch {
             // Checked again before anything is started, which is when it matters and is reported.
-            Output.error("covey agent: \(cluster): \(error)\n")
+            TerminalOutput.error("covey agent: \(cluster): \(error)\n")
         }
     }
 

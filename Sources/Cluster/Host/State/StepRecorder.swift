@@ -4,16 +4,16 @@ import GRPC
 import Inventory
 import Protobuf
 
-package struct StepRecorder: ClusterComponent {
+package struct StepRecorder: HostedClusterComponent {
     let hosted: HostedCluster
 
     package func began(_ header: AgentPB.StepHeader, _ name: String) throws(GRPCStatus) {
         try hosted.records.appendToJournal(.init(operation: header.operation, epoch: header.epoch, step: name, phase: .intent))
-        keeper.crashPoint(name + "/intent")
+        hostState.crashPoint(name + "/intent")
     }
 
     package func done(_ header: AgentPB.StepHeader, _ name: String, _ evidence: String) throws(GRPCStatus) {
-        keeper.crashPoint(name + "/acted")
+        hostState.crashPoint(name + "/acted")
         try hosted.records.appendToJournal(
             .init(operation: header.operation, epoch: header.epoch, step: name, phase: .done, evidence: evidence))
         emit(.stepDone(header, name, evidence: evidence))

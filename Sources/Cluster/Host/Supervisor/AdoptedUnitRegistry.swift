@@ -28,7 +28,7 @@ package struct AdoptedUnitRegistry: Sendable {
     func setFenced(_ unit: String, _ cluster: String, _ on: Bool) throws(PKIError) {
         let path = fence(unit)
         guard on else {
-            try PKIFile.remove(path)
+            try PKIFileSystem.remove(path)
             // Only when it is empty: others may have drop-ins of their own.
             bestEffort { try FileSystem.removeEmptyDirectory(FileSystem.parent(of: path)) }
             return
@@ -40,7 +40,7 @@ package struct AdoptedUnitRegistry: Sendable {
             ConditionPathExists=/etc/covey/\(cluster)/\(unit).may-start
 
             """
-        try PKIFile.makeDirectories(String(path[..<(path.lastIndex(of: "/") ?? path.endIndex)]), mode: 0o755)
-        try PKIFile.write(Array(text.utf8), to: path, mode: 0o644)
+        try PKIFileSystem.makeDirectories(String(path[..<(path.lastIndex(of: "/") ?? path.endIndex)]), mode: 0o755)
+        try PKIFileSystem.write(Array(text.utf8), to: path, mode: 0o644)
     }
 }

@@ -189,7 +189,7 @@ package final class ProcessBackend: ServiceBackend {
         do throws(SystemError) { release = try FileSystem.linkTarget(directories.binaryLink(cluster)) } catch {
             // Starting the packaged binary instead could be a downgrade.
             services[cluster]?.startAt = Clock.monotonic() + 10_000_000_000
-            return Output.error("covey agent: cannot start the server of \(cluster): \(error)\n")
+            return TerminalOutput.error("covey agent: cannot start the server of \(cluster): \(error)\n")
         }
         let isOurs = inventory?.engine.binary == nil
         let words = MemberProcess.commandLine(
@@ -201,7 +201,7 @@ package final class ProcessBackend: ServiceBackend {
             services[cluster]?.startedAt = Clock.monotonic()
         } catch {
             services[cluster]?.startAt = Clock.monotonic() + 1_000_000_000
-            Output.error("covey agent: \(error)\n")
+            TerminalOutput.error("covey agent: \(error)\n")
         }
     }
 }

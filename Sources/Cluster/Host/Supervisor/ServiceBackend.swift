@@ -48,7 +48,7 @@ extension ServiceBackend {
 
 package final class SystemdBackend: ServiceBackend {
     package let name = "systemd"
-    private var bus: SystemBus?
+    private var bus: SystemdDBusClient?
 
     private let foreign: AdoptedUnitRegistry
 
@@ -61,11 +61,11 @@ package final class SystemdBackend: ServiceBackend {
     private func unit(_ cluster: String) throws(SupervisorError) -> String { try adoptedUnit(cluster) ?? "covey-server@\(cluster).service" }
 
     /// A broken connection (the bus was restarted) is opened again once.
-    private func withBus<Value>(_ body: (SystemBus) throws(BusError) -> Value) throws(SupervisorError) -> Value {
+    private func withBus<Value>(_ body: (SystemdDBusClient) throws(DBusError) -> Value) throws(SupervisorError) -> Value {
         for isLast in [false, true] {
-            do throws(BusError) {
-                let bus: SystemBus
-                if let open = self.bus { bus = open } else { bus = try SystemBus() }
+            do throws(DBusError) {
+                let bus: SystemdDBusClient
+                if let open = self.bus { bus = open } else { bus = try SystemdDBusClient() }
                 self.bus = bus
                 return try body(bus)
             } catch {
@@ -80,7 +80,7 @@ package final class SystemdBackend: ServiceBackend {
         let unit = try unit(cluster)
         let isFenced: Bool
         do throws(SystemError) { isFenced = try foreign.isFenced(unit) } catch { throw SupervisorError(description: "\(error)") }
-        let status = try withBus { bus throws(BusError) in try bus.status(unit) }
+        let status = try withBus { bus throws(DBusError) in try bus.status(unit) }
         return AgentPB.UnitState(
             active: status.activeState, sub: status.subState, status: status.statusText,
             mainProcess: status.mainProcess,
@@ -92,10 +92,10 @@ package final class SystemdBackend: ServiceBackend {
         // When the unit of somebody else is read again is for that somebody to say.
         if try adoptedUnit(cluster) != nil { return false }
         let unit = try unit(cluster)
-        return try withBus { bus throws(BusError) in try bus.needsReload(unit) }
+        return try withBus { bus throws(DBusError) in try bus.needsReload(unit) }
     }
 
-    package func reload() throws(SupervisorError) { try withBus { bus throws(BusError) in try bus.reload() } }
+    package func reload() throws(SupervisorError) { try withBus { bus throws(DBusError) in try bus.reload() } }
 
     /// To stop the kubelet would stop more than a member.
     private func requireDedicatedUnit(_ cluster: String) throws(SupervisorError) {
@@ -107,7 +107,7 @@ package final class SystemdBackend: ServiceBackend {
     package func start(_ cluster: String) throws(SupervisorError) {
         try requireDedicatedUnit(cluster)
         let unit = try unit(cluster)
-        try withBus { bus throws(BusError) in
+        try withBus { bus throws(DBusError) in
             try bus.resetFailed(unit)
             try bus.start(unit)
         }
@@ -116,13 +116,13 @@ package final class SystemdBackend: ServiceBackend {
     package func stop(_ cluster: String) throws(SupervisorError) {
         try requireDedicatedUnit(cluster)
         let unit = try unit(cluster)
-        try withBus { bus throws(BusError) in try bus.stop(unit) }
+        try withBus { bus throws(DBusError) in try bus.stop(unit) }
     }
 
     package func restart(_ cluster: String) throws(SupervisorError) {
         try requireDedicatedUnit(cluster)
         let unit = try unit(cluster)
-        try withBus { bus throws(BusError) in try bus.restart(unit) }
+        try withBus { bus throws(DBusError) in try bus.restart(unit) }
     }
 
     package func setEnabled(_ cluster: String, _ on: Bool) throws(SupervisorError) {
@@ -133,11 +133,11 @@ package final class SystemdBackend: ServiceBackend {
     package func setStartsAtBoot(_ cluster: String, _ on: Bool) throws(SupervisorError) {
         try requireDedicatedUnit(cluster)
         let unit = try unit(cluster)
-        try withBus { bus throws(BusError) in if on { try bus.enable(unit) } else { try bus.disable(unit) } }
+        try withBus { bus throws(DBusError) in if on { try bus.enable(unit) } else { try bus.disable(unit) } }
     }
 
     package func setHealthTimerEnabled(_ cluster: String, _ on: Bool) throws(SupervisorError) {
-        try withBus { bus throws(BusError) in
+        try withBus { bus throws(DBusError) in
             let timer = "covey-health@\(cluster).timer"
             if on { try bus.enable(timer) } else { try bus.disable(timer) }
             try bus.reload()
@@ -153,7 +153,7 @@ package final class SystemdBackend: ServiceBackend {
 
     /// Stops a unit and clears its failure. The stop is only ordered, so a failure while the unit ends would otherwise stay for
     /// ever.
-    private func stopAndResetFailed(_ unit: String, _ bus: SystemBus) throws(BusError) {
+    private func stopAndResetFailed(_ unit: String, _ bus: SystemdDBusClient) throws(DBusError) {
         try bus.stop(unit)
         let end = Clock.monotonic() + Self.stopTimeMax
         while Clock.monotonic() < end, !["inactive", "failed"].contains(try bus.status(unit).activeState) { usleep(20_000) }
@@ -169,7 +169,7 @@ package final class SystemdBackend: ServiceBackend {
             return try reload()
         }
         let unit = try unit(cluster)
-        try withBus { bus throws(BusError) in
+        try withBus { bus throws(DBusError) in
             if on { try bus.mask(unit) } else { try bus.unmask(unit) }
             try bus.reload()
             if on { try bus.resetFailed(unit) }
@@ -181,12 +181,12 @@ package final class SystemdBackend: ServiceBackend {
     }
 
     package func isBackupWorkerRunning(_ cluster: String) throws(SupervisorError) -> Bool {
-        let status = try withBus { bus throws(BusError) in try bus.status("covey-backup@\(cluster).service") }
+        let status = try withBus { bus throws(DBusError) in try bus.status("covey-backup@\(cluster).service") }
         return ["active", "activating", "reloading"].contains(status.activeState)
     }
 
     package func setBackupWorkerRunning(_ cluster: String, _ on: Bool) throws(SupervisorError) {
-        try withBus { bus throws(BusError) in
+        try withBus { bus throws(DBusError) in
             let unit = "covey-backup@\(cluster).service"
             if on { try bus.start(unit) } else { try bus.stop(unit) }
         }

@@ -16,7 +16,7 @@ package struct LocalOverride: Sendable, Equatable {
     }
 
     /// Reads the settings of one parsed file. `name` is the file's name, for error messages.
-    package static func read(_ name: String, _ root: SourceNode?) throws(Refusal) -> [LocalOverride] {
+    package static func read(_ name: String, _ root: ParsedInventoryNode?) throws(Refusal) -> [LocalOverride] {
         guard let root else { return [] }
         guard case .mapping(let entries) = root.content else {
             throw Refusal(description: "\(name):\(root.place.line): settings are written as NAME: VALUE, each on a line")
@@ -46,7 +46,8 @@ package struct LocalOverride: Sendable, Equatable {
         return merged
     }
 
-    private static func one(_ file: String, _ section: String, _ key: String, _ value: SourceNode) throws(Refusal) -> LocalOverride {
+    private static func one(_ file: String, _ section: String, _ key: String, _ value: ParsedInventoryNode) throws(Refusal) -> LocalOverride
+    {
         let name = section.isEmpty ? key : "\(section).\(key)"
         if isReservedForInventory(section, key) {
             throw Refusal(
@@ -65,7 +66,7 @@ package struct LocalOverride: Sendable, Equatable {
             || key.hasSuffix("-urls") || key.hasPrefix("discovery")
     }
 
-    private static func yaml(_ file: String, _ name: String, _ value: SourceNode) throws(Refusal) -> String {
+    private static func yaml(_ file: String, _ name: String, _ value: ParsedInventoryNode) throws(Refusal) -> String {
         switch value.content {
         case .scalar(let text, let isPlain): return isPlain ? text : ServerSettings.quoted(text)
         case .sequence(let items):

@@ -122,7 +122,7 @@ package struct ServerSettings: Sendable, Equatable {
 
     package var entries: [Entry] = []
     /// This host's local overrides. Each replaces the entry with the same name.
-    package var own: [LocalOverride] = []
+    package var localOverrides: [LocalOverride] = []
 
     /// `names` selects the flag names for upstream etcd, and is ignored for Covey members.
     package init(
@@ -249,16 +249,16 @@ package struct ServerSettings: Sendable, Equatable {
     /// The settings in the format of etcd's configuration file: flags by name, plus one section each for client and peer TLS.
     package var configurationFile: String {
         var out = ""
-        for entry in entries where Self.sections[entry.flag] == nil && !isOwn("", entry.flag) {
+        for entry in entries where Self.sections[entry.flag] == nil && !isOverridden("", entry.flag) {
             out += "\(entry.flag): \(yaml(entry.value))\n"
         }
-        out += own.filter { $0.section.isEmpty }.map { "\($0.key): \($0.yaml)\n" }.joined()
+        out += localOverrides.filter { $0.section.isEmpty }.map { "\($0.key): \($0.yaml)\n" }.joined()
         let usual = ["client-transport-security", "peer-transport-security"]
-        for section in usual + Set(own.map(\.section)).filter({ !$0.isEmpty && !usual.contains($0) }).sorted() {
+        for section in usual + Set(localOverrides.map(\.section)).filter({ !$0.isEmpty && !usual.contains($0) }).sorted() {
             let inside = entries.compactMap { entry in
-                Self.sections[entry.flag].flatMap { $0.section == section && !isOwn(section, $0.key) ? ($0.key, entry.value) : nil }
+                Self.sections[entry.flag].flatMap { $0.section == section && !isOverridden(section, $0.key) ? ($0.key, entry.value) : nil }
             }
-            let mine = own.filter { $0.section == section }
+            let mine = localOverrides.filter { $0.section == section }
             if inside.isEmpty && mine.isEmpty { continue }
             out += "\(section):\n" + inside.map { "  \($0): \(yaml($1))\n" }.joined()
             out += mine.map { "  \($0.key): \($0.yaml)\n" }.joined()
@@ -266,7 +266,9 @@ package struct ServerSettings: Sendable, Equatable {
         return out
     }
 
-    private func isOwn(_ section: String, _ key: String) -> Bool { own.contains { $0.section == section && $0.key == key } }
+    private func isOverridden(_ section: String, _ key: String) -> Bool {
+        localOverrides.contains { $0.section == section && $0.key == key }
+    }
 
     private static let sections: [String: (section: String, key: String)] = {
         var table: [String: (section: String, key: String)] = [:]

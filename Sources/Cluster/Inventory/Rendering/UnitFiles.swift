@@ -1,5 +1,5 @@
 // Renders the systemd units, which are the same on every host and for every cluster; `Units/` in the source tree holds the result.
-// The instance of a template is the cluster's name. What differs between clusters is in drop-ins, see HostFiles.
+// The instance of a template is the cluster's name. What differs between clusters is in drop-ins, see HostFileRenderer.
 //
 // Hardening: the server needs its directory and the network, and nothing else of the machine. Where a directive is not obvious, a
 // comment says why it is there or why it is missing.

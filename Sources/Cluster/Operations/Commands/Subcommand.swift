@@ -25,8 +25,8 @@ package struct Subcommand: Sendable {
         run: Run? = nil
     ) {
         var definition = definition
-        let isNew = !definition.options.contains { $0.name == Output.option.name }
-        if run != nil && supportsJSON && isNew { definition.options.append(Output.option) }
+        let isNew = !definition.options.contains { $0.name == TerminalOutput.option.name }
+        if run != nil && supportsJSON && isNew { definition.options.append(TerminalOutput.option) }
         self.definition = definition
         self.unusedOptions = unusedOptions
         self.subcommands = actions

@@ -21,19 +21,19 @@ package struct SubcommandTree: Sendable {
             switch try CommandLineParser(command, prefixMatching: false, isStrict: true).parse(words) {
             case .run(var typed):
                 Self.findStateDirectory(&typed.values)
-                Output.isJSONMode.set(typed.values.asJSON)
+                TerminalOutput.isJSONMode.set(typed.values.asJSON)
                 if let complaint = usageError(typed) { return reportUsageError(complaint, typed.path) }
                 let code = subcommand(typed.path)?.run?(typed)
-                if let code { Output.end(typed.name, code) }
+                if let code { TerminalOutput.end(typed.name, code) }
                 return code
             case .help(let path, let command):
-                let usage = LegacyEtcdctlUsage(root: self.command, version: ReleaseVersion.covey, apiVersion: ReleaseVersion.etcd)
-                Output.data(usage.text(path, command))
+                let usage = LegacyEtcdctlHelpFormatter(root: self.command, version: ReleaseVersion.covey, apiVersion: ReleaseVersion.etcd)
+                TerminalOutput.data(usage.text(path, command))
                 return 0
             case .unknownHelpTopic: return nil
             }
         } catch {
-            Output.isJSONMode.set(Self.wantJSON(words))
+            TerminalOutput.isJSONMode.set(Self.wantJSON(words))
             if case .badFlag(_, let path, _) = error { return reportUsageError("\(error)", path) }
             return reportUsageError("\(error)", [])
         }
@@ -66,8 +66,8 @@ package struct SubcommandTree: Sendable {
 
     private func reportUsageError(_ text: String, _ path: [String]) -> Int32 {
         let command = path.joined(separator: " ")
-        Output.problem(command.isEmpty ? "covey: \(text)" : text, of: command)
-        Output.end(command, 2)
+        TerminalOutput.problem(command.isEmpty ? "covey: \(text)" : text, of: command)
+        TerminalOutput.end(command, 2)
         return 2
     }
 }

@@ -14,13 +14,13 @@ package enum AuditLogReader {
     }
 
     package static func read(_ directory: String, _ segment: UInt64) throws(PKIError) -> [UInt8] {
-        try PKIFile.read("\(directory)/\(AuditChain.name(segment))")
+        try PKIFileSystem.read("\(directory)/\(AuditChain.name(segment))")
     }
 
     /// The last records as they are on the disk, oldest first.
     package static func last(_ directory: String, _ count: Int) throws(PKIError) -> [UInt8] {
         var lines: [ArraySlice<UInt8>] = []
-        let segments = try PKIFile.perform { () throws(SystemError) in try AuditLogReader.segments(directory) }
+        let segments = try PKIFileSystem.perform { () throws(SystemError) in try AuditLogReader.segments(directory) }
         for segment in segments.reversed() where lines.count < count {
             lines = try AuditLogReader.read(directory, segment).split(separator: 0x0a) + lines
         }
@@ -34,10 +34,10 @@ package enum AuditLogReader {
 
     /// Checks a folder of log files, either the original or a copy. `owner`: nil when nobody knows whose it is.
     package static func check(
-        _ directory: String, of owner: AuditChain.Owner? = nil, _ anchor: AuditChain.Anchor?
+        _ directory: String, of owner: AuditChain.LogOwner? = nil, _ anchor: AuditChain.Anchor?
     ) throws(PKIError) -> AuditChain {
         var chain = AuditChain(of: owner, anchor: anchor)
-        let segments = try PKIFile.perform { () throws(SystemError) in try AuditLogReader.segments(directory) }
+        let segments = try PKIFileSystem.perform { () throws(SystemError) in try AuditLogReader.segments(directory) }
         for segment in segments {
             chain.append(segment: segment, try AuditLogReader.read(directory, segment), isLast: segment == segments.last)
         }

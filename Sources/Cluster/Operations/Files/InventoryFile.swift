@@ -25,7 +25,7 @@ package struct InventoryFile {
 
     package static func read(_ path: String) throws(Failure) -> InventoryFile {
         let bytes: [UInt8]
-        do throws(PKIError) { bytes = try PKIFile.read(path) } catch {
+        do throws(PKIError) { bytes = try PKIFileSystem.read(path) } catch {
             throw Failure(lines: ["\(path): \(reason(error))"])
         }
         return try parse(bytes, path)
@@ -62,13 +62,13 @@ package struct InventoryFile {
     }
 
     /// Converts YAML into the core's own nodes, because core modules do not know YAML.
-    package static func plain(_ node: YAMLNode) -> SourceNode {
+    package static func plain(_ node: YAMLNode) -> ParsedInventoryNode {
         let place = SourcePosition(line: node.line, column: node.column)
         switch node.content {
-        case .scalar(let text, let isPlain): return SourceNode(.scalar(text, plain: isPlain), at: place)
-        case .sequence(let items): return SourceNode(.sequence(items.map(plain)), at: place)
+        case .scalar(let text, let isPlain): return ParsedInventoryNode(.scalar(text, plain: isPlain), at: place)
+        case .sequence(let items): return ParsedInventoryNode(.sequence(items.map(plain)), at: place)
         case .mapping(let entries):
-            return SourceNode(.mapping(entries.map { SourceNode.Entry(plain($0.key), plain($0.value)) }), at: place)
+            return ParsedInventoryNode(.mapping(entries.map { ParsedInventoryNode.Entry(plain($0.key), plain($0.value)) }), at: place)
         }
     }
 

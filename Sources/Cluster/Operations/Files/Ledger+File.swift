@@ -12,8 +12,8 @@ import Primitives
 
 extension Ledger {
     package func save(_ path: String) throws(PKIError) {
-        try PKIFile.write(Array(PrettyJSON.text(json).utf8), to: path, mode: 0o600)
-        try PKIFile.syncParent(of: path)
+        try PKIFileSystem.write(Array(PrettyJSON.text(json).utf8), to: path, mode: 0o600)
+        try PKIFileSystem.syncParent(of: path)
     }
 
     /// The cluster has been proven to work.
@@ -39,8 +39,8 @@ package enum MemberIdentityFile {
         let json = JSONValue.object([
             .init("cluster", .string(cluster)), .init("member", .string(member)), .init("token", .string(token)),
         ])
-        try PKIFile.write(Array(PrettyJSON.text(json).utf8), to: path, mode: 0o600)
-        try PKIFile.syncParent(of: path)
+        try PKIFileSystem.write(Array(PrettyJSON.text(json).utf8), to: path, mode: 0o600)
+        try PKIFileSystem.syncParent(of: path)
     }
 
     package static func token(_ path: String) throws(SystemError) -> String? {

@@ -4,15 +4,15 @@ import Formats
 import Glibc
 import Linux
 
-extension LogIdentity {
+extension WALMemberIdentity {
     /// Nil when there is no valid log.
     package init?(log directory: String) throws(SystemError) {
-        for name in try FileSystem.namesIfExists(in: directory).reversed() where SegmentName(name) != nil {
+        for name in try FileSystem.namesIfExists(in: directory).reversed() where WALSegmentName(name) != nil {
             // A running server may have purged the segment meanwhile.
             let head = try FileSystem.ifExists { () throws(SystemError) in
                 try DiskFile(opening: directory + "/" + name, O_RDONLY).readAvailable(0..<4096)
             }
-            guard let head, let owner = LogIdentity(segment: head) else { continue }
+            guard let head, let owner = WALMemberIdentity(segment: head) else { continue }
             self = owner
             return
         }

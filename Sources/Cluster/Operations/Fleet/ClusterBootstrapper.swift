@@ -81,10 +81,10 @@ package struct ClusterBootstrapper: FleetComponent {
 
     /// Checks that the hosts' clocks agree and their versions are equal.
     package func compareHosts(_ names: [String]) async throws(OperationError) {
-        var clocks: [(String, ClockReading)] = []
+        var clocks: [(String, HostClockReading)] = []
         var versions: [String: String] = [:]
         var digests: [String: String] = [:]
-        let responses = await names.concurrentMap { [self] name -> Result<(AgentPB.DescribeResponse, ClockReading), OperationError> in
+        let responses = await names.concurrentMap { [self] name -> Result<(AgentPB.DescribeResponse, HostClockReading), OperationError> in
             do throws(OperationError) { return .success(try await fleet.describe(name)) } catch { return .failure(error) }
         }
         for (name, response) in zip(names, responses) {
@@ -105,7 +105,7 @@ package struct ClusterBootstrapper: FleetComponent {
         let median = clocks.map(\.1.offset).sorted()[clocks.count / 2]
         for (name, clock) in clocks {
             let difference = clock.difference(from: median)
-            guard abs(difference) > ClockReading.differenceMax else { continue }
+            guard abs(difference) > HostClockReading.differenceMax else { continue }
             throw OperationError(
                 code: 3, text: "CLOCK: the clock of \(name) differs by \(difference / 1_000_000) ms; run an NTP service there")
         }

@@ -121,7 +121,7 @@ package struct ConnectivityProber: FleetComponent {
         throw OperationError(
             code: code,
             text:
-                "\(check): \(ways.complaints.joined(separator: "; "))\n\(SafetyFacts.Connectivity.remedy) covey preflight\n"
+                "\(check): \(ways.messages.joined(separator: "; "))\n\(SafetyFacts.Connectivity.remedy) covey preflight\n"
                 + "To override this check at your own risk: --override \(check) --reason TEXT")
     }
 

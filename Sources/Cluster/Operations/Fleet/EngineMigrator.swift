@@ -18,7 +18,7 @@ package struct EngineMigrator: FleetComponent {
     package let fleet: Fleet
 
     private var engine: String { inventory.engine.name }
-    private var former: String { engine == "covey" ? "etcd" : "covey" }
+    private var previousEngine: String { engine == "covey" ? "etcd" : "covey" }
 
     /// The version that the members have agreed on; empty when none says it.
     package func clusterVersion() async -> String {
@@ -55,7 +55,7 @@ package struct EngineMigrator: FleetComponent {
             let isAlone = names.count == 1
             let what =
                 isAlone ? "serves" : name == leader ? "leader, after transferring leadership" : "healthy, data matches the other members"
-            try await progress.run("\(name) from \(former) to \(engine)", what) { () async throws(OperationError) in
+            try await progress.run("\(name) from \(previousEngine) to \(engine)", what) { () async throws(OperationError) in
                 try await change(lock, name, names, into: releases[name])
             }
             if name != order.last { try await fleet.sleep(soak, before: "the next member") }
@@ -64,7 +64,7 @@ package struct EngineMigrator: FleetComponent {
 
     /// A member that does not serve with the other engine, or then has different data, gets its old engine back.
     private func change(_ lock: LockToken, _ name: String, _ names: [String], into release: String?) async throws(OperationError) {
-        let slotBefore = await agents.observe([name], cluster)[name].flatMap { $0.activeRelease.isEmpty ? nil : $0.activeRelease }
+        let releaseBefore = await agents.observe([name], cluster)[name].flatMap { $0.activeRelease.isEmpty ? nil : $0.activeRelease }
         do throws(OperationError) {
             try await switchEngine(lock, name, names, into: release)
             try await compare(names)
@@ -75,16 +75,16 @@ package struct EngineMigrator: FleetComponent {
                 if stopped.code == 3 { stopped.code = 4 }
                 throw stopped
             }
-            events.log(name, "\(error.text); reverting to \(former)")
-            let (file, text) = try fleet.file.with(engine: former, fleet.text)
+            events.log(name, "\(error.text); reverting to \(previousEngine)")
+            let (file, text) = try fleet.file.with(engine: previousEngine, fleet.text)
             let old = try Fleet(fleet, file, text)
-            do throws(OperationError) { try await old.engines.switchEngine(lock, name, names, into: slotBefore) } catch {
-                throw OperationError(code: 4, text: "\(name) does not start with \(former), either: \(error.text)")
+            do throws(OperationError) { try await old.engines.switchEngine(lock, name, names, into: releaseBefore) } catch {
+                throw OperationError(code: 4, text: "\(name) does not start with \(previousEngine), either: \(error.text)")
             }
             throw OperationError(
-                text: "\(error.text)\n\(name) runs \(former) again. Members that were already migrated stay migrated; the cluster "
+                text: "\(error.text)\n\(name) runs \(previousEngine) again. Members that were already migrated stay migrated; the cluster "
                     + "is serving with both engines.\nTo continue: covey migrate --to \(engine)   |   to revert all members: covey "
-                    + "migrate --to \(former)",
+                    + "migrate --to \(previousEngine)",
                 wasRolledBack: true)
         }
     }

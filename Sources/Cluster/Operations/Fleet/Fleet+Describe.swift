@@ -13,14 +13,14 @@ extension Fleet {
 
     /// The host reads its clock somewhere between question and answer, which can be far apart on a busy host. So the shortest of a
     /// few calls is used.
-    package func describe(_ name: String) async throws(OperationError) -> (facts: AgentPB.DescribeResponse, clock: ClockReading) {
+    package func describe(_ name: String) async throws(OperationError) -> (facts: AgentPB.DescribeResponse, clock: HostClockReading) {
         let (facts, first, firstTook) = try await query(name, inventory.installedBinary ?? "")
         var (offset, shortest) = (first, firstTook)
         for _ in 1..<Self.attempts where shortest > Self.acceptableRoundTrip {
             let (_, again, took) = try await query(name, "")
             if took < shortest { (offset, shortest) = (again, took) }
         }
-        return (facts, ClockReading(offset: offset, uncertainty: shortest / 2))
+        return (facts, HostClockReading(offset: offset, uncertainty: shortest / 2))
     }
 
     private func query(_ name: String, _ binary: String) async throws(OperationError)

@@ -38,7 +38,7 @@ extension Fleet {
         }
         let report = SafetyCheckReport(verdicts: context.verdicts(facts), overrides: overrides, term: facts.term)
         progressPublisher.publish { $0.record(report) }
-        if !isRecheck { Output.data(report.text) }
+        if !isRecheck { TerminalOutput.data(report.text) }
         guard report.refusals.isEmpty else {
             throw OperationError(code: 3, text: "refused, nothing was changed.\n\(report.refusal)")
         }

@@ -39,7 +39,7 @@ package final class Fleet: Sendable {
         let text: String
         let identity: CallerIdentity
         do throws(PKIError) {
-            text = String(decoding: try PKIFile.read(file.path), as: UTF8.self)
+            text = String(decoding: try PKIFileSystem.read(file.path), as: UTF8.self)
             identity = try .ofOperator(directory, file.inventory)
         } catch { throw OperationError(text: "\(error)") }
         try self.init(file, text, identity, loop, soak: soak, budget: budget, interruption: interruption)
@@ -152,7 +152,7 @@ package final class Fleet: Sendable {
             return isClaimed && !serves(ledger.token)
         }
 
-        var predecessors: [Ledger.Predecessor] { agents.values.flatMap { Ledger(text: $0.ledger)?.replaced ?? [] } }
+        var predecessors: [Ledger.PreviousIncarnation] { agents.values.flatMap { Ledger(text: $0.ledger)?.replaced ?? [] } }
 
         private func serves(_ token: String) -> Bool {
             agents.contains { host, agent in
@@ -168,7 +168,7 @@ package final class Fleet: Sendable {
         let notices = view.predecessors
         // Without the CA no notice counts as signed, so the operator is asked to confirm.
         if !notices.isEmpty, let ca = try? Certificate.load(identity.toAgents.trustedCA) {
-            let signed = notices.filter { IncarnationRecord.verifiedSigner($0, cluster: cluster, ca: ca) != nil }
+            let signed = notices.filter { ClusterIncarnationRecord.verifiedSigner($0, cluster: cluster, ca: ca) != nil }
             view.signedAsReplaced = Set(signed.map(\.token))
         }
         return view
@@ -190,7 +190,7 @@ package final class Fleet: Sendable {
                 seen.hasAgent = true
                 seen.enrolledAs = agent.host
                 seen.ledger = Ledger(text: agent.ledger)
-                seen.isVoid = seen.ledger.map(view.isDiscarded) ?? false
+                seen.isDiscarded = seen.ledger.map(view.isDiscarded) ?? false
                 seen.isSignedAsReplaced = seen.ledger.map { view.signedAsReplaced.contains($0.token) } ?? false
                 seen.hasData = agent.hasData
                 seen.isRunning = (agent.unit?.mainProcess ?? 0) > 0
@@ -245,8 +245,8 @@ package final class Fleet: Sendable {
         let names = inventory.hosts.map(\.name)
         let view = await agents.observe(names, cluster)
         let reachable = names.filter { view[$0] != nil }
-        let voided = Set(view.values.flatMap(\.discardedTokens))
-        let counted = view.values.compactMap { Ledger(text: $0.ledger) }.filter { !voided.contains($0.token) }
+        let discardedTokens = Set(view.values.flatMap(\.discardedTokens))
+        let counted = view.values.compactMap { Ledger(text: $0.ledger) }.filter { !discardedTokens.contains($0.token) }
             .map { $0.members.map(\.name) }.max { $0.count < $1.count }
         let voters = (counted ?? inventory.voters.map(\.name)).filter { reachable.contains($0) || !absent.contains($0) }
         let responding = voters.filter { reachable.contains($0) }
@@ -294,13 +294,13 @@ package final class Fleet: Sendable {
         }
     }
 
-    package func releaseLock(_ lock: LockToken, _ state: String, _ outcome: String, isGivenUp: Bool = false) async {
+    package func releaseLock(_ lock: LockToken, _ state: String, _ outcome: String, isAborted: Bool = false) async {
         for name in lock.hosts {
             // If an agent is away, its record stays open. The next claim notices that and says so.
             let _: AgentPB.StepResponse? = try? await agents.call(
                 name, RPC.Agent.releaseLock,
                 AgentPB.ReleaseLockRequest(
-                    header: lock.header(cluster, "unlock"), state: state, outcome: outcome, isAborted: isGivenUp),
+                    header: lock.header(cluster, "unlock"), state: state, outcome: outcome, isAborted: isAborted),
                 seconds: 5)
         }
     }

@@ -33,8 +33,8 @@ package final class InterruptHandler: Sendable {
     }
 
     /// Call this before any thread is created.
-    package func watch(_ loop: EventLoop, _ events: ProgressLog) throws(SystemError) -> SignalWatch {
-        try SignalWatch(loop, [SIGINT, SIGTERM, SIGHUP]) { [self] number in
+    package func watch(_ loop: EventLoop, _ events: ProgressLog) throws(SystemError) -> SignalHandler {
+        try SignalHandler(loop, [SIGINT, SIGTERM, SIGHUP]) { [self] number in
             if requestStop() {
                 events.log("interrupted: the operation will stop after the current step; press Ctrl-C again to exit immediately")
             } else {

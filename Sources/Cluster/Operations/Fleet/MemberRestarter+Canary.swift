@@ -30,7 +30,7 @@ extension MemberRestarter {
     ) async throws(OperationError) -> RollbackTarget? {
         let isUpgrade: Bool
         switch destination {
-        case .former: return nil
+        case .previous: return nil
         case .staged: isUpgrade = true
         case .inventory: isUpgrade = false
         }
@@ -52,7 +52,7 @@ extension MemberRestarter {
 
     /// Watches the member until it has done as well as its neighbours for this long.
     func observeCanary(
-        _ lock: LockToken, _ name: String, _ names: [String], for soak: Duration, _ wayBack: RollbackTarget
+        _ lock: LockToken, _ name: String, _ names: [String], for soak: Duration, _ rollback: RollbackTarget
     ) async throws(OperationError) {
         let hosts = inventory.hosts.filter { names.contains($0.name) }
         let first = await agents.observe([name], cluster)[name]?.unit?.restarts ?? 0
@@ -76,7 +76,7 @@ extension MemberRestarter {
             case .passed(let evidence): return events.log(name, "canary passed: \(evidence)")
             case .rollBack(let reason):
                 let differs = Set(hashes.values).count > 1
-                try await rollBack(lock, name, names, wayBack, reason + (unit?.lastLogSuffix ?? ""), dataDiffers: differs)
+                try await rollBack(lock, name, names, rollback, reason + (unit?.lastLogSuffix ?? ""), dataDiffers: differs)
             case .shouldContinue(let why):
                 if let why, let line = waiting.line("canary \(name) is still under observation; \(why)", at: Clock.monotonic()) {
                     events.log(line)
@@ -88,31 +88,31 @@ extension MemberRestarter {
 
     /// Always throws, because the requested change did not happen. `dataDiffers`: the old program does not change that.
     func rollBack(
-        _ lock: LockToken, _ name: String, _ names: [String], _ wayBack: RollbackTarget, _ reason: String, dataDiffers: Bool = false
+        _ lock: LockToken, _ name: String, _ names: [String], _ rollback: RollbackTarget, _ reason: String, dataDiffers: Bool = false
     ) async throws(OperationError) {
-        let former = ArtifactManifest.version(ofSlot: wayBack.release)
+        let former = ArtifactManifest.version(ofRelease: rollback.release)
         if inventory.engine.binary != nil, case let level = await fleet.engines.clusterVersion(),
             let obstacle = EtcdUpgradeCheck(from: [name: level], to: [name: former], cluster: level).obstacle
         {
             throw OperationError(code: 4, text: "\(reason). The member cannot be rolled back: \(obstacle)")
         }
-        events.log(name, "\(reason); rolling back to \(wayBack.release)")
+        events.log(name, "\(reason); rolling back to \(rollback.release)")
         var isDown = false
-        do throws(OperationError) { try await restart(lock, name, names, into: wayBack.release) } catch {
+        do throws(OperationError) { try await restart(lock, name, names, into: rollback.release) } catch {
             // No program serves data that differs from that of the others, so this one does not come back before it is replaced.
             isDown = error.isCrashLooping && error.text.contains(Self.inconsistencyMessage)
             guard isDown else {
                 throw OperationError(code: 4, text: "\(reason); the member does not start with its previous release either: \(error.text)")
             }
         }
-        do throws(OperationError) { try await fleet.execute(RollbackTargetCommand(to: wayBack.before), lock, on: name) } catch {
+        do throws(OperationError) { try await fleet.execute(RollbackTargetCommand(to: rollback.before), lock, on: name) } catch {
             throw OperationError(
                 code: 4,
-                text: "\(reason). The member runs \(wayBack.release) again, but its rollback target could not be reset: \(error.text)"
+                text: "\(reason). The member runs \(rollback.release) again, but its rollback target could not be reset: \(error.text)"
             )
         }
         let seen = await agents.observe(names, cluster)
-        let changed = names.filter { other in other != name && seen[other].map { $0.runningRelease != wayBack.release } == true }
+        let changed = names.filter { other in other != name && seen[other].map { $0.runningRelease != rollback.release } == true }
         let rest = changed.isEmpty ? "" : "; \(changed.joined(separator: ", ")) still run the new release (to revert them: covey rollback)"
         let still = dataDiffers ? ". Its data still differs" : ""
         let data = isDown ? ", but refuses to start because its data differs from the other members'" : still
@@ -143,7 +143,7 @@ extension MemberRestarter {
                 sample.delays.append(Clock.monotonic() - sentAt)
             }
             if case .success(let page) = await memberHTTP.send(host.address, host.clientPort, "/metrics"), page.status == 200 {
-                let counts = CallCounts(page: String(decoding: page.body, as: UTF8.self))
+                let counts = RPCCallCounts(page: String(decoding: page.body, as: UTF8.self))
                 (sample.calls, sample.failures) = (counts.calls, counts.failures)
             }
             return sample

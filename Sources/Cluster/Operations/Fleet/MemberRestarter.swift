@@ -32,7 +32,7 @@ package struct MemberRestarter: FleetComponent {
         /// Existing version slots. The first member that changes is watched for this long.
         case staged([String: String], canary: Duration)
         /// The program that each member had before, which has proven itself already.
-        case former([String: String])
+        case previous([String: String])
     }
 
     /// Restarts unhealthy members first, then followers, and the leader last, but never while another member is down. `among`: the
@@ -50,24 +50,24 @@ package struct MemberRestarter: FleetComponent {
         switch destination {
         case .inventory: releases = try await fleet.releaseDistribution.stage(lock, order)
         case .staged(let there, let first): (releases, canary) = (there, first)
-        case .former(let there): releases = there
+        case .previous(let there): releases = there
         }
         try await checkUpgradePath(order, releases, view)
         for name in order {
             let release = releases[name]
-            let wayBack = try await rollbackTarget(of: name, view.agents[name], from: release, destination)
+            let rollback = try await rollbackTarget(of: name, view.agents[name], from: release, destination)
             let what = (name == leader ? "leader, after transferring leadership" : "follower") + (release.map { ", \($0)" } ?? "")
             let proof = canary ?? soak
             try await progress.run("restart \(name)", what) { () async throws(OperationError) in
-                guard let wayBack else { return try await self.restart(lock, name, names, into: release) }
+                guard let rollback else { return try await self.restart(lock, name, names, into: release) }
                 do throws(OperationError) { try await self.restart(lock, name, names, into: release) } catch {
                     // A member that keeps crashing with a new program has had its chance.
                     guard error.isCrashLooping else { throw error }
-                    try await self.rollBack(lock, name, names, wayBack, error.text)
+                    try await self.rollBack(lock, name, names, rollback, error.text)
                 }
-                try await self.observeCanary(lock, name, names, for: proof, wayBack)
+                try await self.observeCanary(lock, name, names, for: proof, rollback)
             }
-            if wayBack != nil {
+            if rollback != nil {
                 canary = nil
             } else if name != order.last {
                 try await fleet.sleep(soak)
@@ -78,7 +78,7 @@ package struct MemberRestarter: FleetComponent {
     /// Upstream's releases do not follow each other at will.
     private func checkUpgradePath(_ names: [String], _ releases: [String: String], _ view: Observation) async throws(OperationError) {
         guard inventory.engine.binary != nil else { return }
-        var wanted = releases.mapValues(ArtifactManifest.version(ofSlot:))
+        var wanted = releases.mapValues(ArtifactManifest.version(ofRelease:))
         if inventory.installedBinary != nil {
             for name in names { wanted[name] = try await fleet.describe(name).facts.engineVersion }
         }

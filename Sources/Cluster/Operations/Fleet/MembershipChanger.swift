@@ -28,10 +28,10 @@ package struct MembershipChanger: FleetComponent {
         var isChanged = false
         // What every host that answers was told last.
         var published: Ledger?
-        let respondedFor = SafetyCheckOverrides(recorded: lock.operation.arguments).checks.contains(SafetyCheck.quorum.rawValue)
+        let isQuorumOverridden = SafetyCheckOverrides(recorded: lock.operation.arguments).checks.contains(SafetyCheck.quorum.rawValue)
         let progress = StepProgress(fleet, lock.operation.id, steps.count)
         for step in steps {
-            let wanted = respondedFor ? 0 : step.toleranceAfter
+            let wanted = isQuorumOverridden ? 0 : step.toleranceAfter
             let before = isChanged
             if step.isIrreversible { mayGoBack = false }
             let goesBack = mayGoBack
@@ -293,9 +293,9 @@ package struct MembershipChanger: FleetComponent {
 
     /// One host after the other, once all have their files. Running members keep running, because new certificates need no restart.
     package func repair(_ plan: ChangePlan, _ lock: LockToken) async throws(OperationError) {
-        let mendings = plan.mendings
-        let progress = StepProgress(fleet, lock.operation.id, mendings.count)
-        for (name, repairing) in mendings {
+        let hostRepairs = plan.hostRepairs
+        let progress = StepProgress(fleet, lock.operation.id, hostRepairs.count)
+        for (name, repairing) in hostRepairs {
             try await progress.run("repair \(name)", repairing.summary) { () async throws(OperationError) in
                 if repairing.certificates { try await fleet.issueCertificates(lock, [name]) }
                 if repairing.unit { try await self.startMember(lock, name) }

@@ -19,7 +19,7 @@ extension ClusterCAs {
     }
 }
 
-extension OperatorGrant {
+extension OperatorCertificateGrant {
     package static let missingCAKeysFailure = OperationError(
         code: 3, text: "this command needs the CA keys; run it on the machine where `covey enroll` was first run")
 }

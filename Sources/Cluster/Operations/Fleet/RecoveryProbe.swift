@@ -25,10 +25,10 @@ package struct RecoveryProbe: FleetComponent {
     /// Surveys all hosts that had a voter.
     package func assess(_ view: Observation) async -> RecoveryAssessment {
         let members = view.ledger?.members.filter(\.wasStarted).map(\.name) ?? inventory.voters.map(\.name)
-        let reports = await members.concurrentMap { [self] name -> VoterReport in
+        let reports = await members.concurrentMap { [self] name -> VoterRecoveryState in
             let agent = view.agents[name]
             let unit = agent?.unit
-            var voter = VoterReport(
+            var voter = VoterRecoveryState(
                 name: name, hasAgent: agent != nil, isRunning: (unit?.mainProcess ?? 0) > 0 || view.members[name]?.facts != nil)
             guard let agent else { return voter }
             if agent.hasData {
@@ -50,7 +50,7 @@ package struct RecoveryProbe: FleetComponent {
     }
 
     /// Sends the backup in pieces, continuing where an earlier attempt stopped.
-    func uploadBackup(_ newCluster: RebuildSpec, _ lock: LockToken) async throws(OperationError) {
+    func uploadBackup(_ newCluster: ClusterRebuildSpec, _ lock: LockToken) async throws(OperationError) {
         guard let backup = newCluster.backup else { return }
         let host = newCluster.host
         guard var offset = try await fleet.execute(ReceiveBackupCommand(newCluster), lock, on: host).facts.uint64 else {

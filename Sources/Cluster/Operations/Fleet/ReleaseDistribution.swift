@@ -20,7 +20,7 @@ package struct ReleaseDistribution: FleetComponent {
         if let artifact, artifact.signature.isEmpty {
             events.log("! \(artifact.manifest.directoryName) is not signed; the inventory allows this")
         }
-        let releases = HostResults()
+        let releases = PerHostResults()
         do throws(OperationError) {
             try await agents.runOnAll(hosts) { [self] host throws(OperationError) in
                 if let artifact {
@@ -84,7 +84,7 @@ package struct ReleaseDistribution: FleetComponent {
 }
 
 /// Collects the results of parallel tasks, by host.
-private final class HostResults: Sendable {
+private final class PerHostResults: Sendable {
     private let found = Mutex<[String: String]>([:])
 
     func add(_ host: String, _ value: String) { found.withLock { $0[host] = value } }

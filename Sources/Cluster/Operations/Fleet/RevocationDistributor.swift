@@ -60,7 +60,8 @@ package struct RevocationDistributor: FleetComponent {
         let seen = await agents.observe(names, cluster)
         // Agents of hosts that are no longer in the inventory.
         let outsiders = issued(seen).filter {
-            $0.ca == IntermediateCAKind.agent.rawValue && !$0.owner.hasPrefix(OperatorGrant.ownerPrefix) && !names.contains($0.owner)
+            $0.ca == IntermediateCAKind.agent.rawValue && !$0.owner.hasPrefix(OperatorCertificateGrant.ownerPrefix)
+                && !names.contains($0.owner)
         }
         var known: Set<String> = []
         let all = (self.known(seen) + more + outsiders.map { $0.revoked(at: Self.now) }).filter { known.insert($0.serial).inserted }

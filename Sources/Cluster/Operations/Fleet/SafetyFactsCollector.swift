@@ -59,7 +59,7 @@ package struct SafetyFactsCollector: FleetComponent {
         guard !isRecheck else { return facts }
         facts.sinceElection = ElectionMonitor.secondsSince(
             term: facts.term, Array(seen.values), now: Int64(Clock.wall() / 1_000_000_000))
-        facts.stragglers = LagMonitor.stragglers(of: Array(seen.values), among: Set(facts.voters.filter(\.value.isHealthy).keys))
+        facts.laggingVoters = LagMonitor.laggingVoters(of: Array(seen.values), among: Set(facts.voters.filter(\.value.isHealthy).keys))
         if context.checks.contains(.certificates) {
             // A host may be leaving precisely because nobody can reach it.
             let staying = present.filter {
@@ -74,7 +74,7 @@ package struct SafetyFactsCollector: FleetComponent {
     /// The state of backups as the host that takes them reports it.
     private func backups(_ hosts: [String]) async -> SafetyFacts.Backups? {
         guard let backupSettings = inventory.backup else { return nil }
-        let now = Moment(nanoseconds: Int64(Clock.wall()))
+        let now = BackupTimestamp(nanoseconds: Int64(Clock.wall()))
         let reports = await hosts.concurrentMap { [self] host -> BackupReport? in
             // A host that does not answer does not take the backups now.
             (try? await fleet.query(BackupStatusQuery(), of: host, seconds: 4)).flatMap { BackupReport($0) }
@@ -90,7 +90,8 @@ package struct SafetyFactsCollector: FleetComponent {
             // If the agent does not answer now, the steps will report it.
             guard let (plain, clock) = try? await fleet.describe(name) else { return nil }
             var host = SafetyFacts.Host(
-                agentVersion: plain.version, engineVersion: plain.engineVersion, clock: clock, isClockKept: plain.isClockSynchronized)
+                agentVersion: plain.version, engineVersion: plain.engineVersion, clock: clock,
+                isClockSynchronized: plain.isClockSynchronized)
             if measuringDisks {
                 let request = AgentPB.DescribeRequest(
                     cluster: cluster, dataDirectory: inventory.dataDirectory, measureDisk: known[name] == nil)

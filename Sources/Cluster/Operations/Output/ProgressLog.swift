@@ -17,10 +17,10 @@ package struct ProgressLog: Sendable {
 
     package func log(_ name: String, _ text: String) {
         let blank = String(repeating: " ", count: max(0, nameWidth - name.count))
-        Output.error("\(UTCTime.clock(Clock.wall()))  \(name)\(blank)  \(text)\n")
+        TerminalOutput.error("\(UTCTime.clock(Clock.wall()))  \(name)\(blank)  \(text)\n")
     }
 
-    package func log(_ text: String) { Output.error("\(UTCTime.clock(Clock.wall()))  \(text)\n") }
+    package func log(_ text: String) { TerminalOutput.error("\(UTCTime.clock(Clock.wall()))  \(text)\n") }
 
     /// `1.3 s`
     package static func seconds(_ nanoseconds: UInt64) -> String {

@@ -20,7 +20,7 @@ package final class MemberHTTPClient: @unchecked Sendable {
     }
 
     private let loop: EventLoop
-    private let mailbox: Mailbox
+    private let mailbox: EventLoopMailbox
     private let credentials: TLSCredentials
     private var client: HTTP1Client?
 
@@ -63,7 +63,7 @@ package final class MemberHTTPClient: @unchecked Sendable {
                 request.timeout = timeoutSeconds * 1_000_000_000
                 let origin = HTTPOrigin(isTLS: isTLS && !credentials.isPlaintext, host: host, port: String(port))
                 do throws(TLSError) {
-                    _ = try openClient().send(request, to: origin, Collector { continuation.resume(returning: $0) })
+                    _ = try openClient().send(request, to: origin, ResponseCollector { continuation.resume(returning: $0) })
                 } catch { continuation.resume(returning: .failure(.tls("\(error)"))) }
             }
         }
@@ -84,7 +84,7 @@ package final class MemberHTTPClient: @unchecked Sendable {
     /// Must be called on the loop, and not while somebody waits for an answer, because open questions never get one.
     package func stop() { client?.stop() }
 
-    private final class Collector: HTTP1ResponseHandler {
+    private final class ResponseCollector: HTTP1ResponseHandler {
         private var response = Response(status: 0, body: [])
         private let done: (Result<Response, HTTPClientError>) -> Void
 

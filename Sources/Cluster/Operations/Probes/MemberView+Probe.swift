@@ -10,7 +10,7 @@ extension MemberView {
     /// Asks for health and facts at the same time.
     package static func observe(_ host: Inventory.Host, _ memberHTTP: MemberHTTPClient) async -> MemberView {
         async let healthResponse = memberHTTP.send(host.address, host.clientPort, "/health")
-        async let facts = Facts.ask(host, memberHTTP)
+        async let facts = Facts.fetch(host, memberHTTP)
         let health = await healthResponse
         var view = MemberView(health: .healthy, facts: await facts)
         switch health {
@@ -42,7 +42,7 @@ extension MemberView {
 
 extension MemberView.Facts {
     /// Nil when the member does not answer.
-    package static func ask(_ host: Inventory.Host, _ memberHTTP: MemberHTTPClient) async -> Self? {
+    package static func fetch(_ host: Inventory.Host, _ memberHTTP: MemberHTTPClient) async -> Self? {
         guard
             case .success(let response) = await memberHTTP.send(
                 host.address, host.clientPort, "/v3/maintenance/status", .object([])), response.status == 200
@@ -84,7 +84,7 @@ extension [String: MemberView] {
         var index: UInt64 = 0
         repeat {
             try? await Task.sleep(for: .milliseconds(50))  // tasks are not cancelled
-            index = await MemberView.Facts.ask(host, memberHTTP)?.appliedIndex ?? index
+            index = await MemberView.Facts.fetch(host, memberHTTP)?.appliedIndex ?? index
         } while index < wanted && Clock.monotonic() < end
         return index
     }

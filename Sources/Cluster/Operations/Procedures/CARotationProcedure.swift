@@ -57,7 +57,7 @@ package struct CARotationProcedure: Procedure {
 
     /// Every host must answer, because a host that does not learn about the new authority would refuse all others.
     package func check(_ fleet: Fleet, isResuming: Bool) async throws(OperationError) {
-        guard fleet.identity.caSet != nil else { throw OperatorGrant.missingCAKeysFailure }
+        guard fleet.identity.caSet != nil else { throw OperatorCertificateGrant.missingCAKeysFailure }
         let view = await fleet.observe()
         let ledger = try view.activeLedger()
         let unreachable = fleet.inventory.hosts.map(\.name).filter { view.agents[$0] == nil }
@@ -87,7 +87,7 @@ package struct CARotationProcedure: Procedure {
             let mayBegin = store.names.current == parameters.from
             var step = CARotation.next(store.names, hosts, mayBegin: mayBegin)
             // Members are asked for their clients only when somebody could be cut off.
-            if case .trust(_, let caSet) = step, caSet == [store.names.current], let former = store.names.former {
+            if case .trust(_, let caSet) = step, caSet == [store.names.current], let former = store.names.previous {
                 let clients = parameters.isCompromised ? [] : try await fleet.clients(needing: former, parameters)
                 step = CARotation.next(store.names, hosts, waiting: clients, mayBegin: mayBegin)
             }
@@ -120,7 +120,7 @@ package struct CARotationProcedure: Procedure {
                 remainingClients.clients.withLock { $0 = clients }
                 return
             case .retire:
-                try fleet.updateCAStore { () throws(PKIError) in try store.retireFormer() }
+                try fleet.updateCAStore { () throws(PKIError) in try store.retirePrevious() }
                 fleet.events.log("\(parameters.role == .agent ? "no agent" : "no member") accepts certificates from the old CA any more")
             case .done: return
             }
@@ -203,7 +203,7 @@ extension Fleet {
     private func operatorRecords(_ role: IntermediateCAKind) throws(PKIError) -> [AgentPB.IssuedCertificate] {
         let revoked = Set(try caSet.revoked.all(now: caSet.now).map(\.serial))
         return try caSet.issuedIndex.all(now: caSet.now).filter {
-            $0.ca == role.rawValue && $0.owner.hasPrefix(OperatorGrant.ownerPrefix) && !revoked.contains($0.serial)
+            $0.ca == role.rawValue && $0.owner.hasPrefix(OperatorCertificateGrant.ownerPrefix) && !revoked.contains($0.serial)
         }
     }
 
@@ -211,13 +211,13 @@ extension Fleet {
     private func operatorsOnOldCA() throws(OperationError) -> [String] {
         let store = try caStore(.agent)
         let theirs: [AgentPB.IssuedCertificate], before: Set<String>
-        do throws(PKIError) { (theirs, before) = (try operatorRecords(.agent), try store.formerOperatorSerials()) } catch {
+        do throws(PKIError) { (theirs, before) = (try operatorRecords(.agent), try store.previousOperatorSerials()) } catch {
             throw OperationError(text: "\(error)")
         }
         // A client with a certificate of the new authority no longer needs the old one.
         let late = Set(theirs.filter { before.contains($0.serial) }.map(\.owner))
             .subtracting(theirs.filter { !before.contains($0.serial) }.map(\.owner))
-        return late.sorted().map { String($0.dropFirst(OperatorGrant.ownerPrefix.utf8.count)) }
+        return late.sorted().map { String($0.dropFirst(OperatorCertificateGrant.ownerPrefix.utf8.count)) }
     }
 
     /// The clients of each member; nil when the member does not answer, or runs upstream's etcd, which does not record them.

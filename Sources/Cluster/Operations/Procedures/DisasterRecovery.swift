@@ -29,7 +29,7 @@ package struct QuorumLossRecovery: Procedure {
     package static let kind = "recover"
     private let recovery: DisasterRecovery
 
-    package init(_ newCluster: RebuildSpec) { recovery = DisasterRecovery(newCluster) }
+    package init(_ newCluster: ClusterRebuildSpec) { recovery = DisasterRecovery(newCluster) }
     package init(recorded arguments: [String]) { recovery = DisasterRecovery(recorded: arguments) }
 
     package var arguments: [String] { recovery.arguments }
@@ -50,7 +50,7 @@ package struct ClusterRestore: Procedure {
     package static let kind = "restore"
     private let recovery: DisasterRecovery
 
-    package init(_ newCluster: RebuildSpec) { recovery = DisasterRecovery(newCluster) }
+    package init(_ newCluster: ClusterRebuildSpec) { recovery = DisasterRecovery(newCluster) }
     package init(recorded arguments: [String]) { recovery = DisasterRecovery(recorded: arguments) }
 
     package var arguments: [String] { recovery.arguments }
@@ -66,7 +66,7 @@ package struct ClusterRestore: Procedure {
     }
 }
 
-extension RebuildSpec {
+extension ClusterRebuildSpec {
     /// The first member of the next incarnation, with the ids that its server will compute. `bump` is added to the revision.
     package init(
         _ host: Inventory.Host, _ cluster: String, ended: String, backup: Backup? = nil, bump: Int64, lost: [String]
@@ -81,22 +81,22 @@ extension RebuildSpec {
 
 private struct DisasterRecovery: Sendable {
     /// Nil when the recorded text is not an order.
-    private let newCluster: RebuildSpec?
+    private let newCluster: ClusterRebuildSpec?
 
-    init(_ newCluster: RebuildSpec) { self.newCluster = newCluster }
+    init(_ newCluster: ClusterRebuildSpec) { self.newCluster = newCluster }
 
     private static let argumentPrefix = "--new-cluster="
 
     init(recorded arguments: [String]) {
         let text = arguments.first { $0.hasPrefix(Self.argumentPrefix) }?.dropFirst(Self.argumentPrefix.count) ?? ""
         // Text that is not JSON is not an order.
-        newCluster = (try? JSONValue(parsing: String(text))).flatMap { RebuildSpec($0) }
+        newCluster = (try? JSONValue(parsing: String(text))).flatMap { ClusterRebuildSpec($0) }
     }
 
     var arguments: [String] { newCluster.map { [Self.argumentPrefix + $0.json.text()] } ?? [] }
     var absent: Set<String> { Set(newCluster?.lost ?? []) }
 
-    private func spec() throws(OperationError) -> RebuildSpec {
+    private func spec() throws(OperationError) -> ClusterRebuildSpec {
         guard let newCluster else {
             throw OperationError(code: 3, text: "the operation's record is incomplete; abort it: covey op abort")
         }
@@ -110,8 +110,8 @@ private struct DisasterRecovery: Sendable {
         let view = await fleet.observe()
         let host = spec.host
         // Once a host has the new ledger, the new incarnation exists, and its members must not be stopped.
-        let isFounded = Self.ledger(spec, view) != nil
-        let old = isFounded ? nil : view.ledger
+        let hasNewLedger = Self.ledger(spec, view) != nil
+        let old = hasNewLedger ? nil : view.ledger
         let olds = lock.hosts.filter { name in
             name == host || view.agents[name]?.hasData == true || old?.members.contains { $0.name == name } == true
         }
@@ -119,7 +119,7 @@ private struct DisasterRecovery: Sendable {
         let source = spec.backup == nil ? "the data of \(host)" : "the backup"
         // Only hosts that never had a member: on others, the old one may have to be started again as it was.
         let bare = fleet.inventory.voters.map(\.name).filter { name in
-            guard lock.hosts.contains(name), !isFounded, let agent = view.agents[name] else { return false }
+            guard lock.hosts.contains(name), !hasNewLedger, let agent = view.agents[name] else { return false }
             return !agent.hasData && agent.certificates.isEmpty && agent.activeRelease.isEmpty
                 && old?.members.contains { $0.name == name } != true
         }
@@ -127,20 +127,20 @@ private struct DisasterRecovery: Sendable {
         let apiServers = spec.apiServers.filter(lock.hosts.contains)
         let kubernetes = apiServers.joined(separator: ", ")
         let stop = ProcedureStep.step("api servers", "stopped on \(kubernetes)") { fleet, lock throws(OperationError) in
-            if !isFounded { try await fleet.apiServers.stop(apiServers, lock) }
+            if !hasNewLedger { try await fleet.apiServers.stop(apiServers, lock) }
         }
         let start = ProcedureStep.step("kubernetes", "the API servers on \(kubernetes) are ready") { fleet, lock throws(OperationError) in
             try await fleet.apiServers.start(apiServers, lock)
         }
         return (apiServers.isEmpty ? [] : [stop]) + [
             .step("fence", "old servers stopped and masked on \(shown)") { fleet, lock throws(OperationError) in
-                if isFounded { return }
+                if hasNewLedger { return }
                 try await fleet.control(lock, olds, [.stop, .disable, .mask])
                 for name in olds { try await fleet.waitUntilDown(name) }
             },
             .step("data", "\(host) created member \(spec.member) of cluster \(spec.cluster) from \(source)") {
                 fleet, lock throws(OperationError) in
-                if isFounded { return }
+                if hasNewLedger { return }
                 async let others: Void = ready.prepare(bare, fleet, lock)
                 let made = await Self.stageData(spec, fleet, lock)
                 await others
@@ -149,7 +149,7 @@ private struct DisasterRecovery: Sendable {
                 try await Self.checkLostHostsStayOffline(spec, fleet, lock)
             },
             .step("place", "old data quarantined on \(shown), new data activated on \(host)") { fleet, lock throws(OperationError) in
-                if !isFounded { try await Self.replaceData(olds, spec, fleet, lock) }
+                if !hasNewLedger { try await Self.replaceData(olds, spec, fleet, lock) }
                 try await Self.distributeLedger(spec, old, fleet, lock)
             },
             .step("start", "\(host) is running, still closed to clients") { fleet, lock throws(OperationError) in
@@ -168,10 +168,11 @@ private struct DisasterRecovery: Sendable {
         ] + (apiServers.isEmpty ? [] : [start])
     }
 
-    private static func stageData(_ spec: RebuildSpec, _ fleet: Fleet, _ lock: Fleet.LockToken) async -> Result<Void, OperationError> {
+    private static func stageData(_ spec: ClusterRebuildSpec, _ fleet: Fleet, _ lock: Fleet.LockToken) async -> Result<Void, OperationError>
+    {
         do throws(OperationError) {
             try await fleet.recoveryProbe.uploadBackup(spec, lock)
-            try await fleet.execute(StageDataCommand(spec), lock, on: spec.host, seconds: timeout)
+            try await fleet.execute(StageRecoveryDataCommand(spec), lock, on: spec.host, seconds: timeout)
             return .success(())
         } catch { return .failure(error) }
     }
@@ -180,17 +181,17 @@ private struct DisasterRecovery: Sendable {
     private static let timeout = 6 * 3600
 
     /// The ledger of the new incarnation, once a host has it.
-    private static func ledger(_ spec: RebuildSpec, _ view: Fleet.Observation) -> Ledger? {
+    private static func ledger(_ spec: ClusterRebuildSpec, _ view: Fleet.Observation) -> Ledger? {
         Ledger.newest(view.agents.values.compactMap { Ledger(text: $0.ledger) }.filter { $0.token == spec.token })
     }
 
-    private static func requireLedger(_ spec: RebuildSpec, _ view: Fleet.Observation) throws(OperationError) -> Ledger {
+    private static func requireLedger(_ spec: ClusterRebuildSpec, _ view: Fleet.Observation) throws(OperationError) -> Ledger {
         guard let ledger = ledger(spec, view) else { throw OperationError(code: 4, text: "no reachable host has the new ledger") }
         return ledger
     }
 
     /// A host that was thought lost may have data that nobody else has.
-    private static func checkLostHostsStayOffline(_ spec: RebuildSpec, _ fleet: Fleet, _ lock: Fleet.LockToken)
+    private static func checkLostHostsStayOffline(_ spec: ClusterRebuildSpec, _ fleet: Fleet, _ lock: Fleet.LockToken)
         async throws(OperationError)
     {
         let names = spec.lost.filter { !lock.hosts.contains($0) }
@@ -213,10 +214,10 @@ private struct DisasterRecovery: Sendable {
     }
 
     private static func replaceData(
-        _ hosts: [String], _ spec: RebuildSpec, _ fleet: Fleet, _ lock: Fleet.LockToken
+        _ hosts: [String], _ spec: ClusterRebuildSpec, _ fleet: Fleet, _ lock: Fleet.LockToken
     ) async throws(OperationError) {
         // An earlier attempt may already have put the new data in place, and then it must not be set aside.
-        let isInPlace = try await fleet.execute(StageDataCommand(spec), lock, on: spec.host, seconds: timeout).facts.bool == true
+        let isInPlace = try await fleet.execute(StageRecoveryDataCommand(spec), lock, on: spec.host, seconds: timeout).facts.bool == true
         for name in hosts where name != spec.host || !isInPlace {
             fleet.events.log(
                 name, "data quarantined: \(try await fleet.quarantineData(lock, name, spec.backup == nil ? "recovered" : "restored"))")
@@ -227,7 +228,7 @@ private struct DisasterRecovery: Sendable {
     // MARK: The ledger
 
     private static func distributeLedger(
-        _ spec: RebuildSpec, _ old: Ledger?, _ fleet: Fleet, _ lock: Fleet.LockToken
+        _ spec: ClusterRebuildSpec, _ old: Ledger?, _ fleet: Fleet, _ lock: Fleet.LockToken
     ) async throws(OperationError) {
         let view = await fleet.observe()
         for name in lock.hosts {
@@ -242,7 +243,7 @@ private struct DisasterRecovery: Sendable {
         try await fleet.writeLedger(lock, ledger, to: lock.hosts.filter { $0 != spec.host })
     }
 
-    private static func first(_ spec: RebuildSpec, _ old: Ledger?, _ fleet: Fleet) throws(OperationError) -> Ledger {
+    private static func first(_ spec: ClusterRebuildSpec, _ old: Ledger?, _ fleet: Fleet) throws(OperationError) -> Ledger {
         let member = Ledger.Member(
             name: spec.host, peerURL: spec.peerURL, wasStarted: true, id: hex16(spec.member.rawValue))
         let now = Int64(Clock.wall() / 1_000_000_000)
@@ -255,7 +256,7 @@ private struct DisasterRecovery: Sendable {
         if !spec.ended.isEmpty {
             do throws(PKIError) {
                 ledger.replaced.append(
-                    try IncarnationRecord.signReplacement(
+                    try ClusterIncarnationRecord.signReplacement(
                         spec.ended, by: spec.token, cluster: fleet.cluster, at: now, fleet.identity.toAgents))
             } catch { throw OperationError(code: 4, text: "cannot sign the record that retires the old cluster: \(error)") }
         }
@@ -265,7 +266,7 @@ private struct DisasterRecovery: Sendable {
 
     // MARK: Members
 
-    private static func start(_ spec: RebuildSpec, _ fleet: Fleet, _ lock: Fleet.LockToken) async throws(OperationError) {
+    private static func start(_ spec: ClusterRebuildSpec, _ fleet: Fleet, _ lock: Fleet.LockToken) async throws(OperationError) {
         let view = await fleet.observe()
         let ledger = try requireLedger(spec, view)
         // The other members have joined by now, so this one was started before.
@@ -289,7 +290,7 @@ private struct DisasterRecovery: Sendable {
     }
 
     /// Adds the other members one by one. If one of them fails, the others still join, and clients are served.
-    private static func addOthers(_ spec: RebuildSpec, _ ready: Set<String>, _ fleet: Fleet, _ lock: Fleet.LockToken) async {
+    private static func addOthers(_ spec: ClusterRebuildSpec, _ ready: Set<String>, _ fleet: Fleet, _ lock: Fleet.LockToken) async {
         for name in fleet.inventory.voters.map(\.name) where name != spec.host && lock.hosts.contains(name) {
             do throws(OperationError) { try await add(name, isReady: ready.contains(name), spec, fleet, lock) } catch {
                 fleet.events.log(name, "did not rejoin: \(error.text)")
@@ -301,7 +302,7 @@ private struct DisasterRecovery: Sendable {
     }
 
     private static func add(
-        _ name: String, isReady: Bool, _ spec: RebuildSpec, _ fleet: Fleet, _ lock: Fleet.LockToken
+        _ name: String, isReady: Bool, _ spec: ClusterRebuildSpec, _ fleet: Fleet, _ lock: Fleet.LockToken
     ) async throws(OperationError) {
         let view = await fleet.observe()
         let members = try requireLedger(spec, view).members.filter(\.wasStarted).map(\.name)

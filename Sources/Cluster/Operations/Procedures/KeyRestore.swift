@@ -8,7 +8,7 @@ import Primitives
 import Protobuf
 
 package struct KeyRestore: Sendable {
-    package struct Pair: Sendable, Equatable {
+    package struct KeyValue: Sendable, Equatable {
         package var key: [UInt8]
         package var value: [UInt8]
         package var hadLease: Bool
@@ -20,24 +20,24 @@ package struct KeyRestore: Sendable {
         case newer, replaced
     }
 
-    package let pairs: [Pair]
+    package let pairs: [KeyValue]
 
     /// Reads the answer of `covey util get -w json`; nil when it is something else.
     package init?(_ json: JSONValue) {
         guard let list = json["kvs"]?.array else { return nil }
-        var pairs: [Pair] = []
+        var pairs: [KeyValue] = []
         for item in list {
             guard let key = item["key"]?.string.flatMap({ Base64.decode($0.utf8) }),
                 let value = item["value"]?.string.flatMap({ Base64.decode($0.utf8) })
             else { return nil }
-            pairs.append(Pair(key: key, value: value, hadLease: (item["lease"]?.int64 ?? 0) != 0))
+            pairs.append(KeyValue(key: key, value: value, hadLease: (item["lease"]?.int64 ?? 0) != 0))
         }
         self.pairs = pairs
     }
 
     /// With `isDryRun` nothing is written, but the outcome is the same.
     package func put(
-        _ pair: Pair, _ client: Client, overwrites: Bool, isDryRun: Bool
+        _ pair: KeyValue, _ client: Client, overwrites: Bool, isDryRun: Bool
     ) async throws(ClientError) -> Outcome {
         // Tries a few times, because somebody may be writing the same key.
         for _ in 0..<Self.attempts {

@@ -1,9 +1,10 @@
-// The procedures that `covey op resume` can continue. (Changes of the cluster itself are `ClusterChange`.)
+// The procedures that `covey op resume` can continue. (Changes of the cluster itself are `ApplyProcedure`.)
 
 package enum ProcedureRegistry {
     private static let all: [any Procedure.Type] = [
-        RollingRestart.self, LeaderTransfer.self, CertificateRenewal.self, CertificateRepair.self, CADistribution.self,
-        CARotationProcedure.self, Upgrade.self, Rollback.self, UpgradeFinalization.self, EngineMigration.self, Adoption.self,
+        RollingRestart.self, MoveLeaderProcedure.self, CertificateRenewal.self, CertificateRepair.self, CADistribution.self,
+        CARotationProcedure.self, UpgradeProcedure.self, RollbackProcedure.self, UpgradeFinalization.self, EngineMigration.self,
+        AdoptionProcedure.self,
         QuorumLossRecovery.self, ClusterRestore.self,
     ]
 

@@ -17,7 +17,7 @@ package enum MemberProcess {
     /// Called in the child process. Returns only on failure.
     package static func execServer(_ words: [String]) -> Int32 {
         guard let parent = words.first.flatMap({ pid_t($0) }) else {
-            Output.error("covey \(subcommandName) is used internally by `covey up`\n")
+            TerminalOutput.error("covey \(subcommandName) is used internally by `covey up`\n")
             return 2
         }
         guard SupervisedProcess.endWithParent(parent, SIGTERM) else { return 1 }
@@ -27,11 +27,11 @@ package enum MemberProcess {
             unsafe unsetenv(name)
         }
         if words.count > 2 && words[1] == "--binary" {
-            Output.error("\(SupervisedProcess.exec(words[2], [words[2]] + words.dropFirst(3)))\n")
+            TerminalOutput.error("\(SupervisedProcess.exec(words[2], [words[2]] + words.dropFirst(3)))\n")
             return 1
         }
         guard let binary = ownBinary() else { return 1 }
-        Output.error("\(SupervisedProcess.exec(binary, ["covey", "server"] + words.dropFirst()))\n")
+        TerminalOutput.error("\(SupervisedProcess.exec(binary, ["covey", "server"] + words.dropFirst()))\n")
         return 1
     }
 

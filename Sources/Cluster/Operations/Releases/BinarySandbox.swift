@@ -33,7 +33,7 @@ package enum BinarySandbox: Sendable {
     package func configurationError(_ path: String, configuration bytes: [UInt8], copiedTo directory: String) throws(PKIError) -> String? {
         let place = if case .child = self { "/tmp" } else { directory }
         let configuration = "\(place)/.covey-configuration-\(Hexadecimal.encode(SecureRandom.bytes(8)))"
-        try PKIFile.write(bytes, to: configuration, mode: 0o644)
+        try PKIFileSystem.write(bytes, to: configuration, mode: 0o644)
         defer { FileSystem.removeBestEffort(configuration) }
         guard let response = execute(path, ["server", "--config-file", configuration, "--check-config"]) else {
             return "the binary cannot be executed"
@@ -88,7 +88,7 @@ package enum BinaryInfo {
     /// What a program reports about itself; nil when it does not run, or is neither Covey nor etcd.
     package static func of(_ path: String, _ testRestore: BinarySandbox) -> (engine: String, version: String)? {
         guard let line = testRestore.firstLine(path) else { return nil }
-        return ArtifactManifest.engine(saying: line[...])
+        return ArtifactManifest.engine(fromVersionLine: line[...])
     }
 }
 

@@ -47,11 +47,11 @@ package struct ReleaseArtifact: Sendable {
             return
         }
         do throws(PKIError) {
-            text = try PKIFile.read(manifestPath)
+            text = try PKIFileSystem.read(manifestPath)
             guard let read = ArtifactManifest(text) else { throw PKIError.library(what: manifestPath, reason: "is not a manifest") }
             manifest = read
-            if try PKIFile.exists(signaturePath) {
-                guard let parsed = SignatureFile.parse(try PKIFile.read(signaturePath)) else {
+            if try PKIFileSystem.exists(signaturePath) {
+                guard let parsed = SignatureFile.parse(try PKIFileSystem.read(signaturePath)) else {
                     throw PKIError.library(what: signaturePath, reason: "is not a signature: 64 bytes in base64 are expected")
                 }
                 signature = parsed

@@ -16,7 +16,7 @@ package struct ReleaseKeys: Sendable {
     /// `directory`: the host's directory of keys; empty without one.
     package init(_ artifact: Inventory.Artifact?, directory: String) {
         for (name, text) in (artifact?.keys ?? [:]).sorted(by: { $0.key < $1.key }) {
-            if let key = PublicKeyText.key(text) { keys.append((name, key)) }
+            if let key = Ed25519PublicKeyEncoding.key(text) { keys.append((name, key)) }
         }
         guard !directory.isEmpty else { return }
         var files: [String] = []
@@ -30,9 +30,9 @@ package struct ReleaseKeys: Sendable {
     }
 
     package static func load(_ path: String) throws(PKIError) -> PrivateKey {
-        let bytes = try PKIFile.read(path)
+        let bytes = try PKIFileSystem.read(path)
         let line = String(decoding: bytes, as: UTF8.self).prefix { !$0.isWhitespace }
-        if let key = PublicKeyText.key(String(line)) { return key }
+        if let key = Ed25519PublicKeyEncoding.key(String(line)) { return key }
         let key = try PrivateKey.publicKey(pem: bytes, source: path)
         guard key.isEd25519 else { throw .unsupportedKey(algorithm: "Ed25519 in \(path)") }
         return key

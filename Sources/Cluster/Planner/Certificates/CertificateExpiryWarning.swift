@@ -12,7 +12,7 @@ package struct CertificateExpiryWarning: Sendable, Equatable {
 
     /// `failure`: why the agent's last attempt to renew failed; nil when there was none or it succeeded.
     package init(
-        _ ages: [(name: String, age: RenewalRules.Age, left: Int64)], renewsItself: Bool, failure: String?,
+        _ ages: [(name: String, age: RenewalRules.CertificateAge, left: Int64)], renewsItself: Bool, failure: String?,
         _ host: String, given: [String: String] = [:]
     ) {
         guard let worst = ages.min(by: { $0.left < $1.left }) else { return }

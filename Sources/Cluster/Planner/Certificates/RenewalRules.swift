@@ -7,7 +7,7 @@ import CLI
 import Inventory
 
 package struct RenewalRules: Sendable, Equatable {
-    package enum Age: Sendable, Equatable { case fresh, due, ending, expired }
+    package enum CertificateAge: Sendable, Equatable { case fresh, due, ending, expired }
 
     /// How long certificates are valid according to the inventory, in seconds.
     package var lifetime: Int64
@@ -46,14 +46,14 @@ package struct RenewalRules: Sendable, Equatable {
         return due(notBefore, notAfter) + Int64(spread * (Double(hostIndex) + jitter) / Double(count))
     }
 
-    package func age(_ notBefore: Int64, _ notAfter: Int64, now: Int64) -> Age {
+    package func age(_ notBefore: Int64, _ notAfter: Int64, now: Int64) -> CertificateAge {
         if now >= notAfter { return .expired }
         if now >= notAfter - life(notBefore, notAfter) / 10 { return .ending }
         return now >= due(notBefore, notAfter) ? .due : .fresh
     }
 
     /// Whether renewal may start. It is postponed during an operator's operation or a pause, except in the last tenth of the lifetime.
-    package func mayBegin(_ age: Age, isBusy: Bool) -> Bool { !isBusy || age == .ending || age == .expired }
+    package func mayBegin(_ age: CertificateAge, isBusy: Bool) -> Bool { !isBusy || age == .ending || age == .expired }
 
     private func life(_ notBefore: Int64, _ notAfter: Int64) -> Int64 { min(lifetime, notAfter - notBefore) }
 }
@@ -78,7 +78,7 @@ package struct RenewalThrottle: Sendable {
 
 /// The directories that hold certificates. They are named `tls-TIME-SERIAL`, and one of them is in use.
 package enum TLSGenerations {
-    package static let keptSeconds: Int64 = 86_400
+    package static let retentionSeconds: Int64 = 86_400
 
     package static func name(made: Int64, _ serial: String) -> String { "tls-\(made)-\(serial.prefix(8))" }
 
@@ -93,7 +93,7 @@ package enum TLSGenerations {
         let known = names.compactMap { name in made(name).map { (name: name, made: $0) } }.sorted { $0.made < $1.made }
         return known.filter { one in
             let end = known.first { $0.made > one.made }?.made ?? one.made
-            return one.name != current && now - end > keptSeconds
+            return one.name != current && now - end > retentionSeconds
         }.map(\.name)
     }
 }

@@ -21,14 +21,14 @@ package struct CARotation: Sendable, Equatable {
         /// The new CA, which hosts must trust before it issues certificates.
         package var next: String?
         /// The previous CA.
-        package var former: String?
+        package var previous: String?
 
         package init(current: String, next: String? = nil, former: String? = nil) {
-            (self.current, self.next, self.former) = (current, next, former)
+            (self.current, self.next, self.previous) = (current, next, former)
         }
 
         /// The CAs that every host should trust now.
-        package var trusted: [String] { [current, next, former].compactMap { $0 } }
+        package var trusted: [String] { [current, next, previous].compactMap { $0 } }
     }
 
     /// The CAs that one host trusts and uses for the role being rotated.
@@ -82,7 +82,7 @@ package struct CARotation: Sendable, Equatable {
             let late = behind(wanted)
             return late.isEmpty ? .activate : .trust(late, caSet: localCAs.trusted)
         }
-        guard let former = localCAs.former else { return mayBegin ? .make : .done }
+        guard let former = localCAs.previous else { return mayBegin ? .make : .done }
         let late = hosts.filter { host in host.value.issuers.contains { !isIssuedBy(localCAs.current, $0) } }.keys.sorted()
         if !late.isEmpty {
             // A host must trust the new CA before it can be given a certificate from that CA.

@@ -13,7 +13,7 @@ extension ChangePlan {
             if host.hasData { return "\(name) has member data of an unknown cluster" }
             return host.isRunning || host.isHealthy ? "\(name) runs a server of an unknown cluster" : nil
         }
-        guard host.isVoid else { return nil }
+        guard host.isDiscarded else { return nil }
         let cluster = "cluster \(ledger.token), which a host has recorded as ended"
         if host.hasData || host.isRunning || host.isHealthy {
             return "\(name) has member data of \(cluster); its server will be stopped and its data quarantined"
@@ -26,10 +26,10 @@ extension ChangePlan {
     /// keeps its member or has none, or if an operator's signature or two other hosts confirm that its membership has ended.
     static func evictionWarning(_ host: Inventory.Host, _ newest: Ledger, _ seen: [String: ObservedState]) -> String? {
         guard let state = seen[host.name], let own = state.ledger, state.hasData || state.isRunning || state.isHealthy else { return nil }
-        if state.isVoid { return state.isSignedAsReplaced ? nil : dataWarning(host.name, state) }
+        if state.isDiscarded { return state.isSignedAsReplaced ? nil : dataWarning(host.name, state) }
         guard own.state == .pending ? own.has(host) : own.hasStarted(host), !newest.hasStarted(host) else { return nil }
         let corroborating = seen.filter { name, other in
-            guard name != host.name, !other.isVoid, let ledger = other.ledger else { return false }
+            guard name != host.name, !other.isDiscarded, let ledger = other.ledger else { return false }
             return ledger.state == .active && ledger.generation > own.generation && !ledger.hasStarted(host)
         }
         guard corroborating.count < 2 else { return nil }

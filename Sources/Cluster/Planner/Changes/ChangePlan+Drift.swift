@@ -16,7 +16,7 @@ package struct HostRepair: Sendable, Equatable {
 }
 
 extension ChangePlan {
-    package struct Difference: Sendable, Equatable {
+    package struct MemberDrift: Sendable, Equatable {
         package var host: String
         package var found: AgentPB.HostDifference
 
@@ -24,10 +24,10 @@ extension ChangePlan {
         package var isRepaired: Bool { found.remedy.isEmpty }
     }
 
-    package static func differences(_ ledger: Ledger, _ seen: [String: ObservedState]) -> [Difference] {
-        ledger.members.map(\.name).sorted().flatMap { name -> [Difference] in
+    package static func differences(_ ledger: Ledger, _ seen: [String: ObservedState]) -> [MemberDrift] {
+        ledger.members.map(\.name).sorted().flatMap { name -> [MemberDrift] in
             guard let host = seen[name], host.hasAgent else { return [] }
-            return host.differences.map { Difference(host: name, found: $0) }
+            return host.differences.map { MemberDrift(host: name, found: $0) }
         }
     }
 
@@ -49,12 +49,12 @@ extension ChangePlan {
     /// Adds a step for each host that needs more than its files written.
     package mutating func repair() {
         let (voters, tolerance) = (steps.last?.votersAfter ?? 0, steps.last?.toleranceAfter ?? 0)
-        for (host, repairing) in mendings {
+        for (host, repairing) in hostRepairs {
             steps.append(Step(action: .repair(host, repairing), votersAfter: voters, toleranceAfter: tolerance, checks: ["NOOP"]))
         }
     }
 
-    package var mendings: [(host: String, repairing: HostRepair)] {
+    package var hostRepairs: [(host: String, repairing: HostRepair)] {
         let repaired = differences.filter(\.isRepaired)
         return Set(repaired.map(\.host)).sorted().compactMap { host in
             let kinds = repaired.filter { $0.host == host }.map(\.found.kind)

@@ -12,7 +12,7 @@ extension ChangePlan {
         var host: String
 
         init?(_ seen: [String: ObservedState]) {
-            let known = seen.filter { $0.value.hasAgent && !$0.value.isVoid && $0.value.ledger?.state == .active }
+            let known = seen.filter { $0.value.hasAgent && !$0.value.isDiscarded && $0.value.ledger?.state == .active }
             guard let ledger = Ledger.newest(known.values.compactMap(\.ledger)) else { return nil }
             let matching = known.filter { $0.value.inventoryDigest == ledger.digest.hex }
             guard let newest = matching.max(by: { ($0.value.inventoryGeneration, $1.key) < ($1.value.inventoryGeneration, $0.key) })

@@ -71,7 +71,7 @@ package struct ChangePlan: Sendable, Equatable {
         package var enrolledAs = ""
         package var ledger: Ledger?
         /// The host's ledger and data belong to a cluster that was aborted or decommissioned while the host was offline.
-        package var isVoid = false
+        package var isDiscarded = false
         /// Whether the replacement of this host's cluster is proven by an operator-signed notice, and not just by another host's record.
         package var isSignedAsReplaced = false
         package var hasData = false
@@ -107,7 +107,7 @@ package struct ChangePlan: Sendable, Equatable {
         ) {
             self.hasAgent = hasAgent
             self.ledger = ledger
-            self.isVoid = isVoid
+            self.isDiscarded = isVoid
             self.hasData = hasData
             self.isRunning = isRunning
             self.engine = engine
@@ -173,7 +173,7 @@ package struct ChangePlan: Sendable, Equatable {
     /// The newest ledger that any host has.
     package var ledger: Ledger?
     /// The drift between the inventory and the actual state of the members' hosts.
-    package var differences: [Difference] = []
+    package var differences: [MemberDrift] = []
     /// Remaining members that are unhealthy or whose state is unknown.
     package var unhealthyMembers: [UnhealthyMember] = []
 
@@ -186,7 +186,7 @@ package struct ChangePlan: Sendable, Equatable {
         let wanted = desired.voters ?? desired.inventory.voters.map(\.name)
         // Data of aborted or decommissioned clusters is quarantined first (see `clearDiscardedClusters`), so the plan ignores it.
         let seen = seen.mapValues { host in
-            guard host.isVoid else { return host }
+            guard host.isDiscarded else { return host }
             var host = host
             host.ledger = nil
             host.hasData = false
@@ -346,7 +346,9 @@ package struct ChangePlan: Sendable, Equatable {
 
     /// Members in the ledger whose agents are reachable but find no member data.
     package static func membersWithoutData(_ desired: DesiredState, _ seen: [String: ObservedState]) -> [Ledger.Member] {
-        guard let ledger = Ledger.newest(seen.values.compactMap { $0.isVoid ? nil : $0.ledger }), ledger.state == .active else { return [] }
+        guard let ledger = Ledger.newest(seen.values.compactMap { $0.isDiscarded ? nil : $0.ledger }), ledger.state == .active else {
+            return []
+        }
         return ledger.members.filter { member in
             guard member.wasStarted, let host = seen[member.name], host.hasAgent else { return false }
             return !host.hasData && !host.isRunning && !host.isHealthy

@@ -44,8 +44,8 @@ package struct ClientCertificateUsage: Sendable, Equatable {
     package func clientsDependingOn(_ ca: String, of member: String, quiet: Int64, waived: Set<String>) -> [CARotation.Client] {
         var all = clients.filter { client in
             // Ignore the hosts and the caller: they already have new certificates, so their earlier ones do not matter.
-            let isAsker = client.address == requesterAddress && DistinguishedName.common(client.subject) == "root" && client.open == 0
-            let isOwn = client.subject.contains("OU=covey host") || isAsker
+            let isRequester = client.address == requesterAddress && DistinguishedName.common(client.subject) == "root" && client.open == 0
+            let isOwn = client.subject.contains("OU=covey host") || isRequester
             return DistinguishedName.common(client.ca) == ca && !isOwn && (client.open > 0 || age(client) < quiet)
         }.map { CARotation.Client(name: DistinguishedName.common($0.subject), address: $0.address, age: age($0)) }
         if now - completeSince < quiet {

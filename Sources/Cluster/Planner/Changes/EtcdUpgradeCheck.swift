@@ -17,8 +17,8 @@ package struct EtcdUpgradeCheck: Sendable, Equatable {
     package static let known = "etcd \(releases.lowerBound.short) to \(releases.upperBound.short)"
 
     /// `3.5.1` for `etcd Version: 3.5.1`; empty for anything but a supported etcd.
-    package static func version(saying line: String) -> String {
-        guard let reported = ArtifactManifest.engine(saying: line[...]), reported.engine == "etcd",
+    package static func version(fromVersionLine line: String) -> String {
+        guard let reported = ArtifactManifest.engine(fromVersionLine: line[...]), reported.engine == "etcd",
             let version = ClusterVersion(reported.version),
             releases.contains(version.release)
         else { return "" }

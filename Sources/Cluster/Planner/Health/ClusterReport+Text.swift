@@ -21,21 +21,21 @@ extension ClusterReport {
     package var text: String {
         // Ages are shown only when some of the information is not current.
         let showsAges = rows.contains { $0.age != nil }
-        let showsSlots = rows.contains { $0.release?.isEmpty == false }
+        let showsReleases = rows.contains { $0.release?.isEmpty == false }
         let showsSyncs = rows.contains { $0.syncTime != nil }
-        var titles = ["HOST", "ROLE", "STATE", "VER"] + (showsSlots ? ["RELEASE"] : []) + ["TERM", "LAG", "DB/IN-USE"]
+        var titles = ["HOST", "ROLE", "STATE", "VER"] + (showsReleases ? ["RELEASE"] : []) + ["TERM", "LAG", "DB/IN-USE"]
         titles += (showsSyncs ? ["FSYNC99"] : []) + ["LEAF"]
         if showsAges { titles.append("AGE") }
         titles.append("ENDPOINT")
         var table = [titles]
-        for row in rows { table.append(cells(row, showsAge: showsAges, showsSlot: showsSlots, showsSync: showsSyncs)) }
+        for row in rows { table.append(cells(row, showsAge: showsAges, showsRelease: showsReleases, showsSync: showsSyncs)) }
         return heading + TextTable.text(table)
     }
 
-    private func cells(_ row: Row, showsAge: Bool, showsSlot: Bool, showsSync: Bool) -> [String] {
+    private func cells(_ row: Row, showsAge: Bool, showsRelease: Bool, showsSync: Bool) -> [String] {
         let facts = row.view?.facts
         var cells = [row.host.name, row.role, row.state, facts?.version ?? "-"]
-        if showsSlot { cells.append(row.release.flatMap { $0.isEmpty ? nil : $0 } ?? "-") }
+        if showsRelease { cells.append(row.release.flatMap { $0.isEmpty ? nil : $0 } ?? "-") }
         cells.append(facts.map { String($0.term) } ?? "-")
         cells.append(facts?.isLeader == true ? "-" : row.lag.map { String($0) } ?? "-")
         cells.append(facts.map { "\(size($0.storeBytes))/\(size($0.storeBytesInUse))" } ?? "-")
@@ -74,7 +74,7 @@ extension ClusterReport {
 
     package static func shortAge(_ seconds: Int64) -> String { seconds < 120 ? "\(seconds) s" : age(seconds) }
 
-    private func size(_ bytes: Int64) -> String { ByteSize.format(UInt64(clamping: bytes)) }
+    private func size(_ bytes: Int64) -> String { ByteSizeFormatter.format(UInt64(clamping: bytes)) }
 
     package var json: JSONValue {
         .object([

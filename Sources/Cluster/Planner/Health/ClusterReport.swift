@@ -7,10 +7,10 @@ import JSON
 import Primitives
 
 package struct ClusterReport: Sendable, Equatable {
-    package enum Level: Int, Sendable, Comparable {
+    package enum HealthLevel: Int, Sendable, Comparable {
         case healthy, degraded, atRisk, noQuorum, unknown
 
-        package static func < (a: Level, b: Level) -> Bool { a.rawValue < b.rawValue }
+        package static func < (a: HealthLevel, b: HealthLevel) -> Bool { a.rawValue < b.rawValue }
 
         package var name: String {
             switch self {
@@ -76,7 +76,7 @@ package struct ClusterReport: Sendable, Equatable {
     package static let certificateWarning: Int64 = 7 * 86_400
 
     package var name: String
-    package var level: Level
+    package var level: HealthLevel
     /// Why the cluster is not healthy, one line each.
     package var reasons: [String] = []
     /// How the cluster differs from its inventory.
@@ -104,7 +104,7 @@ package struct ClusterReport: Sendable, Equatable {
     package var detailedExitCode: Int32 { level == .healthy && !drift.isEmpty ? 10 : level.exitCode }
 
     /// Everything known besides the members' own responses.
-    package struct Evidence: Sendable, Equatable {
+    package struct Observations: Sendable, Equatable {
         /// The cluster's ledger; nil if none can be read.
         package var ledger: Ledger?
         /// Where the ledger comes from.
@@ -121,7 +121,7 @@ package struct ClusterReport: Sendable, Equatable {
         /// The state of each unit that is not running, by host.
         package var units: [String: String] = [:]
         /// By host, for releases that Covey installed: the release that is running, and the one used at the next start.
-        package var releases: [String: Slots] = [:]
+        package var releases: [String: Releases] = [:]
         /// Each member's p99 fsync latency in nanoseconds, by host.
         package var syncTimes: [String: UInt64] = [:]
         /// For members that are now unreachable: the age of their last response, in seconds.
@@ -139,16 +139,16 @@ package struct ClusterReport: Sendable, Equatable {
         /// Like `findings`, for problems that do not endanger the member yet.
         package var warnings: [String: [String]] = [:]
         package var differences: [String: [String]] = [:]
-        package var ownSettings: [String: [String]] = [:]
+        package var localSettings: [String: [String]] = [:]
         package var observed: UInt64?
         /// The generation of the inventory in effect; 0 if it has none or is unknown.
         package var generationInEffect: Int64 = 0
 
         package init(
             ledger: Ledger? = nil, source: String = "ledger", certificates: [String: Int64]? = nil, identities: [String: Int64] = [:],
-            silentAgents: Set<String> = [], units: [String: String] = [:], releases: [String: Slots] = [:],
+            unreachableAgents: Set<String> = [], units: [String: String] = [:], releases: [String: Releases] = [:],
             syncTimes: [String: UInt64] = [:],
-            ages: [String: Int64] = [:], isBlind: Bool = false, applyCommand: String = "covey up", notes: [String] = [],
+            ages: [String: Int64] = [:], allAgentsUnreachable: Bool = false, applyCommand: String = "covey up", notes: [String] = [],
             problems: [String: [String]] = [:], warnings: [String: [String]] = [:], differences: [String: [String]] = [:],
             ownSettings: [String: [String]] = [:],
             observed: UInt64? = nil
@@ -157,22 +157,22 @@ package struct ClusterReport: Sendable, Equatable {
             self.source = source
             self.certificates = certificates
             self.identities = identities
-            self.unreachableAgents = silentAgents
+            self.unreachableAgents = unreachableAgents
             self.units = units
             self.releases = releases
             self.syncTimes = syncTimes
             self.ages = ages
-            self.allAgentsUnreachable = isBlind
+            self.allAgentsUnreachable = allAgentsUnreachable
             self.applyCommand = applyCommand
             self.notes = notes
             self.findings = problems
             self.warnings = warnings
             self.differences = differences
-            self.ownSettings = ownSettings
+            self.localSettings = ownSettings
             self.observed = observed
         }
 
-        package struct Slots: Sendable, Equatable {
+        package struct Releases: Sendable, Equatable {
             package var runs: String
             package var next: String
 
@@ -183,7 +183,7 @@ package struct ClusterReport: Sendable, Equatable {
         }
     }
 
-    package init(_ inventory: Inventory, _ evidence: Evidence, _ views: [String: MemberView]) {
+    package init(_ inventory: Inventory, _ evidence: Observations, _ views: [String: MemberView]) {
         let ledger = evidence.ledger
         let hosts = inventory.hosts + Self.membersMissingFromInventory(inventory, ledger)
         rows = hosts.map { host in
@@ -236,7 +236,7 @@ package struct ClusterReport: Sendable, Equatable {
         for (host, warnings) in evidence.warnings.sorted(by: { $0.key < $1.key }) {
             for warning in warnings { worsen(.degraded, "\(host): \(warning)") }
         }
-        for (host, files) in evidence.ownSettings.sorted(by: { $0.key < $1.key }) {
+        for (host, files) in evidence.localSettings.sorted(by: { $0.key < $1.key }) {
             notes.append("\(host) has local overrides: \(files.joined(separator: "; "))")
         }
         for (host, differences) in evidence.differences.sorted(by: { $0.key < $1.key }) {
@@ -261,7 +261,7 @@ package struct ClusterReport: Sendable, Equatable {
 
     /// For a cluster whose certificates and ledger are available.
     package init(_ inventory: Inventory, _ ledger: Ledger?, _ views: [String: MemberView], certificates: [String: Int64]?) {
-        self.init(inventory, Evidence(ledger: ledger, certificates: certificates), views)
+        self.init(inventory, Observations(ledger: ledger, certificates: certificates), views)
     }
 
     /// Members that the inventory no longer has.
@@ -291,7 +291,7 @@ package struct ClusterReport: Sendable, Equatable {
         return found
     }
 
-    private mutating func worsen(_ to: Level, _ reason: String) {
+    private mutating func worsen(_ to: HealthLevel, _ reason: String) {
         level = max(level, to)
         reasons.append(reason)
     }
@@ -317,7 +317,7 @@ package struct ClusterReport: Sendable, Equatable {
         } else if leader == nil {
             worsen(.noQuorum, "no healthy voter is the leader")
         } else if votersHealthy < voters {
-            let level: Level = tolerance == 0 && voters - quorum > 0 ? .atRisk : .degraded
+            let level: HealthLevel = tolerance == 0 && voters - quorum > 0 ? .atRisk : .degraded
             worsen(level, "\(voters - votersHealthy) of \(voters) voters are missing; \(tolerance) more may fail")
         } else if tolerance < min(inventory.minimumTolerance, voters - quorum) {
             worsen(.degraded, "\(tolerance) voters may fail, the policy requires \(inventory.minimumTolerance)")

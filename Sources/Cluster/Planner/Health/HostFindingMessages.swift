@@ -6,7 +6,7 @@ import Protobuf
 
 package struct HostFindingMessages: Sendable, Equatable {
     package var host: String
-    private var evidence: ClusterReport.Evidence
+    private var evidence: ClusterReport.Observations
 
     package init(_ host: String, _ seen: AgentPB.ObserveResponse) {
         self.host = host
@@ -19,7 +19,7 @@ package struct HostFindingMessages: Sendable, Equatable {
         return .object([
             .init("name", .string(host)), .init("findings", list(evidence.findings[host])),
             .init("warnings", list(evidence.warnings[host])),
-            .init("differences", list(evidence.differences[host])), .init("ownSettings", list(evidence.ownSettings[host])),
+            .init("differences", list(evidence.differences[host])), .init("ownSettings", list(evidence.localSettings[host])),
             .init("notes", list(evidence.notes)),
         ])
     }
@@ -36,12 +36,12 @@ package struct HostFindingMessages: Sendable, Equatable {
         evidence.findings[host] = list("findings")
         evidence.warnings[host] = list("warnings")
         evidence.differences[host] = list("differences")
-        evidence.ownSettings[host] = list("ownSettings")
+        evidence.localSettings[host] = list("ownSettings")
         evidence.notes = list("notes") ?? []
     }
 }
 
-extension ClusterReport.Evidence {
+extension ClusterReport.Observations {
     /// Adds the findings of all hosts from their metrics. For this host, the local agent's full messages are used if available.
     package mutating func add(_ pages: [String: HostMetrics], _ own: HostFindingMessages?) {
         var pages = pages
@@ -55,11 +55,11 @@ extension ClusterReport.Evidence {
 }
 
 extension HostFindingMessages {
-    fileprivate func add(to other: inout ClusterReport.Evidence) {
+    fileprivate func add(to other: inout ClusterReport.Observations) {
         other.findings[host] = evidence.findings[host]
         other.warnings[host] = evidence.warnings[host]
         other.differences[host] = evidence.differences[host]
-        other.ownSettings[host] = evidence.ownSettings[host]
+        other.localSettings[host] = evidence.localSettings[host]
         other.notes += evidence.notes
     }
 }

@@ -20,7 +20,7 @@ package struct HostMetrics: Sendable, Equatable {
     package static let browserPort = 2374
 
     package static let syncFamily = "covey_member_fsync_seconds"
-    package static let troubleFamily = "covey_member_problem"
+    package static let problemFamily = "covey_member_problem"
     package static let differenceFamily = "covey_member_differences"
     package static let diskFreeFamily = "covey_member_disk_free_bytes"
     package static let diskSizeFamily = "covey_member_disk_size_bytes"
@@ -36,7 +36,7 @@ package struct HostMetrics: Sendable, Equatable {
             guard value >= 0, value < 3e9 else { continue }
             if line.hasPrefix(Self.syncFamily + "{") { syncTime = UInt64(value * 1e9) }
             if line.hasPrefix(Self.differenceFamily + "{") { differences = Int(value) }
-            if line.hasPrefix(Self.troubleFamily + "{"), value > 0 {
+            if line.hasPrefix(Self.problemFamily + "{"), value > 0 {
                 findings += HealthProblem.allCases.filter { line.contains("problem=\"\($0.rawValue)\"") }
             }
         }
@@ -44,7 +44,7 @@ package struct HostMetrics: Sendable, Equatable {
     }
 }
 
-extension ClusterReport.Evidence {
+extension ClusterReport.Observations {
     /// Adds the agents' public metrics, for callers that cannot call the agent API.
     package mutating func add(_ pages: [String: HostMetrics]) {
         for (host, page) in pages {
@@ -71,6 +71,6 @@ extension ClusterReport.Evidence {
             differences[host] = seen.differences.map { $0.sentence + ($0.remedy.isEmpty ? "" : "; \($0.remedy)") }
         }
         if seen.diskSize > 0 { disks[host] = DiskCapacity(freeBytes: seen.diskFree, sizeBytes: seen.diskSize) }
-        if !seen.localSettings.isEmpty { ownSettings[host] = seen.localSettings }
+        if !seen.localSettings.isEmpty { localSettings[host] = seen.localSettings }
     }
 }

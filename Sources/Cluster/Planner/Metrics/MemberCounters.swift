@@ -19,7 +19,7 @@ package struct MemberCounters: Sendable, Equatable {
     package var syncs = LatencyBuckets()
 
     /// Write statistics by key prefix. Only Covey members report these.
-    package var prefixes: [String: BusyPrefix] = [:]
+    package var prefixes: [String: TopPrefix] = [:]
     /// With authentication on, members report prefixes only to users who may read all keys.
     package var isAuthEnabled = false
 
@@ -65,8 +65,8 @@ package struct MemberCounters: Sendable, Equatable {
         let prefix = String(decoding: text, as: UTF8.self)
         guard prefixes.count < Self.prefixesMax || prefixes[prefix] != nil else { return }
         switch name {
-        case "covey_prefix_written_bytes": prefixes[prefix, default: BusyPrefix(prefix)].writtenBytes = value
-        case "covey_prefix_growth_bytes": prefixes[prefix, default: BusyPrefix(prefix)].growthBytes = value
+        case "covey_prefix_written_bytes": prefixes[prefix, default: TopPrefix(prefix)].writtenBytes = value
+        case "covey_prefix_growth_bytes": prefixes[prefix, default: TopPrefix(prefix)].growthBytes = value
         default: break
         }
     }

@@ -11,15 +11,15 @@ package struct TopTable: Sendable {
     package var prefixes: [(prefix: String, rate: Double)]?
 
     /// The prefixes that grew most in the last hour, in descending order.
-    package var busy: [BusyPrefix] = []
+    package var busy: [TopPrefix] = []
     /// Why `busy` is empty.
     package var busyNotice: String?
     /// The clients, busiest first.
-    package var clients: [BusyClients.Client]
+    package var clients: [TopClients.Client]
 
     package init(
         report: ClusterReport, rates: [String: MemberRates], prefixes: [(prefix: String, rate: Double)]? = nil,
-        clients: [BusyClients.Client] = []
+        clients: [TopClients.Client] = []
     ) {
         self.clients = clients
         self.report = report
@@ -127,5 +127,5 @@ package struct TopTable: Sendable {
 
     private static func growth(_ bytes: Double) -> String { bytes == 0 ? "-" : (bytes < 0 ? "-" : "+") + size(abs(bytes)) }
 
-    private static func size(_ bytes: Double) -> String { ByteSize.format(UInt64(max(0, bytes))) }
+    private static func size(_ bytes: Double) -> String { ByteSizeFormatter.format(UInt64(max(0, bytes))) }
 }

@@ -17,14 +17,14 @@ package struct ElectionMonitor: Sendable {
     /// `term`: the highest term that any member reported; 0 if none responded. `operation`: the last operation, open or finished.
     package mutating func record(term now: UInt64, operation: AgentPB.Operation?, at: UInt64, wall: Int64) {
         guard now > 0 else { return }
-        if term > 0 && now > term && !Self.held(operation, since: polledAtWall) { electedAt = at }
+        if term > 0 && now > term && !Self.wasLockHeld(operation, since: polledAtWall) { electedAt = at }
         term = max(term, now)
         polledAt = at
         polledAtWall = wall
     }
 
     /// Whether the operation held the cluster lock at any time after `since`.
-    private static func held(_ operation: AgentPB.Operation?, since: Int64) -> Bool {
+    private static func wasLockHeld(_ operation: AgentPB.Operation?, since: Int64) -> Bool {
         guard let operation else { return false }
         return operation.state == "open" || operation.changed >= since
     }
@@ -52,7 +52,7 @@ package struct ElectionMonitor: Sendable {
         guard let newest = reports.max(by: { ($0.term, -$0.secondsSinceProbe) < ($1.term, -$1.secondsSinceProbe) }), term > newest.term
         else { return known }
         // Both times are rounded down to whole seconds, so the poll may have been a second earlier.
-        let wasHeld = agents.contains { held($0.operation, since: now - newest.secondsSinceProbe - 1) }
+        let wasHeld = agents.contains { wasLockHeld($0.operation, since: now - newest.secondsSinceProbe - 1) }
         return wasHeld ? known : 0
     }
 }

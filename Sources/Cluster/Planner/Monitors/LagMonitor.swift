@@ -26,7 +26,7 @@ package struct LagMonitor: Sendable {
     }
 
     /// Merges all agents' reports of recently lagging members, limited to `names`. The most recent comes first.
-    package static func stragglers(of agents: [AgentPB.ObserveResponse], among names: Set<String>) -> [AgentPB.LaggingVoter] {
+    package static func laggingVoters(of agents: [AgentPB.ObserveResponse], among names: Set<String>) -> [AgentPB.LaggingVoter] {
         // Clamp negative ages, which would lie in the future.
         agents.flatMap(\.laggingVoters)
             .map { AgentPB.LaggingVoter(name: $0.name, lag: $0.lag, seconds: max(0, $0.seconds)) }

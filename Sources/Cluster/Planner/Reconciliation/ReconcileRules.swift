@@ -27,19 +27,19 @@ package struct ReconcileRules: Sendable {
         package var differences: [String] = []
         package var hadLedger = false
         /// The tokens of the clusters whose data was quarantined on the host.
-        package var voided: Set<String> = []
+        package var discardedTokens: Set<String> = []
         package var holds: Set<CARole> = []
 
         package init(
-            digest: String = "", generation: Int64 = 0, problem: String = "", isConducting: Bool = false, ledger: Ledger? = nil,
+            digest: String = "", generation: Int64 = 0, problem: String = "", isCoordinating: Bool = false, ledger: Ledger? = nil,
             digestInEffect: String = "", generationInEffect: Int64 = 0, operation: AgentPB.Operation? = nil, paused: String? = nil,
-            needsRestart: Bool = false, differences: [String] = [], hadLedger: Bool = false, voided: Set<String> = [],
+            needsRestart: Bool = false, differences: [String] = [], hadLedger: Bool = false, discardedTokens: Set<String> = [],
             holds: Set<CARole> = []
         ) {
             self.digest = digest
             self.generation = generation
             self.problem = problem
-            self.isCoordinating = isConducting
+            self.isCoordinating = isCoordinating
             self.ledger = ledger
             self.digestInEffect = digestInEffect
             self.generationInEffect = generationInEffect
@@ -48,7 +48,7 @@ package struct ReconcileRules: Sendable {
             self.needsRestart = needsRestart
             self.differences = differences
             self.hadLedger = hadLedger
-            self.voided = voided
+            self.discardedTokens = discardedTokens
             self.holds = holds
         }
     }
@@ -88,8 +88,8 @@ package struct ReconcileRules: Sendable {
         guard inventory.hosts.contains(where: { $0.name == host }) else {
             return .waiting("\(path) does not name this host, \(host)")
         }
-        let voided = agents.values.reduce(into: Set<String>()) { $0.formUnion($1.voided) }
-        if let old = sorted().first(where: { $0.agent.ledger.map { voided.contains($0.token) } ?? false })?.name {
+        let discardedTokens = agents.values.reduce(into: Set<String>()) { $0.formUnion($1.discardedTokens) }
+        if let old = sorted().first(where: { $0.agent.ledger.map { discardedTokens.contains($0.token) } ?? false })?.name {
             return .needsOperator("\(old) has data of a cluster that no longer exists; to quarantine it: covey apply -f \(path)")
         }
         if Set(agents.values.compactMap { $0.ledger?.token }).count > 1 {
@@ -104,7 +104,7 @@ package struct ReconcileRules: Sendable {
         if let open, !open.isOwnedByAgent {
             return .waiting("operation \(open.id) of \(open.owner) is still open; run covey op resume or covey op abort")
         }
-        if let ended = lastEnded(), ended.kind == ReconcileOperation.kind, ended.isAborted, open == nil,
+        if let ended = lastEnded(), ended.kind == ReconcileOperationNames.kind, ended.isAborted, open == nil,
             isOf(ended)
         {
             return .needsOperator("\(ended.id) was aborted \(ended.outcome); raise the file's generation, or run covey apply")
@@ -267,7 +267,7 @@ extension ReconcileRules.AgentReport {
         needsRestart = seen.needsRestart
         differences = seen.differences.map(\.sentence)
         hadLedger = seen.hadLedger
-        voided = Set(seen.discardedTokens)
+        discardedTokens = Set(seen.discardedTokens)
         holds = Set(seen.intermediates.compactMap { CARole(rawValue: $0.name) })
     }
 }

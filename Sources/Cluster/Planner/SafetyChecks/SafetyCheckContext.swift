@@ -89,8 +89,8 @@ package struct SafetyCheckContext: Sendable, Equatable {
 
     /// The voter that lagged most recently, and the seconds until its lag counts as settled. Members that are being removed or restarted do
     /// not count.
-    private func secondsUntilLagSettles(_ facts: SafetyFacts) -> (straggler: AgentPB.LaggingVoter, seconds: Int64)? {
-        guard checks.contains(.caughtUp), !isResuming, let last = facts.stragglers.first(where: { !mayLag($0.name) }),
+    private func secondsUntilLagSettles(_ facts: SafetyFacts) -> (laggingVoter: AgentPB.LaggingVoter, seconds: Int64)? {
+        guard checks.contains(.caughtUp), !isResuming, let last = facts.laggingVoters.first(where: { !mayLag($0.name) }),
             last.seconds < LagMonitor.settleSeconds
         else { return nil }
         return (last, LagMonitor.settleSeconds - last.seconds)
@@ -315,7 +315,7 @@ package struct SafetyCheckContext: Sendable, Equatable {
         let none = CARole.inUse(inventory).isEmpty ? "none, without TLS" : "not known"
         let good = shortest.map { "valid for \(ClusterReport.age($0)) or more" } ?? none
         return verdict(
-            .certificates, complaints + facts.connectivity.complaints,
+            .certificates, complaints + facts.connectivity.messages,
             good: facts.connectivity.tried > 0 ? "\(good), \(facts.connectivity.tried) connections between hosts verified" : good,
             isClosed ? "\(SafetyFacts.Connectivity.remedy) covey preflight" : "covey certs renew")
     }
@@ -324,7 +324,7 @@ package struct SafetyCheckContext: Sendable, Equatable {
         let offsets = facts.hosts.values.map(\.clock.offset).sorted()
         let median = offsets[safe: offsets.count / 2] ?? 0
         let all = facts.hosts.mapValues { $0.clock.difference(from: median) }
-        let wrong = all.sorted { $0.key < $1.key }.filter { abs($0.value) > ClockReading.differenceMax }
+        let wrong = all.sorted { $0.key < $1.key }.filter { abs($0.value) > HostClockReading.differenceMax }
         let most = all.values.map { abs($0) }.max() ?? 0
         // Only informational: hypervisors adjust clocks without the kernel's knowledge, and the measured offset is what matters.
         let loose = facts.hosts.filter { !$0.value.isClockSynchronized }.keys.sorted()

@@ -68,7 +68,7 @@ package struct SafetyFacts: Sendable, Equatable {
         /// The version of the upstream etcd binary, if members run that.
         package var engineVersion = ""
         /// The difference from the clock of the operator's machine.
-        package var clock = ClockReading()
+        package var clock = HostClockReading()
         /// Whether the host's kernel reports its clock as synchronized.
         package var isClockSynchronized = true
         package var freeBytes: UInt64 = 0
@@ -77,13 +77,14 @@ package struct SafetyFacts: Sendable, Equatable {
         package var syncTime: UInt64?
 
         package init(
-            agentVersion: String = "", engineVersion: String = "", clock: ClockReading = ClockReading(), isClockKept: Bool = true,
+            agentVersion: String = "", engineVersion: String = "", clock: HostClockReading = HostClockReading(),
+            isClockSynchronized: Bool = true,
             freeBytes: UInt64 = 0, diskBytes: UInt64 = 0, syncTime: UInt64? = nil
         ) {
             self.agentVersion = agentVersion
             self.engineVersion = engineVersion
             self.clock = clock
-            self.isClockSynchronized = isClockKept
+            self.isClockSynchronized = isClockSynchronized
             self.freeBytes = freeBytes
             self.diskBytes = diskBytes
             self.syncTime = syncTime
@@ -103,7 +104,7 @@ package struct SafetyFacts: Sendable, Equatable {
     /// Seconds since the last election that no operation caused; nil when the agents have seen none.
     package var sinceElection: Int64?
     /// Healthy voters that an agent recently saw behind, the most recent first.
-    package var stragglers: [AgentPB.LaggingVoter] = []
+    package var laggingVoters: [AgentPB.LaggingVoter] = []
     /// Nil when no host takes backups.
     package var backups: Backups?
 
@@ -112,7 +113,7 @@ package struct SafetyFacts: Sendable, Equatable {
         /// A description of the last backup, such as `the last verified backup was taken at ...`.
         package var evidence: String
 
-        package init(_ report: BackupReport, _ schedule: Schedule, now: Moment) {
+        package init(_ report: BackupReport, _ schedule: BackupSchedule, now: BackupTimestamp) {
             level = BackupHealth(schedule, verified: report.verified?.taken, since: report.since, now: now).level
             evidence =
                 report.verified.map { "the last verified backup was taken at \($0.taken), revision \($0.revision)" }
@@ -122,7 +123,7 @@ package struct SafetyFacts: Sendable, Equatable {
 
     package init(
         voters: [String: Voter], hosts: [String: Host], hashRevision: Int64 = 0, ways: Connectivity = Connectivity(), cutOff: [String] = [],
-        sinceElection: Int64? = nil, stragglers: [AgentPB.LaggingVoter] = []
+        sinceElection: Int64? = nil, laggingVoters: [AgentPB.LaggingVoter] = []
     ) {
         self.voters = voters
         self.hosts = hosts
@@ -130,7 +131,7 @@ package struct SafetyFacts: Sendable, Equatable {
         self.connectivity = ways
         self.cutOff = cutOff
         self.sinceElection = sinceElection
-        self.stragglers = stragglers
+        self.laggingVoters = laggingVoters
     }
 
     /// The results of connecting from each host to every other.
@@ -147,11 +148,11 @@ package struct SafetyFacts: Sendable, Equatable {
         package static let remedy = "All hosts must resolve names in the same way and accept each other's certificates:"
 
         /// The first few failures. The list is truncated, because one host with wrong name resolution breaks many connections.
-        package var complaints: [String] {
-            let more = failures.count - Self.complaintsMax
-            return failures.prefix(Self.complaintsMax) + (more > 0 ? ["and \(more) more"] : [])
+        package var messages: [String] {
+            let more = failures.count - Self.messagesMax
+            return failures.prefix(Self.messagesMax) + (more > 0 ? ["and \(more) more"] : [])
         }
-        private static let complaintsMax = 6
+        private static let messagesMax = 6
     }
 
     /// The highest term that any healthy voter knows.
@@ -160,7 +161,7 @@ package struct SafetyFacts: Sendable, Equatable {
 
 /// A host's clock offset, in nanoseconds. The host read its clock between request and response, so the uncertainty is half the round-trip
 /// time.
-package struct ClockReading: Sendable, Equatable {
+package struct HostClockReading: Sendable, Equatable {
     package static let differenceMax: Int64 = 500_000_000
 
     package var offset: Int64 = 0

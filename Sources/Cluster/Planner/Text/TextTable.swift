@@ -4,7 +4,7 @@ import Primitives
 package enum TextTable {
     package static func text(_ all: [[String]]) -> String {
         // Line breaks within a cell would break the table.
-        let rows = all.map { $0.map(PrintableText.line) }
+        let rows = all.map { $0.map(ControlCharacterEscaping.line) }
         let count = rows.map(\.count).max() ?? 0
         let widths = (0..<count).map { column in rows.map { $0.count > column ? $0[column].count : 0 }.max() ?? 0 }
         return rows.map { row in

@@ -111,7 +111,7 @@ extension GRPCClientConnection: ClientSessionOwner {
         if number.isEmpty {
             status = GRPCStatus(.internal, "server closed the stream without sending trailers")
         } else if let code = GRPCCode(header: number) {
-            status = GRPCStatus(code, GRPCMessageText.decode(text))
+            status = GRPCStatus(code, GRPCMessageHeaderEncoding.decode(text))
         } else {
             status = GRPCStatus(.unknown, "malformed grpc-status: \(String(decoding: number, as: UTF8.self))")
         }

@@ -63,7 +63,7 @@ package final class GRPCClientConnection: EventHandler {
     var scheme: String { tls == nil ? "http" : "https" }
 
     /// A session ticket that can shorten the next TLS handshake with this server.
-    package var ticket: TLSTicket? { tls?.ticket }
+    package var ticket: TLSSessionTicket? { tls?.ticket }
 
     // MARK: Connecting
 

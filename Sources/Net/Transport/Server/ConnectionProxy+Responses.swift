@@ -4,17 +4,17 @@
 import GRPC
 import Primitives
 
-extension ConnectionProxy: CallConnection {
-    func reply(_ call: Call, _ encode: (inout [UInt8]) -> Void) {
-        guard lacksResponse(call) else { return }
+extension ConnectionProxy: ServerCallTransport {
+    func reply(_ call: ServerCall, _ encode: (inout [UInt8]) -> Void) {
+        guard awaitsResponse(call) else { return }
         let start = ioLoop.commands.bytes.count
         encode(&ioLoop.commands.bytes)
         ioLoop.enqueue(call, .reply(start..<ioLoop.commands.bytes.count))
         responded(call)
     }
 
-    func replyOrFail(_ call: Call, _ encode: (inout [UInt8]) throws(GRPCStatus) -> Bool) {
-        guard lacksResponse(call) else { return }
+    func replyOrFail(_ call: ServerCall, _ encode: (inout [UInt8]) throws(GRPCStatus) -> Bool) {
+        guard awaitsResponse(call) else { return }
         let start = ioLoop.commands.bytes.count
         do throws(GRPCStatus) {
             if try encode(&ioLoop.commands.bytes) {
@@ -36,30 +36,30 @@ extension ConnectionProxy: CallConnection {
         }
     }
 
-    func send(_ call: Call, _ encode: (inout [UInt8]) -> Void) {
-        guard lacksResponse(call) else { return }
+    func send(_ call: ServerCall, _ encode: (inout [UInt8]) -> Void) {
+        guard awaitsResponse(call) else { return }
         let start = ioLoop.commands.bytes.count
         encode(&ioLoop.commands.bytes)
         ioLoop.enqueue(call, .send(start..<ioLoop.commands.bytes.count))
         queued(call, GRPCFraming.headerSize + ioLoop.commands.bytes.count - start)
     }
 
-    func finish(_ call: Call, _ status: GRPCStatus) {
+    func finish(_ call: ServerCall, _ status: GRPCStatus) {
         runOnIOThread(call) { $0.finish(call, status) }
         responded(call)
     }
 
-    func queuedBytes(_ call: Call) -> Int { streams[Int(call.slot)].submitted - streams[Int(call.slot)].sent }
+    func queuedBytes(_ call: ServerCall) -> Int { streams[Int(call.slot)].submitted - streams[Int(call.slot)].sent }
 
-    func notifyWritable(_ call: Call) {
-        guard lacksResponse(call), !streams[Int(call.slot)].awaitsWritable else { return }
+    func notifyWritable(_ call: ServerCall) {
+        guard awaitsResponse(call), !streams[Int(call.slot)].awaitsWritable else { return }
         streams[Int(call.slot)].awaitsWritable = true
         ioLoop.enqueue(call, .requestWritable(streams[Int(call.slot)].submitted))
     }
 
-    func observe(_ call: Call, _ observer: any CallObserver) { objects(call)?.observer = observer }
+    func observe(_ call: ServerCall, _ observer: any CallCancellationObserver) { objects(call)?.observer = observer }
 
-    func streamHandler(of call: Call) -> (any StreamHandler)? { streams[Int(call.slot)].objects?.handler }
+    func streamHandler(of call: ServerCall) -> (any StreamHandler)? { streams[Int(call.slot)].objects?.handler }
 
     func takeTransferred() -> UInt64 {
         defer { transferred.before = transferred.now }
@@ -68,18 +68,18 @@ extension ConnectionProxy: CallConnection {
 
     // MARK: Messages in parts
 
-    func setResponseSource(_ call: Call, _ source: any ResponseSource) {
+    func setResponseSource(_ call: ServerCall, _ source: any LargeResponseSource) {
         objects(call)?.observer = source
         objects(call)?.source = source
     }
 
-    func setRemainingLength(_ call: Call, bytes: Int) {
+    func setRemainingLength(_ call: ServerCall, bytes: Int) {
         runOnIOThread(call) { $0.setRemainingLength(call, bytes: bytes) }
         notifyWritable(call)
     }
 
-    func appendRemainder(_ call: Call, _ make: (inout [UInt8]) throws(GRPCStatus) -> Bool) throws(GRPCStatus) {
-        guard lacksResponse(call) else { return }
+    func appendRemainder(_ call: ServerCall, _ make: (inout [UInt8]) throws(GRPCStatus) -> Bool) throws(GRPCStatus) {
+        guard awaitsResponse(call) else { return }
         var chunk: [UInt8] = []
         let isLast = try make(&chunk)
         runOnIOThread(call, bytes: chunk.count) { [chunk] server in
@@ -92,14 +92,14 @@ extension ConnectionProxy: CallConnection {
         if isLast { responded(call) } else { queued(call, chunk.count, isPart: true) }
     }
 
-    func beginMessage(_ call: Call, rest: Int, _ encode: (inout [UInt8]) -> Void) {
+    func beginMessage(_ call: ServerCall, rest: Int, _ encode: (inout [UInt8]) -> Void) {
         var part: [UInt8] = []
         encode(&part)
         runOnIOThread(call, bytes: part.count) { [part] server in server.beginMessage(call, rest: rest) { $0 += part } }
         queued(call, GRPCFraming.headerSize + part.count, isPart: true)
     }
 
-    func sendRemainder(_ call: Call, _ part: RawSpan) {
+    func sendRemainder(_ call: ServerCall, _ part: RawSpan) {
         let part = [UInt8](part)
         runOnIOThread(call, bytes: part.count) { $0.sendRemainder(call, part.rawSpan) }
         queued(call, part.count, isPart: true)
@@ -107,23 +107,23 @@ extension ConnectionProxy: CallConnection {
 
     // MARK: Plain HTTP
 
-    func respond(_ call: Call, status: Int, headers: [(name: String, value: String)], body: [UInt8]) {
+    func respond(_ call: ServerCall, status: Int, headers: [(name: String, value: String)], body: [UInt8]) {
         runOnIOThread(call, bytes: body.count) { $0.respond(call, status: status, headers: headers, body: body) }
         responded(call)
     }
 
-    func startChunks(_ call: Call, status: Int, headers: [(name: String, value: String)]) {
+    func startChunks(_ call: ServerCall, status: Int, headers: [(name: String, value: String)]) {
         runOnIOThread(call) { $0.startChunks(call, status: status, headers: headers) }
     }
 
-    func sendChunk(_ call: Call, _ bytes: [UInt8]) -> Int? {
-        guard lacksResponse(call) else { return nil }
+    func sendChunk(_ call: ServerCall, _ bytes: [UInt8]) -> Int? {
+        guard awaitsResponse(call) else { return nil }
         runOnIOThread(call, bytes: bytes.count) { $0.sendChunk(call, bytes) }
         queued(call, bytes.count)
         return queuedBytes(call)
     }
 
-    func endChunks(_ call: Call) {
+    func endChunks(_ call: ServerCall) {
         runOnIOThread(call) { $0.endChunks(call) }
         responded(call)
     }
@@ -140,17 +140,17 @@ extension ConnectionProxy: CallConnection {
         ioLoop.enqueueTask { [index] in $0.server.connections[Int(index)].map(body) }
     }
 
-    private func runOnIOThread(_ call: Call, bytes: Int = 0, _ body: @escaping @Sendable (HTTPServer) -> Void) {
-        if lacksResponse(call) { ioLoop.enqueueTask(bytes: bytes) { body($0.server) } }
+    private func runOnIOThread(_ call: ServerCall, bytes: Int = 0, _ body: @escaping @Sendable (HTTPServer) -> Void) {
+        if awaitsResponse(call) { ioLoop.enqueueTask(bytes: bytes) { body($0.server) } }
     }
 
-    private func queued(_ call: Call, _ bytes: Int, isPart: Bool = false) {
+    private func queued(_ call: ServerCall, _ bytes: Int, isPart: Bool = false) {
         streams[Int(call.slot)].submitted += bytes
         if isPart || queuedBytes(call) > server.limits.highWater { notifyWritable(call) }
         ioLoop.sendIfLarge()
     }
 
-    private func responded(_ call: Call) {
+    private func responded(_ call: ServerCall) {
         streams[Int(call.slot)].isResponseComplete = true
         // Move the objects out first, because a handler may call the server from its deinit.
         let objects = streams[Int(call.slot)].objects.take()

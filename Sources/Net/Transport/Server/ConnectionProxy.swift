@@ -6,7 +6,7 @@ import Linux
 import Primitives
 
 final class ConnectionProxy {
-    struct Stream {
+    struct CallState {
         /// The call's serial number; zero after it was cancelled.
         var serial: UInt64 = 0
         var isResponseComplete = false
@@ -22,18 +22,18 @@ final class ConnectionProxy {
     let index: Int32
     let peer: PeerIdentity
     /// The state of each call, indexed by its HTTP/2 stream's slot.
-    var streams: [Stream] = []
+    var streams: [CallState] = []
     /// The metadata of the call whose handler is running; empty if it has none.
-    private(set) var head = FieldList()
+    private(set) var head = HeaderFieldList()
     var certificateNumber: Int?
     var transferred: (now: UInt64, before: UInt64) = (0, 0)
 
-    private var inbox = Deque<(batch: IOEventBatch, run: IOEventBatch.Run)>()
+    private var inbox = Deque<(batch: IOEventBatch, run: IOEventBatch.ConnectionEvents)>()
     /// How many events of the oldest batch in `inbox` have been processed for this connection.
     private var done = 0
     /// Bytes of processed events not yet acknowledged to the I/O thread.
-    private var taken = 0
-    private var share: (iteration: UInt64, used: UInt64) = (0, 0)
+    private var unacknowledgedBytes = 0
+    private var sliceUsage: (iteration: UInt64, used: UInt64) = (0, 0)
     private var lastRoute: Int32 = -1
     private var isClosed = false
 
@@ -44,25 +44,25 @@ final class ConnectionProxy {
         self.peer = peer
     }
 
-    func isCurrent(_ call: Call) -> Bool { Int(call.slot) < streams.count && streams[Int(call.slot)].serial == call.serial }
+    func isCurrent(_ call: ServerCall) -> Bool { Int(call.slot) < streams.count && streams[Int(call.slot)].serial == call.serial }
 
-    func lacksResponse(_ call: Call) -> Bool { isCurrent(call) && !streams[Int(call.slot)].isResponseComplete }
+    func awaitsResponse(_ call: ServerCall) -> Bool { isCurrent(call) && !streams[Int(call.slot)].isResponseComplete }
 
-    func open(_ call: Call) {
+    func open(_ call: ServerCall) {
         let slot = Int(call.slot)
-        if slot >= streams.count { streams += repeatElement(Stream(), count: slot + 1 - streams.count) }
-        streams[slot] = Stream(serial: call.serial)
+        if slot >= streams.count { streams += repeatElement(CallState(), count: slot + 1 - streams.count) }
+        streams[slot] = CallState(serial: call.serial)
     }
 
-    func objects(_ call: Call) -> CallHandlers? {
-        guard lacksResponse(call) else { return nil }
+    func objects(_ call: ServerCall) -> CallHandlers? {
+        guard awaitsResponse(call) else { return nil }
         if streams[Int(call.slot)].objects == nil { streams[Int(call.slot)].objects = CallHandlers() }
         return streams[Int(call.slot)].objects
     }
 
     // MARK: Events from the I/O thread
 
-    func receive(_ batch: IOEventBatch, _ run: IOEventBatch.Run) {
+    func receive(_ batch: IOEventBatch, _ run: IOEventBatch.ConnectionEvents) {
         inbox.append((batch, run))
         // If the inbox was not empty, the connection is already waiting for a time slice.
         guard inbox.count == 1 else { return }
@@ -72,13 +72,13 @@ final class ConnectionProxy {
 
     /// Processes events for one time slice. Returns true if it needs another.
     func processEvents() -> Bool {
-        if share.iteration != server.loop.iterations { share = (server.loop.iterations, 0) }
-        let began = Clock.monotonic() - share.used
+        if sliceUsage.iteration != server.loop.iterations { sliceUsage = (server.loop.iterations, 0) }
+        let began = Clock.monotonic() - sliceUsage.used
         defer {
-            share.used = Clock.monotonic() - began
-            if share.used > FairScheduler.timeSlice { server.reportSliceExceeded(by: peer, lastRoute, share.used) }
+            sliceUsage.used = Clock.monotonic() - began
+            if sliceUsage.used > FairScheduler.timeSlice { server.reportSliceExceeded(by: peer, lastRoute, sliceUsage.used) }
         }
-        if share.used > FairScheduler.timeSlice { return !inbox.isEmpty }
+        if sliceUsage.used > FairScheduler.timeSlice { return !inbox.isEmpty }
         var count = 0
         while let (batch, run) = inbox.first {
             transferred.now = max(transferred.now, run.transferred)
@@ -103,13 +103,13 @@ final class ConnectionProxy {
 
     private func acknowledge(_ bytes: Int) {
         ioLoop.acknowledge(bytes)
-        taken += bytes
-        guard taken > IOLoopChannel.connectionPendingMax / 4, !isClosed else { return }
-        ioLoop.enqueue(Call(of: index), .acknowledged(taken))
-        taken = 0
+        unacknowledgedBytes += bytes
+        guard unacknowledgedBytes > IOLoopChannel.connectionPendingMax / 4, !isClosed else { return }
+        ioLoop.enqueue(ServerCall(of: index), .acknowledged(unacknowledgedBytes))
+        unacknowledgedBytes = 0
     }
 
-    private func dispatch(_ call: Call, _ what: IOEventBatch.Kind, _ bytes: RawSpan, _ batch: IOEventBatch) {
+    private func dispatch(_ call: ServerCall, _ what: IOEventBatch.Kind, _ bytes: RawSpan, _ batch: IOEventBatch) {
         switch what {
         case .unary(let route, let deadline, let head, let message):
             guard case .unary(let serve) = server.router.handlers[Int(route)].handler else { unreachable("loops have the same routes") }
@@ -123,21 +123,21 @@ final class ConnectionProxy {
         case .http(let number, isWhole: false):
             open(call)
             _ = server.router.httpBodies?(batch.requests[number], call, peer)
-        case .http(let number, isWhole: true): if lacksResponse(call) { server.router.http?(batch.requests[number], call, peer) }
-        case .sent(let count, let hasRoom): if lacksResponse(call) { sent(call, count, hasRoom: hasRoom) }
+        case .http(let number, isWhole: true): if awaitsResponse(call) { server.router.http?(batch.requests[number], call, peer) }
+        case .sent(let count, let hasRoom): if awaitsResponse(call) { sent(call, count, hasRoom: hasRoom) }
         case .ended: cancel(call)
         case .closed: closed()
         }
     }
 
-    private func begin(_ call: Call, _ route: Int32, _ deadline: UInt64, _ records: RawSpan) -> CallContext {
+    private func begin(_ call: ServerCall, _ route: Int32, _ deadline: UInt64, _ records: RawSpan) -> CallContext {
         open(call)
         lastRoute = route
         if !head.isEmpty || records.byteCount > 0 { head.assign(records: records) }
         return CallContext(call: call, deadline: deadline, source: .proxied(self))
     }
 
-    private func sent(_ call: Call, _ count: Int, hasRoom: Bool) {
+    private func sent(_ call: ServerCall, _ count: Int, hasRoom: Bool) {
         let slot = Int(call.slot)
         streams[slot].sent = max(streams[slot].sent, count)
         guard hasRoom else { return }
@@ -149,7 +149,7 @@ final class ConnectionProxy {
         objects?.source?.canSendMore()
     }
 
-    private func cancel(_ call: Call) {
+    private func cancel(_ call: ServerCall) {
         guard isCurrent(call) else { return }
         streams[Int(call.slot)].isResponseComplete = true
         // The serial is cleared last, because the handler and observer may still query the call's peer.
@@ -162,7 +162,7 @@ final class ConnectionProxy {
     /// Called when the connection has closed or its I/O thread has stopped.
     func closed() {
         isClosed = true
-        for slot in streams.indices { cancel(Call(connection: index, slot: Int32(slot), serial: streams[slot].serial)) }
+        for slot in streams.indices { cancel(ServerCall(connection: index, slot: Int32(slot), serial: streams[slot].serial)) }
         if let certificateNumber { server.certificateObserver?.ended(certificateNumber) }
         ioLoop.connectionCount -= 1
         server.removed(index)

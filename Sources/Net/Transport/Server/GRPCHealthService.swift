@@ -30,7 +30,7 @@ package final class GRPCHealthService {
         for watcher in watchers where watcher.service == service { watcher.sendStatus(status) }
     }
 
-    private func check(_ call: Call, _ message: RawSpan) {
+    private func check(_ call: ServerCall, _ message: RawSpan) {
         do throws(GRPCStatus) {
             guard let status = statuses[try serviceName(message)] else { throw EtcdError.unknownHealthService }
             server.reply(call) { GRPCHealthService.append(status, to: &$0) }
@@ -81,10 +81,10 @@ package final class GRPCHealthService {
 
     private final class Watcher: StreamHandler {
         private let health: GRPCHealthService
-        private let call: Call
+        private let call: ServerCall
         private(set) var service: String?
 
-        init(_ health: GRPCHealthService, _ call: Call) { (self.health, self.call) = (health, call) }
+        init(_ health: GRPCHealthService, _ call: ServerCall) { (self.health, self.call) = (health, call) }
 
         func message(_ message: RawSpan) {
             guard service == nil else { return }

@@ -13,7 +13,7 @@ import Primitives
 package final class GRPCRouter {
     package typealias Unary = (CallContext, RawSpan) -> Void
     package typealias Open = (CallContext) -> any StreamHandler
-    package typealias HTTP = (HTTPRequest, Call, PeerIdentity) -> Void
+    package typealias HTTP = (HTTPRequest, ServerCall, PeerIdentity) -> Void
 
     enum Handler {
         case unary(Unary)
@@ -24,14 +24,14 @@ package final class GRPCRouter {
     private var pathBytes: [[UInt8]] = []
     /// An open-addressing hash table of indices into `handlers`; -1 marks an empty bucket. Its size is a power of two, and it is at most
     /// half full.
-    private var places = [Int32](repeating: -1, count: 16)
+    private var buckets = [Int32](repeating: -1, count: 16)
     private var services: Set<String> = []
     /// Handles plain HTTP, that is, every request that is not gRPC.
     package var http: HTTP?
 
     /// Called when the head of an HTTP/1.1 request has arrived. Return a receiver to stream the body, or nil to have the request buffered
     /// for `http`. If the closure responds immediately, the body is not read and the connection closes.
-    package var httpBodies: ((HTTPRequest, Call, PeerIdentity) -> (any HTTPBodyReceiver)?)?
+    package var httpBodies: ((HTTPRequest, ServerCall, PeerIdentity) -> (any HTTPBodyReceiver)?)?
 
     package init() {}
 
@@ -45,8 +45,8 @@ package final class GRPCRouter {
         handlers.append((path, handler))
         pathBytes.append(bytes)
         services.insert(String(path.dropFirst().prefix { $0 != "/" }))
-        if handlers.count * 2 > places.count {
-            places = [Int32](repeating: -1, count: places.count * 2)
+        if handlers.count * 2 > buckets.count {
+            buckets = [Int32](repeating: -1, count: buckets.count * 2)
             for i in handlers.indices { place(Int32(i)) }
         } else {
             place(Int32(handlers.count - 1))
@@ -56,19 +56,19 @@ package final class GRPCRouter {
     private func place(_ index: Int32) {
         let path = pathBytes[Int(index)]
         var at = hash(path.rawSpan)
-        while places[at] >= 0 { at = (at + 1) & (places.count - 1) }
-        places[at] = index
+        while buckets[at] >= 0 { at = (at + 1) & (buckets.count - 1) }
+        buckets[at] = index
     }
 
     /// Returns the index of the handler for `path`. The custom table takes a few nanoseconds per call; a `Dictionary` would take a hundred.
     func find(_ path: RawSpan) -> Int32? {
         var at = hash(path)
         while true {
-            let index = places[at]
+            let index = buckets[at]
             if index < 0 { return nil }
             let candidate = pathBytes[Int(index)]
             if candidate.rawSpan.elementsEqual(path) { return index }
-            at = (at + 1) & (places.count - 1)
+            at = (at + 1) & (buckets.count - 1)
         }
     }
 
@@ -76,10 +76,10 @@ package final class GRPCRouter {
     /// our own paths.
     private func hash(_ path: RawSpan) -> Int {
         let count = path.byteCount
-        guard count >= 16 else { return count & (places.count - 1) }
+        guard count >= 16 else { return count & (buckets.count - 1) }
         let front = path.eightBytes(at: count - 16) ^ UInt64(count)
         let hash = front &* 0x9E37_79B9_7F4A_7C15 ^ path.eightBytes(at: count - 8) &* 0xC2B2_AE3D_27D4_EB4F
-        return Int((hash ^ hash >> 32) >> 8 & UInt64(places.count - 1))
+        return Int((hash ^ hash >> 32) >> 8 & UInt64(buckets.count - 1))
     }
 
     /// The paths of all methods, for metrics.

@@ -14,7 +14,7 @@ final class HTTP1Exchange {
     /// The serial number of the current request; zero when there is none.
     private var current: UInt64 = 0
     /// The request whose body is being collected.
-    private var gathered: HTTPRequest?
+    private var bufferedRequest: HTTPRequest?
     /// The receiver of the body that is being read.
     private var receiver: (any HTTPBodyReceiver)?
     /// After a protocol upgrade (WebSocket), the receiver of all further input.
@@ -25,7 +25,7 @@ final class HTTP1Exchange {
     private var isHead = false
     private var chunked = false
     private var draining = false
-    private var isWorking = false
+    private var isParsing = false
     private var isPaused = false
     /// If the response is sent now, the remaining request body is not read, and the connection must close.
     private var responseEnds = false
@@ -34,7 +34,7 @@ final class HTTP1Exchange {
     private var owesContinue = false
     var output: [UInt8] = []
     private(set) var isOver = false
-    var observer: (any CallObserver)?
+    var observer: (any CallCancellationObserver)?
     /// The current response has no end of its own; it lasts until the client closes its side of the connection.
     var endsWithInput = false
 
@@ -55,7 +55,7 @@ final class HTTP1Exchange {
     var isResponding: Bool { current != 0 }
     /// When the incomplete body, or the incomplete message on an upgraded connection, began to arrive; nil if there is none.
     var bodySince: UInt64? {
-        gathered != nil || upgraded != nil && connection.unfinishedBytes > 0 ? bodyStartedAt : nil
+        bufferedRequest != nil || upgraded != nil && connection.unfinishedBytes > 0 ? bodyStartedAt : nil
     }
 
     /// Whether an incomplete request has timed out. A head has a total time limit, however slowly it arrives. A body must make progress,
@@ -72,18 +72,18 @@ final class HTTP1Exchange {
     /// Drops an incomplete body to free its memory for other connections.
     func dropBody() {
         if upgraded != nil { return connection.close() }
-        guard gathered != nil else { return }
-        takeGathered()
+        guard bufferedRequest != nil else { return }
+        takeBufferedRequest()
         fail(.bufferBudgetExceeded)
         connection.endAfterFlush()
     }
 
     /// Removes and returns the buffered request, complete or not, and releases its memory reservation.
     @discardableResult
-    private func takeGathered() -> HTTPRequest? {
-        defer { gathered = nil }
+    private func takeBufferedRequest() -> HTTPRequest? {
+        defer { bufferedRequest = nil }
         connection.server.release(connection.unfinishedBytes, of: connection)
-        return gathered
+        return bufferedRequest
     }
 
     /// Called when the peer has closed its side. The connection closes after all its responses are sent.
@@ -110,7 +110,7 @@ final class HTTP1Exchange {
 
     func receive(_ bytes: RawSpan) {
         guard !isOver else { return }
-        if waiting.isEmpty && !isWorking {
+        if waiting.isEmpty && !isParsing {
             let taken = parseRequests(bytes)
             if taken < bytes.byteCount && !isOver { waiting.append(bytes.extracting(taken..<bytes.byteCount)) }
         } else {
@@ -135,7 +135,7 @@ final class HTTP1Exchange {
 
     /// Resumes parsing pipelined requests, after output has drained or a response has been completed.
     func resumeParsing() {
-        guard !waiting.isEmpty, !isWorking, !isOver else { return }
+        guard !waiting.isEmpty, !isParsing, !isOver else { return }
         let bytes = waiting
         waiting = []
         let taken = parseRequests(bytes.rawSpan)
@@ -147,9 +147,9 @@ final class HTTP1Exchange {
     /// Parses requests until one gets no immediate response, the input is used up, or too much output is waiting. Returns the number of
     /// bytes consumed.
     private func parseRequests(_ bytes: RawSpan) -> Int {
-        guard !isWorking else { return 0 }
-        isWorking = true
-        defer { isWorking = false }
+        guard !isParsing else { return 0 }
+        isParsing = true
+        defer { isParsing = false }
         var at = 0
         if let upgraded {
             upgraded.received(bytes)
@@ -168,9 +168,9 @@ final class HTTP1Exchange {
                     owesContinue = false
                     if let receiver {
                         receiver.received(bytes.extracting(range))
-                    } else if gathered != nil {
+                    } else if bufferedRequest != nil {
                         guard connection.server.reserve(range.count, for: connection) else { throw .bufferBudgetExceeded }
-                        gathered?.body.append(bytes.extracting(range))
+                        bufferedRequest?.body.append(bytes.extracting(range))
                     }
                 case .end: ended()
                 }
@@ -197,11 +197,11 @@ final class HTTP1Exchange {
         owesContinue = head.expectsContinue
         let request = HTTPRequest(head, body: [])
         guard let choose = connection.server.router.httpBodies else {
-            gathered = request
+            bufferedRequest = request
             return
         }
         start(request)
-        let call = Call(connection: connection.index, slot: 0, serial: current)
+        let call = ServerCall(connection: connection.index, slot: 0, serial: current)
         responseEnds = head.framing != .none
         receiver = choose(request, call, connection.peer)
         responseEnds = false
@@ -212,7 +212,7 @@ final class HTTP1Exchange {
             parser.limits.bodyBytesMax = .max
         } else if !chunked {
             current = 0
-            gathered = request
+            bufferedRequest = request
         }
     }
 
@@ -229,14 +229,14 @@ final class HTTP1Exchange {
         if let receiver {
             self.receiver = nil
             receiver.ended()
-        } else if let request = takeGathered() {
+        } else if let request = takeBufferedRequest() {
             start(request)
             handle(request)
         }
     }
 
     private func handle(_ request: HTTPRequest) {
-        let call = Call(connection: connection.index, slot: 0, serial: current)
+        let call = ServerCall(connection: connection.index, slot: 0, serial: current)
         guard let handler = connection.server.router.http else {
             return respond(
                 call, status: 404, headers: [("Content-Type", "text/plain")], body: Array("not found\n".utf8))
@@ -258,9 +258,9 @@ final class HTTP1Exchange {
         dropReceiver()
     }
 
-    func isCurrent(_ call: Call) -> Bool { current != 0 && call.serial == current && !isOver }
+    func isCurrent(_ call: ServerCall) -> Bool { current != 0 && call.serial == current && !isOver }
 
-    func respond(_ call: Call, status: Int, headers: [(name: String, value: String)], body: [UInt8]) {
+    func respond(_ call: ServerCall, status: Int, headers: [(name: String, value: String)], body: [UInt8]) {
         guard isCurrent(call) else { return }
         if receiver != nil && isInMessage || responseEnds { keepsConnection = false }
         ResponseWriter.head(
@@ -270,27 +270,27 @@ final class HTTP1Exchange {
         done()
     }
 
-    func startChunks(_ call: Call, status: Int, headers: [(name: String, value: String)]) {
+    func startChunks(_ call: ServerCall, status: Int, headers: [(name: String, value: String)]) {
         guard isCurrent(call) else { return }
         ResponseWriter.head(
             status: status, headers: headers, date: connection.server.date, length: nil, close: !keepsConnection, into: &output)
         chunked = true
     }
 
-    func sendChunk(_ call: Call, _ bytes: [UInt8]) -> Int? {
+    func sendChunk(_ call: ServerCall, _ bytes: [UInt8]) -> Int? {
         guard isCurrent(call), chunked else { return nil }
         ResponseWriter.chunk(bytes, into: &output)
         return output.count
     }
 
-    func sendChunk(_ call: Call, _ make: (inout [UInt8]) -> Void) -> Int? {
+    func sendChunk(_ call: ServerCall, _ make: (inout [UInt8]) -> Void) -> Int? {
         guard isCurrent(call), chunked else { return nil }
         HTTPWriter.appendChunk(to: &output, make)
         return output.count
     }
 
     /// Responds with status 101 and `headers`, and hands the connection to `receiver`.
-    func upgrade(_ call: Call, headers: [(name: String, value: String)], _ receiver: any HTTPBodyReceiver) {
+    func upgrade(_ call: ServerCall, headers: [(name: String, value: String)], _ receiver: any HTTPBodyReceiver) {
         guard isCurrent(call), !isInMessage else { return }
         var fields = HTTPFields()
         for (name, value) in headers { fields.append(name, value) }
@@ -300,15 +300,15 @@ final class HTTP1Exchange {
         endsWithInput = true
     }
 
-    func sendUpgraded(_ call: Call, _ bytes: [UInt8]) -> Int? {
+    func sendUpgraded(_ call: ServerCall, _ bytes: [UInt8]) -> Int? {
         guard isCurrent(call), upgraded != nil else { return nil }
         output.append(contentsOf: bytes)
         return output.count
     }
 
-    func endUpgraded(_ call: Call) { if isCurrent(call), upgraded != nil { done() } }
+    func endUpgraded(_ call: ServerCall) { if isCurrent(call), upgraded != nil { done() } }
 
-    func endChunks(_ call: Call) {
+    func endChunks(_ call: ServerCall) {
         guard isCurrent(call), chunked else { return }
         ResponseWriter.lastChunk(into: &output)
         done()
@@ -347,7 +347,7 @@ final class HTTP1Exchange {
     func abandon() {
         isOver = true
         guard current != 0 else { return }
-        let call = Call(connection: connection.index, slot: 0, serial: current)
+        let call = ServerCall(connection: connection.index, slot: 0, serial: current)
         let (receiver, observer) = (receiver ?? upgraded, observer)
         self.receiver = nil
         upgraded = nil

@@ -24,20 +24,21 @@ extension HTTPServer {
         typealias Placed = (server: HTTPServer, facts: ConnectionSnapshot)
         let all: [Placed] = servers.flatMap { server in server.connectionSnapshots().map { (server, $0) } }
         let crowd = Dictionary(grouping: all) { $0.facts.peer.host }.first { $0.value.count > all.count / 2 }
-        let payers = crowd?.value ?? all
+        let evictionCandidates = crowd?.value ?? all
         func end(_ connections: [Placed], _ since: (ConnectionSnapshot) -> UInt64) -> Bool {
             if connections.isEmpty { return false }
             for one in connections.sorted(by: { since($0.facts) < since($1.facts) }).prefix(max(1, all.count / 16)) {
-                one.server.carrier(one.facts.index)?.evict()
+                one.server.transport(one.facts.index)?.evict()
             }
             for server in servers { server.loops?.waitForCommands() }
             return true
         }
-        for use in [ServerConnection.Activity.none, .idle] where end(payers.filter { $0.facts.use.use == use }, { $0.use.since }) {
+        for use in [ServerConnection.Activity.none, .idle]
+        where end(evictionCandidates.filter { $0.facts.use.use == use }, { $0.use.since }) {
             return true
         }
         guard let crowd, let newcomer, PeerIdentity(address: newcomer.description).host != crowd.key else { return false }
-        return end(payers) { $0.lastRead }
+        return end(evictionCandidates) { $0.lastRead }
     }
 
     // MARK: Unfinished messages
@@ -45,7 +46,7 @@ extension HTTPServer {
     /// Reserves memory for incomplete messages. Returns false if the connection has used up its share, or if the budget is exhausted and
     /// this connection is the largest holder.
     func reserve(_ count: Int, for connection: ServerConnection) -> Bool {
-        guard connection.unfinishedBytes + count <= limits.share else { return false }
+        guard connection.unfinishedBytes + count <= limits.connectionUnfinishedBytesLimit else { return false }
         if unfinishedBytes + count > limits.unfinishedBytesMax {
             dropUnfinished(for: connection)
             guard unfinishedBytes + count <= limits.unfinishedBytesMax else { return false }
@@ -63,7 +64,7 @@ extension HTTPServer {
 
     /// Like `reserve`, for the receiver of an upgraded connection. `bytes` is the size of its incomplete message, and `isNew` is true if
     /// that is a different message than before. Returns false if the budget is exhausted.
-    package func hold(_ call: Call, _ bytes: Int, isNew: Bool) -> Bool {
+    package func hold(_ call: ServerCall, _ bytes: Int, isNew: Bool) -> Bool {
         guard let connection = current(call), case .http1(let exchange) = connection.wire else { return false }
         let more = bytes - connection.unfinishedBytes
         if connection.unfinishedBytes == 0 || isNew { exchange.restartBodyTimer() }
@@ -109,5 +110,5 @@ extension HTTPServer {
 
 extension HTTPServer.Limits {
     /// The limit on incomplete request data per connection. It scales with the maximum message size, so that such a message fits.
-    var share: Int { max(unfinishedShareMax, min(2 * messageBytesMax, unfinishedBytesMax / 2)) }
+    var connectionUnfinishedBytesLimit: Int { max(unfinishedBytesPerConnectionMax, min(2 * messageBytesMax, unfinishedBytesMax / 2)) }
 }

@@ -18,7 +18,7 @@ package final class HTTPServer {
         package var maxConcurrentStreams: UInt32 = .max
         package var connectionsMax = 100_000
         /// Each connection's timeouts are checked once a second, for at most this many connections per loop iteration.
-        package var tickedMax = 500
+        package var timeoutChecksPerIteration = 500
         /// The shortest time between two pings of a client. More frequent ones end the connection with too_many_pings.
         package var pingIntervalMin: UInt64 = 5_000_000_000
         package var keepaliveInterval: UInt64 = 7_200_000_000_000
@@ -31,7 +31,7 @@ package final class HTTPServer {
         /// How many bytes of incomplete messages and bodies all connections of the loop may hold together.
         package var unfinishedBytesMax = 256 << 20
         /// The limit on incomplete messages and bodies per connection. It is raised if the maximum message size requires it.
-        package var unfinishedShareMax = 48 << 20
+        package var unfinishedBytesPerConnectionMax = 48 << 20
         /// The total size of the large messages that one connection may send concurrently. A single message may exceed it.
         package var largeMessagesMax = 24 << 20
         /// The limit for response bytes that clients have not read, across all connections of the loop.
@@ -67,7 +67,7 @@ package final class HTTPServer {
     var receivedBytes: UInt64 = 0
     var sentBytes: UInt64 = 0
 
-    package struct Totals: Sendable {
+    package struct TrafficTotals: Sendable {
         /// The call counters, indexed by method.
         package var calls: [CallCounts] = []
         /// The bytes of gRPC messages, without their framing.
@@ -84,9 +84,9 @@ package final class HTTPServer {
     /// Called when one connection's requests exceed their time slice in a loop iteration, with the method of the last request.
     package var observeSliceExceeded: ((PeerIdentity, _ method: String, _ nanoseconds: UInt64) -> Void)?
     /// Called with the headers of each request over HTTP/2.
-    package var observeHead: ((FieldList) -> Void)?
+    package var observeHead: ((HeaderFieldList) -> Void)?
     /// Notified when a client with a certificate connects, and when it disconnects.
-    package weak var certificateObserver: (any CertificateObserver)?
+    package weak var certificateObserver: (any ClientCertificateObserver)?
     /// Called when a call ends with an error, with its method and code.
     package var observeFailure: ((_ method: Int32, _ code: GRPCCode) -> Void)?
 
@@ -102,30 +102,30 @@ package final class HTTPServer {
     private var ticker: TimerID?
     var unfinishedBytes = 0
     var unsentBytes = 0
-    var seenLoads = ConnectionCounterSample()
+    var lastCounterSample = ConnectionCounterSample()
     private var connectionsSeen: UInt64 = 0
     private var dateSecond = -1
     private var dateText = ""
     package private(set) var isDraining = false
     package private(set) var connectionCount = 0
 
-    private let tether = UnsafeWeakBox<HTTPServer>()
+    private let weakSelf = UnsafeWeakBox<HTTPServer>()
 
-    deinit { tether.clear() }
+    deinit { weakSelf.clear() }
 
     /// The I/O threads to which this server can move connections.
     private(set) var loops: IOLoopGroup?
     /// Called for each I/O loop before its thread starts.
-    package var makeLoopService: ((IOLoop) -> any IOLoopService)?
+    package var makeLoopService: ((IOLoop) -> any IOThreadRequestHandler)?
     /// Set if this server runs on an I/O thread and relays its calls to the main server.
     var relay: IOLoop?
     let input = InputBuffer()
     /// Shared by all connections of the loop, because only one of them writes at a time.
     var output: [UInt8] = []
-    let spares = ResponseBufferPool()
+    let bufferPool = ResponseBufferPool()
     let streamBudget = StreamMemoryBudget()
-    private(set) lazy var scheduler = FairScheduler(loop) { [tether] index in
-        tether.owner?.connections[Int(index)]?.processDeferred() ?? tether.owner?.connectionProxy(index)?.processEvents() ?? false
+    private(set) lazy var scheduler = FairScheduler(loop) { [weakSelf] index in
+        weakSelf.owner?.connections[Int(index)]?.processDeferred() ?? weakSelf.owner?.connectionProxy(index)?.processEvents() ?? false
     }
 
     package init(loop: EventLoop, router: GRPCRouter, limits: Limits = Limits()) {
@@ -133,8 +133,8 @@ package final class HTTPServer {
         self.router = router
         self.limits = limits
         output.reserveCapacity(256 * 1024)
-        tether.set(to: self)
-        loop.atEndOfIteration { [tether] in tether.owner?.endIteration() }
+        weakSelf.set(to: self)
+        loop.atEndOfIteration { [weakSelf] in weakSelf.owner?.endIteration() }
         scheduleTick()
     }
 
@@ -159,10 +159,10 @@ package final class HTTPServer {
         observeDuration(method, Clock.monotonic() - start)
     }
 
-    var ownTotals: Totals { Totals(calls: callCounts, receivedBytes: receivedBytes, sentBytes: sentBytes) }
+    var ownTotals: TrafficTotals { TrafficTotals(calls: callCounts, receivedBytes: receivedBytes, sentBytes: sentBytes) }
 
     /// The sum of the counters of all loops.
-    package func totals() -> Totals {
+    package func totals() -> TrafficTotals {
         growCounts(0)
         var sum = ownTotals
         for part in loops?.handles.map({ $0.totals() }) ?? [] {
@@ -209,11 +209,11 @@ package final class HTTPServer {
 
     // MARK: Connections
 
-    /// Adds I/O threads for HTTP/2 connections. Must be called before the first connection. With `takeNew`, every new connection is moved
-    /// to an I/O thread; otherwise only the busiest ones are, when this loop is overloaded.
-    package func addLoops(_ count: Int, takeNew: Bool) throws(SystemError) {
+    /// Adds I/O threads for HTTP/2 connections. Must be called before the first connection. With `moveAllConnections`, every new connection
+    /// is moved to an I/O thread; otherwise only the busiest ones are, when this loop is overloaded.
+    package func addLoops(_ count: Int, moveAllConnections: Bool) throws(SystemError) {
         invariant(loops == nil && connectionsSeen == 0, "loops are added before the first connection")
-        if count > 0 { loops = try IOLoopGroup(count, for: self, takesAll: takeNew) }
+        if count > 0 { loops = try IOLoopGroup(count, for: self, movesAllConnections: moveAllConnections) }
     }
 
     /// Moves the busiest connections to I/O threads, as an overloaded server does. Returns how many were moved.
@@ -225,9 +225,9 @@ package final class HTTPServer {
     /// Decides after the TLS handshake whether a peer is admitted, immediately or later. Until then its requests are not read.
     package typealias Admission = (_ peer: PeerIdentity, _ decide: @escaping (Bool) -> Void) -> Void
 
-    /// Takes ownership of an accepted socket. With `takesCleartext`, TLS is optional and is detected from the first byte.
+    /// Takes ownership of an accepted socket. With `acceptsCleartext`, TLS is optional and is detected from the first byte.
     package func add(
-        _ descriptor: Int32, tls: (any TransportSecurity)? = nil, takesCleartext: Bool = false, grpcOnly: Bool = false,
+        _ descriptor: Int32, tls: (any TLSEngine)? = nil, acceptsCleartext: Bool = false, grpcOnly: Bool = false,
         httpOnly: Bool = false, admission: Admission? = nil
     ) {
         guard connectionCount < limits.connectionsMax || evictConnections() else {
@@ -241,7 +241,7 @@ package final class HTTPServer {
             index = Int32(connections.count)
             connections.append(nil)
         }
-        let accepted = AcceptedSocket(descriptor: descriptor, tls: tls, takesCleartext: takesCleartext)
+        let accepted = AcceptedSocket(descriptor: descriptor, tls: tls, acceptsCleartext: acceptsCleartext)
         let connection = ServerConnection(server: self, index: index, accepted)
         connection.allowsGRPC = !httpOnly
         connection.allowsHTTP = !grpcOnly
@@ -303,14 +303,14 @@ package final class HTTPServer {
             for connection in now {
                 connection.isDirty = false
                 connection.flush()
-                if let loops, loops.takesAll, connection.session != nil { loops.leaving.append(connection.index) }
+                if let loops, loops.movesAllConnections, connection.session != nil { loops.leaving.append(connection.index) }
             }
         }
         loops?.send()
     }
 
     /// Writes what is queued on the connection of a call.
-    package func flush(_ call: Call) {
+    package func flush(_ call: ServerCall) {
         current(call)?.flush()
         loops?.send()
     }
@@ -318,24 +318,24 @@ package final class HTTPServer {
     // MARK: Responding
 
     @inline(__always)
-    func current(_ call: Call) -> ServerConnection? {
+    func current(_ call: ServerCall) -> ServerConnection? {
         guard let connection = connections[Int(call.connection)], connection.isCurrent(call) else { return nil }
         return connection
     }
 
-    package func isOpen(_ call: Call) -> Bool { carrier(call) != nil }
+    package func isOpen(_ call: ServerCall) -> Bool { transport(call) != nil }
 
     /// The client's address; nil if the call has ended.
-    package func address(of call: Call) -> String? { peer(of: call)?.address }
-    package func peer(of call: Call) -> PeerIdentity? { carrier(call)?.peer }
+    package func address(of call: ServerCall) -> String? { peer(of: call)?.address }
+    package func peer(of call: ServerCall) -> PeerIdentity? { transport(call)?.peer }
     /// The bytes transferred on the call's connection since the previous call of this function.
-    package func takeTransferred(of call: Call) -> UInt64 { carrier(call)?.takeTransferred() ?? 0 }
+    package func takeTransferred(of call: ServerCall) -> UInt64 { transport(call)?.takeTransferred() ?? 0 }
     package func peer(ofConnection number: Int32) -> PeerIdentity? {
-        connections.indices.contains(Int(number)) ? carrier(number)?.peer : nil
+        connections.indices.contains(Int(number)) ? transport(number)?.peer : nil
     }
 
     /// Responds to a unary call: `encode` appends the message.
-    package func reply(_ call: Call, _ encode: (inout [UInt8]) -> Void) {
+    package func reply(_ call: ServerCall, _ encode: (inout [UInt8]) -> Void) {
         if let connection = current(call) { connection.reply(call, encode) } else { connectionProxy(call)?.reply(call, encode) }
     }
 
@@ -343,23 +343,23 @@ package final class HTTPServer {
     /// many kilobytes. `encode` returns false if it wrote only the start of the message, which is then held until `setRemainingLength`
     /// supplies the length.
     package func replyOrFail(
-        _ call: Call, isLarge: Bool = false, _ encode: (inout [UInt8]) throws(GRPCStatus) -> Bool
+        _ call: ServerCall, isLarge: Bool = false, _ encode: (inout [UInt8]) throws(GRPCStatus) -> Bool
     ) {
         guard let connection = current(call) else { return connectionProxy(call)?.replyOrFail(call, encode) ?? () }
         if isLarge { connection.session?.expectLargeResponse(Int(call.slot)) }
         connection.replyOrFail(call, encode)
     }
 
-    package func reply(_ call: Call, _ message: [UInt8]) { reply(call) { $0.append(contentsOf: message) } }
+    package func reply(_ call: ServerCall, _ message: [UInt8]) { reply(call) { $0.append(contentsOf: message) } }
 
     /// Ends a call with an error, or a stream with any status.
-    package func finish(_ call: Call, _ status: GRPCStatus) {
-        carrier(call)?.finish(call, status)
+    package func finish(_ call: ServerCall, _ status: GRPCStatus) {
+        transport(call)?.finish(call, status)
     }
 
     /// Sends one message of a stream and returns the number of queued bytes; nil when the call is gone.
     @discardableResult
-    package func send(_ call: Call, _ encode: (inout [UInt8]) -> Void) -> Int? {
+    package func send(_ call: ServerCall, _ encode: (inout [UInt8]) -> Void) -> Int? {
         guard let connection = current(call) else {
             let connection = connectionProxy(call)
             connection?.send(call, encode)
@@ -369,16 +369,16 @@ package final class HTTPServer {
     }
 
     /// The handler of a streaming call; nil when the call is over.
-    package func streamHandler(of call: Call) -> (any StreamHandler)? { carrier(call)?.streamHandler(of: call) }
+    package func streamHandler(of call: ServerCall) -> (any StreamHandler)? { transport(call)?.streamHandler(of: call) }
 
-    package func queuedBytes(_ call: Call) -> Int { carrier(call)?.queuedBytes(call) ?? 0 }
+    package func queuedBytes(_ call: ServerCall) -> Int { transport(call)?.queuedBytes(call) ?? 0 }
 
     /// Requests `StreamHandler.writable` when the call's queue is short; at the end of this loop iteration if it already is.
-    package func notifyWritable(_ call: Call) { carrier(call)?.notifyWritable(call) }
+    package func notifyWritable(_ call: ServerCall) { transport(call)?.notifyWritable(call) }
 
     /// Notifies the observer if the call ends without a response.
-    package func observe(_ call: Call, _ observer: any CallObserver) {
-        carrier(call)?.observe(call, observer)
+    package func observe(_ call: ServerCall, _ observer: any CallCancellationObserver) {
+        transport(call)?.observe(call, observer)
     }
 
     /// Closes all connections immediately, cancels the timers and stops the I/O threads.
@@ -400,11 +400,11 @@ package final class HTTPServer {
         invariant(!isDraining, "a server drains once")
         isDraining = true
         drained = done
-        for connection in carriers { connection.announceDrain(status) }
+        for connection in transports { connection.announceDrain(status) }
         // Allow time for requests in flight to arrive. A client that has seen the GOAWAY starts no new calls on this connection.
         drainTimers = [
-            loop.schedule(after: min(200_000_000, timeout / 2)) { for connection in self.carriers { connection.drain(status) } },
-            loop.schedule(after: timeout) { for connection in self.carriers { connection.close() } },
+            loop.schedule(after: min(200_000_000, timeout / 2)) { for connection in self.transports { connection.drain(status) } },
+            loop.schedule(after: timeout) { for connection in self.transports { connection.close() } },
         ]
         if connectionCount == 0 { finishDrain() }
     }
@@ -429,51 +429,51 @@ package final class HTTPServer {
         return dateText
     }
 
-    package func respond(_ call: Call, status: Int, headers: [(name: String, value: String)], body: [UInt8]) {
-        carrier(call)?.respond(call, status: status, headers: headers, body: body)
+    package func respond(_ call: ServerCall, status: Int, headers: [(name: String, value: String)], body: [UInt8]) {
+        transport(call)?.respond(call, status: status, headers: headers, body: body)
     }
 
     /// Starts a response of unknown length. Continue with `sendChunk` and finish with `endChunks`.
-    package func startChunks(_ call: Call, status: Int, headers: [(name: String, value: String)]) {
-        carrier(call)?.startChunks(call, status: status, headers: headers)
+    package func startChunks(_ call: ServerCall, status: Int, headers: [(name: String, value: String)]) {
+        transport(call)?.startChunks(call, status: status, headers: headers)
     }
 
     @discardableResult
-    package func sendChunk(_ call: Call, _ bytes: [UInt8]) -> Int? {
-        carrier(call)?.sendChunk(call, bytes)
+    package func sendChunk(_ call: ServerCall, _ bytes: [UInt8]) -> Int? {
+        transport(call)?.sendChunk(call, bytes)
     }
 
     /// Sends a chunk of an HTTP/1.1 response, built in place. Returns the number of queued bytes; nil if the call has ended.
     @discardableResult
-    package func sendChunk(_ call: Call, _ make: (inout [UInt8]) -> Void) -> Int? {
+    package func sendChunk(_ call: ServerCall, _ make: (inout [UInt8]) -> Void) -> Int? {
         connections[Int(call.connection)]?.sendChunk(call, make)
     }
 
     /// Starts an HTTP/1.1 response that lasts until the client disconnects; see `observe`.
-    package func startEndless(_ call: Call, status: Int, headers: [(name: String, value: String)]) {
+    package func startEndless(_ call: ServerCall, status: Int, headers: [(name: String, value: String)]) {
         connections[Int(call.connection)]?.startEndless(call, status: status, headers: headers)
     }
 
     /// Switches an HTTP/1.1 connection to another protocol. All further input goes to `receiver`, which responds with `sendUpgraded`. The
     /// receiver is notified when the server stops (`ended`) or the connection is lost (`failed`).
-    package func upgrade(_ call: Call, headers: [(name: String, value: String)], _ receiver: any HTTPBodyReceiver) {
+    package func upgrade(_ call: ServerCall, headers: [(name: String, value: String)], _ receiver: any HTTPBodyReceiver) {
         current(call)?.upgrade(call, headers: headers, receiver)
     }
 
     /// Sends bytes on an upgraded connection. Returns the number of queued bytes; nil if the connection is closed.
     @discardableResult
-    package func sendUpgraded(_ call: Call, _ bytes: [UInt8]) -> Int? { current(call)?.sendUpgraded(call, bytes) }
+    package func sendUpgraded(_ call: ServerCall, _ bytes: [UInt8]) -> Int? { current(call)?.sendUpgraded(call, bytes) }
 
     /// Closes an upgraded connection once its queued data has been sent.
-    package func endUpgraded(_ call: Call) { current(call)?.endUpgraded(call) }
+    package func endUpgraded(_ call: ServerCall) { current(call)?.endUpgraded(call) }
 
     /// Pauses or resumes reading the body of an HTTP/1.1 request. Up to 256 KiB of further data may already have been read.
-    package func pauseBody(_ call: Call, _ paused: Bool) { current(call)?.pauseBody(paused) }
+    package func pauseBody(_ call: ServerCall, _ paused: Bool) { current(call)?.pauseBody(paused) }
 
     /// Closes the connection of a call at once.
-    package func abort(_ call: Call) { carrier(call)?.close() }
+    package func abort(_ call: ServerCall) { transport(call)?.close() }
 
-    package func endChunks(_ call: Call) { carrier(call)?.endChunks(call) }
+    package func endChunks(_ call: ServerCall) { transport(call)?.endChunks(call) }
 
     // MARK: Time
 
@@ -506,7 +506,7 @@ package final class HTTPServer {
 
     /// Checks connections in batches, one batch per loop iteration, because there may be tens of thousands.
     private func tick(from first: Int) {
-        let end = min(first + limits.tickedMax, connections.count)
+        let end = min(first + limits.timeoutChecksPerIteration, connections.count)
         for i in first..<end { connections[i]?.tick(loop.now) }
         if end == connections.count { return scheduleTick() }
         ticker = loop.schedule(after: 0) { [self] in tick(from: end) }

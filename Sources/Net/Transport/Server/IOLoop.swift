@@ -11,7 +11,7 @@ import Linux
 import Primitives
 
 /// Serves calls of one unary method directly on an I/O thread, without involving the main server, when it can.
-package protocol IOLoopService: AnyObject {
+package protocol IOThreadRequestHandler: AnyObject {
     var method: String { get }
     /// Returns false if the call must go to the main server. Otherwise the service responds, or forwards the call later.
     func tryServe(_ context: CallContext, _ message: RawSpan) -> Bool
@@ -21,21 +21,21 @@ package protocol IOLoopService: AnyObject {
 
 package final class IOLoop: @unchecked Sendable {
     package let server: HTTPServer
-    var service: (any IOLoopService)?
+    var service: (any IOThreadRequestHandler)?
 
-    private let post: IOLoopChannel
+    private let channel: IOLoopChannel
     /// Wakes the main server to read the shared queue.
     private let wake: @Sendable () -> Void
     private var events = IOEventBatch()
-    private var remarks: [IOLoopChannel.Observation] = []
+    private var metricsEvents: [IOLoopChannel.MetricsEvent] = []
     /// The bytes of events that the main server has not processed, and the connections paused because there are too many.
     private var pendingEventBytes = 0
     private var paused: Set<Int32> = []
     /// The calls that wait for a writable notification, each with the total bytes submitted when the notification was requested.
-    private var awaited: [Call: Int] = [:]
+    private var awaited: [ServerCall: Int] = [:]
 
     init(_ loop: EventLoop, _ limits: HTTPServer.Limits, _ post: IOLoopChannel, wake: @escaping @Sendable () -> Void) {
-        self.post = post
+        self.channel = post
         self.wake = wake
         server = HTTPServer(loop: loop, router: GRPCRouter(), limits: limits)
         server.relay = self
@@ -48,7 +48,7 @@ package final class IOLoop: @unchecked Sendable {
                 server.router.stream(path) { [unowned self] context in
                     let head = appendHead(context)
                     emit(context.call, .stream(route: Int32(route), deadline: context.deadline, head: head), bytes: head.count)
-                    return RelayedStream(self, context.call)
+                    return ForwardingStreamHandler(self, context.call)
                 }
             } else if let service, service.method == path {
                 server.router.unary(path) { [unowned self] in if !service.tryServe($0, $1) { forward($0, $1) } }
@@ -63,10 +63,10 @@ package final class IOLoop: @unchecked Sendable {
             emit(call, request, isWhole: false)
             return nil
         }
-        server.observeFailure = { [unowned self] in remarks.append(.failure($0, $1)) }
-        server.observeRejection = { [unowned self] in remarks.append(.rejection(address: $0, serverName: $1, reason: $2)) }
-        if first.observeDuration != nil { server.observeDuration = { [unowned self] in remarks.append(.duration($0, $1)) } }
-        if first.observeHead != nil { server.observeHead = { [unowned self] in remarks.append(.head($0)) } }
+        server.observeFailure = { [unowned self] in metricsEvents.append(.failure($0, $1)) }
+        server.observeRejection = { [unowned self] in metricsEvents.append(.rejection(address: $0, serverName: $1, reason: $2)) }
+        if first.observeDuration != nil { server.observeDuration = { [unowned self] in metricsEvents.append(.duration($0, $1)) } }
+        if first.observeHead != nil { server.observeHead = { [unowned self] in metricsEvents.append(.head($0)) } }
     }
 
     func run() {
@@ -97,18 +97,19 @@ package final class IOLoop: @unchecked Sendable {
         return events.bytes.count - bytes.byteCount..<events.bytes.count
     }
 
-    private func emit(_ call: Call, _ request: HTTPRequest, isWhole: Bool) {
+    private func emit(_ call: ServerCall, _ request: HTTPRequest, isWhole: Bool) {
         events.requests.append(request)
         let head = request.headers.reduce(request.target.utf8.count) { $0 + 32 + $1.name.utf8.count + $1.value.utf8.count }
         emit(call, .http(events.requests.count - 1, isWhole: isWhole), bytes: head + request.body.count)
     }
 
-    fileprivate func emit(_ call: Call, _ what: IOEventBatch.Kind, bytes: Int = 0) {
+    fileprivate func emit(_ call: ServerCall, _ what: IOEventBatch.Kind, bytes: Int = 0) {
         let (batch, weight) = (events, bytes + IOLoopChannel.itemBytes)
         if batch.runs.last?.connection != call.connection {
             let transferred = server.connections[Int(call.connection)]?.transferred ?? 0
             batch.runs.append(
-                IOEventBatch.Run(connection: call.connection, items: batch.items.count..<batch.items.count, transferred: transferred))
+                IOEventBatch.ConnectionEvents(
+                    connection: call.connection, items: batch.items.count..<batch.items.count, transferred: transferred))
         }
         batch.items.append((call, what))
         let last = batch.runs.count - 1
@@ -118,14 +119,14 @@ package final class IOLoop: @unchecked Sendable {
         pendingEventBytes += weight
     }
 
-    func ended(_ call: Call) {
+    func ended(_ call: ServerCall) {
         awaited[call] = nil
         emit(call, .ended)
     }
 
-    func closed(_ connection: Int32) { emit(Call(of: connection), .closed) }
+    func closed(_ connection: Int32) { emit(ServerCall(of: connection), .closed) }
 
-    func canSendMore(_ call: Call) {
+    func canSendMore(_ call: ServerCall) {
         if let ordered = awaited.removeValue(forKey: call) { emit(call, .sent(ordered, hasRoom: true)) }
     }
 
@@ -150,17 +151,17 @@ package final class IOLoop: @unchecked Sendable {
         // include a response when its client receives it.
         send()
         server.flush()
-        if !events.items.isEmpty || !remarks.isEmpty { send() }
+        if !events.items.isEmpty || !metricsEvents.isEmpty { send() }
     }
 
     private func send() {
-        let (outgoing, remarks, totals) = (events.items.isEmpty ? nil : events, remarks, server.ownTotals)
+        let (outgoing, remarks, totals) = (events.items.isEmpty ? nil : events, metricsEvents, server.ownTotals)
         if outgoing != nil { events = IOEventBatch() }
-        self.remarks = []
-        let wasEmpty = post.content.withLock { content in
-            let wasEmpty = content.events.isEmpty && content.remarks.isEmpty
+        self.metricsEvents = []
+        let wasEmpty = channel.content.withLock { content in
+            let wasEmpty = content.events.isEmpty && content.metricsEvents.isEmpty
             if let outgoing { content.events.append(outgoing) }
-            content.remarks += remarks
+            content.metricsEvents += remarks
             content.totals = totals
             return wasEmpty
         }
@@ -185,7 +186,7 @@ package final class IOLoop: @unchecked Sendable {
             }
         }
         let weight = orders.weight
-        let isAwaited = post.content.withLock { content in
+        let isAwaited = channel.content.withLock { content in
             content.pendingCommandBytes -= weight
             return content.pendingCommandBytes + weight > IOLoopChannel.pendingCommandBytesMax
         }
@@ -202,11 +203,11 @@ package final class IOLoop: @unchecked Sendable {
 }
 
 /// Forwards stream events to the real handler on the main server.
-final class RelayedStream: StreamHandler {
+final class ForwardingStreamHandler: StreamHandler {
     private unowned let loop: IOLoop
-    private let call: Call
+    private let call: ServerCall
 
-    init(_ loop: IOLoop, _ call: Call) {
+    init(_ loop: IOLoop, _ call: ServerCall) {
         self.loop = loop
         self.call = call
     }

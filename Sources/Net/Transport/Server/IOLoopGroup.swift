@@ -14,19 +14,20 @@ final class IOLoopGroup {
     private unowned let server: HTTPServer
     let handles: [IOLoopHandle]
     /// Whether every connection is moved as soon as possible.
-    let takesAll: Bool
+    let movesAllConnections: Bool
     /// The proxies of the moved connections, by connection index. A connection keeps its index when it moves.
     var connections: [ConnectionProxy?] = []
     /// The connections to move at the end of this loop iteration.
     var leaving: [Int32] = []
-    private var seen = (time: UInt64(0), running: UInt64(0))
+    private var lastCPUSample = (time: UInt64(0), running: UInt64(0))
 
-    init(_ count: Int, for server: HTTPServer, takesAll: Bool) throws(SystemError) {
+    init(_ count: Int, for server: HTTPServer, movesAllConnections: Bool) throws(SystemError) {
         self.server = server
-        self.takesAll = takesAll
+        self.movesAllConnections = movesAllConnections
         // The I/O threads divide a memory budget of their own, but each gets enough for two connections with maximum-size messages.
         var limits = server.limits
-        limits.unfinishedBytesMax = min(limits.unfinishedBytesMax, max(limits.unfinishedBytesMax / count, 2 * limits.share))
+        limits.unfinishedBytesMax = min(
+            limits.unfinishedBytesMax, max(limits.unfinishedBytesMax / count, 2 * limits.connectionUnfinishedBytesLimit))
         limits.unsentBytesMax /= min(count, 4)
         var created: [IOLoopHandle] = []
         for _ in 0..<count { created.append(try IOLoopHandle(server, limits)) }
@@ -52,9 +53,11 @@ final class IOLoopGroup {
 
     /// Called once a second. Offloads connections if the main thread was more than 50 % busy.
     func tick() {
-        let now = (time: Clock.monotonic(), running: Clock.ofThread())
-        defer { seen = now }
-        if !takesAll, seen.time != 0, 2 * (now.running - seen.running) > now.time - seen.time { _ = offloadConnections() }
+        let now = (time: Clock.monotonic(), running: Clock.threadCPUTime())
+        defer { lastCPUSample = now }
+        if !movesAllConnections, lastCPUSample.time != 0, 2 * (now.running - lastCPUSample.running) > now.time - lastCPUSample.time {
+            _ = offloadConnections()
+        }
     }
 
     /// Moves the busiest connections to I/O threads. Returns how many were moved.
@@ -74,15 +77,15 @@ final class IOLoopGroup {
         guard !server.isDraining, let connection = server.connections[Int(index)],
             let handle = handles.min(by: { $0.connectionCount < $1.connectionCount })
         else { return false }
-        let distant = ConnectionProxy(server, handle, index: index, peer: connection.peer)
-        guard let moving = ConnectionMigration(connection, leaving: distant) else { return false }
+        let proxied = ConnectionProxy(server, handle, index: index, peer: connection.peer)
+        guard let moving = ConnectionMigration(connection, leaving: proxied) else { return false }
         server.connections[Int(index)] = nil
         if connections.count <= Int(index) { connections += repeatElement(nil, count: Int(index) + 1 - connections.count) }
-        connections[Int(index)] = distant
+        connections[Int(index)] = proxied
         handle.connectionCount += 1
         handle.start()
         handle.enqueueTask { [handover = OwnershipTransfer(moving)] in handover.take()?.arrive(at: $0) }
-        for call in moving.awaitingWritable { distant.notifyWritable(call) }
+        for call in moving.awaitingWritable { proxied.notifyWritable(call) }
         return true
     }
 }

@@ -9,8 +9,8 @@ final class IOLoopHandle {
 
     private unowned let server: HTTPServer
     private let loop: IOLoop
-    private let mailbox: Mailbox
-    private let post = IOLoopChannel()
+    private let mailbox: EventLoopMailbox
+    private let channel = IOLoopChannel()
     private var thread: BackgroundThread?
     var commands = IOCommandBatch()
     var connectionCount = 0
@@ -18,13 +18,13 @@ final class IOLoopHandle {
     private(set) var isBehind = false
     var stalled: [Int32] = []
     /// Bytes of processed events not yet acknowledged to the I/O thread.
-    private var taken = 0
+    private var unacknowledgedBytes = 0
 
     init(_ server: HTTPServer, _ limits: HTTPServer.Limits) throws(SystemError) {
         self.server = server
         let (events, home, bell) = (try EventLoop(), server.loop.mailbox, WeakHandle())
         mailbox = events.mailbox
-        loop = IOLoop(events, limits, post) { home.post { bell.handle?.receiveEvents() } }
+        loop = IOLoop(events, limits, channel) { home.post { bell.handle?.receiveEvents() } }
         bell.handle = self
     }
 
@@ -53,7 +53,7 @@ final class IOLoopHandle {
 
     // MARK: Commands
 
-    func enqueue(_ call: Call, _ what: IOCommandBatch.Kind) {
+    func enqueue(_ call: ServerCall, _ what: IOCommandBatch.Kind) {
         if commands.items.isEmpty { server.requestFlush() }
         commands.items.append((call, what))
     }
@@ -62,7 +62,7 @@ final class IOLoopHandle {
     func enqueueTask(bytes: Int = 0, _ body: @escaping @Sendable (IOLoop) -> Void) {
         commands.tasks.append(body)
         commands.taskBytes += bytes
-        enqueue(Call(of: 0), .task(commands.tasks.count - 1))
+        enqueue(ServerCall(of: 0), .task(commands.tasks.count - 1))
     }
 
     func sendIfLarge() { if commands.weight > Self.batchBytes { send() } }
@@ -73,7 +73,7 @@ final class IOLoopHandle {
         commands = IOCommandBatch()
         commands.items.reserveCapacity(min(batch.items.count, 1024))
         commands.bytes.reserveCapacity(min(batch.bytes.count, 64 << 10))
-        isBehind = post.content.withLock { content in
+        isBehind = channel.content.withLock { content in
             content.pendingCommandBytes += weight
             return content.pendingCommandBytes > IOLoopChannel.pendingCommandBytesMax
         }
@@ -94,9 +94,9 @@ final class IOLoopHandle {
 
     private func receiveEvents() {
         // Take events and observations together, because the I/O thread wakes this one only if both were empty.
-        let (batches, remarks, pendingCommandBytes) = post.content.withLock { content in
-            defer { (content.events, content.remarks) = ([], []) }
-            return (content.events, content.remarks, content.pendingCommandBytes)
+        let (batches, remarks, pendingCommandBytes) = channel.content.withLock { content in
+            defer { (content.events, content.metricsEvents) = ([], []) }
+            return (content.events, content.metricsEvents, content.pendingCommandBytes)
         }
         observe(remarks)
         isBehind = pendingCommandBytes > IOLoopChannel.pendingCommandBytesMax
@@ -110,23 +110,23 @@ final class IOLoopHandle {
     }
 
     func acknowledge(_ bytes: Int) {
-        taken += bytes
-        guard taken > IOLoopChannel.loopPendingMax / 8 else { return }
-        enqueueTask { [taken] in $0.acknowledge(taken) }
-        taken = 0
+        unacknowledgedBytes += bytes
+        guard unacknowledgedBytes > IOLoopChannel.loopPendingMax / 8 else { return }
+        enqueueTask { [unacknowledgedBytes] in $0.acknowledge(unacknowledgedBytes) }
+        unacknowledgedBytes = 0
     }
 
     /// Returns the I/O thread's counters. Pending observer events are delivered first, so that all metrics agree with the counters.
-    func totals() -> HTTPServer.Totals {
-        let (totals, remarks) = post.content.withLock { content in
-            defer { content.remarks = [] }
-            return (content.totals, content.remarks)
+    func totals() -> HTTPServer.TrafficTotals {
+        let (totals, remarks) = channel.content.withLock { content in
+            defer { content.metricsEvents = [] }
+            return (content.totals, content.metricsEvents)
         }
         observe(remarks)
         return totals
     }
 
-    private func observe(_ remarks: [IOLoopChannel.Observation]) {
+    private func observe(_ remarks: [IOLoopChannel.MetricsEvent]) {
         for remark in remarks {
             switch remark {
             case .failure(let method, let code): server.observeFailure?(method, code)

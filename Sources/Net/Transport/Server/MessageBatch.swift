@@ -25,7 +25,7 @@ final class IOEventBatch: @unchecked Sendable {
     }
 
     /// A range of consecutive events in the batch that belong to one connection.
-    struct Run {
+    struct ConnectionEvents {
         let connection: Int32
         var items: Range<Int>
         /// The memory used by these items.
@@ -34,8 +34,8 @@ final class IOEventBatch: @unchecked Sendable {
         var transferred: UInt64 = 0
     }
 
-    var runs: [Run] = []
-    var items: [(call: Call, what: Kind)] = []
+    var runs: [ConnectionEvents] = []
+    var items: [(call: ServerCall, what: Kind)] = []
     var bytes: [UInt8] = []
     var requests: [HTTPRequest] = []
 }
@@ -54,7 +54,7 @@ struct IOCommandBatch: Sendable {
         case task(Int)
     }
 
-    var items: [(call: Call, what: Kind)] = []
+    var items: [(call: ServerCall, what: Kind)] = []
     var bytes: [UInt8] = []
     var tasks: [@Sendable (IOLoop) -> Void] = []
     var taskBytes = 0
@@ -72,22 +72,22 @@ final class IOLoopChannel: Sendable {
     static let pendingCommandBytesMax = 8 << 20
 
     /// An event for the main server's observers.
-    enum Observation {
+    enum MetricsEvent {
         case failure(Int32, GRPCCode)
         case duration(Int32, UInt64)
         case rejection(address: String, serverName: String, reason: String)
-        case head(FieldList)
+        case head(HeaderFieldList)
     }
 
-    struct Content {
+    struct SharedState {
         var events: [IOEventBatch] = []
-        var remarks: [Observation] = []
+        var metricsEvents: [MetricsEvent] = []
         /// The I/O thread's counters, published before the corresponding responses are flushed.
-        var totals = HTTPServer.Totals()
+        var totals = HTTPServer.TrafficTotals()
         var pendingCommandBytes = 0
     }
 
-    let content = Mutex(Content())
+    let content = Mutex(SharedState())
 }
 
 /// Transfers an object to another thread. The sender must keep no reference, and `take` clears the one held here.

@@ -7,14 +7,14 @@ import Linux
 import Primitives
 
 /// Special route numbers for streams without a gRPC handler. Real routes are not negative.
-private let routeUnanswerable: Int32 = -1
+private let routeUnknown: Int32 = -1
 private let routeHTTP: Int32 = -2
 
 /// The handler objects attached to a stream for a streaming or observed call. A plain unary call needs none.
 final class CallHandlers {
     var handler: (any StreamHandler)?
-    var observer: (any CallObserver)?
-    var source: (any ResponseSource)?
+    var observer: (any CallCancellationObserver)?
+    var source: (any LargeResponseSource)?
 }
 
 extension ServerStream {
@@ -23,12 +23,12 @@ extension ServerStream {
 
 extension ServerConnection: ServerSessionOwner {
     @inline(__always)
-    func call(_ slot: Int, _ session: ServerSession) -> Call {
-        Call(connection: index, slot: Int32(slot), serial: session.withStream(slot) { $0.serial })
+    func call(_ slot: Int, _ session: ServerSession) -> ServerCall {
+        ServerCall(connection: index, slot: Int32(slot), serial: session.withStream(slot) { $0.serial })
     }
 
     @inline(__always)
-    func isCurrent(_ call: Call) -> Bool {
+    func isCurrent(_ call: ServerCall) -> Bool {
         switch wire {
         case .http2(let session): session.isCurrent(Int(call.slot), call.serial)
         case .http1(let exchange): exchange.isCurrent(call)
@@ -42,11 +42,11 @@ extension ServerConnection: ServerSessionOwner {
         guard let session else { return }
         if let observe = server.observeHead { session.withStream(slot) { observe($0.head) } }
         let (isGRPC, isPost, hasTimeout) = session.withStream(slot) {
-            ($0.places.isGRPC, $0.places.isPost, !$0.places.timeout.isEmpty)
+            ($0.parsedHead.isGRPC, $0.parsedHead.isPost, !$0.parsedHead.timeout.isEmpty)
         }
         guard isGRPC else { return startHTTP(slot, session) }
         guard allowsGRPC else { return finish(call(slot, session), GRPCStatus(.unimplemented, "this listener does not serve gRPC")) }
-        let route = session.withPath(slot) { server.router.find($0) } ?? routeUnanswerable
+        let route = session.withPath(slot) { server.router.find($0) } ?? routeUnknown
         session.withStream(slot) { $0.route = route }
         guard route >= 0 else {
             return finish(call(slot, session), server.router.unknown(session.withStream(slot) { Array($0.path) }))
@@ -90,7 +90,7 @@ extension ServerConnection: ServerSessionOwner {
         session.consume(slot, bytes.byteCount)
         let (route, isResponseComplete) = session.withStream(slot) { ($0.route, $0.trailers != nil) }
         if isResponseComplete { return }
-        if route == routeHTTP { return gatherHTTP(slot, session, bytes) }
+        if route == routeHTTP { return bufferHTTPBody(slot, session, bytes) }
         guard route >= 0 else { return }
         messages(slot, session, route, bytes)
     }
@@ -113,14 +113,14 @@ extension ServerConnection: ServerSessionOwner {
                     continue
                 }
             }
-            guard let count = gather(slot, session, bytes, from: at) else { return }
+            guard let count = bufferMessage(slot, session, bytes, from: at) else { return }
             at += count
         }
     }
 
     /// Buffers the bytes that the current message still needs, first its five-byte header and then its body, and delivers it when it is
     /// complete. Returns the number of bytes consumed; nil if the call was failed.
-    private func gather(_ slot: Int, _ session: ServerSession, _ bytes: RawSpan, from at: Int) -> Int? {
+    private func bufferMessage(_ slot: Int, _ session: ServerSession, _ bytes: RawSpan, from at: Int) -> Int? {
         let (have, need) = session.withStream(slot) { stream in
             let have = stream.inbound.count
             let header = GRPCFraming.headerSize
@@ -202,7 +202,7 @@ extension ServerConnection: ServerSessionOwner {
                 return (stream.serial, again, stream.deadline)
             }
             guard !again else { return }  // ignore a second message on a unary call
-            let call = Call(connection: index, slot: Int32(slot), serial: serial)
+            let call = ServerCall(connection: index, slot: Int32(slot), serial: serial)
             handler(CallContext(call: call, deadline: deadline, source: .local(self)), message)
         case .stream:
             server.callCounts[Int(route)].streamReceived &+= 1
@@ -288,20 +288,20 @@ extension ServerConnection: ServerSessionOwner {
 
     // MARK: Responses
 
-    func observe(_ call: Call, _ observer: any CallObserver) {
+    func observe(_ call: ServerCall, _ observer: any CallCancellationObserver) {
         if case .http1(let exchange) = wire { exchange.observer = observer }
         guard let session else { return }
         objects(Int(call.slot), session).observer = observer
     }
 
-    func notifyWritable(_ call: Call) {
+    func notifyWritable(_ call: ServerCall) {
         session?.requestWritable(Int(call.slot))
         server.markDirty(self)
     }
 
-    func streamHandler(of call: Call) -> (any StreamHandler)? { session?.withStream(Int(call.slot)) { $0.objects?.handler } }
+    func streamHandler(of call: ServerCall) -> (any StreamHandler)? { session?.withStream(Int(call.slot)) { $0.objects?.handler } }
 
-    func queuedBytes(_ call: Call) -> Int {
+    func queuedBytes(_ call: ServerCall) -> Int {
         switch wire {
         case .http2(let session): session.withStream(Int(call.slot)) { $0.queuedBytes }
         case .http1(let exchange): exchange.output.count + backlogBytes
@@ -311,7 +311,7 @@ extension ServerConnection: ServerSessionOwner {
 
     /// Queues one message of a streaming response. Returns the number of bytes queued for the client.
     @inline(__always)
-    func send(_ call: Call, _ encode: (inout [UInt8]) -> Void) -> Int {
+    func send(_ call: ServerCall, _ encode: (inout [UInt8]) -> Void) -> Int {
         guard let session else { return queuedBytes(call) }
         let slot = Int(call.slot)
         let (isOver, queued) = session.withStream(slot) { stream in
@@ -334,10 +334,10 @@ extension ServerConnection: ServerSessionOwner {
 
     /// Sends the response of a unary call, followed by an OK status.
     @inline(__always)
-    func reply(_ call: Call, _ encode: (inout [UInt8]) -> Void) {
+    func reply(_ call: ServerCall, _ encode: (inout [UInt8]) -> Void) {
         guard let session else { return }
         let slot = Int(call.slot)
-        var route = routeUnanswerable
+        var route = routeUnknown
         let isOver = session.withStream(slot) { stream in
             if stream.trailers != nil { return true }
             let start = GRPCFraming.reserveHeader(in: &stream.outbound)
@@ -354,7 +354,7 @@ extension ServerConnection: ServerSessionOwner {
     }
 
     @inline(__always)
-    func succeeded(_ call: Call, _ session: ServerSession, _ route: Int32) {
+    func succeeded(_ call: ServerCall, _ session: ServerSession, _ route: Int32) {
         session.respondGRPC(Int(call.slot))
         if route >= 0 {
             server.countSuccess(route)
@@ -366,12 +366,12 @@ extension ServerConnection: ServerSessionOwner {
 
     /// Like `reply`, for responses whose encoding may fail partway.
     @inline(__always)
-    func replyOrFail(_ call: Call, _ encode: (inout [UInt8]) throws(GRPCStatus) -> Bool) {
+    func replyOrFail(_ call: ServerCall, _ encode: (inout [UInt8]) throws(GRPCStatus) -> Bool) {
         guard let session else { return }
         let slot = Int(call.slot)
         var failure: GRPCStatus?
         var isWhole = true
-        var route = routeUnanswerable
+        var route = routeUnknown
         let isOver = session.withStream(slot) { stream in
             if stream.trailers != nil { return true }
             let start = GRPCFraming.reserveHeader(in: &stream.outbound)
@@ -396,7 +396,7 @@ extension ServerConnection: ServerSessionOwner {
         succeeded(call, session, route)
     }
 
-    func finish(_ call: Call, _ status: GRPCStatus) {
+    func finish(_ call: ServerCall, _ status: GRPCStatus) {
         guard let session else { return }
         let slot = Int(call.slot)
         let (route, headSent, wasOver, objects) = session.withStream(slot) { stream in
@@ -481,7 +481,7 @@ extension ServerConnection: ServerSessionOwner {
         if let choose = server.router.httpBodies { _ = choose(request(slot, session), call(slot, session), peer) }
     }
 
-    private func gatherHTTP(_ slot: Int, _ session: ServerSession, _ bytes: RawSpan) {
+    private func bufferHTTPBody(_ slot: Int, _ session: ServerSession, _ bytes: RawSpan) {
         let size = session.withStream(slot) { $0.inbound.count + bytes.byteCount }
         guard size <= server.limits.bodyBytesMax, server.reserve(bytes.byteCount, for: self) else {
             let text = Array("413 Request Entity Too Large: body too large".utf8)
@@ -514,7 +514,7 @@ extension ServerConnection: ServerSessionOwner {
         }
     }
 
-    func respond(_ call: Call, status: Int, headers: [(name: String, value: String)], body: [UInt8]) {
+    func respond(_ call: ServerCall, status: Int, headers: [(name: String, value: String)], body: [UInt8]) {
         switch wire {
         case .http1(let exchange): exchange.respond(call, status: status, headers: headers, body: body)
         case .http2(let session):
@@ -533,7 +533,7 @@ extension ServerConnection: ServerSessionOwner {
         server.markDirty(self)
     }
 
-    func startChunks(_ call: Call, status: Int, headers: [(name: String, value: String)]) {
+    func startChunks(_ call: ServerCall, status: Int, headers: [(name: String, value: String)]) {
         switch wire {
         case .http1(let exchange): exchange.startChunks(call, status: status, headers: headers)
         case .http2(let session):
@@ -549,32 +549,32 @@ extension ServerConnection: ServerSessionOwner {
         headers.map { ($0.name.lowercased(), $0.value) }.filter { !["connection", "keep-alive", "transfer-encoding"].contains($0.0) }
     }
 
-    func startEndless(_ call: Call, status: Int, headers: [(name: String, value: String)]) {
+    func startEndless(_ call: ServerCall, status: Int, headers: [(name: String, value: String)]) {
         guard case .http1(let exchange) = wire else { return }
         exchange.startChunks(call, status: status, headers: headers)
         exchange.endsWithInput = true
         server.markDirty(self)
     }
 
-    func sendChunk(_ call: Call, _ make: (inout [UInt8]) -> Void) -> Int? {
+    func sendChunk(_ call: ServerCall, _ make: (inout [UInt8]) -> Void) -> Int? {
         guard case .http1(let exchange) = wire, let count = exchange.sendChunk(call, make) else { return nil }
         server.markDirty(self)
         return count + backlogBytes
     }
 
-    func upgrade(_ call: Call, headers: [(name: String, value: String)], _ receiver: any HTTPBodyReceiver) {
+    func upgrade(_ call: ServerCall, headers: [(name: String, value: String)], _ receiver: any HTTPBodyReceiver) {
         guard case .http1(let exchange) = wire else { return }
         exchange.upgrade(call, headers: headers, receiver)
         server.markDirty(self)
     }
 
-    func sendUpgraded(_ call: Call, _ bytes: [UInt8]) -> Int? {
+    func sendUpgraded(_ call: ServerCall, _ bytes: [UInt8]) -> Int? {
         guard case .http1(let exchange) = wire, let count = exchange.sendUpgraded(call, bytes) else { return nil }
         server.markDirty(self)
         return count + backlogBytes
     }
 
-    func endUpgraded(_ call: Call) {
+    func endUpgraded(_ call: ServerCall) {
         guard case .http1(let exchange) = wire else { return }
         exchange.endUpgraded(call)
         server.markDirty(self)
@@ -586,7 +586,7 @@ extension ServerConnection: ServerSessionOwner {
         server.markDirty(self)
     }
 
-    func sendChunk(_ call: Call, _ bytes: [UInt8]) -> Int? {
+    func sendChunk(_ call: ServerCall, _ bytes: [UInt8]) -> Int? {
         defer { server.markDirty(self) }
         switch wire {
         case .http1(let exchange): return exchange.sendChunk(call, bytes)
@@ -605,7 +605,7 @@ extension ServerConnection: ServerSessionOwner {
         }
     }
 
-    func endChunks(_ call: Call) {
+    func endChunks(_ call: ServerCall) {
         switch wire {
         case .http1(let exchange): exchange.endChunks(call)
         case .http2(let session):

@@ -12,20 +12,20 @@ import HTTP2
 import Primitives
 
 /// Produces the remainder of a large response. `cancelled` is called if the call ends before the response is complete.
-package protocol ResponseSource: CallObserver {
+package protocol LargeResponseSource: CallCancellationObserver {
     /// Called when the queue is short, so that `appendRemainder` may be called now or later.
     func canSendMore()
 }
 
 extension ServerConnection {
-    func setResponseSource(_ call: Call, _ source: any ResponseSource) {
+    func setResponseSource(_ call: ServerCall, _ source: any LargeResponseSource) {
         guard let session else { return }
         let objects = objects(Int(call.slot), session)
         objects.observer = source
         objects.source = source
     }
 
-    func setRemainingLength(_ call: Call, bytes: Int) {
+    func setRemainingLength(_ call: ServerCall, bytes: Int) {
         guard let session else { return }
         let slot = Int(call.slot)
         let isOver = session.withStream(slot) { stream in
@@ -41,7 +41,7 @@ extension ServerConnection {
         server.markDirty(self)
     }
 
-    func appendRemainder(_ call: Call, _ make: (inout [UInt8]) throws(GRPCStatus) -> Bool) throws(GRPCStatus) {
+    func appendRemainder(_ call: ServerCall, _ make: (inout [UInt8]) throws(GRPCStatus) -> Bool) throws(GRPCStatus) {
         guard let session else { return }
         let slot = Int(call.slot)
         var failure: GRPCStatus?
@@ -66,7 +66,7 @@ extension ServerConnection {
         server.markDirty(self)
     }
 
-    func beginMessage(_ call: Call, rest: Int, _ encode: (inout [UInt8]) -> Void) {
+    func beginMessage(_ call: ServerCall, rest: Int, _ encode: (inout [UInt8]) -> Void) {
         sendPart(call) { stream in
             let start = GRPCFraming.reserveHeader(in: &stream.outbound)
             encode(&stream.outbound)
@@ -77,9 +77,9 @@ extension ServerConnection {
         }
     }
 
-    func sendRemainder(_ call: Call, _ part: RawSpan) { sendPart(call) { $0.outbound.append(part) } }
+    func sendRemainder(_ call: ServerCall, _ part: RawSpan) { sendPart(call) { $0.outbound.append(part) } }
 
-    private func sendPart(_ call: Call, _ append: (inout ServerStream) -> Void) {
+    private func sendPart(_ call: ServerCall, _ append: (inout ServerStream) -> Void) {
         guard let session else { return }
         let slot = Int(call.slot)
         session.expectMore(slot)
@@ -98,20 +98,22 @@ extension ServerConnection {
 
 extension HTTPServer {
     /// Sets the source for the remainder of a response that `replyOrFail` has started.
-    package func setResponseSource(_ call: Call, _ source: any ResponseSource) { carrier(call)?.setResponseSource(call, source) }
+    package func setResponseSource(_ call: ServerCall, _ source: any LargeResponseSource) {
+        transport(call)?.setResponseSource(call, source)
+    }
 
     /// Supplies the length of the remainder, which lets the first part of the response be sent.
-    package func setRemainingLength(_ call: Call, bytes: Int) { carrier(call)?.setRemainingLength(call, bytes: bytes) }
+    package func setRemainingLength(_ call: ServerCall, bytes: Int) { transport(call)?.setRemainingLength(call, bytes: bytes) }
 
     /// Sends the next chunk. `make` returns true for the last one. If it throws, the error is rethrown and the call stays open.
-    package func appendRemainder(_ call: Call, _ make: (inout [UInt8]) throws(GRPCStatus) -> Bool) throws(GRPCStatus) {
-        try carrier(call)?.appendRemainder(call, make)
+    package func appendRemainder(_ call: ServerCall, _ make: (inout [UInt8]) throws(GRPCStatus) -> Bool) throws(GRPCStatus) {
+        try transport(call)?.appendRemainder(call, make)
     }
 
     /// Sends the first part of a stream message. `rest` more bytes must follow through `sendRemainder`.
-    package func beginMessage(_ call: Call, rest: Int, _ encode: (inout [UInt8]) -> Void) {
-        carrier(call)?.beginMessage(call, rest: rest, encode)
+    package func beginMessage(_ call: ServerCall, rest: Int, _ encode: (inout [UInt8]) -> Void) {
+        transport(call)?.beginMessage(call, rest: rest, encode)
     }
 
-    package func sendRemainder(_ call: Call, _ part: RawSpan) { carrier(call)?.sendRemainder(call, part) }
+    package func sendRemainder(_ call: ServerCall, _ part: RawSpan) { transport(call)?.sendRemainder(call, part) }
 }

@@ -12,8 +12,8 @@ import HTTP2
 import Linux
 import Primitives
 
-final class ServerConnection: SocketOwner, CallConnection {
-    enum Wire {
+final class ServerConnection: SocketOwner, ServerCallTransport {
+    enum WireProtocol {
         /// No bytes have arrived yet.
         case unknown
         case http2(ServerSession)
@@ -24,7 +24,7 @@ final class ServerConnection: SocketOwner, CallConnection {
     private unowned(unsafe) var owner: HTTPServer
     var server: HTTPServer { unsafe owner }
     /// Queued output above this size is sent before the end of the loop iteration.
-    private static let queuedSoonMax = 128 << 10
+    private static let earlyFlushBytes = 128 << 10
 
     let index: Int32
     private var socket: ServerSocket
@@ -33,7 +33,7 @@ final class ServerConnection: SocketOwner, CallConnection {
     var allowsHTTP = true
     var isDirty = false
 
-    var wire = Wire.unknown
+    var wire = WireProtocol.unknown
     private var firstBytes: [UInt8] = []
     private(set) var isClosed = false
     private var closesAfterFlush = false
@@ -45,13 +45,13 @@ final class ServerConnection: SocketOwner, CallConnection {
     private var heldBytes: [UInt8] = []
     /// Requests that were read but deferred, because the connection has used up its time slice (`FairScheduler`).
     private var postponed: (bytes: [UInt8], start: Int) = ([], 0)
-    private var share: (iteration: UInt64, began: UInt64) = (0, 0)
+    private var sliceUsage: (iteration: UInt64, began: UInt64) = (0, 0)
     private var waitsForSlice = false
     /// On an I/O thread: the bytes of this connection's events that the main server has not processed yet.
     var pendingEventBytes = 0
     /// The method of the last call, for reporting what exceeded the time slice.
     var lastRoute: Int32 = -1
-    /// The ID of this connection in the server's `CertificateObserver`.
+    /// The ID of this connection in the server's `ClientCertificateObserver`.
     private var certificateNumber: Int?
     /// The size of incomplete messages and bodies, and the arrival time of the oldest as of the last check.
     var unfinishedBytes = 0
@@ -67,14 +67,14 @@ final class ServerConnection: SocketOwner, CallConnection {
     /// The session's `sendCount` at the last ping, used to detect whether data was sent between two pings.
     private var sendCountAtPing: UInt64 = 0
 
-    /// The serial number of the last request. Each connection has its own range, so a `Call` that outlives its connection never matches a
-    /// call of the next connection with the same index.
+    /// The serial number of the last request. Each connection has its own range, so a `ServerCall` that outlives its connection never
+    /// matches a call of the next connection with the same index.
     private var serial: UInt64
     let firstSerial: UInt64
 
-    var load: ConnectionLoad {
+    var load: ConnectionTrafficCounters {
         let last = session.map { $0.nextSerial - 1 } ?? serial
-        return ConnectionLoad(calls: last - firstSerial, receivedBytes: socket.receivedBytes, sentBytes: socket.sentBytes)
+        return ConnectionTrafficCounters(calls: last - firstSerial, receivedBytes: socket.receivedBytes, sentBytes: socket.sentBytes)
     }
 
     var transferred: UInt64 { socket.receivedBytes &+ socket.sentBytes }
@@ -100,10 +100,10 @@ final class ServerConnection: SocketOwner, CallConnection {
     func start() throws(SystemError) { try socket.start(self) }
 
     /// Detaches the socket from this loop (`ConnectionMigration`). Returns nil if an operation in progress prevents the move.
-    func detach(_ distant: ConnectionProxy) -> AcceptedSocket? {
+    func detach(_ proxied: ConnectionProxy) -> AcceptedSocket? {
         guard !isClosed, !isEnding, !closesAfterFlush, !isHeld, !isDirty, let released = socket.release() else { return nil }
-        distant.certificateNumber = certificateNumber.take()
-        distant.transferred = (transferred, transferredBefore)
+        proxied.certificateNumber = certificateNumber.take()
+        proxied.transferred = (transferred, transferredBefore)
         return released
     }
 
@@ -112,7 +112,7 @@ final class ServerConnection: SocketOwner, CallConnection {
         socket = ServerSocket(released, number: index, loop: server.loop, input: server.input)
         do throws(SystemError) { try start() } catch { return close() }
         server.noteDeadline(expireDeadlines(server.loop.now))
-        (share, waitsForSlice) = ((0, 0), false)
+        (sliceUsage, waitsForSlice) = ((0, 0), false)
         readAgain()
     }
 
@@ -205,14 +205,14 @@ final class ServerConnection: SocketOwner, CallConnection {
     /// Feeds requests to the session. Large responses are flushed before the next request is read, while they are still in the CPU cache
     /// and so that their memory can be reused. Returns the offset at which to resume in a later iteration; nil if nothing is left.
     private func deliver(_ bytes: RawSpan, from start: Int, to session: ServerSession) -> Int? {
-        if share.iteration != server.loop.iterations { share = (server.loop.iterations, Clock.monotonic()) }
+        if sliceUsage.iteration != server.loop.iterations { sliceUsage = (server.loop.iterations, Clock.monotonic()) }
         var at = start
         while !isClosed && !isEnding {
             // If the socket is already full, an early flush cannot help, so there is no limit.
-            let queuedMax = socket.waitingBytes > 0 ? .max : ServerConnection.queuedSoonMax
+            let queuedMax = socket.waitingBytes > 0 ? .max : ServerConnection.earlyFlushBytes
             at = session.receive(bytes, from: at, untilQueued: queuedMax, stepsMax: 3 * FairScheduler.callsPerClockRead)
             if at < bytes.byteCount && session.queuedBytes > queuedMax { flush() }
-            let took = Clock.monotonic() &- share.began
+            let took = Clock.monotonic() &- sliceUsage.began
             if took > FairScheduler.timeSlice { server.reportSliceExceeded(by: peer, lastRoute, took) }
             if at == bytes.byteCount { break }
             if took > FairScheduler.timeSlice || needsBackpressure { return at }
@@ -266,7 +266,7 @@ final class ServerConnection: SocketOwner, CallConnection {
         limits.maxConcurrentStreams = server.limits.maxConcurrentStreams
         limits.metadataRead = server.limits.metadataRead
         let session = ServerSession(
-            owner: self, limits: limits, firstSerial: serial + 1, spares: server.spares, streamBudget: server.streamBudget)
+            owner: self, limits: limits, firstSerial: serial + 1, spares: server.bufferPool, streamBudget: server.streamBudget)
         wire = .http2(session)
         if server.isDraining { session.goAway(0) }
     }

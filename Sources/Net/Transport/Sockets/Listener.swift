@@ -1,6 +1,6 @@
-// Accepts connections for a server, leaving enough file descriptors for the WAL, the store and peers (`DescriptorLimit`). Above that limit
-// it has the server close an idle connection. If there is none, the new connection is dropped so that the client can try another member,
-// and the listener pauses briefly instead of spinning. It logs this at most every ten seconds.
+// Accepts connections for a server, leaving enough file descriptors for the WAL, the store and peers (`FileDescriptorLimit`). Above that
+// limit it has the server close an idle connection. If there is none, the new connection is dropped so that the client can try another
+// member, and the listener pauses briefly instead of spinning. It logs this at most every ten seconds.
 
 import CLinux
 import Glibc
@@ -17,7 +17,7 @@ package final class Listener: EventHandler {
     private let accepted: (Int32) -> Void
     private let report: (String) -> Void
     /// Closes other connections to free a descriptor for a new one from this address. Returns false if none can be closed.
-    private let makeRoom: (SocketAddress?) -> Bool
+    private let freeDescriptor: (SocketAddress?) -> Bool
     /// New connections are refused if their file descriptor is at least this number.
     private let descriptorLimit: Int32
     private var registration: EventLoop.Registration?
@@ -26,15 +26,15 @@ package final class Listener: EventHandler {
     /// `accepted` takes ownership of each new descriptor. With `paused`, connections wait in the kernel's backlog until `resume`.
     package init(
         _ address: SocketAddress, loop: EventLoop, options: Socket.ListenOptions = Socket.ListenOptions(),
-        paused: Bool = false, share: DescriptorLimit.ConnectionKind = .clients,
-        makeRoom: @escaping (SocketAddress?) -> Bool = { _ in false },
+        paused: Bool = false, share: FileDescriptorLimit.ConnectionKind = .clients,
+        freeDescriptor: @escaping (SocketAddress?) -> Bool = { _ in false },
         report: @escaping (String) -> Void = { _ in }, accepted: @escaping (Int32) -> Void
     ) throws(SystemError) {
         self.loop = loop
         self.accepted = accepted
         self.report = report
-        self.makeRoom = makeRoom
-        descriptorLimit = DescriptorLimit.threshold(share)
+        self.freeDescriptor = freeDescriptor
+        descriptorLimit = FileDescriptorLimit.threshold(share)
         descriptor = try Socket.listen(address, options)
         self.address = Socket.local(descriptor) ?? address
         registration = try loop.register(descriptor, self)
@@ -67,7 +67,7 @@ package final class Listener: EventHandler {
             switch errno {
             // The process or the machine is out of descriptors. Evict a connection, so that the next accept can succeed.
             case EMFILE, ENFILE, ENOBUFS, ENOMEM:
-                _ = makeRoom(nil)
+                _ = freeDescriptor(nil)
                 return pauseAccepting()
             case EINTR, ECONNABORTED: continue
             default: return
@@ -81,7 +81,7 @@ package final class Listener: EventHandler {
         defer { close(connection) }
         let peer = Socket.peer(connection)
         let host = peer?.host ?? ""
-        if !refused.contains(host) && makeRoom(peer) {
+        if !refused.contains(host) && freeDescriptor(peer) {
             let lower = fcntl(connection, F_DUPFD_CLOEXEC, 0)
             if lower >= 0 && lower < descriptorLimit { return lower }
             if lower >= 0 { close(lower) }

@@ -14,9 +14,9 @@ final class ServerSocket: EventHandler {
     private let descriptor: Int32
     private let loop: EventLoop
     private let input: InputBuffer
-    private var tls: (any TransportSecurity)?
+    private var tls: (any TLSEngine)?
     /// TLS is optional, and no bytes have arrived yet. The first byte decides whether the connection uses it.
-    private var takesCleartext: Bool
+    private var acceptsCleartext: Bool
     /// Retained until the socket is closed.
     private var owner: (any SocketOwner)?
     private var registration: EventLoop.Registration?
@@ -47,7 +47,7 @@ final class ServerSocket: EventHandler {
         self.input = input
         descriptor = accepted.descriptor
         tls = accepted.tls
-        takesCleartext = accepted.takesCleartext
+        acceptsCleartext = accepted.acceptsCleartext
         (receivedBytes, sentBytes) = accepted.transferred
     }
 
@@ -100,8 +100,8 @@ final class ServerSocket: EventHandler {
         swap(&bytes, &input.bytes)
         defer { swap(&bytes, &input.bytes) }
         let span = bytes.rawSpan.extracting(0..<count)
-        if takesCleartext {
-            takesCleartext = false
+        if acceptsCleartext {
+            acceptsCleartext = false
             // 0x16 begins a TLS handshake record, and never an HTTP request.
             if span[byte: 0] != 0x16 {
                 tls = nil
@@ -111,7 +111,7 @@ final class ServerSocket: EventHandler {
         if let tls { decrypt(span, tls) } else { owner?.received(span) }
     }
 
-    private func decrypt(_ bytes: RawSpan, _ tls: any TransportSecurity) {
+    private func decrypt(_ bytes: RawSpan, _ tls: any TLSEngine) {
         let wasEstablished = tls.isEstablished
         if !wasEstablished, let handshakes = TLSHandshakePool.shared {
             isHandshakeOffloaded = true
@@ -142,7 +142,7 @@ final class ServerSocket: EventHandler {
 
     /// Delivers the result of decryption. `peer`: the peer's identity, if the handshake has just completed.
     private func deliverDecrypted(
-        _ plain: [UInt8], _ tls: any TransportSecurity, wasEstablished: Bool, _ peer: TLSHandshakeResult?, shouldContinue: Bool
+        _ plain: [UInt8], _ tls: any TLSEngine, wasEstablished: Bool, _ peer: TLSHandshakeResult?, shouldContinue: Bool
     ) {
         if let peer { notifyOwner(.secured(peer)) }
         owner?.received(plain.rawSpan)
@@ -266,7 +266,7 @@ final class ServerSocket: EventHandler {
 
     /// Detaches the socket so that another loop can serve it. Returns nil if it cannot be moved right now.
     func release() -> AcceptedSocket? {
-        guard let registration, !isHandshakeOffloaded, !takesCleartext, tls?.isEstablished != false else { return nil }
+        guard let registration, !isHandshakeOffloaded, !acceptsCleartext, tls?.isEstablished != false else { return nil }
         guard lingersUntil == 0, !inputEnded, waitingBytes == 0 else { return nil }
         isClosed = true
         loop.deregister(registration)
@@ -298,8 +298,8 @@ final class InputBuffer {
 /// A socket that is not registered with a loop: newly accepted, or moving between loops.
 struct AcceptedSocket {
     var descriptor: Int32
-    var tls: (any TransportSecurity)?
+    var tls: (any TLSEngine)?
     /// The first byte decides whether the connection uses TLS.
-    var takesCleartext = false
+    var acceptsCleartext = false
     var transferred: (received: UInt64, sent: UInt64) = (0, 0)
 }

@@ -40,7 +40,7 @@ struct TLSHandshakeResult: Sendable {
     /// The protocol that both sides have agreed on (ALPN).
     var applicationProtocol: String?
 
-    init(_ tls: any TransportSecurity) {
+    init(_ tls: any TLSEngine) {
         commonName = tls.peerCommonName
         issuer = tls.peerIssuer
         isHost = tls.peerIsHost

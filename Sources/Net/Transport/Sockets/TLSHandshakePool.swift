@@ -16,7 +16,7 @@ package final class TLSHandshakePool: Sendable {
     /// One step of a handshake. The loop's thread creates it and gets it back; only the pool thread uses it in between.
     final class Step: @unchecked Sendable {
         let socket: ServerSocket
-        let tls: any TransportSecurity
+        let tls: any TLSEngine
         /// Whether these are the client's first bytes, so that no work has been invested in this handshake yet.
         let isFirst: Bool
         private let bytes: [UInt8]
@@ -26,7 +26,7 @@ package final class TLSHandshakePool: Sendable {
         /// The client's identity, once the handshake is complete.
         private(set) var peer: TLSHandshakeResult?
 
-        init(_ socket: ServerSocket, _ tls: any TransportSecurity, _ bytes: [UInt8], isFirst: Bool) {
+        init(_ socket: ServerSocket, _ tls: any TLSEngine, _ bytes: [UInt8], isFirst: Bool) {
             self.socket = socket
             self.tls = tls
             self.bytes = bytes
@@ -62,7 +62,7 @@ package final class TLSHandshakePool: Sendable {
                     line.add(steps)
                     while let step = line.next() {
                         step()
-                        line.add(queue.takeWaiting())
+                        line.add(queue.takePending())
                     }
                 }
             }
@@ -70,7 +70,7 @@ package final class TLSHandshakePool: Sendable {
     }
 
     /// Runs a handshake step on a pool thread, and then calls `finishHandshakeStep` on the socket's loop.
-    func run(_ step: Step, _ mailbox: Mailbox) {
+    func run(_ step: Step, _ mailbox: EventLoopMailbox) {
         queues[Int(step.socket.number) % queues.count].push(
             (
                 step.isFirst,

@@ -25,7 +25,7 @@ package final class AccessLog: AccessRecorder {
         }
 
         /// Whether a key or range overlaps one of the prefixes. `end` is as in requests: empty for one key, a zero byte for no upper bound.
-        package func touches(_ key: RawSpan, _ end: RawSpan) -> Bool {
+        package func overlaps(_ key: RawSpan, _ end: RawSpan) -> Bool {
             if prefixes.isEmpty { return true }
             return prefixes.contains { prefix in
                 let head = key.extracting(first: min(key.byteCount, prefix.count))
@@ -55,8 +55,8 @@ package final class AccessLog: AccessRecorder {
     unowned var member: ReplicaServer?
     private let loop: EventLoop
     private let writer: AccessLogWriter
-    private var notes: InFlightAccesses
-    private var refusalBudget: RefusalBudget
+    private var inFlight: InFlightAccessRecords
+    private var refusalBudget: RejectedCallLogBudget
     /// The number of rejected calls that were left out of the log since startup. `reportedRefusals` of them have been reported in it.
     package private(set) var omittedRefusals = 0
     private var reportedRefusals = 0
@@ -68,8 +68,8 @@ package final class AccessLog: AccessRecorder {
 
     package init(_ settings: Settings, _ loop: EventLoop) throws(SystemError) {
         filter = settings.filter
-        notes = InFlightAccesses(filter)
-        refusalBudget = RefusalBudget(fileMegabytes: settings.rotation.maxSizeMegabytes)
+        inFlight = InFlightAccessRecords(filter)
+        refusalBudget = RejectedCallLogBudget(fileMegabytes: settings.rotation.maxSizeMegabytes)
         self.loop = loop
         writer = try AccessLogWriter(to: settings.output, settings.rotation)
     }
@@ -83,11 +83,11 @@ package final class AccessLog: AccessRecorder {
         _ method: AccessLogMethod, _ caller: Caller, _ reply: Reply, byteCount: Int = 0, isEarly: Bool = false,
         _ read: (inout AccessedKeys) -> Void = { _ in }
     ) -> AccessLogHandle? {
-        guard let note = notes.open(isEarly: isEarly, read) else { return nil }
+        guard let note = inFlight.open(isEarly: isEarly, read) else { return nil }
         let call = reply.call ?? caller.call
         // The peer's identity is resolved once per connection.
-        if let call, notes.isUnregistered(call) { notes.register(call, member?.server?.peer(of: call)) }
-        notes.begin(note, method, caller, call, started: loop.now, byteCount: byteCount)
+        if let call, inFlight.isUnregistered(call) { inFlight.register(call, member?.server?.peer(of: call)) }
+        inFlight.begin(note, method, caller, call, started: loop.now, byteCount: byteCount)
         return note
     }
 
@@ -96,10 +96,10 @@ package final class AccessLog: AccessRecorder {
     }
 
     func end(_ note: AccessLogHandle, responseBytes: Int, hasChanges: Bool, areChangesNoted: Bool, _ failure: GRPCStatus?) {
-        defer { notes.close(note) }
+        defer { inFlight.close(note) }
         guard let member else { return }
         if hasChanges, !areChangesNoted { addChangedKeys(to: note, member.state.kv) }
-        guard notes.hasKeys(note) else { return }
+        guard inFlight.hasKeys(note) else { return }
         if !isFlushScheduled { scheduleFlush() }
         if iterationStart != loop.now || wall == 0 {
             iterationStart = loop.now
@@ -107,24 +107,24 @@ package final class AccessLog: AccessRecorder {
             wall = Linux.Clock.wall()
         }
         // An invalid token yields no user name. The outcome field shows the rejection.
-        let user = notes.credentials(note).flatMap { member.state.auth.isEnabled ? try? member.state.identify($0).user : nil } ?? []
+        let user = inFlight.credentials(note).flatMap { member.state.auth.isEnabled ? try? member.state.identify($0).user : nil } ?? []
         let words = failure.map { Bytes(($0.message.isEmpty ? $0.code.name : $0.message).utf8) } ?? []
-        if let failure, isRefusal(failure, of: notes.credentials(note), member) {
-            guard refusalBudget.admitRefusal(textBytes: notes.keyBytes(note) + user.count + words.count) else {
+        if let failure, isRefusal(failure, of: inFlight.credentials(note), member) {
+            guard refusalBudget.admitRefusal(textBytes: inFlight.keyBytes(note) + user.count + words.count) else {
                 omittedRefusals += 1
                 return
             }
         } else {
-            refusalBudget.noteRecord(keyBytes: notes.keyBytes(note))
+            refusalBudget.noteRecord(keyBytes: inFlight.keyBytes(note))
         }
         let revision = failure == nil ? member.state.kv.currentRevision : 0
         func write() -> Bool {
-            notes.write(
+            inFlight.write(
                 note, responseBytes: responseBytes, revision: revision, isChange: hasChanges && failure == nil, monotonic: monotonic,
                 wall: wall, user: user, failure: words)
         }
         if write() { return }
-        handOver()
+        submitBatch()
         guard write() else { unreachable("a call longer than a page") }
     }
 
@@ -139,9 +139,9 @@ package final class AccessLog: AccessRecorder {
 
     /// Adds the keys deleted with a lease, which are only known after the deletion.
     func addChangedKeys(to note: AccessLogHandle, _ kv: KeyValueStore) {
-        if notes.hasKeys(note) { return }
+        if inFlight.hasKeys(note) { return }
         for change in kv.changes {
-            kv.withChange(change) { key, _ in notes.add(note, change.isDelete ? .delete : .put, key) }
+            kv.withChange(change) { key, _ in inFlight.add(note, change.isDelete ? .delete : .put, key) }
             kv.yieldPoint.step()
         }
     }
@@ -156,14 +156,14 @@ package final class AccessLog: AccessRecorder {
     /// empty batch takes as much memory as a full one.
     private func flush() {
         isFlushScheduled = false
-        guard !notes.page.isEmpty else { return }
-        if writer.isIdle { handOver() } else { scheduleFlush() }
+        guard !inFlight.batch.isEmpty else { return }
+        if writer.isIdle { submitBatch() } else { scheduleFlush() }
     }
 
     /// Passes the current batch to the writer thread. The count of omitted refusals goes with it, so that refusals alone add no lines.
-    private func handOver() {
-        guard !notes.page.isEmpty || omittedRefusals > reportedRefusals else { return }
-        var page = notes.takePage()
+    private func submitBatch() {
+        guard !inFlight.batch.isEmpty || omittedRefusals > reportedRefusals else { return }
+        var page = inFlight.takeBatch()
         page.note(omittedRefusals: omittedRefusals - reportedRefusals, at: wall)
         reportedRefusals = omittedRefusals
         writer.write(page)
@@ -171,7 +171,7 @@ package final class AccessLog: AccessRecorder {
 
     /// Flushes and closes the log. No record may be added afterwards.
     package func finish() {
-        handOver()
+        submitBatch()
         writer.finish()
     }
 }

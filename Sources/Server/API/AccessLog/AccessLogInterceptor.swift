@@ -83,7 +83,7 @@ struct AccessLogInterceptor {
 
     /// Records each request on a stream when it arrives, and whether it was authorized. Response bytes are not counted.
     private func wrap(
-        stream path: String, _ method: AccessLogMethod, _ log: AccessLog, for admission: MethodTable.Admission = .user,
+        stream path: String, _ method: AccessLogMethod, _ log: AccessLog, for admission: MethodTable.RequiredRole = .user,
         _ read: @escaping (RawSpan) -> (key: Bytes, end: Bytes)?
     ) {
         guard log.filter.reads, let open = methods.streams[path] else { return }

@@ -6,12 +6,12 @@ import Protobuf
 import Telemetry
 
 struct AccessedKeys {
-    let wanted: AccessLog.Filter
-    private(set) var list = AccessLogKeys()
+    let filter: AccessLog.Filter
+    private(set) var list = AccessLogKeyList()
     /// The number of keys that match the filter, including those truncated from the line.
     private(set) var count = 0
 
-    init(_ wanted: AccessLog.Filter) { self.wanted = wanted }
+    init(_ wanted: AccessLog.Filter) { self.filter = wanted }
 
     /// Resets the list for the next request.
     mutating func removeAll() {
@@ -20,14 +20,14 @@ struct AccessedKeys {
     }
 
     /// Adds a key or range if it matches the filter. As in requests, `end` is empty for a single key.
-    mutating func add(_ verb: AccessLogKeys.Verb, _ key: RawSpan, _ end: RawSpan) {
-        guard verb.isRead ? wanted.reads : wanted.writes, wanted.touches(key, end) else { return }
+    mutating func add(_ verb: AccessLogKeyList.Operation, _ key: RawSpan, _ end: RawSpan) {
+        guard verb.isRead ? filter.reads : filter.writes, filter.overlaps(key, end) else { return }
         list.append(verb, key, end)
         count += 1
     }
 
     /// Adds the range that covers all keys.
-    mutating func addEverything(_ verb: AccessLogKeys.Verb) {
+    mutating func addEverything(_ verb: AccessLogKeyList.Operation) {
         let zero: Bytes = [0]
         add(verb, zero.rawSpan, zero.rawSpan)
     }
@@ -57,21 +57,21 @@ struct AccessedKeys {
             // form.
             removeAll()
             walk(normalized.rawSpan, .operations, depth: 1)
-            if wanted.reads { walk(normalized.rawSpan, .compares, depth: 1) }
-        } else if wanted.reads {
+            if filter.reads { walk(normalized.rawSpan, .compares, depth: 1) }
+        } else if filter.reads {
             walk(message, .compares, depth: 1)
         }
     }
 
-    private enum Pass { case operations, compares }
+    private enum TxnSection { case operations, compares }
 
     /// Adds the keys of a transaction. Returns false if an operation has duplicate or extra fields, so that keys may have been missed.
     @discardableResult
-    private mutating func walk(_ txn: RawSpan, _ pass: Pass, depth: Int) -> Bool {
+    private mutating func walk(_ txn: RawSpan, _ pass: TxnSection, depth: Int) -> Bool {
         guard let request = try? TxnRequestView(decoding: txn) else { return true }
         guard depth <= WireReader.nestedTxnMax else {
             let omitted = pass == .operations ? request.success.count + request.failure.count : request.compare.count
-            list.leftOut += omitted
+            list.omittedKeys += omitted
             count += omitted
             return true
         }
@@ -85,7 +85,7 @@ struct AccessedKeys {
         return walk(request.failure, pass, depth: depth) && isSuccessExact
     }
 
-    private mutating func walk(_ operations: borrowing RepeatedPayloads, _ pass: Pass, depth: Int) -> Bool {
+    private mutating func walk(_ operations: borrowing RepeatedPayloads, _ pass: TxnSection, depth: Int) -> Bool {
         var isExact = true
         var all = operations.makeIterator()
         while let bytes = all.next() {

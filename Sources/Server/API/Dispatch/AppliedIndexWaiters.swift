@@ -47,7 +47,7 @@ final class AppliedIndexWaiters {
     }
 
     /// Fails the call. If the error may result from stale state, this member catches up and calls `again` instead.
-    func refuse(_ error: GRPCStatus, _ message: RawSpan, _ reply: Reply, _ isSettled: Bool, again: @escaping (RawSpan) -> Void) {
+    func failOrRetry(_ error: GRPCStatus, _ message: RawSpan, _ reply: Reply, _ isSettled: Bool, again: @escaping (RawSpan) -> Void) {
         guard !isSettled, !member.canReadLocally, Self.mayBeStale(error) else { return member.respond(reply, .failure(error)) }
         afterReadIndex(message, reply, again)
     }
@@ -62,25 +62,25 @@ final class AppliedIndexWaiters {
 }
 
 /// A stream whose caller has a token that this member does not know yet. Its messages are kept until the token can be checked.
-final class DeferredStream: StreamHandler {
-    private static let keptBytesMax = 1 << 20
+final class TokenAwaitingStream: StreamHandler {
+    private static let bufferedBytesMax = 1 << 20
 
     private let outlet: any StreamOutlet
     private var stream: (any StreamHandler)?
-    private var kept: [Bytes] = []
-    private var keptBytes = 0
+    private var buffered: [Bytes] = []
+    private var bufferedBytes = 0
     private var hasEnded = false
     private var isOver = false
 
-    init(_ member: ReplicaServer, _ caller: Caller, _ outlet: any StreamOutlet, _ open: @escaping MethodTable.Open) {
+    init(_ member: ReplicaServer, _ caller: Caller, _ outlet: any StreamOutlet, _ open: @escaping MethodTable.StreamFactory) {
         self.outlet = outlet
         member.linearizable { [weak self] _ in
             guard let self, !isOver else { return }
             // If the read failed, the token is checked against the local state.
             let stream = open(caller, outlet)
             self.stream = stream
-            for message in kept where !isOver { stream.message(message.rawSpan) }
-            kept = []
+            for message in buffered where !isOver { stream.message(message.rawSpan) }
+            buffered = []
             if hasEnded, !isOver { stream.halfClosed() }
         }
     }
@@ -88,13 +88,13 @@ final class DeferredStream: StreamHandler {
     func message(_ message: RawSpan) {
         if let stream { return stream.message(message) }
         guard !isOver else { return }
-        keptBytes += message.byteCount
-        guard keptBytes <= DeferredStream.keptBytesMax else {
+        bufferedBytes += message.byteCount
+        guard bufferedBytes <= TokenAwaitingStream.bufferedBytesMax else {
             isOver = true
-            kept = []
+            buffered = []
             return outlet.finish(EtcdError.tooManyRequests)
         }
-        kept.append(Bytes(message))
+        buffered.append(Bytes(message))
     }
 
     func halfClosed() {
@@ -104,7 +104,7 @@ final class DeferredStream: StreamHandler {
 
     func cancelled() {
         isOver = true
-        kept = []
+        buffered = []
         stream?.cancelled()
     }
 

@@ -11,28 +11,28 @@ import Transport
 
 extension StateMachine {
     /// The identity of the caller. Throws when the credentials are unknown.
-    package func identify(_ caller: Caller) throws(GRPCStatus) -> Identity {
+    package func identify(_ caller: Caller) throws(GRPCStatus) -> AuthIdentity {
         guard auth.isEnabled, !caller.isInternal else { return .anonymous }
-        if let user = caller.user { return Identity(user: user, authRevision: auth.revision) }
+        if let user = caller.user { return AuthIdentity(user: user, authRevision: auth.revision) }
         if let token = caller.token {
             guard let identity = auth.identify(token: token, clock: clock) else { throw EtcdError.invalidAuthToken }
             return identity
         }
         if let name = caller.commonName, !caller.isGateway {
-            return Identity(user: Bytes(name.utf8), authRevision: auth.revision)
+            return AuthIdentity(user: Bytes(name.utf8), authRevision: auth.revision)
         }
         return .anonymous
     }
 
     /// Throws unless the caller is an administrator.
-    func requireAdmin(_ caller: Caller) throws(GRPCStatus) -> Identity {
+    func requireAdmin(_ caller: Caller) throws(GRPCStatus) -> AuthIdentity {
         let identity = try identify(caller)
         try auth.checkAdmin(identity)
         return identity
     }
 
     /// Returns the caller with its user name resolved, for a call that may outlive the caller's token.
-    func settled(_ caller: Caller) throws(GRPCStatus) -> Caller {
+    func resolvingUser(_ caller: Caller) throws(GRPCStatus) -> Caller {
         let identity = try identify(caller)
         guard auth.isEnabled, !caller.isInternal else { return caller }
         // Reject a JWT with an outdated auth revision now, because from here on only the user name is kept.
@@ -54,7 +54,7 @@ extension Caller {
         isGateway = context.metadata("grpcgateway-accept") != nil
     }
 
-    /// The gRPC metadata keys that this file and `ClientVersions` read.
+    /// The gRPC metadata keys that this file and `ClientVersionCounter` read.
     package static let metadataRead = ["token", "authorization", "hasleader", "grpcgateway-accept", "client-api-version"]
 
     /// The certificate common name that a host's agent uses for health checks. Operators may create a user with this name.

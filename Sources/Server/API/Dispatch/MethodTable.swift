@@ -11,13 +11,13 @@ import StateMachine
 import Transport
 
 package final class MethodTable {
-    package typealias Unary = (Caller, RawSpan, Reply) -> Void
-    package typealias Open = (Caller, any StreamOutlet) -> any StreamHandler
+    package typealias UnaryHandler = (Caller, RawSpan, Reply) -> Void
+    package typealias StreamFactory = (Caller, any StreamOutlet) -> any StreamHandler
 
     private let member: ReplicaServer
     private let waiters: AppliedIndexWaiters
-    package private(set) var unary: [String: Unary] = [:]
-    package private(set) var streams: [String: Open] = [:]
+    package private(set) var unary: [String: UnaryHandler] = [:]
+    package private(set) var streams: [String: StreamFactory] = [:]
 
     init(member: ReplicaServer, waiters: AppliedIndexWaiters) {
         self.member = member
@@ -27,17 +27,17 @@ package final class MethodTable {
     private var state: StateMachine { member.state }
 
     /// Who may call a method. Checked first, before the request is decoded.
-    enum Admission { case anyone, user, administrator }
+    enum RequiredRole { case anyone, user, administrator }
 
     /// The read consistency of a method; docs/spec/freshness.md lists it for every method.
-    enum Freshness {
+    enum ReadConsistency {
         /// The state that this member has applied. For methods that go through the Raft log, and those that describe this member.
         case local
         /// A state that includes every write that any member acknowledged before the call arrived.
         case linearizable
     }
 
-    func add(_ method: String, _ serve: @escaping Unary) {
+    func add(_ method: String, _ serve: @escaping UnaryHandler) {
         unary[method] = { [unowned self] caller, message, reply in
             if caller.token != nil, waiters.hasUnappliedToken(caller) {
                 return waiters.afterReadIndex(message, reply) { serve(caller, $0, reply) }
@@ -46,16 +46,16 @@ package final class MethodTable {
         }
     }
 
-    func add(stream method: String, _ open: @escaping Open) {
+    func add(stream method: String, _ open: @escaping StreamFactory) {
         streams[method] = { [unowned self] caller, outlet in
-            waiters.hasUnappliedToken(caller) ? DeferredStream(member, caller, outlet, open) : open(caller, outlet)
+            waiters.hasUnappliedToken(caller) ? TokenAwaitingStream(member, caller, outlet, open) : open(caller, outlet)
         }
     }
 
     /// Replaces a registered handler with a wrapper around it.
-    func replace(_ method: String, _ serve: @escaping Unary) { unary[method] = serve }
+    func replace(_ method: String, _ serve: @escaping UnaryHandler) { unary[method] = serve }
 
-    func replace(stream method: String, _ open: @escaping Open) { streams[method] = open }
+    func replace(stream method: String, _ open: @escaping StreamFactory) { streams[method] = open }
 
     /// Registers a unary method that authorizes its caller itself, depending on the request.
     func add<Message: WireMessage>(
@@ -63,36 +63,36 @@ package final class MethodTable {
     ) {
         add(
             method,
-            Admitted<Message>(admission: .anyone, freshness: .local) { caller, _, request, reply throws(GRPCStatus) in
+            RegisteredMethod<Message>(admission: .anyone, freshness: .local) { caller, _, request, reply throws(GRPCStatus) in
                 try serve(caller, request, reply)
             })
     }
 
     /// Registers a unary method that is restricted to the callers in `admission`. `serve` must have no effect when it throws, because it
-    /// may be retried after this member has caught up (`AppliedIndexWaiters.refuse`).
+    /// may be retried after this member has caught up (`AppliedIndexWaiters.failOrRetry`).
     func add<Message: WireMessage>(
-        _ method: String, for admission: Admission, _ type: Message.Type, freshness: Freshness = .local,
-        _ serve: @escaping (Identity, Message, Reply) throws(GRPCStatus) -> Void
+        _ method: String, for admission: RequiredRole, _ type: Message.Type, freshness: ReadConsistency = .local,
+        _ serve: @escaping (AuthIdentity, Message, Reply) throws(GRPCStatus) -> Void
     ) {
         add(
             method,
-            Admitted<Message>(admission: admission, freshness: freshness) { _, identity, request, reply throws(GRPCStatus) in
+            RegisteredMethod<Message>(admission: admission, freshness: freshness) { _, identity, request, reply throws(GRPCStatus) in
                 try serve(identity, request, reply)
             })
     }
 
-    private func add<Message>(_ path: String, _ method: Admitted<Message>) {
+    private func add<Message>(_ path: String, _ method: RegisteredMethod<Message>) {
         add(path) { [unowned self] caller, bytes, reply in call(method, caller, bytes, reply, isSettled: false) }
     }
 
-    private struct Admitted<Message: WireMessage> {
-        var admission: Admission
-        var freshness: Freshness
-        var serve: (Caller, Identity, Message, Reply) throws(GRPCStatus) -> Void
+    private struct RegisteredMethod<Message: WireMessage> {
+        var admission: RequiredRole
+        var freshness: ReadConsistency
+        var serve: (Caller, AuthIdentity, Message, Reply) throws(GRPCStatus) -> Void
     }
 
     /// `isSettled`: this member has applied everything that was acknowledged before the call arrived.
-    private func call<Message>(_ method: Admitted<Message>, _ caller: Caller, _ bytes: RawSpan, _ reply: Reply, isSettled: Bool) {
+    private func call<Message>(_ method: RegisteredMethod<Message>, _ caller: Caller, _ bytes: RawSpan, _ reply: Reply, isSettled: Bool) {
         let again = { [unowned self] (bytes: RawSpan) in call(method, caller, bytes, reply, isSettled: true) }
         do throws(GRPCStatus) {
             let identity = method.admission == .anyone ? .anonymous : try state.identify(caller)
@@ -104,6 +104,6 @@ package final class MethodTable {
             let request = try decodeRequest(Message.self, bytes)
             if method.freshness == .linearizable, !isSettled, !member.canReadLocally { return waiters.afterReadIndex(bytes, reply, again) }
             try method.serve(caller, identity, request, reply)
-        } catch { waiters.refuse(error, bytes, reply, isSettled, again: again) }
+        } catch { waiters.failOrRetry(error, bytes, reply, isSettled, again: again) }
     }
 }

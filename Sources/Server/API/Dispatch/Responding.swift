@@ -28,7 +28,7 @@ extension ReplicaServer {
     func respond(_ reply: Reply, with message: some WireMessage) { respond(reply, .success(message.encoded())) }
 
     /// Runs `body`, and fails the call if it throws.
-    func failing(_ reply: Reply, _ body: () throws(GRPCStatus) -> Void) {
+    func respondingOnError(_ reply: Reply, _ body: () throws(GRPCStatus) -> Void) {
         do throws(GRPCStatus) { try body() } catch { respond(reply, .failure(error)) }
     }
 

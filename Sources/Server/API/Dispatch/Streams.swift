@@ -33,11 +33,11 @@ extension StreamOutlet {
 /// The transport side of a gRPC stream.
 final class GRPCOutlet: StreamOutlet {
     private unowned let server: HTTPServer
-    let call: Call
+    let call: ServerCall
     /// Observes the status with which the server ends the stream.
     var ended: ((GRPCStatus) -> Void)?
 
-    init(_ server: HTTPServer, _ call: Call) {
+    init(_ server: HTTPServer, _ call: ServerCall) {
         self.server = server
         self.call = call
     }

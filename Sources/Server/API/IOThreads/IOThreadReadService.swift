@@ -1,5 +1,5 @@
-// Serves small ranges on an I/O thread, from the view that the main thread publishes (`PublishedView`). It only handles successes: large,
-// unusual, invalid or unauthorized requests go to the main thread, which has all the rules and their errors.
+// Serves small ranges on an I/O thread, from the view that the main thread publishes (`IOThreadReadView`). It only handles successes:
+// large, unusual, invalid or unauthorized requests go to the main thread, which has all the rules and their errors.
 //
 // In a cluster, linearizable reads wait here. At the end of a loop iteration, one request to the main thread covers all reads that have
 // arrived. When it completes, the member has applied everything that was acknowledged before them.
@@ -14,8 +14,8 @@ import StateMachine
 import Telemetry
 import Transport
 
-final class IOThreadReadService: IOLoopService {
-    private typealias Waiting = (context: CallContext, message: Range<Int>)
+final class IOThreadReadService: IOThreadRequestHandler {
+    private typealias WaitingRead = (context: CallContext, message: Range<Int>)
     private enum Outcome { case responded, needsLeader, forward }
 
     private static let messageBytesMax = 2 << 10
@@ -26,17 +26,17 @@ final class IOThreadReadService: IOLoopService {
     private unowned let loop: IOLoop
     private let server: HTTPServer
     private let member: MainThreadChannel
-    private let publishedView: PublishedView
-    private let permits: ReadPermissionCache
+    private let publishedView: IOThreadReadView
+    private let permissionCache: ReadPermissionCache
     private let header: ResponseHeaderEncoder
-    private let versions = ClientVersions()
+    private let versions = ClientVersionCounter()
     private let durations: Histogram?
     private var times: DurationSampler
     /// The open store view, and the sequence number of the published state it belongs to. Kept until the end of the loop iteration.
     private var view: (number: UInt64, view: any StoreView)?
-    private var pairs = LocatedPairs()
+    private var pairs = KeyValueReadBatch()
     /// The linearizable reads that arrived in this loop iteration, and their messages. `waitingCount` includes earlier iterations.
-    private var waiting: (reads: [Waiting], bytes: Bytes) = ([], [])
+    private var waiting: (reads: [WaitingRead], bytes: Bytes) = ([], [])
     private var waitingCount = 0
 
     /// Called on the main thread.
@@ -45,7 +45,7 @@ final class IOThreadReadService: IOLoopService {
         server = loop.server
         member = MainThreadChannel(tether, on: replica.loop.mailbox, from: loop.server.loop)
         publishedView = replica.publishedViews.add()
-        permits = ReadPermissionCache(member)
+        permissionCache = ReadPermissionCache(member)
         header = replica.state.header
         durations = replica.families?.server.rangeDurationSeconds("true")
         self.times = times
@@ -101,7 +101,7 @@ final class IOThreadReadService: IOLoopService {
         let outcome: Outcome = publishedView.state.withLock { shown in
             guard let shown, shown.facts.hasLeader else { return .forward }
             if let permissions = shown.facts.permissions,
-                permits.keys(of: Caller(context), permissions)?.contains(key: request.key, rangeEnd: request.rangeEnd) != true
+                permissionCache.keys(of: Caller(context), permissions)?.contains(key: request.key, rangeEnd: request.rangeEnd) != true
             {
                 return .forward
             }

@@ -7,15 +7,15 @@ import Replica
 // Safe: the weak reference is only used on the main thread, and the mutable state only on the I/O thread.
 final class MainThreadChannel: @unchecked Sendable {
     private let member: UnsafeWeakBox<ReplicaServer>
-    private let main: Mailbox
-    private let home: Mailbox
-    private var open: [UInt64: (any Sendable) -> Void] = [:]
+    private let main: EventLoopMailbox
+    private let ioThreadMailbox: EventLoopMailbox
+    private var completions: [UInt64: (any Sendable) -> Void] = [:]
     private var lastRequestID: UInt64 = 0
 
-    init(_ member: UnsafeWeakBox<ReplicaServer>, on main: Mailbox, from loop: EventLoop) {
+    init(_ member: UnsafeWeakBox<ReplicaServer>, on main: EventLoopMailbox, from loop: EventLoop) {
         self.member = member
         self.main = main
-        home = loop.mailbox
+        ioThreadMailbox = loop.mailbox
     }
 
     /// Runs `query` on the main thread. It must call its completion exactly once.
@@ -24,13 +24,13 @@ final class MainThreadChannel: @unchecked Sendable {
         then done: @escaping (Response) -> Void
     ) {
         lastRequestID += 1
-        open[lastRequestID] = { response in
+        completions[lastRequestID] = { response in
             guard let response = response as? Response else { unreachable("a response has the requested type") }
             done(response)
         }
         main.post { [self, lastRequestID] in
             guard let member = member.owner else { return }
-            query(member) { response in self.home.post { self.open.removeValue(forKey: lastRequestID)?(response) } }
+            query(member) { response in self.ioThreadMailbox.post { self.completions.removeValue(forKey: lastRequestID)?(response) } }
         }
     }
 }

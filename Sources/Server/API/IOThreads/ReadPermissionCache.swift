@@ -19,21 +19,22 @@ final class ReadPermissionCache {
         var isGateway: Bool
     }
 
-    private struct Validity: Equatable, Sendable {
+    private struct CacheEpoch: Equatable, Sendable {
         var permissions: UInt64
         var second: Int64
     }
 
     private let member: MainThreadChannel
-    private var validity = Validity(permissions: 0, second: 0)
+    private var validity = CacheEpoch(permissions: 0, second: 0)
     private var requested: Set<Credentials> = []
     private var readable: [Credentials: KeyIntervalSet] = [:]
 
     init(_ member: MainThreadChannel) { self.member = member }
 
-    /// The keys that `caller` may read; nil if they are not cached or the caller is not a user. `permissions`: see `PublishedState.Facts`.
+    /// The keys that `caller` may read; nil if they are not cached or the caller is not a user. `permissions`: see
+    /// `PublishedReadState.ReadConditions`.
     func keys(of caller: Caller, _ permissions: UInt64) -> KeyIntervalSet? {
-        let now = Validity(permissions: permissions, second: Int64(Linux.Clock.wall() / 1_000_000_000))
+        let now = CacheEpoch(permissions: permissions, second: Int64(Linux.Clock.wall() / 1_000_000_000))
         if now != validity { (validity, requested, readable) = (now, [], [:]) }
         let credentials = Credentials(token: caller.token, commonName: caller.commonName, isGateway: caller.isGateway)
         if let keys = readable[credentials] { return keys }
@@ -44,13 +45,13 @@ final class ReadPermissionCache {
     }
 
     private func fetch(_ credentials: Credentials) {
-        member.request { (member, response: @escaping ((Validity, KeyIntervalSet?)) -> Void) in
+        member.request { (member, response: @escaping ((CacheEpoch, KeyIntervalSet?)) -> Void) in
             var caller = Caller()
             (caller.token, caller.commonName, caller.isGateway) = (credentials.token, credentials.commonName, credentials.isGateway)
             member.setClock()
             // Errors are ignored here: the client's call was also forwarded to the main thread, which returns the error to it.
             let keys = (try? member.state.identify(caller)).flatMap { member.state.auth.readableKeys($0) }
-            response((Validity(permissions: member.publishedViews.permissions, second: member.state.clock.unixTime), keys))
+            response((CacheEpoch(permissions: member.publishedViews.permissions, second: member.state.clock.unixTime), keys))
         } then: { [unowned self] response in
             if response.0 == validity { readable[credentials] = response.1 }
         }

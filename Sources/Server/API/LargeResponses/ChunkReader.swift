@@ -17,7 +17,7 @@ package final class ChunkReader {
     private weak var owner: (any LongRead)?
     private let aheadMax: Int
     /// Prefetched chunks. A reader thread may still be filling some of them.
-    private var ahead = Deque<Chunk>()
+    private var prefetched = Deque<Chunk>()
     /// The buffer of a sent chunk, kept for reuse.
     private var spare: Bytes = []
     private var isAwaited = false
@@ -37,7 +37,7 @@ package final class ChunkReader {
     }
 
     /// Whether the last chunk was taken.
-    package var isFinished: Bool { ahead.isEmpty && cursor.isFinished }
+    package var isFinished: Bool { prefetched.isEmpty && cursor.isFinished }
 
     /// Runs one step of computing the response's size. Returns true when `cursor.bytesLeft` is known.
     package func measure() throws(GRPCStatus) -> Bool {
@@ -46,12 +46,12 @@ package final class ChunkReader {
 
     /// Returns the next chunk, which may be empty. Returns nil if it is still being read; the owner is resumed when it is ready.
     func takeChunk() -> Bytes? {
-        guard ahead.first?.isRead == true else {
+        guard prefetched.first?.isRead == true else {
             isAwaited = true
             return nil
         }
         var bytes: Bytes = []
-        swap(&bytes, &ahead.removeFirst().bytes)
+        swap(&bytes, &prefetched.removeFirst().bytes)
         cursor.recordSent(bytes.count)
         return bytes
     }
@@ -65,14 +65,14 @@ package final class ChunkReader {
 
     /// Starts reading chunks until `aheadMax` are prefetched. `weightMax`: see `RangeOptions.weight`.
     func readAhead(weightMax: Int, keysMax: Int = .max) throws(GRPCStatus) {
-        while ahead.count < aheadMax, !cursor.isFinished {
-            let pairs: LocatedPairs
+        while prefetched.count < aheadMax, !cursor.isFinished {
+            let pairs: KeyValueReadBatch
             do throws(KeyValueError) { pairs = try cursor.find(longReads.member.state.kv, weightMax: weightMax, keysMax: keysMax) } catch {
                 throw GRPCStatus(error)
             }
             let (store, chunk) = (longReads.member.store, Chunk())
             swap(&chunk.bytes, &spare)
-            ahead.append(chunk)
+            prefetched.append(chunk)
             longReads.read(cursor, { pairs.read(store.viewAfterGrowth(), into: &chunk.bytes) }) { [weak self] in
                 chunk.isRead = true
                 if let self, isAwaited { resumeWhenRead() }
@@ -82,7 +82,7 @@ package final class ChunkReader {
 
     /// Resumes the owner as soon as the next chunk is available.
     func resumeWhenRead() {
-        isAwaited = ahead.first?.isRead != true
+        isAwaited = prefetched.first?.isRead != true
         if !isAwaited, let owner { longReads.resume(owner) }
     }
 

@@ -7,16 +7,16 @@ import Replica
 import StateMachine
 import Transport
 
-final class ChunkedResponse: LongRead, ResponseSource {
+final class ChunkedResponse: LongRead, LargeResponseSource {
     private unowned let longReads: LongReadScheduler
-    private let call: Call
+    private let call: ServerCall
     /// Nil once the response is complete.
     private var chunks: ChunkReader?
     private var isAnnounced = false
     /// The client has consumed most of what was sent.
     private var isWritable = false
 
-    init(_ longReads: LongReadScheduler, _ call: Call, _ rest: ResponseCursor) {
+    init(_ longReads: LongReadScheduler, _ call: ServerCall, _ rest: ResponseCursor) {
         self.longReads = longReads
         self.call = call
         chunks = ChunkReader(longReads, rest, for: self)
@@ -69,7 +69,7 @@ final class ChunkedResponse: LongRead, ResponseSource {
         chunks?.resumeWhenRead()
     }
 
-    func cancelled(_ call: Call) { end() }
+    func cancelled(_ call: ServerCall) { end() }
 
     func abort() { fail(EtcdError.readTooSlowly) }
 

@@ -46,7 +46,7 @@ package final class LongReadScheduler {
     /// The most reader threads. They scale almost linearly, being bound by memory latency, but the main thread only keeps up with four.
     private static let readersMax = 4
 
-    private struct Open {
+    private struct ActiveRead {
         let read: any LongRead
         let began: UInt64
         var lastProgress: UInt64
@@ -56,7 +56,7 @@ package final class LongReadScheduler {
 
     unowned let member: ReplicaServer
     unowned let server: HTTPServer
-    private var open: [ObjectIdentifier: Open] = [:]
+    private var activeReads: [ObjectIdentifier: ActiveRead] = [:]
     /// Runnable work by connection. Connections are served round-robin.
     private var ready: [Int32: Deque<any IncrementalWork>] = [:]
     private var roundRobin = Deque<Int32>()
@@ -80,7 +80,7 @@ package final class LongReadScheduler {
 
     /// Up to this many reads may each have large chunks in memory; with more reads the chunks are small.
     private static let largeChunksMax = 32
-    private var areChunksLarge: Bool { open.count < LongReadScheduler.largeChunksMax }
+    private var areChunksLarge: Bool { activeReads.count < LongReadScheduler.largeChunksMax }
 
     /// The size of the first part of a response, which is built synchronously (see `RangeOptions.weight`). Only larger responses are
     /// chunked.
@@ -107,7 +107,7 @@ package final class LongReadScheduler {
 
     package func begin(_ read: any LongRead) {
         let now = member.loop.now
-        open[ObjectIdentifier(read)] = Open(read: read, began: now, lastProgress: now)
+        activeReads[ObjectIdentifier(read)] = ActiveRead(read: read, began: now, lastProgress: now)
         resume(read)
         if !isStallCheckScheduled { abortStalledReads() }
     }
@@ -124,7 +124,7 @@ package final class LongReadScheduler {
 
     /// The number of a client's long reads, across all of its connections.
     func count(of client: PeerIdentity) -> Int {
-        open.values.count { read in
+        activeReads.values.count { read in
             guard read.read.countsTowardLimit, let peer = server.peer(ofConnection: read.read.connection) else { return false }
             return peer.commonName == client.commonName && (client.commonName != nil || peer.host == client.host)
         }
@@ -148,7 +148,7 @@ package final class LongReadScheduler {
         }
     }
 
-    package func end(_ read: any LongRead) { open[ObjectIdentifier(read)] = nil }
+    package func end(_ read: any LongRead) { activeReads[ObjectIdentifier(read)] = nil }
 
     /// Runs `body`, which reads a chunk of a response, on another thread, and then `done` here.
     func read(_ rest: ResponseCursor, _ body: @escaping @Sendable () -> Void, _ done: @escaping () -> Void) {
@@ -156,31 +156,31 @@ package final class LongReadScheduler {
         let id = ObjectIdentifier(rest)
         tasks[reader] += 1
         beingRead[id, default: (rest, 0)].chunks += 1
-        noteWork()
+        updateHasLongReads()
         readers[reader].run(member.loop, body) { [weak self] in
-            self?.isRead(id, by: reader)
+            self?.didReadChunk(id, by: reader)
             done()
         }
     }
 
-    private func isRead(_ id: ObjectIdentifier, by reader: Int) {
+    private func didReadChunk(_ id: ObjectIdentifier, by reader: Int) {
         tasks[reader] -= 1
         beingRead[id]?.chunks -= 1
         if beingRead[id]?.chunks == 0 { beingRead[id] = nil }
-        noteWork()
+        updateHasLongReads()
     }
 
     /// Lets the member know whether long reads are pending. If so, it syncs the WAL on a background thread to keep the main thread free.
-    private func noteWork() { member.hasLongReads = isDue || !beingRead.isEmpty }
+    private func updateHasLongReads() { member.hasLongReads = isDue || !beingRead.isEmpty }
 
     private func schedule() {
         guard !isDue else { return }
         isDue = true
-        noteWork()
-        member.loop.afterIteration { [weak self] in self?.slice() }
+        updateHasLongReads()
+        member.loop.afterIteration { [weak self] in self?.runTimeSlice() }
     }
 
-    private func slice() {
+    private func runTimeSlice() {
         let began = Linux.Clock.monotonic(), end = began + LongReadScheduler.sliceNanoseconds
         defer { member.iterationTimes.note("sending large responses", Linux.Clock.monotonic() - began) }
         repeat {
@@ -190,7 +190,7 @@ package final class LongReadScheduler {
         } while !roundRobin.isEmpty && Linux.Clock.monotonic() < end
         member.state.kv.releaseView()
         isDue = false
-        noteWork()
+        updateHasLongReads()
         if !roundRobin.isEmpty { schedule() }
     }
 
@@ -200,8 +200,8 @@ package final class LongReadScheduler {
         guard let work = ready[connection]?.removeFirst() else { unreachable("a scheduled connection has runnable work") }
         var isWanted = true
         if work is any LongRead {
-            isWanted = open[ObjectIdentifier(work)] != nil
-            open[ObjectIdentifier(work)]?.lastProgress = member.loop.now
+            isWanted = activeReads[ObjectIdentifier(work)] != nil
+            activeReads[ObjectIdentifier(work)]?.lastProgress = member.loop.now
         }
         if isWanted, work.runStep() { ready[connection]?.append(work) }
         if ready[connection]?.isEmpty == true { ready[connection] = nil } else { roundRobin.append(connection) }
@@ -209,22 +209,22 @@ package final class LongReadScheduler {
 
     /// Ends reads that hold up a compaction without making progress.
     private func abortStalledReads() {
-        isStallCheckScheduled = !open.isEmpty
+        isStallCheckScheduled = !activeReads.isEmpty
         guard isStallCheckScheduled else { return }
         let (kv, now) = (member.state.kv, member.loop.now)
         if kv.isCompactionBlocked {
-            for (id, read) in open {
+            for (id, read) in activeReads {
                 guard let revision = read.read.revision, revision < kv.compactedRevision else { continue }
                 let queued = read.read.queuedBytes
                 if queued != read.queued {
-                    open[id]?.queued = queued
-                    open[id]?.lastProgress = now
+                    activeReads[id]?.queued = queued
+                    activeReads[id]?.lastProgress = now
                     continue
                 }
                 guard now &- read.lastProgress > LongReadScheduler.stallTimeout || now &- read.began > LongReadScheduler.durationMax else {
                     continue
                 }
-                open[id] = nil
+                activeReads[id] = nil
                 read.read.abort()
             }
         }

@@ -26,7 +26,7 @@ package final class ClientLimiter {
     }
 
     /// Charges the call to its client, and returns an error if a rate limit is exceeded. The cluster's own hosts are exempt.
-    package func overLimit(_ caller: Caller, _ call: Call) -> GRPCStatus? {
+    package func overLimit(_ caller: Caller, _ call: ServerCall) -> GRPCStatus? {
         guard limits != nil, let peer = server.peer(of: call), !peer.isHost else { return nil }
         let user = member.state.auth.isEnabled && caller.token != nil ? (try? member.state.identify(caller))?.user : nil
         let client = user.map { String(decoding: $0, as: UTF8.self) } ?? peer.commonName ?? peer.host

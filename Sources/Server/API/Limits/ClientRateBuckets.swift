@@ -24,7 +24,7 @@ package struct ClientLimit: Sendable, Equatable {
 package struct ClientLimitRules: Sendable, Equatable {
     package var byName: [String: ClientLimit] = [:]
     /// The default limit, for each client that is not in `byName`.
-    package var others: ClientLimit?
+    package var defaultLimit: ClientLimit?
 
     package init() {}
 
@@ -47,8 +47,8 @@ package struct ClientLimitRules: Sendable, Equatable {
                 default: throw ParseError("\"\(word)\" is not a limit; expected requests=, bytes= or reads=")
                 }
             }
-            guard name == "*" ? others == nil : byName[name] == nil else { throw ParseError("\(name) has two limits") }
-            if name == "*" { others = limit } else { byName[name] = limit }
+            guard name == "*" ? defaultLimit == nil : byName[name] == nil else { throw ParseError("\(name) has two limits") }
+            if name == "*" { defaultLimit = limit } else { byName[name] = limit }
         }
     }
 
@@ -62,12 +62,12 @@ package struct ClientLimitRules: Sendable, Equatable {
         return value
     }
 
-    package var isEmpty: Bool { byName.isEmpty && others == nil }
-    func limit(for client: String) -> ClientLimit? { byName[client] ?? others }
+    package var isEmpty: Bool { byName.isEmpty && defaultLimit == nil }
+    func limit(for client: String) -> ClientLimit? { byName[client] ?? defaultLimit }
 }
 
 struct ClientRateBuckets {
-    private struct Budget {
+    private struct TokenBucket {
         /// The remaining requests and bytes. `bytes` is negative while the client is over its limit.
         var requests: Double
         var bytes: Double
@@ -79,7 +79,7 @@ struct ClientRateBuckets {
     private static let clientsMax = 10_000
 
     let rules: ClientLimitRules
-    private var budgets: [String: Budget] = [:]
+    private var budgets: [String: TokenBucket] = [:]
     private var sweptAt: UInt64 = 0
 
     init(_ rules: ClientLimitRules) { self.rules = rules }
@@ -88,7 +88,7 @@ struct ClientRateBuckets {
     /// admitted, otherwise the error for the client.
     mutating func charge(_ client: String, bytes: UInt64, now: UInt64) -> GRPCStatus? {
         guard let limit = rules.limit(for: client) else { return nil }
-        var budget = budgets[client] ?? Budget(requests: Double(limit.requests ?? 0), bytes: Double(limit.bytes ?? 0), at: now)
+        var budget = budgets[client] ?? TokenBucket(requests: Double(limit.requests ?? 0), bytes: Double(limit.bytes ?? 0), at: now)
         let seconds = Double(now &- budget.at) / 1e9
         budget.at = now
         var refusal: GRPCStatus?

@@ -68,7 +68,7 @@ final class AuthService {
     }
 
     /// Registers an administrator's request that only has to be replicated.
-    private func addReplicated<Request: LoggedMessage>(_ method: String, _ type: Request.Type, in methods: MethodTable) {
+    private func addReplicated<Request: ProposableRequest>(_ method: String, _ type: Request.Type, in methods: MethodTable) {
         methods.add(method, for: .administrator, type) { [unowned self] (identity, request, reply) throws(GRPCStatus) in
             member.propose(request, identity: identity, reply)
         }
@@ -84,7 +84,7 @@ final class AuthService {
                 return member.propose(request, identity: identity, reply)
             }
             try RequestChecks.password(request.password)
-            guard membersTakeHashes else { return member.propose(request, identity: identity, reply) }
+            guard membersAcceptHashedPasswords else { return member.propose(request, identity: identity, reply) }
             withHash(of: request.password, caller, reply) { [unowned self] hashed in
                 request.hashedPassword = hashed
                 request.password = ""
@@ -99,7 +99,7 @@ final class AuthService {
                 return member.propose(request, identity: identity, reply)
             }
             try RequestChecks.password(request.password)
-            guard membersTakeHashes else { return member.propose(request, identity: identity, reply) }
+            guard membersAcceptHashedPasswords else { return member.propose(request, identity: identity, reply) }
             withHash(of: request.password, caller, reply) { [unowned self] hashed in
                 request.hashedPassword = hashed
                 request.password = ""
@@ -118,7 +118,7 @@ final class AuthService {
 
     /// Whether proposals may carry hashed passwords. A 3.4 member ignores the hash and hashes the plaintext password when it applies the
     /// entry, so the user could not log in on that member.
-    private var membersTakeHashes: Bool { state.membership.version?.knowsMembershipRequests ?? true }
+    private var membersAcceptHashedPasswords: Bool { state.membership.version?.supportsV3MembershipRequests ?? true }
 
     private func authenticate(_ request: AuthenticateRequest, _ caller: Caller, _ reply: Reply, attempt: Int) {
         let check: AuthStore.PasswordCheck

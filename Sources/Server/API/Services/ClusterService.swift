@@ -87,7 +87,7 @@ package final class ClusterService {
     }
 
     private func listMembers(_ caller: Caller, _ message: RawSpan, _ reply: Reply, isSettled: Bool) {
-        member.failing(reply) { () throws(GRPCStatus) in
+        member.respondingOnError(reply) { () throws(GRPCStatus) in
             try state.auth.checkUser(try state.identify(caller))
             guard try decodeRequest(MemberListRequest.self, message).linearizable, !isSettled else {
                 return member.respond(reply, with: memberListResponse())
@@ -155,7 +155,7 @@ package final class ClusterService {
     private func check(_ change: Membership.Change) throws(GRPCStatus) {
         try state.membership.check(change)
         if member.settings.strictReconfiguration {
-            try state.membership.checkReconfiguration(change) { member.reach($0) }
+            try state.membership.checkReconfiguration(change) { member.connectivity($0) }
         }
     }
 
@@ -183,7 +183,7 @@ package final class ClusterService {
         message.id = member.registerID(
             .body { [unowned self] result in
                 // This member may learn of its removal from its peers before it applies the entry. The request has then succeeded.
-                let result = removesSelf && member.isExpelled ? .success([]) : result
+                let result = removesSelf && member.isRemovedFromCluster ? .success([]) : result
                 member.respond(reply, result.map { _ in done() })
             })
         message.type = .init(rawValue: entry.kind)

@@ -11,9 +11,9 @@ import Transport
 final class ElectionService {
     let member: ReplicaServer
     let server: HTTPServer
-    let client: LocalClient
+    let client: InProcessClient
 
-    init(member: ReplicaServer, server: HTTPServer, client: LocalClient) {
+    init(member: ReplicaServer, server: HTTPServer, client: InProcessClient) {
         self.member = member
         self.server = server
         self.client = client
@@ -49,10 +49,10 @@ final class ElectionService {
                 compare: [ownsKey(leader)], success: [RequestOp(request: .requestDeleteRange(delete))], failure: [])
             client.call("/etcdserverpb.KV/Txn", txn, caller, TxnResponse.self) { [unowned self] result in
                 member.respond(
-                    reply, result.map { ResignResponse(header: $0.header).encoded() }.mapError(LocalClient.asUnknown))
+                    reply, result.map { ResignResponse(header: $0.header).encoded() }.mapError(InProcessClient.asUnknown))
             }
         }
-        methods.add(stream: service + "Observe") { [unowned self] caller, outlet in ObserveStream(self, caller, outlet) }
+        methods.add(stream: service + "Observe") { [unowned self] caller, outlet in ElectionObserveStream(self, caller, outlet) }
     }
 
     func ownsKey(_ leader: LeaderKey) -> Compare {
@@ -74,7 +74,7 @@ final class ElectionService {
         let txn = TxnRequest(compare: [ownsKey(leader)], success: [RequestOp(request: .requestPut(put))], failure: [])
         client.call("/etcdserverpb.KV/Txn", txn, caller, TxnResponse.self) { result in
             done(
-                result.mapError(LocalClient.asUnknown).flatMap { response in
+                result.mapError(InProcessClient.asUnknown).flatMap { response in
                     response.succeeded
                         ? .success(response.header ?? ResponseHeader()) : .failure(EtcdError.electionNotLeader)
                 })
@@ -93,18 +93,18 @@ final class ElectionService {
         range.sortTarget = .create
         range.limit = 1
         client.call("/etcdserverpb.KV/Range", range, caller, RangeResponse.self) { result in
-            done(result.map { ($0.header ?? ResponseHeader(), $0.kvs.first) }.mapError(LocalClient.asUnknown))
+            done(result.map { ($0.header ?? ResponseHeader(), $0.kvs.first) }.mapError(InProcessClient.asUnknown))
         }
     }
 }
 
 /// One candidate, from the creation of its key until it wins. If the call ends earlier, the key is deleted.
-final class ElectionCampaign: CallObserver {
+final class ElectionCampaign: CallCancellationObserver {
     private let election: ElectionService
     private let caller: Caller
     private let request: CampaignRequest
     private let reply: Reply
-    private var position: PredecessorWait?
+    private var position: PredecessorKeyWaiter?
     private var leader = LeaderKey()
     private var isOver = false
 
@@ -119,17 +119,17 @@ final class ElectionCampaign: CallObserver {
         if case .call(let call) = reply { election.server.observe(call, self) }
         election.client.leaseOrNew(request.lease, caller) { [self] result in
             switch result {
-            case .failure(let status): end(.failure(LocalClient.asUnknown(status)))
+            case .failure(let status): end(.failure(InProcessClient.asUnknown(status)))
             case .success(let lease): enter(lease)
             }
         }
     }
 
     private func enter(_ lease: Int64) {
-        let key = LocalClient.ownedKey(prefix: request.name, lease: lease)
+        let key = InProcessClient.ownedKey(prefix: request.name, lease: lease)
         election.client.putOwned(key, request.value, lease: lease, caller) { [self] result in
             switch result {
-            case .failure(let status): end(.failure(LocalClient.asUnknown(status)))
+            case .failure(let status): end(.failure(InProcessClient.asUnknown(status)))
             case .success(let (header, existing)):
                 leader = LeaderKey(
                     name: request.name, key: key, rev: existing?.createRevision ?? header.revision, lease: lease)
@@ -148,10 +148,10 @@ final class ElectionCampaign: CallObserver {
 
     private func wait(_ header: ResponseHeader) {
         if isOver { return withdraw() }
-        position = PredecessorWait(election.client, caller, prefix: request.name + Bytes("/".utf8), revision: leader.rev) {
+        position = PredecessorKeyWaiter(election.client, caller, prefix: request.name + Bytes("/".utf8), revision: leader.rev) {
             [self] failure in
             position = nil
-            if let failure { return end(.failure(LocalClient.asUnknown(failure))) }
+            if let failure { return end(.failure(InProcessClient.asUnknown(failure))) }
             end(.success(CampaignResponse(header: header, leader: leader).encoded()))
         }
     }
@@ -162,7 +162,7 @@ final class ElectionCampaign: CallObserver {
         election.member.respond(reply, result)
     }
 
-    func cancelled(_ call: Call) {
+    func cancelled(_ call: ServerCall) {
         guard !isOver else { return }
         isOver = true
         position?.cancel()
@@ -180,11 +180,11 @@ final class ElectionCampaign: CallObserver {
 }
 
 /// Reports the current leader, each later one, and every value they proclaim.
-final class ObserveStream: StreamHandler {
+final class ElectionObserveStream: StreamHandler {
     private let election: ElectionService
     private var caller: Caller
     private let outlet: any StreamOutlet
-    private var watch: LocalWatch?
+    private var watch: InProcessWatch?
     private var prefix: Bytes = []
     private var leaderKey: Bytes?
     private var isOver = false
@@ -200,9 +200,9 @@ final class ObserveStream: StreamHandler {
             return outlet.finish(EtcdError.undecodableRequest("LeaderRequest"))
         }
         prefix = request.name + Bytes("/".utf8)
-        do throws(GRPCStatus) { caller = try election.member.state.settled(caller) } catch {
+        do throws(GRPCStatus) { caller = try election.member.state.resolvingUser(caller) } catch {
             isOver = true
-            return outlet.finish(LocalClient.asUnknown(error))
+            return outlet.finish(InProcessClient.asUnknown(error))
         }
         findLeader()
     }
@@ -229,7 +229,7 @@ final class ObserveStream: StreamHandler {
         create.key = leaderKey ?? prefix
         create.rangeEnd = leaderKey == nil ? rangeEnd(ofPrefix: prefix) : []
         create.startRevision = revision
-        watch = LocalWatch(election.client, caller, create) { [weak self] response in self?.handle(response) }
+        watch = InProcessWatch(election.client, caller, create) { [weak self] response in self?.handle(response) }
     }
 
     private func handle(_ response: WatchResponse) {

@@ -17,14 +17,14 @@ struct FairQueue<Element> {
         var waiting = Deque<Element>()
     }
 
-    private struct Host {
+    private struct HostQueue {
         let name: String
-        var lines: [ConnectionQueue]
+        var connections: [ConnectionQueue]
         var count = 0
     }
 
     /// In round-robin order: the first host is served next, and then moves to the end.
-    private var hosts: [Host] = []
+    private var hosts: [HostQueue] = []
     private(set) var count = 0
     let countMax: Int
 
@@ -33,10 +33,10 @@ struct FairQueue<Element> {
     /// If the queue overflows, evicts and returns the newest element of the host with the most elements, which may be `element` itself.
     mutating func append(_ element: Element, from origin: Origin) -> Element? {
         let host = hosts.firstIndex { $0.name == origin.host } ?? hosts.endIndex
-        if host == hosts.endIndex { hosts.append(Host(name: origin.host, lines: [])) }
-        let line = hosts[host].lines.firstIndex { $0.connection == origin.connection } ?? hosts[host].lines.endIndex
-        if line == hosts[host].lines.endIndex { hosts[host].lines.append(ConnectionQueue(connection: origin.connection)) }
-        hosts[host].lines[line].waiting.append(element)
+        if host == hosts.endIndex { hosts.append(HostQueue(name: origin.host, connections: [])) }
+        let line = hosts[host].connections.firstIndex { $0.connection == origin.connection } ?? hosts[host].connections.endIndex
+        if line == hosts[host].connections.endIndex { hosts[host].connections.append(ConnectionQueue(connection: origin.connection)) }
+        hosts[host].connections[line].waiting.append(element)
         hosts[host].count += 1
         count += 1
         return count > countMax ? removeSurplus() : nil
@@ -45,9 +45,9 @@ struct FairQueue<Element> {
     mutating func removeFirst() -> Element? {
         guard !hosts.isEmpty else { return nil }
         var host = hosts.removeFirst()
-        var line = host.lines.removeFirst()
+        var line = host.connections.removeFirst()
         let element = line.waiting.removeFirst()
-        if !line.waiting.isEmpty { host.lines.append(line) }
+        if !line.waiting.isEmpty { host.connections.append(line) }
         host.count -= 1
         if host.count > 0 { hosts.append(host) }
         count -= 1
@@ -56,12 +56,12 @@ struct FairQueue<Element> {
 
     private mutating func removeSurplus() -> Element? {
         guard let host = hosts.indices.max(by: { hosts[$0].count < hosts[$1].count }),
-            let line = hosts[host].lines.indices.max(by: {
-                hosts[host].lines[$0].waiting.count < hosts[host].lines[$1].waiting.count
+            let line = hosts[host].connections.indices.max(by: {
+                hosts[host].connections[$0].waiting.count < hosts[host].connections[$1].waiting.count
             })
         else { return nil }
-        let element = hosts[host].lines[line].waiting.removeLast()
-        if hosts[host].lines[line].waiting.isEmpty { hosts[host].lines.remove(at: line) }
+        let element = hosts[host].connections[line].waiting.removeLast()
+        if hosts[host].connections[line].waiting.isEmpty { hosts[host].connections.remove(at: line) }
         hosts[host].count -= 1
         if hosts[host].count == 0 { hosts.remove(at: host) }
         count -= 1

@@ -53,7 +53,7 @@ package final class KVService {
 
     private func range(_ caller: Caller, _ message: RawSpan, _ reply: Reply) {
         if member.canReadLocally { return rangeNow(caller, message, reply) }
-        member.failing(reply) { () throws(GRPCStatus) in
+        member.respondingOnError(reply) { () throws(GRPCStatus) in
             let isSerializable: Bool
             do {
                 let request = try RangeRequestView(decoding: message)
@@ -77,7 +77,7 @@ package final class KVService {
     func serveRangeNow(_ caller: Caller, _ message: RawSpan, _ reply: Reply) {
         if case .intercepted(let intercepted) = reply { intercepted.notifyAll { $0.willRead() } }
         read(caller, reply, isLarge: hasRangeEnd(message)) { (output) throws(GRPCStatus) in
-            try responseRange(caller, message, weightMax: longReads.beginningWeight, &output)
+            try timedReadRange(caller, message, weightMax: longReads.beginningWeight, &output)
         }
     }
 
@@ -86,7 +86,7 @@ package final class KVService {
     @inline(__always)
     private func read(_ caller: Caller, _ reply: Reply, isLarge: Bool, _ make: (inout Bytes) throws(GRPCStatus) -> ResponseCursor?) {
         guard let call = reply.call else {
-            return member.failing(reply) { () throws(GRPCStatus) in
+            return member.respondingOnError(reply) { () throws(GRPCStatus) in
                 var output: Bytes = []
                 guard let rest = try make(&output) else { return member.respond(reply, .success(output)) }
                 try limiter.admitLargeRead(caller)
@@ -123,7 +123,7 @@ package final class KVService {
         return message.byteCount > next && message[byte: next] == 0x12
     }
 
-    private func responseRange(
+    private func timedReadRange(
         _ caller: Caller, _ message: RawSpan, weightMax: Int, _ output: inout Bytes
     ) throws(GRPCStatus) -> ResponseCursor? {
         guard let start = rangeTimes.begin() else { return try readRange(caller, message, weightMax: weightMax, &output) }
@@ -166,7 +166,7 @@ package final class KVService {
             }
             member.propose(put.checked, identity: identity, reply)
         } catch {
-            waiters.refuse(error, message, reply, isSettled) { [unowned self] in put(caller, $0, reply, isSettled: true) }
+            waiters.failOrRetry(error, message, reply, isSettled) { [unowned self] in put(caller, $0, reply, isSettled: true) }
         }
     }
 
@@ -177,7 +177,7 @@ package final class KVService {
             try state.authoriseDeleteRange(delete.request, identity)
             member.propose(delete.checked, identity: identity, reply)
         } catch {
-            waiters.refuse(error, message, reply, isSettled) { [unowned self] in deleteRange(caller, $0, reply, isSettled: true) }
+            waiters.failOrRetry(error, message, reply, isSettled) { [unowned self] in deleteRange(caller, $0, reply, isSettled: true) }
         }
     }
 
@@ -200,7 +200,7 @@ package final class KVService {
                 state.keysVisited(byTxn: message) >= IncrementalApply.keysMin
             {
                 try state.authoriseTxn(message, identity, atApply: false)
-                let work = try IncrementalCompares(member, waiters, reply.call ?? caller.call, message) {
+                let work = try TxnCompareJob(member, waiters, reply.call ?? caller.call, message) {
                     [unowned self] message, compares in
                     txn(caller, message, reply, isSettled: isSettled, compares: compares)
                 }
@@ -225,7 +225,7 @@ package final class KVService {
             }
             member.propose(read.checked, identity: identity, reply)
         } catch {
-            waiters.refuse(error, message, reply, isSettled) { [unowned self] in txn(caller, $0, reply, isSettled: true) }
+            waiters.failOrRetry(error, message, reply, isSettled) { [unowned self] in txn(caller, $0, reply, isSettled: true) }
         }
     }
 }

@@ -48,7 +48,7 @@ package final class LeaseService {
             member.propose(request, identity: identity, reply)
         }
         methods.add("/etcdserverpb.Lease/LeaseTimeToLive") { [unowned self] caller, message, reply in
-            member.failing(reply) { () throws(GRPCStatus) in
+            member.respondingOnError(reply) { () throws(GRPCStatus) in
                 let identity = try state.identify(caller)
                 try state.auth.checkUser(identity)
                 let request = try decodeRequest(LeaseTimeToLiveRequest.self, message)
@@ -69,7 +69,7 @@ package final class LeaseService {
             }
         }
         methods.add(stream: "/etcdserverpb.Lease/LeaseKeepAlive") { [unowned self] caller, outlet in
-            KeepAliveStream(self, caller, outlet)
+            LeaseKeepAliveStream(self, caller, outlet)
         }
     }
 
@@ -116,7 +116,7 @@ package final class LeaseService {
     }
 
     /// Renews the lease once if `identity` is allowed to. A missing lease is not reported here, but when it is next used.
-    func touch(_ lease: LeaseID, _ identity: Identity) {
+    func renewIfPermitted(_ lease: LeaseID, _ identity: AuthIdentity) {
         guard lease != .none else { return }
         do throws(GRPCStatus) { try state.authoriseLeaseRenewal(lease, identity) } catch { return }
         if member.isLeader { _ = member.renew(lease) } else { forwardRenewal(lease, ifElected: {}) { _ in } }
@@ -134,7 +134,7 @@ package final class LeaseService {
 
 /// A LeaseKeepAlive stream. Responses are sent in request order. On the leader, all queued requests share one linearizable read. For an
 /// expired lease, the response waits until the lease has been revoked.
-final class KeepAliveStream: StreamHandler {
+final class LeaseKeepAliveStream: StreamHandler {
     private static let waitingMax = 1 << 20
     /// How often the revocation of an expired lease is polled.
     private static let pollInterval: UInt64 = 20_000_000

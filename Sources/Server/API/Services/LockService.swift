@@ -10,9 +10,9 @@ import Transport
 final class LockService {
     private let member: ReplicaServer
     private let server: HTTPServer
-    private let client: LocalClient
+    private let client: InProcessClient
 
-    init(member: ReplicaServer, server: HTTPServer, client: LocalClient) {
+    init(member: ReplicaServer, server: HTTPServer, client: InProcessClient) {
         self.member = member
         self.server = server
         self.client = client
@@ -28,23 +28,23 @@ final class LockService {
             delete.key = request.key
             client.call("/etcdserverpb.KV/DeleteRange", delete, caller, DeleteRangeResponse.self) { [unowned self] result in
                 member.respond(
-                    reply, result.map { UnlockResponse(header: $0.header).encoded() }.mapError(LocalClient.asUnknown))
+                    reply, result.map { UnlockResponse(header: $0.header).encoded() }.mapError(InProcessClient.asUnknown))
             }
         }
     }
 }
 
-final class LockWaiter: CallObserver {
-    private let client: LocalClient
+final class LockWaiter: CallCancellationObserver {
+    private let client: InProcessClient
     private let server: HTTPServer
     private let caller: Caller
     private let request: LockRequest
     private let reply: Reply
-    private var position: PredecessorWait?
+    private var position: PredecessorKeyWaiter?
     private var key: Bytes = []
     private var isOver = false
 
-    init(_ client: LocalClient, _ server: HTTPServer, _ caller: Caller, _ request: LockRequest, _ reply: Reply) {
+    init(_ client: InProcessClient, _ server: HTTPServer, _ caller: Caller, _ request: LockRequest, _ reply: Reply) {
         self.client = client
         self.server = server
         self.caller = caller
@@ -56,26 +56,26 @@ final class LockWaiter: CallObserver {
         if case .call(let call) = reply { server.observe(call, self) }
         client.leaseOrNew(request.lease, caller) { [self] result in
             switch result {
-            case .failure(let status): end(.failure(LocalClient.asUnknown(status)))
+            case .failure(let status): end(.failure(InProcessClient.asUnknown(status)))
             case .success(let lease): enter(lease)
             }
         }
     }
 
     private func enter(_ lease: Int64) {
-        let key = LocalClient.ownedKey(prefix: request.name, lease: lease)
+        let key = InProcessClient.ownedKey(prefix: request.name, lease: lease)
         client.putOwned(key, [], lease: lease, caller) { [self] result in
             switch result {
-            case .failure(let status): end(.failure(LocalClient.asUnknown(status)))
+            case .failure(let status): end(.failure(InProcessClient.asUnknown(status)))
             case .success(let (header, existing)):
                 self.key = key
                 if isOver { return withdraw() }
                 let revision = existing?.createRevision ?? header.revision
-                position = PredecessorWait(
+                position = PredecessorKeyWaiter(
                     client, caller, prefix: request.name + Bytes("/".utf8), revision: revision
                 ) { [self] failure in
                     position = nil
-                    if let failure { return end(.failure(LocalClient.asUnknown(failure))) }
+                    if let failure { return end(.failure(InProcessClient.asUnknown(failure))) }
                     confirm(header, revision)
                 }
             }
@@ -88,7 +88,7 @@ final class LockWaiter: CallObserver {
         range.key = key
         client.call("/etcdserverpb.KV/Range", range, caller, RangeResponse.self) { [self] result in
             switch result {
-            case .failure(let status): end(.failure(LocalClient.asUnknown(status)))
+            case .failure(let status): end(.failure(InProcessClient.asUnknown(status)))
             case .success(let response):
                 guard response.kvs.first?.createRevision == revision else { return end(.failure(EtcdError.sessionExpired)) }
                 end(.success(LockResponse(header: header, key: key).encoded()))
@@ -102,7 +102,7 @@ final class LockWaiter: CallObserver {
         client.member.respond(reply, result)
     }
 
-    func cancelled(_ call: Call) {
+    func cancelled(_ call: ServerCall) {
         guard !isOver else { return }
         isOver = true
         position?.cancel()

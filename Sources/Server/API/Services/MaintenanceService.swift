@@ -28,7 +28,7 @@ package final class MaintenanceService {
             [unowned self] (identity, request, reply) throws(GRPCStatus) in
             if request.action != .get { try state.auth.checkAdmin(identity) }
             // An alarm request without a member and a type has no effect in any release, and would crash a 3.4 member.
-            guard request.isMeaningful else { return member.respond(reply, with: AlarmResponse(header: state.responseHeader)) }
+            guard request.isValidOperation else { return member.respond(reply, with: AlarmResponse(header: state.responseHeader)) }
             member.propose(request, identity: identity, reply)
         }
         methods.add("/etcdserverpb.Maintenance/Status", for: .user, StatusRequest.self) {
@@ -143,7 +143,7 @@ package final class MaintenanceService {
     }
 
     private func continueHash(
-        _ job: HashJob, _ kv: KeyValueStore, _ done: @escaping (Result<StoreHash, GRPCStatus>) -> Void
+        _ job: HashKVJob, _ kv: KeyValueStore, _ done: @escaping (Result<StoreHash, GRPCStatus>) -> Void
     ) {
         // A snapshot may have replaced the store in the meantime.
         guard kv === state.kv else { return done(.failure(EtcdError.timeout)) }
@@ -165,8 +165,8 @@ package final class MaintenanceService {
             else { throw EtcdError.wrongDowngradeVersionFormat }
             guard let current = state.membership.version else { throw EtcdError.clusterVersionNotFound }
             // A 3.4 member panics when it finds this request in its log, and again at every start.
-            guard current.knowsMembershipRequests else { throw EtcdError.notCapable }
-            guard target.release == current.release.oneBelow else {
+            guard current.supportsV3MembershipRequests else { throw EtcdError.notCapable }
+            guard target.release == current.release.previousMinor else {
                 throw EtcdError.invalidDowngradeTargetVersion
             }
             guard !state.membership.downgrade.isEnabled else { throw EtcdError.downgradeInProgress }

@@ -9,7 +9,7 @@ import Transport
 
 final class PasswordQueue {
     private struct Job {
-        var call: Call?
+        var call: ServerCall?
         /// Starts the work on the thread.
         var begin: () -> Void
         var refuse: () -> Void

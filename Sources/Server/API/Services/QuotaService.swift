@@ -37,9 +37,9 @@ final class QuotaService {
 
     /// Reserves quota for a write, and returns a reply that releases the reservation. Returns nil if the write grows no prefix with a
     /// quota.
-    func reserve(_ growth: PrefixQuotas.Growth, _ reply: Reply) throws(GRPCStatus) -> Reply? {
+    func reserve(_ growth: PrefixQuotas.UsageIncrease, _ reply: Reply) throws(GRPCStatus) -> Reply? {
         if growth.isEmpty { return nil }
-        if let full = member.quotas.refusal(growth) {
+        if let full = member.quotas.exceededQuota(growth) {
             // Uses a status code that clients do not retry.
             throw GRPCStatus(
                 .failedPrecondition,
@@ -55,9 +55,9 @@ final class QuotaService {
 private final class QuotaReservation: CallInterceptor {
     let reply: Reply
     private let quotas: PrefixQuotas
-    private let growth: PrefixQuotas.Growth
+    private let growth: PrefixQuotas.UsageIncrease
 
-    init(_ quotas: PrefixQuotas, _ growth: PrefixQuotas.Growth, _ reply: Reply) {
+    init(_ quotas: PrefixQuotas, _ growth: PrefixQuotas.UsageIncrease, _ reply: Reply) {
         self.quotas = quotas
         self.growth = growth
         self.reply = reply

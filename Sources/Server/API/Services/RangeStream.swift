@@ -18,7 +18,7 @@ final class RangeStream: StreamHandler, LongRead {
     /// A large response that cannot be split into messages.
     private var single: ChunkedStreamMessage?
     /// The store's revision when the read began. It is reported in the response header.
-    private var shownRevision: Int64 = 0
+    private var headerRevision: Int64 = 0
     private var keysMax = 10
     private var hasStarted = false
     private var isOver = false
@@ -72,7 +72,7 @@ final class RangeStream: StreamHandler, LongRead {
         try member.state.authoriseRange(request, try member.state.identify(caller))
         if options.countOnly || options.target != .key { return try sendSingleMessage(request) }
         try limiter.admitLargeRead(from: connection)
-        shownRevision = member.state.kv.visibleRevision
+        headerRevision = member.state.kv.visibleRevision
         let rest = ResponseCursor(try member.state.kv.openRange(request.key, request.rangeEnd, options))
         // Prefetch only one chunk, because each message's size determines the key limit of the next.
         chunks = ChunkReader(longReads, rest, for: self, aheadMax: 1)
@@ -112,7 +112,7 @@ final class RangeStream: StreamHandler, LongRead {
         var head = RangeResponse()
         if chunks.isFinished {
             head.header = member.state.responseHeader
-            head.header?.revision = shownRevision
+            head.header?.revision = headerRevision
         }
         let start = head.encoded()
         let queued = outlet.send { output in

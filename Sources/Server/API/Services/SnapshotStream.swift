@@ -122,11 +122,11 @@ final class SnapshotProducer {
     }
 
     /// Holds the snapshot image. Safe: only the scan thread uses it, and other threads release it only after the stream has ended.
-    private final class Box: @unchecked Sendable {
-        var image: SnapshotImage?
+    private final class ImageHolder: @unchecked Sendable {
+        var image: SnapshotFileStream?
     }
 
-    private let box = Box()
+    private let box = ImageHolder()
     private let member: ReplicaServer
     private let scans: Worker
 
@@ -141,7 +141,7 @@ final class SnapshotProducer {
         scans.run(member.loop, { SnapshotProducer.readChunks(store, box, count, bytes) }, done)
     }
 
-    private static func readChunks(_ store: LMDBStore, _ box: Box, _ count: Int, _ bytes: Int) -> Result<[Chunk], StoreError> {
+    private static func readChunks(_ store: LMDBStore, _ box: ImageHolder, _ count: Int, _ bytes: Int) -> Result<[Chunk], StoreError> {
         do throws(StoreError) {
             if box.image == nil { box.image = try store.snapshot() }
         } catch { return .failure(error) }
@@ -150,7 +150,7 @@ final class SnapshotProducer {
     }
 
     /// Reads up to `count` chunks of the image. The trailing digest gets a chunk of its own.
-    private static func readChunks(_ image: SnapshotImage, _ count: Int, _ bytes: Int) -> [Chunk] {
+    private static func readChunks(_ image: SnapshotFileStream, _ count: Int, _ bytes: Int) -> [Chunk] {
         var chunks: [Chunk] = []
         let digestBytes = image.fileBytes - image.imageBytes
         while chunks.count < count {

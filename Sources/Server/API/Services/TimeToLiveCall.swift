@@ -33,7 +33,7 @@ struct TimeToLiveCall {
             _ = service.member.loop.schedule(after: 1_000_000) { start() }
         }
         service.forwarder.forward("/leases/internal", body: forwarded.encoded(), ifElected: restart) { result in
-            service.member.failing(reply) { () throws(GRPCStatus) in finish(try response(in: try result.get())) }
+            service.member.respondingOnError(reply) { () throws(GRPCStatus) in finish(try response(in: try result.get())) }
         }
     }
 
@@ -47,7 +47,7 @@ struct TimeToLiveCall {
 
     private func finish(_ response: LeaseTimeToLiveResponse) {
         guard request.keys, response.ttl >= 0 else { return send(response) }
-        service.member.betweenEntries { service.member.failing(reply) { () throws(GRPCStatus) in try sendWithKeys(response) } }
+        service.member.betweenEntries { service.member.respondingOnError(reply) { () throws(GRPCStatus) in try sendWithKeys(response) } }
     }
 
     private func sendWithKeys(_ response: LeaseTimeToLiveResponse) throws(GRPCStatus) {

@@ -15,7 +15,7 @@ final class WatchBacklog: LongRead {
         case none
         /// Events that are already encoded. `ends`: the byte offset at which each message (fragment) ends.
         case encoded(WatchEventBlock, ends: [Int])
-        case stored(StoredEvents)
+        case stored(WatchEventCursor)
     }
 
     /// Sending pauses while more than this many bytes are queued for the client.
@@ -97,7 +97,7 @@ final class WatchBacklog: LongRead {
         return true
     }
 
-    private func runStep(with stored: StoredEvents, _ head: Bytes, _ chunkBytes: Int) throws(GRPCStatus) {
+    private func runStep(with stored: WatchEventCursor, _ head: Bytes, _ chunkBytes: Int) throws(GRPCStatus) {
         let chunk: Bytes
         do throws(KeyValueError) {
             guard try stored.measure(longReads.member.state.kv) else { return }

@@ -78,7 +78,7 @@ package final class WatchService: WatchSink {
     }
 
     /// Times `body` without sampling. Only for infrequent operations.
-    func measured<Result>(_ family: KeyPath<DebuggingMetrics, Histogram>, _ body: () -> Result) -> Result {
+    func measured<Result>(_ family: KeyPath<EtcdDebuggingMetrics, Histogram>, _ body: () -> Result) -> Result {
         let start = Linux.Clock.monotonic()
         defer { member.families?.debugging[keyPath: family].observe(nanoseconds: Linux.Clock.monotonic() - start) }
         return body()
@@ -161,7 +161,7 @@ final class WatchStream: StreamHandler {
         let auth = member.state.auth
         guard auth.isEnabled, !caller.isInternal else { return }
         let identity =
-            if let user { Identity(user: user, authRevision: auth.revision) } else { try member.state.identify(caller) }
+            if let user { AuthIdentity(user: user, authRevision: auth.revision) } else { try member.state.identify(caller) }
         // Reject a JWT with an outdated auth revision now, because from here on only the user name is kept.
         try auth.checkUser(identity)
         user = identity.user

@@ -111,12 +111,12 @@ package final class TraceExporter {
     func close() { pool.close() }
 }
 
-private final class TraceExportCompletion: CallSink {
+private final class TraceExportCompletion: CallResponseSink {
     private let done: (GRPCStatus) -> Void
 
     init(_ done: @escaping (GRPCStatus) -> Void) { self.done = done }
 
     func message(_ bytes: RawSpan, of call: PendingCall) {}
-    func sendQueue(_ bytes: Int) {}
+    func sendQueueChanged(_ bytes: Int) {}
     func ended(_ result: CallResult) { done(result.status) }
 }

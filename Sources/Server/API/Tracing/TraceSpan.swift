@@ -16,7 +16,7 @@ enum TraceValue {
 typealias TraceAttributes = [(name: String, value: TraceValue)]
 
 struct TraceSpan {
-    enum Kind: UInt64 { case inside = 1, server = 2 }
+    enum Kind: UInt64 { case internalOperation = 1, server = 2 }
 
     let trace: TraceID
     let id: UInt64
@@ -24,7 +24,7 @@ struct TraceSpan {
     let parent: UInt64
     var isParentRemote = false
     var name: String
-    var kind = Kind.inside
+    var kind = Kind.internalOperation
     /// Monotonic nanoseconds.
     var start: UInt64
     var end: UInt64 = 0

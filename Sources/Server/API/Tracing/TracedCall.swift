@@ -20,30 +20,30 @@ final class TracedCall: CallInterceptor {
         self.span = span
         isLinearizableRead = work?.isLinearizableRead ?? false
         if let work {
-            self.work = tracer.part(work.name, of: span, from: span.start)
+            self.work = tracer.childSpan(work.name, of: span, from: span.start)
             self.work?.attributes = work.attributes
         }
         self.reply = reply
     }
 
-    private func note(_ name: String, _ start: UInt64, _ end: UInt64) {
+    private func addPhaseSpan(_ name: String, _ start: UInt64, _ end: UInt64) {
         guard end > start else { return }
-        tracer.finish(tracer.part(name, of: work ?? span, from: start, to: end))
+        tracer.finish(tracer.childSpan(name, of: work ?? span, from: start, to: end))
     }
 
-    func willRead() { if isLinearizableRead, !member.canReadLocally { note("agreement", span.start, Linux.Clock.monotonic()) } }
+    func willRead() { if isLinearizableRead, !member.canReadLocally { addPhaseSpan("agreement", span.start, Linux.Clock.monotonic()) } }
 
     func applied(hasChanges: Bool) {
         let now = Linux.Clock.monotonic()
         let committed = max(member.loop.now, span.start, member.lastSync.ended)
-        if let disk = member.written(since: span.start) {
-            note("queue", span.start, disk.begin)
-            note("log", disk.begin, disk.end)
-            note("majority", disk.end, committed)
+        if let disk = member.syncInterval(since: span.start) {
+            addPhaseSpan("queue", span.start, disk.begin)
+            addPhaseSpan("log", disk.begin, disk.end)
+            addPhaseSpan("majority", disk.end, committed)
         } else {
-            note("majority", span.start, committed)
+            addPhaseSpan("majority", span.start, committed)
         }
-        note("apply", committed, now)
+        addPhaseSpan("apply", committed, now)
     }
 
     func end(responseBytes: Int, _ failure: GRPCStatus?) {

@@ -33,7 +33,7 @@ package final class TracedStream: StreamHandler {
         let work = TracedOperation(method, message)
         stream.message(message)
         guard let work else { return }
-        var part = tracer.part(work.name, of: span, from: start, to: Linux.Clock.monotonic())
+        var part = tracer.childSpan(work.name, of: span, from: start, to: Linux.Clock.monotonic())
         part.attributes = work.attributes
         tracer.finish(part)
     }

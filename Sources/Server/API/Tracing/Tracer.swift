@@ -59,7 +59,7 @@ package final class Tracer {
         return span
     }
 
-    func part(_ name: String, of whole: TraceSpan, from start: UInt64, to end: UInt64 = 0) -> TraceSpan {
+    func childSpan(_ name: String, of whole: TraceSpan, from start: UInt64, to end: UInt64 = 0) -> TraceSpan {
         TraceSpan(trace: whole.trace, id: newID(), parent: whole.id, name: name, start: start, end: end)
     }
 

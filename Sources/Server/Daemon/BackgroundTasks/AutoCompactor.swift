@@ -8,7 +8,7 @@ import Replica
 import StateMachine
 
 package final class AutoCompactor {
-    package enum Rule: Equatable, Sendable {
+    package enum RetentionRule: Equatable, Sendable {
         /// How long history is kept, in nanoseconds.
         case periodic(UInt64)
         /// How many revisions are kept.
@@ -19,13 +19,13 @@ package final class AutoCompactor {
     private static let revisionInterval: UInt64 = 300_000_000_000
 
     private unowned let member: ReplicaServer
-    private let rule: Rule
+    private let rule: RetentionRule
     /// In periodic mode, the revision sampled at each interval, oldest first.
     private var samples: [Int64] = []
     private var sinceCompaction = 0
     private var lastCompacted: Int64 = 0
 
-    package init(_ member: ReplicaServer, _ rule: Rule) {
+    package init(_ member: ReplicaServer, _ rule: RetentionRule) {
         self.member = member
         self.rule = rule
         schedule()

@@ -14,7 +14,7 @@ package final class ClusterVersionMonitor {
     private static let pause: UInt64 = 100_000_000
 
     private unowned let member: ReplicaServer
-    private let versions: MemberVersions
+    private let versions: MemberVersionFetcher
     private let downgradeInterval: UInt64
     private var isPolling = false
 
@@ -22,7 +22,7 @@ package final class ClusterVersionMonitor {
     package init(_ member: ReplicaServer, downgradeInterval: UInt64) {
         self.member = member
         self.downgradeInterval = downgradeInterval
-        versions = MemberVersions(member, report: member.warn)
+        versions = MemberVersionFetcher(member, report: member.warn)
         schedule(ClusterVersionMonitor.interval) { $0.poll() }
         if downgradeInterval > 0 { schedule(downgradeInterval) { $0.pollDowngrade() } }
     }
@@ -61,7 +61,7 @@ package final class ClusterVersionMonitor {
                 "setting up initial cluster version using \(member.compatibilityVersion.initialVersionAPI)",
                 [("cluster-version", version.short)])
         }
-        member.propose(version, MembershipEncoding.needed(cluster: membership.version, members: versions) ?? .requests)
+        member.propose(version, MembershipRequestEncoding.needed(cluster: membership.version, members: versions) ?? .requests)
     }
 
     private func pollDowngrade() {
@@ -79,9 +79,9 @@ package final class ClusterVersionMonitor {
 }
 
 extension ReplicaServer {
-    fileprivate func propose(_ version: ClusterVersion, _ form: MembershipEncoding) {
+    fileprivate func propose(_ version: ClusterVersion, _ form: MembershipRequestEncoding) {
         switch form {
-        case .legacy: propose(LegacyEntry.clusterVersion(requestID: registerID(.body { _ in }), version))
+        case .legacy: propose(V2RequestEntry.clusterVersion(requestID: registerID(.body { _ in }), version))
         case .requests: propose(MembershipPB.ClusterVersionSetRequest(ver: "\(version)"), .discard)
         }
     }

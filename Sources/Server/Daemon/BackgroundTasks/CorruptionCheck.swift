@@ -6,7 +6,7 @@
 //
 // The last check is cheap, because every member computed the hash when it compacted. A mismatch found at run time raises the CORRUPT alarm,
 // because an inconsistent cluster must not keep running silently. In every check the majority decides which member is corrupt
-// (`HashMajority`); no single member is the reference.
+// (`HashMajorityVote`); no single member is the reference.
 
 import API
 import GRPC
@@ -20,7 +20,7 @@ import StateMachine
 import Telemetry
 
 package final class CorruptionCheck {
-    struct Hash: Equatable {
+    struct HashKVResult: Equatable {
         var hash: UInt32
         /// The responding member's current revision, not the revision that was hashed.
         var revision: Int64
@@ -38,7 +38,7 @@ package final class CorruptionCheck {
 
     private unowned let member: ReplicaServer
     private unowned let maintenance: MaintenanceService
-    private var underWay: Set<CheckKind> = []
+    private var runningChecks: Set<CheckKind> = []
     /// The last compaction at which all members had the same hash. Older ones need no check.
     private var checkedRevision: Int64 = 0
     private var initialRetries = 0
@@ -56,7 +56,7 @@ package final class CorruptionCheck {
     private func schedule(_ interval: UInt64, _ occasion: CheckKind) {
         member.loop.schedule(after: interval) { [weak self] in
             guard let self, !member.isStopped else { return }
-            if member.isLeader, underWay.insert(occasion).inserted {
+            if member.isLeader, runningChecks.insert(occasion).inserted {
                 switch occasion {
                 case .stores: checkCurrentRevision()
                 case .compactions: checkCompactions()
@@ -66,7 +66,7 @@ package final class CorruptionCheck {
         }
     }
 
-    private func end(_ occasion: CheckKind) { underWay.remove(occasion) }
+    private func end(_ occasion: CheckKind) { runningChecks.remove(occasion) }
 
     // MARK: Before serving
 
@@ -83,7 +83,7 @@ package final class CorruptionCheck {
             // A compaction or a snapshot has interrupted the hashing.
             guard case .success(let own) = own else { return retryInitial(done) }
             fetchHashes(at: own.revision) { [self] responses in
-                let rule = rule(own, responses)
+                let rule = majority(own, responses)
                 reportFirstMismatch(rule, at: own.revision)
                 switch rule.verdict {
                 case .corrupt(let members) where members.contains(member.identity.member): done(Self.inconsistent)
@@ -119,17 +119,17 @@ package final class CorruptionCheck {
         poll()
     }
 
-    private func reportFirstMismatch(_ rule: HashMajority, at revision: Int64) {
-        guard rule.holders.count > 1, !hasSeenMismatch else { return }
+    private func reportFirstMismatch(_ rule: HashMajorityVote, at revision: Int64) {
+        guard rule.membersByHash.count > 1, !hasSeenMismatch else { return }
         hasSeenMismatch = true
-        for id in rule.holders.dropFirst().flatMap(\.members) {
+        for id in rule.membersByHash.dropFirst().flatMap(\.members) {
             member.warn("found different hash values from remote peer", [("remote-peer-id", "\(id)"), ("revision", "\(revision)")])
         }
         if !rule.hasMajority, !rule.skipped.isEmpty { member.warn(Self.undecided, rule.skipped.map { ("\($0.member)", $0.reason) }) }
     }
 
-    private func rule(_ own: StoreHash, _ responses: [PeerHash]) -> HashMajority {
-        HashMajority(leader: member.identity.member, own, responses.map { ($0.id, $0.response.forRule) })
+    private func majority(_ own: StoreHash, _ responses: [PeerHash]) -> HashMajorityVote {
+        HashMajorityVote(leader: member.identity.member, own, responses.map { ($0.id, $0.response.forRule) })
     }
 
     // MARK: While leading, at the current revision
@@ -165,7 +165,7 @@ package final class CorruptionCheck {
             }
             raiseAlarm(id, at: own.revision, reason)
         }
-        switch rule(own, responses).verdict {
+        switch majority(own, responses).verdict {
         case .allMatch, .comparedMatch: break
         case .corrupt(let members): for id in members { raiseAlarm(id, at: own.revision, "different hash") }
         case .undecided: raiseAlarm(.none, at: own.revision, "no hash has a majority")
@@ -190,13 +190,13 @@ package final class CorruptionCheck {
         fetchHashes(at: own.revision) { [self] responses in
             // A member that no longer leads leaves this to the next leader.
             guard member.isLeader, !member.isStopped else { return end(.compactions) }
-            if judge(own, responses) { finish(asked + 1) } else { compareNext(hashes.dropFirst(), asked: asked + 1) }
+            if evaluateCompactionHashes(own, responses) { finish(asked + 1) } else { compareNext(hashes.dropFirst(), asked: asked + 1) }
         }
     }
 
     /// Logs the result for one compaction, and raises the alarm on a mismatch. Returns false if older compactions must be checked too.
-    private func judge(_ own: StoreHash, _ responses: [PeerHash]) -> Bool {
-        let rule = rule(own, responses)
+    private func evaluateCompactionHashes(_ own: StoreHash, _ responses: [PeerHash]) -> Bool {
+        let rule = majority(own, responses)
         let revisions = [("revision", "\(own.revision)"), ("compactRevision", "\(own.compactRevision)")]
         for (id, reason) in rule.skipped {
             member.warn(
@@ -221,8 +221,8 @@ package final class CorruptionCheck {
         return true
     }
 
-    private func reportMismatch(_ rule: HashMajority, _ revisions: [(String, String)]) {
-        let hashes = rule.holders.map { "\($0.hash): \($0.members.map(\.description).joined(separator: " "))" }
+    private func reportMismatch(_ rule: HashMajorityVote, _ revisions: [(String, String)]) {
+        let hashes = rule.membersByHash.map { "\($0.hash): \($0.members.map(\.description).joined(separator: " "))" }
         member.warn(CorruptionCheck.mismatch, [("hashes", hashes.joined(separator: ", "))] + revisions)
     }
 
@@ -241,7 +241,7 @@ package final class CorruptionCheck {
 
     // MARK: Fetching hashes
 
-    typealias PeerHash = (id: MemberID, response: Result<Hash, PeerFailure>)
+    typealias PeerHash = (id: MemberID, response: Result<HashKVResult, PeerFailure>)
 
     private var others: [MemberRecord] { member.state.membership.members.filter { $0.id != member.identity.member } }
 
@@ -261,21 +261,21 @@ package final class CorruptionCheck {
         }
     }
 
-    static func hash(in response: PeerResponse) -> Result<Hash, PeerFailure> {
+    static func hash(in response: PeerResponse) -> Result<HashKVResult, PeerFailure> {
         guard response.status == 200 else { return .failure(PeerFailure(description: response.text)) }
         guard let object = try? JSONValue(parsing: response.body) else {
             return .failure(PeerFailure(description: "the response is not JSON"))
         }
         return .success(
-            Hash(
+            HashKVResult(
                 hash: UInt32(truncatingIfNeeded: object["hash"]?.int64 ?? 0),
                 revision: object["header"]?["revision"]?.int64 ?? 0,
                 compactRevision: object["compact_revision"]?.int64 ?? 0))
     }
 }
 
-extension Result<CorruptionCheck.Hash, PeerFailure> {
-    fileprivate var forRule: HashMajority.PeerHashResult {
+extension Result<CorruptionCheck.HashKVResult, PeerFailure> {
+    fileprivate var forRule: HashMajorityVote.PeerHashResult {
         switch self {
         case .success(let hash): .hash(hash.hash, compactRevision: hash.compactRevision)
         case .failure(let failure): .none(reason: failure.description)

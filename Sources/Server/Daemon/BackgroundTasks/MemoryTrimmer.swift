@@ -9,7 +9,7 @@ import Replica
 final class MemoryTrimmer {
     private static let interval: UInt64 = 10_000_000_000
     /// Store pages are only released when more file-backed memory than this is resident, because reloading costs a page fault per 64 KiB.
-    private static let bytesMost = 32 << 20
+    private static let residentBytesMax = 32 << 20
 
     /// Trimming the heap locks the allocator, so it runs only once in this many intervals.
     private static let intervalsPerTrim = 3
@@ -32,7 +32,7 @@ final class MemoryTrimmer {
         member.loop.schedule(after: Self.interval) { [weak self] in
             guard let self, !member.isStopped else { return }
             once()
-            if CurrentProcess.bytes(.files) ?? 0 > Self.bytesMost { member.store.releaseMappedPages() }
+            if CurrentProcess.bytes(.files) ?? 0 > Self.residentBytesMax { member.store.releaseMappedPages() }
             intervals += 1
             if intervals % Self.intervalsPerTrim == 0 { member.transfers.run(member.loop, CurrentProcess.releaseFreeHeap) {} }
             schedule()

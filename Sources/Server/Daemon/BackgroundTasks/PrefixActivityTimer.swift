@@ -5,7 +5,7 @@ import MVCC
 import Replica
 
 final class PrefixActivityTimer {
-    private static let length = 3_600_000_000_000 / UInt64(PrefixActivity.periods)
+    private static let length = 3_600_000_000_000 / UInt64(PrefixWriteStatistics.periods)
 
     private unowned let member: ReplicaServer
 

@@ -155,12 +155,12 @@ struct ConfigurationFile {
                 throw .plain("unexpected error setting up \(option.name): \(error.short)")
             }
             if option.name == "initial-cluster-state" {
-                throw .logged("unexpected clusterState \(GoText.quote(text))")
+                throw .logged("unexpected clusterState \(GoStrconv.quote(text))")
             }
             if option.name == "discovery-fallback" {
                 throw .plain("unexpected error setting up discovery-fallback flag: \(error.short)")
             }
-            throw .logged("invalid value \(GoText.quote(text)) for \(option.name): \(error.short)")
+            throw .logged("invalid value \(GoStrconv.quote(text)) for \(option.name): \(error.short)")
         }
     }
 

@@ -41,9 +41,9 @@ package struct FeatureGates: Sendable, Equatable {
             }
             let value = FeatureGates.trimmed(parts[1])
             let isOn: Bool
-            do throws(GoText.NumberError) { isOn = try GoText.parseBool(value) } catch {
+            do throws(GoStrconv.NumberError) { isOn = try GoStrconv.parseBool(value) } catch {
                 throw URLError(
-                    "invalid value of \(name)=\(value), err: strconv.ParseBool: parsing \(GoText.quote(value)): invalid syntax"
+                    "invalid value of \(name)=\(value), err: strconv.ParseBool: parsing \(GoStrconv.quote(value)): invalid syntax"
                 )
             }
             chosen[name] = isOn
@@ -59,9 +59,9 @@ package struct FeatureGates: Sendable, Equatable {
         set { chosen[name] = newValue }
     }
 
-    package func isChosen(_ name: String) -> Bool { chosen[name] != nil }
+    package func isExplicitlySet(_ name: String) -> Bool { chosen[name] != nil }
 
-    static let refusal: @Sendable (String) -> String? = { text in
+    static let validationError: @Sendable (String) -> String? = { text in
         do throws(URLError) { _ = try FeatureGates(text) } catch { return error.description }
         return nil
     }

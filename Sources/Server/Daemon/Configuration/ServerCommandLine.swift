@@ -7,13 +7,13 @@ import Telemetry
 
 package enum ServerCommandLine {
     /// A message that is logged once the logger has been set up.
-    package struct Notice: Sendable {
+    package struct StartupLogMessage: Sendable {
         package var level: LogLevel
         package var message: String
-        package var fields: [(name: String, value: LogValue)]
+        package var fields: [(name: String, value: LogFieldValue)]
     }
 
-    package enum Outcome: Sendable {
+    package enum ParseResult: Sendable {
         /// Printed on stdout; exit code 0.
         case print(String)
         /// Printed on stderr with usage information; exit code 2.
@@ -21,24 +21,24 @@ package enum ServerCommandLine {
         /// Printed on stderr as it is; exit code 1.
         case plainError(String)
         /// Logged; exit code 1. The last notice gives the reason.
-        case refused([Notice])
-        case start(ServerConfiguration, OptionValues, [Notice])
+        case refused([StartupLogMessage])
+        case start(ServerConfiguration, OptionValues, [StartupLogMessage])
         /// The command `gateway` or `grpc-proxy`, and its arguments.
-        case other(String, [String])
+        case proxyCommand(String, [String])
     }
 
     package static func read(
         _ words: [String], program: String, environment: EnvironmentVariables,
         file: (String) -> Result<[UInt8], FileUnreadable>
-    ) -> Outcome {
+    ) -> ParseResult {
         if let first = words.first, first == "gateway" || first == "grpc-proxy" {
-            return .other(first, Array(words.dropFirst()))
+            return .proxyCommand(first, Array(words.dropFirst()))
         }
-        var notices = [Notice(level: .info, message: "Running: ", fields: [("args", .texts([program] + words))])]
+        var notices = [StartupLogMessage(level: .info, message: "Running: ", fields: [("args", .texts([program] + words))])]
         var values = OptionValues(ServerOptions.all)
         let rest: [String]
-        do throws(GoFlags.Failure) {
-            rest = try GoFlags.parse(words, into: &values)
+        do throws(GoFlagParser.Failure) {
+            rest = try GoFlagParser.parse(words, into: &values)
         } catch {
             if error == .help { return .print(help(program)) }
             return .usageError(error.description + "\n" + usage(program))
@@ -54,17 +54,17 @@ package enum ServerCommandLine {
                     + "leave the flag out)\n" + usage(program))
         }
         if let stray = rest.first {
-            return refused("\((level ?? .standard) == .v3_5 ? "'\(stray)'" : GoText.quote(stray)) is not a valid flag", &notices)
+            return refused("\((level ?? .standard) == .v3_5 ? "'\(stray)'" : GoStrconv.quote(stray)) is not a valid flag", &notices)
         }
         if values.bool("version") { return .print(versionText(level ?? .standard)) }
-        do throws(Stop) {
+        do throws(FatalConfigurationError) {
             let path = try configurationPath(values, environment)
             if path.isEmpty {
                 values = try withEnvironment(values, environment, &notices)
             } else {
                 values = try fromFile(path, file, &notices)
             }
-            notices += remarks(values)
+            notices += warnings(values)
             let configuration: ServerConfiguration
             do throws(ConfigurationError) {
                 configuration = try ServerConfiguration(values)
@@ -77,7 +77,7 @@ package enum ServerCommandLine {
             case .plain(let text): return .plainError(text)
             case .fatal(let message, let variable):
                 notices.append(
-                    Notice(level: .fatal, message: message, fields: [("environment-variable", .text(variable))]))
+                    StartupLogMessage(level: .fatal, message: message, fields: [("environment-variable", .text(variable))]))
                 return .refused(notices)
             }
         }
@@ -89,17 +89,17 @@ package enum ServerCommandLine {
         package init(_ reason: String) { self.reason = reason }
     }
 
-    private enum Stop: Error {
+    private enum FatalConfigurationError: Error {
         case refused(String)
         case plain(String)
         case fatal(message: String, variable: String)
     }
 
-    private static func refused(_ reason: String, _ notices: inout [Notice]) -> Outcome {
-        notices.append(Notice(level: .warn, message: "failed to verify flags", fields: [("error", .text(reason))]))
+    private static func refused(_ reason: String, _ notices: inout [StartupLogMessage]) -> ParseResult {
+        notices.append(StartupLogMessage(level: .warn, message: "failed to verify flags", fields: [("error", .text(reason))]))
         if reason == ConfigurationError.advertiseClientURLs.description {
             notices.append(
-                Notice(level: .warn, message: "advertise client URLs are not set", fields: [("error", .text(reason))]))
+                StartupLogMessage(level: .warn, message: "advertise client URLs are not set", fields: [("error", .text(reason))]))
         }
         return .refused(notices)
     }
@@ -110,7 +110,7 @@ package enum ServerCommandLine {
 
     private static func configurationPath(
         _ values: OptionValues, _ environment: EnvironmentVariables
-    ) throws(Stop) -> String {
+    ) throws(FatalConfigurationError) -> String {
         if !values.text("config-file").isEmpty { return values.text("config-file") }
         for prefix in prefixes {
             if let path = environment.value(prefix + "_CONFIG_FILE") { return path }
@@ -119,20 +119,20 @@ package enum ServerCommandLine {
     }
 
     private static func withEnvironment(
-        _ given: OptionValues, _ environment: EnvironmentVariables, _ notices: inout [Notice]
-    ) throws(Stop) -> OptionValues {
+        _ given: OptionValues, _ environment: EnvironmentVariables, _ notices: inout [StartupLogMessage]
+    ) throws(FatalConfigurationError) -> OptionValues {
         var values = given
         var environment = environment
         for name in ["ETCD_VERSION", "COVEY_VERSION"] {
             guard let value = environment.value(name) else { continue }
             notices.append(
-                Notice(
+                StartupLogMessage(
                     level: .warn, message: "cannot set special environment variable",
                     fields: [("key", .text(name)), ("value", .text(value))]))
             environment.remove(name)
         }
         for name in ["ETCD_UNSUPPORTED_ARCH", "ETCD_VERIFY"] { environment.remove(name) }
-        let applied: [EnvironmentVariables.Notice]
+        let applied: [EnvironmentVariables.LogMessage]
         do throws(EnvironmentVariables.Failure) {
             applied = try environment.apply(prefixes: prefixes, to: &values, longReasons: false)
         } catch {
@@ -144,14 +144,14 @@ package enum ServerCommandLine {
             case .used(let name, let value):
                 let isSecret = name.hasSuffix("_PASSWORD") || name.hasSuffix("_USER")
                 notices.append(
-                    Notice(
+                    StartupLogMessage(
                         level: .info, message: "recognized and used environment variable",
                         fields: [
                             ("variable-name", .text(name)), ("variable-value", isSecret ? .redacted : .text(value)),
                         ]))
             case .unrecognized(let name, let value):
                 notices.append(
-                    Notice(
+                    StartupLogMessage(
                         level: .warn, message: "unrecognized environment variable",
                         fields: [("environment-variable", .text("\(name)=\(value)"))]))
             }
@@ -160,8 +160,8 @@ package enum ServerCommandLine {
     }
 
     private static func fromFile(
-        _ path: String, _ read: (String) -> Result<[UInt8], FileUnreadable>, _ notices: inout [Notice]
-    ) throws(Stop) -> OptionValues {
+        _ path: String, _ read: (String) -> Result<[UInt8], FileUnreadable>, _ notices: inout [StartupLogMessage]
+    ) throws(FatalConfigurationError) -> OptionValues {
         let bytes: [UInt8]
         switch read(path) {
         case .success(let found): bytes = found
@@ -170,14 +170,14 @@ package enum ServerCommandLine {
         do throws(ConfigurationFile.Failure) {
             let (values, unknown) = try ConfigurationFile.load(bytes)
             notices.insert(
-                Notice(
+                StartupLogMessage(
                     level: .info,
                     message:
                         "loaded server configuration, other configuration command line flags and environment variables "
                         + "will be ignored if provided", fields: [("path", .text(path))]), at: 0)
             if !unknown.isEmpty {
                 notices.append(
-                    Notice(
+                    StartupLogMessage(
                         level: .warn, message: "ignoring unknown keys in the configuration file",
                         fields: [("path", .text(path)), ("keys", .texts(unknown))]))
             }
@@ -191,10 +191,10 @@ package enum ServerCommandLine {
     }
 
     /// Warnings about the configuration, logged before the server starts.
-    private static func remarks(_ values: OptionValues) -> [Notice] {
-        var notices: [Notice] = []
-        func warn(_ message: String, _ fields: [(name: String, value: LogValue)]) {
-            notices.append(Notice(level: .warn, message: message, fields: fields))
+    private static func warnings(_ values: OptionValues) -> [StartupLogMessage] {
+        var notices: [StartupLogMessage] = []
+        func warn(_ message: String, _ fields: [(name: String, value: LogFieldValue)]) {
+            notices.append(StartupLogMessage(level: .warn, message: message, fields: fields))
         }
         if values.text("data-dir").isEmpty {
             warn("'data-dir' was empty; using default", [("data-dir", .text(values.text("name") + ".etcd"))])
@@ -223,7 +223,7 @@ package enum ServerCommandLine {
         }
         // An unparsable value was already rejected when the flags were parsed.
         let gates = (try? FeatureGates(values.text("feature-gates"))) ?? FeatureGates()
-        for gate in FeatureGates.known where gates.isChosen(gate.name) && gates[gate.name] != gate.isOn {
+        for gate in FeatureGates.known where gates.isExplicitlySet(gate.name) && gates[gate.name] != gate.isOn {
             guard let note = FeatureGates.notes[gate.name] else { continue }
             warn("feature gate is accepted but has no effect", [("gate", .text(gate.name)), ("reason", .text(note))])
         }
@@ -278,7 +278,7 @@ package enum ServerCommandLine {
     }
 
     package static func help(_ program: String) -> String {
-        FlagGroupsUsage(heading: usage(program), options: ServerOptions.all).text
+        GroupedFlagsHelpFormatter(heading: usage(program), options: ServerOptions.all).text
     }
 
     static func manual(_ program: String) -> String {

@@ -29,9 +29,9 @@ extension ServerConfiguration {
         guard (0...1_000_000).contains(rate) else {
             throw ConfigurationError("distributed tracing sampling rate must be between 0 and 1000000 (set to \(rate))")
         }
-        guard ioThreads <= UInt64(IOThreadCount.most) else {
+        guard ioThreads <= UInt64(IOThreadCount.maximum) else {
             throw ConfigurationError(
-                "--io-threads must be at most \(IOThreadCount.most) (set to \(ioThreads)); 0 leaves the choice to the server")
+                "--io-threads must be at most \(IOThreadCount.maximum) (set to \(ioThreads)); 0 leaves the choice to the server")
         }
     }
 
@@ -98,7 +98,7 @@ extension ServerConfiguration {
 
     private func verifyTLS() throws(ConfigurationError) {
         for version in [tlsMinVersion, tlsMaxVersion] where !["", "TLS1.2", "TLS1.3"].contains(version) {
-            throw ConfigurationError("unexpected TLS version \(GoText.quote(version)) (must be one of: TLS1.2, TLS1.3)")
+            throw ConfigurationError("unexpected TLS version \(GoStrconv.quote(version)) (must be one of: TLS1.2, TLS1.3)")
         }
         if !tlsMaxVersion.isEmpty && tlsMinVersion > tlsMaxVersion {
             throw ConfigurationError("min version (\(tlsMinVersion)) is greater than max version (\(tlsMaxVersion))")
@@ -119,7 +119,7 @@ extension ServerConfiguration {
     package func verifyStart() throws(ConfigurationError) {
         _ = try retention()
         for suite in cipherSuites where !CipherSuites.names.contains(suite) {
-            throw ConfigurationError("unexpected TLS cipher suite \(GoText.quote(suite))")
+            throw ConfigurationError("unexpected TLS cipher suite \(GoStrconv.quote(suite))")
         }
         if clientTLS.isEmpty && !clientTLS.selfSigned {
             for url in listenClientURLs + listenClientHTTPURLs where url.usesTLS {
@@ -147,7 +147,7 @@ extension ServerConfiguration {
     }
 
     /// "peer" or "client" if that listener needs a self-signed certificate but the configured validity is zero.
-    package var sideWithoutValidity: String? {
+    package var listenerWithZeroCertificateValidity: String? {
         guard selfSignedValidityYears == 0 else { return nil }
         if peerTLS.selfSigned && peerTLS.isEmpty { return "peer" }
         return clientTLS.selfSigned && clientTLS.isEmpty ? "client" : nil
@@ -176,7 +176,7 @@ extension ServerConfiguration {
         }
         guard let own = cluster.urls(of: name) else {
             throw ConfigurationError(
-                "couldn't find local name \(GoText.quote(name)) in the initial cluster configuration")
+                "couldn't find local name \(GoStrconv.quote(name)) in the initial cluster configuration")
         }
         guard cluster.urlsAreUnique else {
             let origin = discovery.isUsed ? "discovery" : "initial"
@@ -211,10 +211,10 @@ extension ServerConfiguration {
 
     /// Describes the first difference between two lists of URLs, with the addresses to which names resolve.
     private func difference(_ a: [MemberURL], _ b: [MemberURL], _ addresses: (MemberURL) -> [String]) -> String {
-        func list(_ urls: [MemberURL]) -> String { "[" + urls.map { GoText.quote($0.description) }.joined(separator: " ") + "]" }
+        func list(_ urls: [MemberURL]) -> String { "[" + urls.map { GoStrconv.quote($0.description) }.joined(separator: " ") + "]" }
         guard a.count == b.count else { return "len(\(list(a))) != len(\(list(b)))" }
         func shown(_ url: MemberURL) -> String {
-            "\(GoText.quote(addresses(url).first ?? url.description))(resolved from \(GoText.quote(url.description)))"
+            "\(GoStrconv.quote(addresses(url).first ?? url.description))(resolved from \(GoStrconv.quote(url.description)))"
         }
         for (x, y) in zip(a, b) where addresses(x) != addresses(y) { return "\(shown(x)) != \(shown(y))" }
         return "\(list(a)) != \(list(b))"

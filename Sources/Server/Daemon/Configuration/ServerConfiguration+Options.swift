@@ -71,7 +71,7 @@ extension ServerConfiguration {
         guard let mode = AutoCompaction.Mode(rawValue: values.text("auto-compaction-mode")) else {
             let text = values.text("auto-compaction-mode")
             throw ConfigurationError(
-                text.isEmpty ? "undefined auto-compaction-mode" : "unknown auto-compaction-mode \(GoText.quote(text))")
+                text.isEmpty ? "undefined auto-compaction-mode" : "unknown auto-compaction-mode \(GoStrconv.quote(text))")
         }
         autoCompaction = AutoCompaction(mode: mode, retentionText: values.text("auto-compaction-retention"))
         discovery = ServerConfiguration.discovery(values, list("discovery-endpoints"))
@@ -133,7 +133,7 @@ extension ServerConfiguration {
         guard !text.isEmpty else { return nil }
         guard let id = UInt64(text, radix: 16), id != 0, !text.hasPrefix("+") else {
             throw ConfigurationError(
-                "--\(flag) \(GoText.quote(text)) is not an ID: expected up to 16 hexadecimal digits, as in `etcdctl member list`")
+                "--\(flag) \(GoStrconv.quote(text)) is not an ID: expected up to 16 hexadecimal digits, as in `etcdctl member list`")
         }
         return id
     }
@@ -159,7 +159,7 @@ extension ServerConfiguration {
         }
         for gate in FeatureGates.known {
             guard let flag = gate.flag, values.isSet(flag) else { continue }
-            if gates.isChosen(gate.name) {
+            if gates.isExplicitlySet(gate.name) {
                 let wanted = "--feature-gates=\(gate.name)=\(gates[gate.name])"
                 throw ConfigurationError(
                     "cannot specify both flags: --\(flag)=\(values.bool(flag)) and \(wanted) at the same time, please just use \(wanted)")
@@ -220,7 +220,7 @@ extension ServerConfiguration {
         switch values.text("logger") {
         case "zap", "": break
         case "capnslog": throw ConfigurationError("--logger=capnslog is removed in v3.5")
-        case let other: throw ConfigurationError("unknown logger option \(GoText.quote(other))")
+        case let other: throw ConfigurationError("unknown logger option \(GoStrconv.quote(other))")
         }
         if values.bool("enable-log-rotation") {
             settings.rotation = LogRotation()

@@ -181,12 +181,12 @@ package enum ServerOptions {
             of: ["auto"] + CompatibilityVersion.all.map(\.name), "compatibility-version", "auto",
             "etcd compatibility version: 3.5, 3.6, 3.7, or auto to follow the cluster version, which is the lowest of all members.",
             group: "Clustering",
-            reason: { "\(GoText.quote($0)) is none of auto, \(CompatibilityVersion.all.map(\.name).joined(separator: ", "))" }),
+            reason: { "\(GoStrconv.quote($0)) is none of auto, \(CompatibilityVersion.all.map(\.name).joined(separator: ", "))" }),
         Option("enable-v2", .bool, "Accepted for compatibility.", group: "Clustering"),
         one(
             of: ["not-yet", "write-only", "write-only-skip-check", "write-only-drop-data", "gone"], "v2-deprecation",
             "not-yet", "Accepted for compatibility: there is no v2 store here.", group: "Clustering",
-            reason: { "invalid value \(GoText.quote($0))" }),
+            reason: { "invalid value \(GoStrconv.quote($0))" }),
     ]
 
     private static let security: [Option] = [
@@ -275,7 +275,7 @@ package enum ServerOptions {
         one(
             of: ["debug", "info", "warn", "error", "dpanic", "panic", "fatal"], "log-level", "info",
             "debug, info, warn, error, dpanic, panic or fatal.", group: "Logging",
-            reason: { "unrecognized level: \(GoText.quote($0))" }),
+            reason: { "unrecognized level: \(GoStrconv.quote($0))" }),
         one(of: ["json", "console"], "log-format", "json", "'json' or 'console'.", group: "Logging"),
         Option("enable-log-rotation", .bool, "Rotate the log file.", group: "Logging"),
         Option(
@@ -333,7 +333,7 @@ package enum ServerOptions {
             "bootstrap-defrag-threshold-megabytes", uint, default: "0",
             "Defragment at start when at least this much can be freed (0: never).", group: "Features"),
         Option("max-learners", int, default: "1", "Maximum number of learners in the cluster.", group: "Features"),
-        Option("feature-gates", .text, "Name=true,Name=false.", group: "Features", check: FeatureGates.refusal),
+        Option("feature-gates", .text, "Name=true,Name=false.", group: "Features", check: FeatureGates.validationError),
     ]
 
     private static let unsafeAndGeneral: [Option] = [

@@ -1,4 +1,4 @@
-// v3 discovery: the members of a new cluster find each other through a registry in another etcd cluster (`TokenRegistry`). The registry
+// v3 discovery: the members of a new cluster find each other through a registry in another etcd cluster (`DiscoveryRegistry`). The registry
 // holds the cluster size, and each member adds itself. The first members to register, up to that size, form the cluster.
 //
 //     read -> register -> read -> wait, read, wait, read ... -> `a=http://10.0.0.1:2380,b=http://10.0.0.2:2380`
@@ -43,7 +43,7 @@ final class ClusterDiscovery: Sendable {
 
         var isFull: Bool { members.count >= size }
 
-        func place(of id: String) -> Int? { members.firstIndex { $0.id == id } }
+        func position(of id: String) -> Int? { members.firstIndex { $0.id == id } }
 
         /// The first `size` members in the form of --initial-cluster.
         func cluster() throws(Failure) -> String {
@@ -61,26 +61,26 @@ final class ClusterDiscovery: Sendable {
     }
 
     /// Logs an event, as a warning if `isProblem`.
-    typealias Report = @Sendable (_ message: String, _ fields: [(String, String)], _ isProblem: Bool) -> Void
+    typealias LogHandler = @Sendable (_ message: String, _ fields: [(String, String)], _ isProblem: Bool) -> Void
 
     static let membersMax = 1_000
     private static let pauseSecondsMax: UInt64 = 256
 
-    private let registry: TokenRegistry
+    private let registry: DiscoveryRegistry
     private let ownID: String
     private let settings: ServerConfiguration.Discovery
-    private let report: Report
+    private let report: LogHandler
 
     /// `member`: this server's future member ID. Must be called on the event loop's thread.
     init(
         _ settings: ServerConfiguration.Discovery, member: MemberID, name: String, urls: [MemberURL],
-        report: @escaping Report
+        report: @escaping LogHandler
     ) throws(Failure) {
         ownID = "\(member)"
         self.settings = settings
         self.report = report
         let value = urls.map { "\(name)=\($0)" }.sorted().joined(separator: ",")
-        registry = try TokenRegistry(settings, id: ownID, value: value)
+        registry = try DiscoveryRegistry(settings, id: ownID, value: value)
     }
 
     /// Registers this member, waits for the others, and returns the cluster in the form of --initial-cluster.
@@ -93,31 +93,31 @@ final class ClusterDiscovery: Sendable {
 
     private func registerAndWait() async throws(Failure) -> String {
         var seen = try await retrying("cluster status check") { try await self.registry.read() }
-        if seen.place(of: ownID) == nil {
+        if seen.position(of: ownID) == nil {
             if seen.isFull { throw .full }
             try await retrying("register member") { try await self.registry.register() }
             report("registered self with discovery service", [("self", ownID)], false)
             seen = try await retrying("cluster status check") { try await self.registry.read() }
         }
-        try checkPlace(seen)
+        try checkOwnPosition(seen)
         report("found self from discovery server", [("self", ownID)], false)
         logPeers(seen)
         while !seen.isFull {
             let known = seen
             seen = try await retrying("wait for nodes") {
-                try await self.registry.change(after: known)
+                try await self.registry.waitForChange(after: known)
                 return try await self.registry.read()
             }
             // Somebody may have deleted this member's key to keep it out of the cluster.
-            try checkPlace(seen)
+            try checkOwnPosition(seen)
             if seen.members != known.members { logPeers(seen) }
         }
         return try seen.cluster()
     }
 
     /// Checks that the other members have not filled the cluster in the meantime.
-    private func checkPlace(_ seen: RegistryState) throws(Failure) {
-        guard let place = seen.place(of: ownID), place < seen.size else { throw .full }
+    private func checkOwnPosition(_ seen: RegistryState) throws(Failure) {
+        guard let place = seen.position(of: ownID), place < seen.size else { throw .full }
     }
 
     private func logPeers(_ seen: RegistryState) {

@@ -22,7 +22,7 @@ struct SRVDiscovery {
     var ownName: String
     var ownURLs: [MemberURL]
     /// Looks up the records of a name, or returns why there are none.
-    var records: (String) -> Result<[ServiceResponse.Record], ServiceLookup.Refusal>
+    var records: (String) -> Result<[SRVResponse.Record], DNSQuery.LookupError>
     /// Returns the addresses of a host, with ports.
     var resolve: (_ host: String, _ port: String) -> [String]?
 
@@ -37,7 +37,7 @@ struct SRVDiscovery {
         let entries = findings.flatMap(\.entries)
         guard !entries.isEmpty else { throw Failure(description: findings.compactMap(\.error).joined(separator: "; ")) }
         guard entries.contains(where: { $0.hasPrefix(ownName + "=") }) else {
-            throw Failure(description: "cannot find local etcd member \(GoText.quote(ownName)) in SRV records")
+            throw Failure(description: "cannot find local etcd member \(GoStrconv.quote(ownName)) in SRV records")
         }
         return entries.joined(separator: ",")
     }
@@ -82,8 +82,8 @@ extension SRVDiscovery {
             domain: configuration.discovery.srvDomain, serviceName: configuration.discovery.srvName,
             ownName: configuration.name, ownURLs: configuration.advertisePeerURLs,
             records: { name in
-                do throws(ServiceLookup.Refusal) {
-                    return .success(ServiceResponse.records(try ServiceLookup.query(name, type: ServiceLookup.serviceType)))
+                do throws(DNSQuery.LookupError) {
+                    return .success(SRVResponse.records(try DNSQuery.query(name, type: DNSQuery.srvRecordType)))
                 } catch { return .failure(error) }
             },
             resolve: { host, port in

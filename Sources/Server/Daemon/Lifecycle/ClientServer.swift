@@ -11,7 +11,7 @@ extension HTTPServer {
     convenience init(forClients configuration: ServerConfiguration, _ loop: EventLoop, report: (String) -> Void) {
         self.init(loop: loop, router: GRPCRouter(), limits: Limits(configuration))
         let loops = IOThreadCount.chosen(configuration.ioThreads, processors: ProcessControl.processorCount)
-        do throws(SystemError) { try addLoops(loops - 1, takeNew: configuration.ioThreads > 0) } catch {
+        do throws(SystemError) { try addLoops(loops - 1, moveAllConnections: configuration.ioThreads > 0) } catch {
             report("failed to start I/O threads; serving clients on the main thread only: \(error)")
         }
     }

@@ -11,7 +11,7 @@ import Telemetry
 /// Converts a data directory if `isWanted`, and otherwise only cleans up after an interrupted conversion. Returns nil, or why the server
 /// cannot start. Before changing anything it calls `objection`, which returns a reason if the server must not run on this data.
 package typealias EtcdDataImporter = (
-    _ directory: String, _ wal: String?, _ isWanted: Bool, _ objection: (LogIdentity, Membership) -> String?,
+    _ directory: String, _ wal: String?, _ isWanted: Bool, _ objection: (WALMemberIdentity, Membership) -> String?,
     _ report: (String, [(String, String)]) -> Void
 ) -> String?
 
@@ -26,27 +26,27 @@ struct EtcdDataImport {
         self.logger = logger
     }
 
-    /// Returns nil if the data directory can be opened. `isForGood`: the failure is permanent, so a retry would not help.
-    func takeOver(by way: EtcdDataImporter) -> (reason: String, isForGood: Bool)? {
-        var isForGood = false
+    /// Returns nil if the data directory can be opened. `isPermanent`: the failure is permanent, so a retry would not help.
+    func run(by way: EtcdDataImporter) -> (reason: String, isPermanent: Bool)? {
+        var isPermanent = false
         func ask() -> String? {
             way(
                 configuration.dataDirectory, configuration.walDirectory.isEmpty ? nil : configuration.walDirectory,
                 configuration.importsEtcdData,
                 { identity, members in
-                    let objection = objection(identity, members)
-                    isForGood = objection != nil
+                    let objection = validationError(identity, members)
+                    isPermanent = objection != nil
                     return objection
                 }
             ) { message, fields in logger.log(.info, message, list: fields.map { ($0.0, .text($0.1)) }) }
         }
         // An import rewrites all data and may take minutes, so let signals terminate the process meanwhile.
-        let reason = configuration.importsEtcdData ? ProcessControl.endedBySignals(ask) : ask()
-        return reason.map { ($0, isForGood) }
+        let reason = configuration.importsEtcdData ? ProcessControl.withImmediateExitOnSignals(ask) : ask()
+        return reason.map { ($0, isPermanent) }
     }
 
     /// Why this server must not run on the imported data, or nil. These are the checks of a normal start.
-    private func objection(_ identity: LogIdentity, _ members: Membership) -> String? {
+    private func validationError(_ identity: WALMemberIdentity, _ members: Membership) -> String? {
         let own = (configuration.compatibilityVersion ?? .newest).version
         if let cluster = members.version, cluster.release > own.release {
             return "\(HaltReason.clusterVersionAboveOwn(cluster: cluster, own: own))"

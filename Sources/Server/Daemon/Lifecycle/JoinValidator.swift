@@ -11,7 +11,7 @@ import RaftTransport
 import StateMachine
 
 /// The cluster as reported by another member.
-struct RemoteCluster {
+struct RemoteClusterInfo {
     var id: ClusterID
     var members: [MemberRecord]
 }
@@ -46,7 +46,7 @@ final class JoinValidator {
 
     /// Fetches the member list from each other member in sequence, until `isEnough` returns true.
     private func fetch(
-        timeout: UInt64, until isEnough: @escaping (RemoteCluster) -> Bool, then done: @escaping () -> Void
+        timeout: UInt64, until isEnough: @escaping (RemoteClusterInfo) -> Bool, then done: @escaping () -> Void
     ) {
         var urls = otherURLs
         func next() {
@@ -65,18 +65,18 @@ final class JoinValidator {
         next()
     }
 
-    static func remote(_ response: PeerResponse) -> RemoteCluster? {
+    static func remote(_ response: PeerResponse) -> RemoteClusterInfo? {
         guard response.status == 200, let text = response.cluster, let id = UInt64(text, radix: 16),
             let list = try? JSONValue(parsing: response.body), case .array(let items) = list
         else { return nil }
         let members = items.compactMap { MemberRecord(json: Bytes($0.text().utf8)) }
         guard members.count == items.count, !members.isEmpty else { return nil }
-        return RemoteCluster(id: ClusterID(id), members: members)
+        return RemoteClusterInfo(id: ClusterID(id), members: members)
     }
 
     /// Returns a failure if the cluster shows that this member has run before. It has then lost its log and its votes, and voting again in
     /// the same term could elect a leader that lacks acknowledged data.
-    private static func startedBefore(_ own: MemberID, _ remote: RemoteCluster) -> Failure? {
+    private static func startedBefore(_ own: MemberID, _ remote: RemoteClusterInfo) -> Failure? {
         guard let known = remote.members.first(where: { $0.id == own }), !known.clientURLs.isEmpty else { return nil }
         return Failure(
             description: "member \(own) has already been bootstrapped and its data is gone; "
@@ -96,14 +96,14 @@ final class JoinValidator {
     }
 
     /// Determines this member's ID and the cluster ID by querying the members of an existing cluster.
-    func join(_ done: @escaping (Result<LogIdentity, Failure>) -> Void) {
+    func join(_ done: @escaping (Result<WALMemberIdentity, Failure>) -> Void) {
         join(until: Linux.Clock.monotonic() + Self.timeout, done)
     }
 
     /// A lagging member may not know of this one yet, so every member is queried repeatedly before a mismatch is reported.
-    private func join(until end: UInt64, _ done: @escaping (Result<LogIdentity, Failure>) -> Void) {
+    private func join(until end: UInt64, _ done: @escaping (Result<WALMemberIdentity, Failure>) -> Void) {
         var misfit: Failure?
-        var found: (RemoteCluster, MemberID)?
+        var found: (RemoteClusterInfo, MemberID)?
         fetch(timeout: 10_000_000_000) { [self] remote in
             switch identify(remote) {
             case .success(let own): found = (remote, own)
@@ -116,7 +116,7 @@ final class JoinValidator {
                 members = remote.members
                 return checkVersions(remote, own) { failure in
                     if let failure { return done(.failure(failure)) }
-                    done(.success(LogIdentity(member: own, cluster: remote.id)))
+                    done(.success(WALMemberIdentity(member: own, cluster: remote.id)))
                 }
             }
             guard let misfit else {
@@ -135,7 +135,7 @@ final class JoinValidator {
     private static let pause: UInt64 = 200_000_000
 
     /// Finds this member in a list, if the list agrees with --initial-cluster.
-    private func identify(_ remote: RemoteCluster) -> Result<MemberID, Failure> {
+    private func identify(_ remote: RemoteClusterInfo) -> Result<MemberID, Failure> {
         let local = cluster.members
         func wrong(_ why: String) -> Result<MemberID, Failure> {
             .failure(Failure(description: "error validating peerURLs \(remoteText(remote)): \(why)"))
@@ -156,7 +156,7 @@ final class JoinValidator {
         return .success(own)
     }
 
-    private func remoteText(_ remote: RemoteCluster) -> String {
+    private func remoteText(_ remote: RemoteClusterInfo) -> String {
         let members = remote.members.map { "\($0.id) \($0.peerURLs.joined(separator: ","))" }
         return "{ClusterID:\(remote.id) Members:[\(members.joined(separator: " "))]}"
     }
@@ -177,7 +177,7 @@ final class JoinValidator {
         return x == y
     }
 
-    private func checkVersions(_ remote: RemoteCluster, _ own: MemberID, _ done: @escaping (Failure?) -> Void) {
+    private func checkVersions(_ remote: RemoteClusterInfo, _ own: MemberID, _ done: @escaping (Failure?) -> Void) {
         let others = remote.members.filter { $0.id != own }
         guard !others.isEmpty else { return done(nil) }
         var left = others.count
@@ -186,7 +186,7 @@ final class JoinValidator {
         let ours = (configuration.compatibilityVersion ?? .newest).version
         for other in others {
             transport.fetch(PeerRequest(other.peerURLs, "/version", timeout: 5_000_000_000)) { [self] result in
-                if case .success(let response) = result, let version = MemberVersions.version("etcdcluster", in: response) {
+                if case .success(let response) = result, let version = MemberVersionFetcher.version("etcdcluster", in: response) {
                     known += 1
                     self.version = max(self.version ?? version, version)
                     if version.release > ours || version.major < 3 { bad = version }

@@ -34,7 +34,7 @@ final class MetricsCollector {
 
     init(_ configuration: ServerConfiguration, _ api: ClientAPI, streams: Set<String>, _ logger: Logger) {
         self.configuration = configuration
-        self.api = api.tether
+        self.api = api.weakSelf
         server = api.server
         metrics = ServerMetrics(extensive: configuration.extensiveMetrics)
         for path in server.router.paths {
@@ -155,8 +155,8 @@ final class MetricsCollector {
         server.snapshotApplyInProgressTotal.set(member.isInstalling)
         let elsewhere = member.publishedViews.servedReads
         let loopReads = elsewhere.reduce(0) { $0 + $1.unary }
-        advance(metrics.own.loopReadsTotal, to: loopReads)
-        metrics.own.loopConnections.set(self.server.offloadedConnections)
+        advance(metrics.covey.loopReadsTotal, to: loopReads)
+        metrics.covey.loopConnections.set(self.server.offloadedConnections)
         for client in api.clientVersions.counts(with: elsewhere) {
             let version = String(decoding: client.version, as: UTF8.self)
             if client.unary > 0 { advance(server.clientRequestsTotal("unary", version), to: client.unary) }
@@ -207,7 +207,7 @@ final class MetricsCollector {
     }
 
     private func refreshOwn(_ member: ReplicaServer) {
-        let own = metrics.own
+        let own = metrics.covey
         own.loopIterationDurationSeconds.set(member.iterationTimes.counts, sum: Double(member.iterationTimes.sum) / 1e9)
         for (backlog, count) in member.metrics.refusedWrites { advance(own.refusedWritesTotal(backlog.rawValue), to: count) }
         advance(own.refusedAppendsTotal, to: member.metrics.refusedAppends)

@@ -30,15 +30,15 @@ final class RunningServer {
     let loop: EventLoop
     let logger: Logger
     private let arguments: [String]
-    private let takeOver: EtcdDataImporter
-    private var signals: SignalWatch?
+    private let importer: EtcdDataImporter
+    private var signals: SignalHandler?
     private var tls: ServerTLS?
-    private var directory: BootDirectory?
+    private var directory: LockedDataDirectory?
     private var signer: (any TokenSigner)?
-    private var probe: PeerTransport?
+    private var bootstrapTransport: PeerTransport?
     private let notReadyHandler = NotReadyPeerHandler()
-    private var joining: JoinValidator?
-    private(set) lazy var storeIntegrity = StoreIntegrity(loop, logger)
+    private var joinValidator: JoinValidator?
+    private(set) lazy var storeIntegrity = StoreIntegrityMonitor(loop, logger)
     private var joinedMembers: [MemberRecord] = []
     private var joinedVersion: ClusterVersion?
     private var discovery: Task<Void, Never>?
@@ -52,14 +52,14 @@ final class RunningServer {
     private let operators = OperatorEndpoints()
     private var server: HTTPServer?
     private var metricsServer: HTTPServer?
-    private var feed: MetricsCollector?
-    private var report: SystemdReporter?
+    private var metricsCollector: MetricsCollector?
+    private var systemdReporter: SystemdReporter?
     private var clientListeners: [Listener] = []
     private var otherListeners: [Listener] = []
     private var backgroundTasks: [AnyObject] = []
     private var isStopping = false
     private var isServing = false
-    private lazy var dialAddress = DialAddress.choose(configuration, logger)
+    private lazy var dialAddress = PeerSourceAddress.choose(configuration, logger)
     private(set) var exitCode: Int32 = 0
     private(set) var endedBySignal: Int32?
 
@@ -70,7 +70,7 @@ final class RunningServer {
         self.loop = loop
         self.logger = logger
         self.arguments = arguments
-        self.takeOver = takeOver
+        self.importer = takeOver
     }
 
     private func log(_ message: String, _ fields: [(String, String)], level: LogLevel = .info) {
@@ -120,10 +120,10 @@ final class RunningServer {
 
     func start() -> Bool {
         // Raise the file descriptor limit before creating listeners, because it determines how many connections they accept.
-        DescriptorLimit.raise()
+        FileDescriptorLimit.raise()
         do throws(SystemError) {
             // This comes before any thread is created, because threads inherit the blocked signals.
-            signals = try SignalWatch(loop) { [weak self] signal in self?.received(signal) }
+            signals = try SignalHandler(loop) { [weak self] signal in self?.received(signal) }
         } catch { return refuse("\(error)") }
         configuration.logStartup(to: logger)
         do {
@@ -135,15 +135,16 @@ final class RunningServer {
                     return refuse("auth: invalid auth options")
                 }
             }
-            if let refusal = EtcdDataImport(configuration, configuration.dataOwner, logger).takeOver(by: takeOver) {
-                return refusal.isForGood ? refuse(forGood: refusal.reason, "cannot import the etcd data directory") : refuse(refusal.reason)
+            if let refusal = EtcdDataImport(configuration, configuration.dataOwner, logger).run(by: importer) {
+                return refusal.isPermanent
+                    ? refuse(forGood: refusal.reason, "cannot import the etcd data directory") : refuse(refusal.reason)
             }
             var logOptions = LogOptions()
             logOptions.bypassesCache = configuration.walDirectIO
-            directory = try BootDirectory(
+            directory = try LockedDataDirectory(
                 configuration.dataDirectory, wal: configuration.walDirectory.isEmpty ? nil : configuration.walDirectory,
                 logOptions: logOptions)
-        } catch let error as ServerTLS.Failure where error.isOfClients {
+        } catch let error as ServerTLS.Failure where error.concernsClientTLS {
             logger.log(.fatal, "listener failed", list: [("error", .text(GoErrorText.asGo(error.description)))])
             SystemdReporter.failed(error.description)
             exitCode = 1
@@ -183,7 +184,7 @@ final class RunningServer {
     }
 
     /// The data directory is empty. The initial cluster flags apply only in this case, and are ignored at later starts.
-    private func firstBoot(_ directory: BootDirectory, _ configuration: ServerConfiguration) -> Bool {
+    private func firstBoot(_ directory: LockedDataDirectory, _ configuration: ServerConfiguration) -> Bool {
         var configuration = configuration
         if !configuration.discovery.srvDomain.isEmpty {
             do throws(SRVDiscovery.Failure) {
@@ -201,13 +202,13 @@ final class RunningServer {
             }
         } catch { return refuse(error.description) }
         let probe = PeerTransport(
-            loop: loop, identity: LogIdentity(member: .none, cluster: ClusterID(0)), settings: transportSettings(),
+            loop: loop, identity: WALMemberIdentity(member: .none, cluster: ClusterID(0)), settings: transportSettings(),
             tlsClient: tls?.toPeers, owner: notReadyHandler)
-        self.probe = probe
+        self.bootstrapTransport = probe
         let joining = JoinValidator(loop, probe, configuration, cluster) { [weak self] in self?.log($0, $1, level: .warn) }
-        self.joining = joining
+        self.joinValidator = joining
         if configuration.initialClusterState == .new {
-            let new = BootstrapCluster(
+            let new = BootstrapClusterConfiguration(
                 token: configuration.initialClusterToken,
                 members: cluster.members.map { ($0.name, $0.urls.map(\.description)) }, ownName: configuration.name)
             guard let own = new.members.firstIndex(where: { $0.name == new.ownName }) else { return refuse("no local name") }
@@ -228,11 +229,11 @@ final class RunningServer {
     }
 
     /// Finds the initial members through v3 discovery, which waits until all of them have registered.
-    private func discover(_ directory: BootDirectory) -> Bool {
+    private func discover(_ directory: LockedDataDirectory) -> Bool {
         var configuration = configuration
         // The ids of the cluster and its members are derived from the token.
         configuration.initialClusterToken = configuration.discovery.token
-        let own = BootstrapCluster(
+        let own = BootstrapClusterConfiguration(
             token: configuration.initialClusterToken,
             members: [(configuration.name, configuration.advertisePeerURLs.map(\.description))], ownName: configuration.name)
         let (logger, mailbox, found) = (logger, loop.mailbox, configuration)
@@ -244,7 +245,7 @@ final class RunningServer {
                 logger.log(isProblem ? .warn : .info, message, list: fields.map { ($0.0, .text($0.1)) })
             }
         } catch { return refuse("failed to join discovery cluster (\(error))") }
-        let done = LoopBound<(Result<String, ClusterDiscovery.Failure>) -> Void> { [weak self] result in
+        let done = EventLoopBound<(Result<String, ClusterDiscovery.Failure>) -> Void> { [weak self] result in
             guard let self, !isStopping else { return }
             discovery = nil
             var begun = false
@@ -279,11 +280,11 @@ final class RunningServer {
         // Deferred to the next loop iteration, because this may be called from the bootstrap transport, which is stopped below.
         loop.schedule(after: 0) { [weak self] in
             guard let self, !isStopping else { return }
-            probe?.stop()
-            probe = nil
-            joinedMembers = joining?.members ?? []
-            joinedVersion = joining?.version
-            joining = nil
+            bootstrapTransport?.stop()
+            bootstrapTransport = nil
+            joinedMembers = joinValidator?.members ?? []
+            joinedVersion = joinValidator?.version
+            joinValidator = nil
             var created = failure.map { refuse($0) } ?? true
             if created {
                 do throws(BootError) { try create() } catch { created = refuse("\(error)") }
@@ -307,7 +308,7 @@ final class RunningServer {
         do throws(BootError) {
             member = try MemberBoot.open(
                 directory, settings: settings,
-                parts: StateMachineInputs(hasher: hasher, signer: signer) { state in
+                parts: StateMachineDependencies(hasher: hasher, signer: signer) { state in
                     state.serverVersion = (settings.compatibilityVersion ?? .newest).version
                     state.lease.electionTimeout = Nanoseconds(settings.electionTimeout)
                     state.lease.minimumTTL = Lessor.Settings.minimumTTL(
@@ -320,9 +321,9 @@ final class RunningServer {
                 },
                 owner: configuration.dataOwner, forceNewCluster: configuration.forceNewCluster, damage: damage,
                 loop: loop, note: { log($0, [], level: .warn) })
-        } catch .foreign(let reason) {
+        } catch .wrongMember(let reason) {
             return refuse(forGood: reason, .foreignData)
-        } catch .lost(let reason) { return refuse(forGood: reason, .fenced) } catch {
+        } catch .dataLoss(let reason) { return refuse(forGood: reason, .fenced) } catch {
             storeIntegrity.restartIfUnexamined(after: error)
             return refuse("\(error)")
         }
@@ -361,7 +362,7 @@ final class RunningServer {
             "starting local member",
             ["local-member-id": .id(member.identity.member), "cluster-id": .id(member.identity.cluster)])
         member.start(transport)
-        let publication = MemberPublisher(
+        let publication = MemberAttributesPublisher(
             member, name: configuration.name, clientURLs: configuration.advertiseClientURLs.map(\.description)
         ) { [weak self] in self?.published() }
         backgroundTasks.append(publication)
@@ -370,7 +371,7 @@ final class RunningServer {
     }
 
     /// True when the store must be repaired first. The member is opened afterwards.
-    private func repairStore(_ directory: BootDirectory) throws(BootError) -> Bool {
+    private func repairStore(_ directory: LockedDataDirectory) throws(BootError) -> Bool {
         guard
             try storeIntegrity.repair(
                 directory,
@@ -378,13 +379,13 @@ final class RunningServer {
                     let transport = PeerTransport(
                         loop: loop, identity: identity, settings: transportSettings(), tlsServer: tls?.peers, tlsClient: tls?.toPeers,
                         owner: owner)
-                    probe = transport
+                    bootstrapTransport = transport
                     return transport
                 },
                 done: { [weak self] (refusal: String?) in
                     guard let self, !isStopping else { return }
-                    probe?.stop()
-                    probe = nil
+                    bootstrapTransport?.stop()
+                    bootstrapTransport = nil
                     if let refusal { _ = refuse(forGood: refusal, "the store is damaged") }
                     if refusal != nil || !openRepaired() { shutDown() }
                 })
@@ -392,7 +393,7 @@ final class RunningServer {
         // Close the client listeners, because the repair may take indefinitely. Clients then fail over instead of hanging in the backlog.
         for listener in clientListeners { listener.stop() }
         clientListeners = []
-        do throws(SystemError) { for url in configuration.listenPeerURLs { try probe?.listen("\(url)") } } catch {
+        do throws(SystemError) { for url in configuration.listenPeerURLs { try bootstrapTransport?.listen("\(url)") } } catch {
             throw .refused(error.etcdDescription)
         }
         return true
@@ -411,7 +412,7 @@ final class RunningServer {
         settings.storePath = directory?.storePath
         settings.storeHasChecksums = directory?.directory.storeHasChecksums ?? true
         settings.electionTimeout = configuration.electionMilliseconds * 1_000_000
-        settings.metrics = feed?.metrics.network
+        settings.metrics = metricsCollector?.metrics.network
         settings.skipsAddressCheck = configuration.peerTLS.skipsClientSANVerification
         settings.ownAddress = dialAddress
         return settings
@@ -423,7 +424,7 @@ final class RunningServer {
         tracer = configuration.traces.map { Tracer($0, loop) { [weak self] in self?.log($0, $1) } }
         let server = HTTPServer(forClients: configuration, loop) { [logger] in logger.warn("\($0)") }
         self.server = server
-        HeaderTrace.begin(on: server)
+        HTTP2HeaderDebugLog.begin(on: server)
         server.observeRejection = { [weak self] address, name, reason in
             self?.log(
                 "rejected connection on client endpoint", [("remote-addr", address), ("server-name", name), ("error", reason)], level: .warn
@@ -453,9 +454,9 @@ final class RunningServer {
         }
         http.gateway.refusesNamedCertificates = configuration.clientTLS.requiresClientCertificate
         let feed = MetricsCollector(configuration, api, streams: Set(api.methods.streams.keys), logger)
-        self.feed = feed
+        self.metricsCollector = feed
         http.metrics = { [unowned feed] in feed.render(showsKeys: $0, $1) }
-        http.checked = { [unowned feed] in feed.checked($0, $1, $2) }
+        http.onCheckResult = { [unowned feed] in feed.checked($0, $1, $2) }
         feed.lostAccesses = { [accessLog] in accessLog?.lostCount ?? 0 }
         feed.omittedRefusals = { [accessLog] in accessLog?.omittedRefusals ?? 0 }
         feed.clientCertificates = { [operators] in operators.counts }
@@ -464,7 +465,7 @@ final class RunningServer {
         backgroundTasks.append(version)
         member.onLeaderChanged = { [unowned version, unowned member] in if member.isEstablishedLeader { version.poll() } }
         if let retention = try? configuration.retention(), retention > 0 {
-            let rule: AutoCompactor.Rule =
+            let rule: AutoCompactor.RetentionRule =
                 configuration.autoCompaction.mode == .periodic ? .periodic(UInt64(retention)) : .revisions(retention)
             backgroundTasks.append(AutoCompactor(member, rule))
         }
@@ -474,7 +475,7 @@ final class RunningServer {
     }
 
     private func bindClients(includingMetrics: Bool) throws(SystemError) {
-        let admission = ClientAdmission(configuration.clientAdmissionFile)
+        let admission = BootstrapClientAllowlist(configuration.clientAdmissionFile)
         for url in configuration.listenClientURLs {
             // If an address is listed with both http and https, bind it once. The first bytes of each connection select the protocol.
             let twin = configuration.listenClientURLs.first { $0 != url && $0.address == url.address }
@@ -482,7 +483,7 @@ final class RunningServer {
             try listen(url, into: \.clientListeners) { [weak self] descriptor in
                 guard let self else { return ProcessControl.close(descriptor) }
                 add(
-                    descriptor, url, admission, takesCleartext: twin != nil,
+                    descriptor, url, admission, acceptsCleartext: twin != nil,
                     grpcOnly: !configuration.listenClientHTTPURLs.isEmpty)
             }
         }
@@ -501,7 +502,8 @@ final class RunningServer {
     }
 
     private func add(
-        _ descriptor: Int32, _ url: MemberURL, _ admission: ClientAdmission, takesCleartext: Bool = false, grpcOnly: Bool = false,
+        _ descriptor: Int32, _ url: MemberURL, _ admission: BootstrapClientAllowlist, acceptsCleartext: Bool = false,
+        grpcOnly: Bool = false,
         httpOnly: Bool = false
     ) {
         guard let server else { return ProcessControl.close(descriptor) }
@@ -510,22 +512,22 @@ final class RunningServer {
         if !admission.isOpen {
             let remote = Socket.peer(descriptor)?.host ?? ""
             // A client without a certificate can only be admitted by its address, not by its name.
-            guard session != nil, !takesCleartext else {
+            guard session != nil, !acceptsCleartext else {
                 guard admission.admits(nil, from: remote) else { return ProcessControl.close(descriptor) }
-                return server.add(descriptor, tls: session, takesCleartext: takesCleartext, grpcOnly: grpcOnly, httpOnly: httpOnly)
+                return server.add(descriptor, tls: session, acceptsCleartext: acceptsCleartext, grpcOnly: grpcOnly, httpOnly: httpOnly)
             }
             judge = { [weak self] peer, decide in
                 let isAdmitted = admission.admits(peer.commonName, from: remote)
                 if !isAdmitted {
                     self?.log(
-                        "rejected connection on client endpoint", [("remote-addr", remote), ("error", ClientAdmission.refusal)],
+                        "rejected connection on client endpoint", [("remote-addr", remote), ("error", BootstrapClientAllowlist.refusal)],
                         level: .warn)
                 }
                 decide(isAdmitted)
             }
         }
         server.add(
-            descriptor, tls: session, takesCleartext: takesCleartext, grpcOnly: grpcOnly, httpOnly: httpOnly, admission: judge)
+            descriptor, tls: session, acceptsCleartext: acceptsCleartext, grpcOnly: grpcOnly, httpOnly: httpOnly, admission: judge)
     }
 
     private func session(_ url: MemberURL) -> TLSSession? { url.usesTLS ? tls?.clients?.makeServerSession() : nil }
@@ -558,7 +560,7 @@ final class RunningServer {
             self[keyPath: list].append(
                 try Listener(
                     address, loop: loop, options: options, paused: list == \.clientListeners,
-                    makeRoom: { [weak self] in HTTPServer.evictConnections(in: self?.servers ?? [], for: $0) },
+                    freeDescriptor: { [weak self] in HTTPServer.evictConnections(in: self?.servers ?? [], for: $0) },
                     report: { [weak self] in self?.log($0, [], level: .warn) }, accepted: accepted))
         }
     }
@@ -618,7 +620,7 @@ final class RunningServer {
             }
         }
         let report = SystemdReporter(member, [tls?.clients, tls?.peers].compactMap { $0 })
-        self.report = report
+        self.systemdReporter = report
         logger.info("notifying init daemon")
         if let error = report.ready() {
             logger.error("failed to notify systemd for readiness", ["error": .error(error)])
@@ -642,7 +644,7 @@ final class RunningServer {
     private func shutDown() {
         guard !isStopping else { return }
         isStopping = true
-        if exitCode == 0 { report?.stopping() }
+        if exitCode == 0 { systemdReporter?.stopping() }
         logger.info("closing etcd server", ["name": .text(configuration.name), "data-dir": .text(configuration.dataDirectory)])
         api?.servingStatus.setServing(false)
         if isServing { log("grpc service status changed", [("service", ""), ("status", "NOT_SERVING")]) }
@@ -665,7 +667,7 @@ final class RunningServer {
 
     private func finish() {
         discovery?.cancel()
-        probe?.stop()
+        bootstrapTransport?.stop()
         member?.stop()
         storeIntegrity.end()
         transport?.stop()

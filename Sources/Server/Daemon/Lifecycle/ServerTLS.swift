@@ -14,7 +14,7 @@ struct ServerTLS {
     struct Failure: Error, CustomStringConvertible {
         var description: String
         /// The failure concerns the certificates for clients, not those for members.
-        var isOfClients = false
+        var concernsClientTLS = false
     }
 
     init(_ configuration: ServerConfiguration, report: @escaping @Sendable (String) -> Void) throws(Failure) {
@@ -22,7 +22,7 @@ struct ServerTLS {
             do {
                 let client = try ServerTLS.files(configuration, configuration.clientTLS, isPeer: false)
                 if let client { clients = try TLSContext(client) { report("client certificates: \($0)") } }
-            } catch { throw Failure(description: "\(error)", isOfClients: true) }
+            } catch { throw Failure(description: "\(error)", concernsClientTLS: true) }
             if let peer = try ServerTLS.files(configuration, configuration.peerTLS, isPeer: true) {
                 peers = try TLSContext(peer) { report("peer certificates: \($0)") }
                 var dialling = TLSConfiguration.client(
@@ -56,7 +56,7 @@ struct ServerTLS {
         if tls.isEmpty {
             guard tls.selfSigned else { return nil }
             let urls = isPeer ? configuration.listenPeerURLs : configuration.listenClientURLs
-            let files = try SelfSignedFiles.ensure(
+            let files = try SelfSignedCertificateFiles.ensure(
                 in: configuration.dataDirectory + "/fixtures/" + (isPeer ? "peer" : "client"), hosts: urls.map(\.host),
                 years: UInt(configuration.selfSignedValidityYears), isPeer: isPeer, now: Int64(Clock.wall() / 1_000_000_000))
             (certificate, key) = (files.certificate, files.key)

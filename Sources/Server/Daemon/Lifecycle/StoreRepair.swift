@@ -29,13 +29,13 @@ final class StoreRepair: NotReadyPeerHandler {
     private static let timeout: UInt64 = 10_000_000_000
     private static let pause: UInt64 = 2_000_000_000
 
-    private let directory: BootDirectory
+    private let directory: LockedDataDirectory
     private let findings: StoreDamageReport
     private let log: (String, [(String, String)]) -> Void
     private let done: (Outcome) -> Void
     private var transport: PeerTransport!
     private var others: [MemberRecord] = []
-    private var logSummary: BootDirectory.LogSummary
+    private var logSummary: LockedDataDirectory.WALSummary
     private var lists: [Bytes] = []
     private var peerIndex = 0
     private var isOver = false
@@ -46,7 +46,7 @@ final class StoreRepair: NotReadyPeerHandler {
 
     /// Returns nil if the store needs no repair. `transport` creates the peer transport for this member's identity.
     init?(
-        _ directory: BootDirectory, transport: (LogIdentity, any PeerTransportOwner) -> PeerTransport,
+        _ directory: LockedDataDirectory, transport: (WALMemberIdentity, any PeerTransportDelegate) -> PeerTransport,
         log: @escaping (String, [(String, String)]) -> Void, done: @escaping (Outcome) -> Void
     ) throws(BootError) {
         guard directory.needsExamination else { return nil }
@@ -195,7 +195,7 @@ final class StoreRepair: NotReadyPeerHandler {
         transport.loop.schedule(after: Self.pause) { [weak self] in self?.attempt() }
     }
 
-    override func receivedSnapshot(_ message: Message, _ database: ReceivedDatabase) {
+    override func receivedSnapshot(_ message: Message, _ database: ReceivedSnapshotDatabase) {
         guard !isOver, let snapshot = message.snapshot, snapshot.metadata.index >= logSummary.index,
             case .store(let directoryPath) = database
         else {

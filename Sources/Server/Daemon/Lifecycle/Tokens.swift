@@ -17,7 +17,7 @@ struct JWTTokens: TokenSigner {
     var canSign: Bool { signer != nil }
 
     init(_ options: [String: String]) throws(Failure) {
-        guard let method = options["sign-method"], let algorithm = TokenAlgorithm(rawValue: method) else {
+        guard let method = options["sign-method"], let algorithm = JWTAlgorithm(rawValue: method) else {
             throw Failure(description: "auth: unknown signing method \"\(options["sign-method"] ?? "")\"")
         }
         do {
@@ -26,7 +26,7 @@ struct JWTTokens: TokenSigner {
             let publicFile = options["pub-key"] ?? "", privateFile = options["priv-key"] ?? ""
             if algorithm.isSymmetric {
                 guard !privateFile.isEmpty else { throw Failure(description: "auth: missing secret key file (priv-key)") }
-                let secret = TokenKey.secret(try FileSystem.read(privateFile))
+                let secret = JWTKey.secret(try FileSystem.read(privateFile))
                 signer = try JWTSigner(algorithm, secret)
                 verifier = try JWTVerifier(algorithm, secret)
                 return
@@ -57,11 +57,11 @@ struct JWTTokens: TokenSigner {
         return try? signer.sign(payload: writer.bytes)
     }
 
-    func verify(_ token: Bytes, unixTime: Int64) -> Identity? {
+    func verify(_ token: Bytes, unixTime: Int64) -> AuthIdentity? {
         guard let payload = verifier.verify(token), let object = try? JSONValue(parsing: payload),
             let user = object["username"]?.string, let revision = object["revision"].flatMap({ UInt64($0.text()) }),
             let expiry = object["exp"].flatMap({ Int64($0.text().prefix { $0 != "." }) }), unixTime < expiry
         else { return nil }
-        return Identity(user: Bytes(user.utf8), authRevision: revision)
+        return AuthIdentity(user: Bytes(user.utf8), authRevision: revision)
     }
 }

@@ -12,9 +12,9 @@ import Replica
 import StateMachine
 import Transport
 
-final class GatewayChunkedResponse: LongRead, CallObserver {
+final class GatewayChunkedResponse: LongRead, CallCancellationObserver {
     /// Sends a chunk of the JSON text. Returns false if the client has disconnected.
-    typealias Send = (_ text: Bytes, _ isLast: Bool) -> Bool
+    typealias ChunkSender = (_ text: Bytes, _ isLast: Bool) -> Bool
 
     /// Chunks are smaller than for gRPC, because JSON costs several times as much as copying.
     static let chunkBytes = 32 << 10
@@ -22,11 +22,11 @@ final class GatewayChunkedResponse: LongRead, CallObserver {
     private static let pollInterval: UInt64 = 5_000_000
 
     private unowned let api: ClientAPI
-    private let call: Call
-    private let count: GatewayCallMetrics
+    private let call: ServerCall
+    private let callMetrics: GatewayCallMetrics
     private let deadline: UInt64
-    private let send: Send
-    private var json: StreamingJSONConverter
+    private let send: ChunkSender
+    private var json: StreamingProtobufToJSON
     /// Nil once the response is complete.
     private var chunks: ChunkReader?
     private var isMeasured: Bool
@@ -35,16 +35,16 @@ final class GatewayChunkedResponse: LongRead, CallObserver {
     private var converted = 0
 
     init(
-        _ api: ClientAPI, _ call: Call, _ descriptor: MessageDescriptor, _ rest: ResponseCursor, _ count: GatewayCallMetrics,
+        _ api: ClientAPI, _ call: ServerCall, _ descriptor: MessageDescriptor, _ rest: ResponseCursor, _ count: GatewayCallMetrics,
         until deadline: UInt64,
-        _ send: @escaping Send
+        _ send: @escaping ChunkSender
     ) {
         self.api = api
         self.call = call
-        self.count = count
+        self.callMetrics = count
         self.deadline = deadline
         self.send = send
-        json = StreamingJSONConverter(descriptor)
+        json = StreamingProtobufToJSON(descriptor)
         isMeasured = !rest.hasInnerLengths
         chunks = ChunkReader(api.longReads, rest, for: self)
     }
@@ -80,7 +80,7 @@ final class GatewayChunkedResponse: LongRead, CallObserver {
         } catch { return fail(error.code) }
         let (chunk, part) = (chunk, converted..<min(chunk.count, converted + GatewayChunkedResponse.chunkBytes))
         converted = part.upperBound
-        count.sent(part.count)
+        callMetrics.sent(part.count)
         let isLast = converted == chunk.count && chunks.isFinished
         let text = json.text(chunk.rawSpan.extracting(part), isLast: isLast)
         if isLast { end(.ok) }
@@ -96,18 +96,18 @@ final class GatewayChunkedResponse: LongRead, CallObserver {
     }
 
     func abort() { _ = fail(.unavailable) }
-    func cancelled(_ call: Call) { end(.cancelled) }
+    func cancelled(_ call: ServerCall) { end(.cancelled) }
 
     private func end(_ code: GRPCCode) {
         guard chunks != nil else { return }
         // Releasing the reader unpins its revision, so that compaction can proceed.
         chunks = nil
-        count.ended(code)
+        callMetrics.ended(code)
         api.longReads.end(self)
     }
 }
 
-extension StreamingJSONConverter {
+extension StreamingProtobufToJSON {
     mutating func text(_ chunk: RawSpan, isLast: Bool) -> Bytes {
         do throws(WireError) { return try convert(chunk, isLast: isLast) } catch { unreachable("a response cannot be decoded: \(error)") }
     }

@@ -9,10 +9,10 @@ import Protobuf
 
 final class GatewayCodec {
     /// JSON texts and messages longer than this are converted on a background thread.
-    static let shortMax = 16 << 10
+    static let inlineBytesMax = 16 << 10
     /// The maximum total size of the texts queued for the background thread; further ones are rejected.
     private static let waitingBytesMax = 64 << 20
-    static let isBusy = GRPCStatus(.resourceExhausted, "too many large requests are waiting to be parsed; try again")
+    static let queueFullError = GRPCStatus(.resourceExhausted, "too many large requests are waiting to be parsed; try again")
 
     private let loop: EventLoop
     private lazy var thread = Worker(name: "json", isLowPriority: true)
@@ -21,7 +21,7 @@ final class GatewayCodec {
     init(_ loop: EventLoop) { self.loop = loop }
 
     /// The protobuf messages parsed from a JSON body, up to the first error.
-    struct Requests: Sendable {
+    struct ParsedRequests: Sendable {
         var messages: [Bytes] = []
         var failure: JSONError?
     }
@@ -30,10 +30,10 @@ final class GatewayCodec {
     /// Unless `all` is set, only the first request is parsed, and an empty text counts as an empty message. `behind` forces the use of the
     /// background queue, to preserve order while an earlier text of the same client is still in it.
     func read(
-        _ text: Bytes, as descriptor: MessageDescriptor, _ rules: JSONGatewayRules, all: Bool, behind: Bool = false,
-        _ done: @escaping (Requests) -> Void
+        _ text: Bytes, as descriptor: MessageDescriptor, _ rules: JSONGatewayParsingRules, all: Bool, behind: Bool = false,
+        _ done: @escaping (ParsedRequests) -> Void
     ) -> Bool {
-        guard behind || text.count > GatewayCodec.shortMax else {
+        guard behind || text.count > GatewayCodec.inlineBytesMax else {
             done(GatewayCodec.requests(text, descriptor, rules, all: all))
             return true
         }
@@ -48,12 +48,14 @@ final class GatewayCodec {
 
     /// Converts a response to JSON. The queue limit does not apply, because the request has already been executed.
     func write(_ message: Bytes, as descriptor: MessageDescriptor, _ done: @escaping (Bytes) -> Void) {
-        guard message.count > GatewayCodec.shortMax else { return done(JSONGateway.json(message, descriptor)) }
+        guard message.count > GatewayCodec.inlineBytesMax else { return done(JSONGateway.json(message, descriptor)) }
         thread.run(loop, { JSONGateway.json(message, descriptor) }, done)
     }
 
-    private static func requests(_ text: Bytes, _ descriptor: MessageDescriptor, _ rules: JSONGatewayRules, all: Bool) -> Requests {
-        var requests = Requests()
+    private static func requests(_ text: Bytes, _ descriptor: MessageDescriptor, _ rules: JSONGatewayParsingRules, all: Bool)
+        -> ParsedRequests
+    {
+        var requests = ParsedRequests()
         do throws(JSONError) {
             var reader = JSONReader(text.rawSpan)
             while let value = try reader.next() {

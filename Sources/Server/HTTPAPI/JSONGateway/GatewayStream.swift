@@ -10,7 +10,7 @@ import Protobuf
 import Replica
 import Transport
 
-protocol GatewaySink: AnyObject {
+protocol GatewayResponseWriter: AnyObject {
     /// Called before the first line with the HTTP status, which is 200 unless the stream failed immediately.
     func start(_ status: Int)
     /// Sends part of a line, without a line break. Returns the number of bytes queued for the client; nil if it has disconnected.
@@ -18,17 +18,17 @@ protocol GatewaySink: AnyObject {
     func end()
 }
 
-extension GatewaySink {
+extension GatewayResponseWriter {
     func line(_ line: Bytes) -> Int? { part(line, isLast: true) }
 }
 
 /// Sends lines as the chunks of one HTTP response.
-final class GatewayHTTPSink: GatewaySink {
+final class GatewayHTTPResponseWriter: GatewayResponseWriter {
     private unowned let server: HTTPServer
-    private let call: Call
+    private let call: ServerCall
     private let common: [(name: String, value: String)]
 
-    init(_ server: HTTPServer, _ call: Call, _ common: [(name: String, value: String)]) {
+    init(_ server: HTTPServer, _ call: ServerCall, _ common: [(name: String, value: String)]) {
         self.server = server
         self.call = call
         self.common = common
@@ -52,7 +52,7 @@ struct GatewayCallMetrics {
     private let serial: UInt64
     private let isStream: Bool
 
-    init(_ api: ClientAPI, _ method: MethodDescriptor, _ call: Call) {
+    init(_ api: ClientAPI, _ method: MethodDescriptor, _ call: ServerCall) {
         server = api.server
         serial = call.serial
         isStream = api.methods.streams[method.path] != nil
@@ -65,26 +65,26 @@ struct GatewayCallMetrics {
     func ended(_ code: GRPCCode) { if let route { server.countLocalEnd(route, serial: serial, code) } }
 }
 
-final class GatewayStream: StreamOutlet, CallObserver {
+final class GatewayStream: StreamOutlet, CallCancellationObserver {
     private let api: ClientAPI
     private let method: MethodDescriptor
-    private let call: Call
-    private let form: GatewayDialect
-    private let sink: any GatewaySink
+    private let call: ServerCall
+    private let gatewayVersion: GatewayVersion
+    private let sink: any GatewayResponseWriter
     private var stream: (any StreamHandler)?
     private var trace: TracedStream?
-    private var count: GatewayCallMetrics?
+    private var callMetrics: GatewayCallMetrics?
     private var hasHead = false
     private var lastQueued = -1
     /// The state of a chunked message: its JSON converter, and the number of bytes still to come.
-    private var partial: (json: StreamingJSONConverter, rest: Int)?
+    private var partial: (json: StreamingProtobufToJSON, rest: Int)?
     private var isOver = false
 
-    init(_ api: ClientAPI, _ method: MethodDescriptor, _ call: Call, _ form: GatewayDialect, sink: any GatewaySink) {
+    init(_ api: ClientAPI, _ method: MethodDescriptor, _ call: ServerCall, _ form: GatewayVersion, sink: any GatewayResponseWriter) {
         self.api = api
         self.method = method
         self.call = call
-        self.form = form
+        self.gatewayVersion = form
         self.sink = sink
     }
 
@@ -93,7 +93,7 @@ final class GatewayStream: StreamOutlet, CallObserver {
         _ body: Bytes, _ reader: GatewayCodec, _ caller: Caller, _ deadline: UInt64, _ failed: @escaping (GRPCStatus) -> Void
     ) {
         api.server.observe(call, self)
-        let isTaken = reader.read(body, as: method.request, form.rules, all: true) { [self] read in
+        let isTaken = reader.read(body, as: method.request, gatewayVersion.rules, all: true) { [self] read in
             if isOver { return }
             var messages = read.messages
             if messages.isEmpty, let failure = read.failure { return failed(GRPCStatus(.unknown, "\(failure)")) }
@@ -102,12 +102,12 @@ final class GatewayStream: StreamOutlet, CallObserver {
             for message in messages { receive(message) }
             halfClosed()
         }
-        if !isTaken { failed(GatewayCodec.isBusy) }
+        if !isTaken { failed(GatewayCodec.queueFullError) }
     }
 
     func open(_ caller: Caller, _ deadline: UInt64) {
         guard let open = api.methods.streams[method.path] else { unreachable("no service for \(method.path)") }
-        count = GatewayCallMetrics(api, method, call)
+        callMetrics = GatewayCallMetrics(api, method, call)
         if let refusal = api.limiter.overLimit(caller, call) { return finish(refusal) }
         let service = open(caller, self)
         // The service may have finished the stream while opening it.
@@ -125,7 +125,7 @@ final class GatewayStream: StreamOutlet, CallObserver {
     /// A message from the client.
     func receive(_ message: Bytes) {
         guard !isOver else { return }
-        count?.received(message.count)
+        callMetrics?.received(message.count)
         stream?.message(message.rawSpan)
     }
 
@@ -138,7 +138,7 @@ final class GatewayStream: StreamOutlet, CallObserver {
         var line = Bytes("{\"result\":".utf8)
         line.append(contentsOf: JSONGateway.json(message, method.response))
         line.append(UInt8(ascii: "}"))
-        count?.sent(message.count)
+        callMetrics?.sent(message.count)
         sendHead(200)
         return sink.line(line)
     }
@@ -149,9 +149,9 @@ final class GatewayStream: StreamOutlet, CallObserver {
         guard !isOver, rest > 0 else { return _ = send(encode) }
         var beginning: Bytes = []
         encode(&beginning)
-        count?.sent(beginning.count + rest)
+        callMetrics?.sent(beginning.count + rest)
         sendHead(200)
-        var json = StreamingJSONConverter(method.response)
+        var json = StreamingProtobufToJSON(method.response)
         _ = sink.part(Bytes("{\"result\":".utf8) + json.text(beginning.rawSpan, isLast: false), isLast: false)
         partial = (json, rest)
     }
@@ -175,12 +175,12 @@ final class GatewayStream: StreamOutlet, CallObserver {
         isOver = true
         trace?.ended(status)
         trace = nil
-        count?.ended(status.code)
+        callMetrics?.ended(status.code)
         sendHead(status.isOK ? 200 : status.code.httpStatus())
         defer { stream = nil }
         // An error line cannot follow a partial line, so abort the response to signal that it is incomplete.
         if partial != nil { return api.server.abort(call) }
-        if !status.isOK { _ = sink.line(form.errorLine(status)) }
+        if !status.isOK { _ = sink.line(gatewayVersion.errorLine(status)) }
         sink.end()
     }
 
@@ -196,13 +196,13 @@ final class GatewayStream: StreamOutlet, CallObserver {
 
     var connection: Int32 { call.connection }
     var queuedBytes: Int { api.server.queuedBytes(call) }
-    func cancelled(_ call: Call) { abandon() }
+    func cancelled(_ call: ServerCall) { abandon() }
 
     /// Cancels the stream because the client is gone.
     func abandon() {
         guard !isOver else { return }
         isOver = true
-        count?.ended(.cancelled)
+        callMetrics?.ended(.cancelled)
         stream?.cancelled()
         stream = nil
         trace = nil

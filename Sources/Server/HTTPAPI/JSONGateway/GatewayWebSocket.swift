@@ -17,10 +17,10 @@ import Protobuf
 import Replica
 import Transport
 
-final class GatewayWebSocket: HTTPBodyReceiver, GatewaySink {
+final class GatewayWebSocket: HTTPBodyReceiver, GatewayResponseWriter {
     private let gateway: JSONGateway
     private let api: ClientAPI
-    private let call: Call
+    private let call: ServerCall
     private let caller: Caller
     private let deadline: UInt64
     private let method: MethodDescriptor
@@ -35,7 +35,7 @@ final class GatewayWebSocket: HTTPBodyReceiver, GatewaySink {
     private var beingRead = 0
 
     private init(
-        _ gateway: JSONGateway, _ api: ClientAPI, _ call: Call, _ caller: Caller, _ deadline: UInt64, _ method: MethodDescriptor,
+        _ gateway: JSONGateway, _ api: ClientAPI, _ call: ServerCall, _ caller: Caller, _ deadline: UInt64, _ method: MethodDescriptor,
         isStream: Bool
     ) {
         self.gateway = gateway
@@ -56,9 +56,9 @@ final class GatewayWebSocket: HTTPBodyReceiver, GatewaySink {
     }
 
     /// Why the handshake must be refused; nil when it is fine.
-    static func refusal(_ request: HTTPRequest) -> PlainResponse? {
-        func refused(_ status: Int, _ text: String) -> PlainResponse {
-            var response = PlainResponse.text(status, text)
+    static func refusal(_ request: HTTPRequest) -> PlainHTTPResponse? {
+        func refused(_ status: Int, _ text: String) -> PlainHTTPResponse {
+            var response = PlainHTTPResponse.text(status, text)
             response.headers.append(("Sec-WebSocket-Version", WebSocket.version))
             return response
         }
@@ -104,7 +104,7 @@ final class GatewayWebSocket: HTTPBodyReceiver, GatewaySink {
 
     /// Completes the handshake and takes over the connection. `refusal` must have returned nil for `request`.
     static func open(
-        _ gateway: JSONGateway, _ api: ClientAPI, _ request: HTTPRequest, _ call: Call, _ caller: Caller, _ deadline: UInt64,
+        _ gateway: JSONGateway, _ api: ClientAPI, _ request: HTTPRequest, _ call: ServerCall, _ caller: Caller, _ deadline: UInt64,
         _ method: MethodDescriptor, isStream: Bool
     ) {
         let socket = GatewayWebSocket(gateway, api, call, caller, deadline, method, isStream: isStream)
@@ -112,7 +112,7 @@ final class GatewayWebSocket: HTTPBodyReceiver, GatewaySink {
     }
 
     /// Upgrades a request for an unknown path, sends "Not Found" over the WebSocket and closes it, as etcd does.
-    static func openNotFound(_ api: ClientAPI, _ request: HTTPRequest, _ call: Call) {
+    static func openNotFound(_ api: ClientAPI, _ request: HTTPRequest, _ call: ServerCall) {
         let nobody = DiscardingReceiver()
         api.server.upgrade(call, headers: upgrade(request), nobody)
         var bytes: Bytes = []
@@ -167,25 +167,25 @@ final class GatewayWebSocket: HTTPBodyReceiver, GatewaySink {
             return
         }
         beingRead += 1
-        let isTaken = gateway.reader.read(message, as: method.request, gateway.form.rules, all: true, behind: beingRead > 1) {
+        let isTaken = gateway.codec.read(message, as: method.request, gateway.gatewayVersion.rules, all: true, behind: beingRead > 1) {
             [weak self] read in
             guard let self else { return }
             beingRead -= 1
             for message in read.messages where !isOver { dispatch(message) }
             if let failure = read.failure, !isOver { refuse(failure) }
         }
-        if !isTaken { close(1013, GatewayCodec.isBusy.message) }
+        if !isTaken { close(1013, GatewayCodec.queueFullError.message) }
     }
 
     private func refuse(_ failure: JSONError) {
         if let stream { return stream.finish(GRPCStatus(.invalidArgument, "\(failure)")) }
-        _ = line(gateway.form.error(GRPCStatus(.unknown, "\(failure)")).body)
+        _ = line(gateway.gatewayVersion.error(GRPCStatus(.unknown, "\(failure)")).body)
         close(1000, "")
     }
 
     private func dispatch(_ message: Bytes) {
         if stream == nil {
-            let stream = GatewayStream(api, method, call, gateway.form, sink: self)
+            let stream = GatewayStream(api, method, call, gateway.gatewayVersion, sink: self)
             self.stream = stream
             stream.open(caller, deadline)
         }

@@ -15,7 +15,7 @@ package final class JSONGateway {
     private unowned let api: ClientAPI
     private unowned let server: HTTPServer
     private let methods: [String: MethodDescriptor]
-    let reader: GatewayCodec
+    let codec: GatewayCodec
     /// Whether to reject client certificates with a common name while authentication is enabled, because the gateway would ignore that
     /// name. Set when client certificates are required.
     package var refusesNamedCertificates = false
@@ -23,20 +23,20 @@ package final class JSONGateway {
     package init(_ api: ClientAPI) {
         self.api = api
         server = api.server
-        reader = GatewayCodec(api.member.loop)
+        codec = GatewayCodec(api.member.loop)
         methods = Dictionary(uniqueKeysWithValues: RPC.all.map { ($0.path, $0) })
     }
 
     /// Computed each time, because the compatibility version may change while the member runs.
-    var form: GatewayDialect { GatewayDialect(api.member.compatibilityVersion) }
+    var gatewayVersion: GatewayVersion { GatewayVersion(api.member.compatibilityVersion) }
 
     static func isGatewayPath(_ path: String) -> Bool { path.hasPrefix("/v3/") || path.hasPrefix("/v3beta/") }
 
     /// The error for rejecting a request from its headers alone, or nil. With authentication on, a long body, or one of unknown length, is
     /// not read unless the caller has valid credentials. For short bodies, the service returns the same error.
-    func refusalUnread(_ request: HTTPRequest) -> GRPCStatus? {
+    func rejectionBeforeBody(_ request: HTTPRequest) -> GRPCStatus? {
         let length = request.header("content-length").flatMap { Int($0) }
-        guard length ?? (request.method == "POST" ? .max : 0) > GatewayCodec.shortMax, JSONGateway.isGatewayPath(request.path),
+        guard length ?? (request.method == "POST" ? .max : 0) > GatewayCodec.inlineBytesMax, JSONGateway.isGatewayPath(request.path),
             GatewayRoute.find(path: request.path)?.method != "/etcdserverpb.Auth/Authenticate"
         else { return nil }
         do throws(GRPCStatus) { try api.state.auth.checkUser(try api.state.identify(Caller(request))) } catch { return error }
@@ -44,7 +44,7 @@ package final class JSONGateway {
     }
 
     /// Serves a request below `/v3/`.
-    func serve(_ request: HTTPRequest, _ call: Call, _ peer: PeerIdentity, _ common: [(name: String, value: String)]) {
+    func serve(_ request: HTTPRequest, _ call: ServerCall, _ peer: PeerIdentity, _ common: [(name: String, value: String)]) {
         let isSocket = GatewayWebSocket.isUpgradeRequest(request)
         if isSocket {
             if let refusal = GatewayWebSocket.refusal(request) { return respond(call, refusal, common) }
@@ -53,10 +53,10 @@ package final class JSONGateway {
         }
         guard let route = GatewayRoute.find(path: request.path), let method = methods[route.method] else {
             if isSocket { return GatewayWebSocket.openNotFound(api, request, call) }
-            return respond(call, form.notFound, common)
+            return respond(call, gatewayVersion.notFound, common)
         }
         guard isSocket || request.method == "POST" else {
-            return respond(call, form.methodNotAllowed, common)
+            return respond(call, gatewayVersion.methodNotAllowed, common)
         }
         if refusesNamedCertificates, let name = peer.commonName, !name.isEmpty, api.state.auth.isEnabled {
             return respond(
@@ -86,10 +86,10 @@ package final class JSONGateway {
                 server.respond(call, status: status, headers: common + headers, body: body)
             }
         case .stream:
-            let sink = GatewayHTTPSink(server, call, common)
-            let stream = GatewayStream(api, method, call, form, sink: sink)
-            stream.start(request.body, reader, caller, deadline) { [unowned self] failure in
-                let (headers, body) = form.error(failure)
+            let sink = GatewayHTTPResponseWriter(server, call, common)
+            let stream = GatewayStream(api, method, call, gatewayVersion, sink: sink)
+            stream.start(request.body, codec, caller, deadline) { [unowned self] failure in
+                let (headers, body) = gatewayVersion.error(failure)
                 server.respond(call, status: 500, headers: common + headers, body: body)
             }
         }
@@ -98,12 +98,12 @@ package final class JSONGateway {
     /// Calls a unary method. `response` receives the status, headers and body once, or never if the client has disconnected. A large
     /// response goes to `large` instead.
     func unary(
-        _ body: Bytes, _ method: MethodDescriptor, _ caller: Caller, _ call: Call, _ deadline: UInt64,
-        large: @escaping GatewayChunkedResponse.Send,
+        _ body: Bytes, _ method: MethodDescriptor, _ caller: Caller, _ call: ServerCall, _ deadline: UInt64,
+        large: @escaping GatewayChunkedResponse.ChunkSender,
         _ response: @escaping (Int, [(name: String, value: String)], Bytes) -> Void
     ) {
         func fail(_ status: GRPCStatus) { self.fail(status, response) }
-        let isTaken = reader.read(body, as: method.request, form.rules, all: false) { [weak self] read in
+        let isTaken = codec.read(body, as: method.request, gatewayVersion.rules, all: false) { [weak self] read in
             if let failure = read.failure { return fail(GRPCStatus(.invalidArgument, "\(failure)")) }
             guard let self, let message = read.messages.first, server.isOpen(call) else { return }
             guard message.count <= server.limits.messageBytesMax else {
@@ -111,12 +111,12 @@ package final class JSONGateway {
             }
             invoke(message, method, caller, call, deadline, large, response)
         }
-        if !isTaken { fail(GatewayCodec.isBusy) }
+        if !isTaken { fail(GatewayCodec.queueFullError) }
     }
 
     private func invoke(
-        _ message: Bytes, _ method: MethodDescriptor, _ caller: Caller, _ call: Call, _ deadline: UInt64,
-        _ large: @escaping GatewayChunkedResponse.Send,
+        _ message: Bytes, _ method: MethodDescriptor, _ caller: Caller, _ call: ServerCall, _ deadline: UInt64,
+        _ large: @escaping GatewayChunkedResponse.ChunkSender,
         _ response: @escaping (Int, [(name: String, value: String)], Bytes) -> Void
     ) {
         func fail(_ status: GRPCStatus) { self.fail(status, response) }
@@ -149,7 +149,7 @@ package final class JSONGateway {
             case .success(let message):
                 count.sent(message.count)
                 count.ended(.ok)
-                reader.write(message, as: method.response) { response(200, JSONGateway.goodHeaders, $0) }
+                codec.write(message, as: method.response) { response(200, JSONGateway.successHeaders, $0) }
             }
         }
         let taker = ChunkedReply(takeResponse) { [weak self] beginning, rest in
@@ -163,10 +163,10 @@ package final class JSONGateway {
     }
 
     /// Returns a function that sends text as the chunks of an HTTP response.
-    private func chunks(_ call: Call, _ common: [(name: String, value: String)]) -> GatewayChunkedResponse.Send {
+    private func chunks(_ call: ServerCall, _ common: [(name: String, value: String)]) -> GatewayChunkedResponse.ChunkSender {
         var hasHead = false
         return { [unowned server] text, isLast in
-            if !hasHead { server.startChunks(call, status: 200, headers: common + JSONGateway.goodHeaders) }
+            if !hasHead { server.startChunks(call, status: 200, headers: common + JSONGateway.successHeaders) }
             hasHead = true
             guard server.sendChunk(call, text) != nil else { return false }
             if isLast { server.endChunks(call) }
@@ -174,7 +174,7 @@ package final class JSONGateway {
         }
     }
 
-    private static let goodHeaders = [
+    private static let successHeaders = [
         (name: "Content-Type", value: "application/json"), (name: "Grpc-Metadata-Content-Type", value: "application/grpc"),
     ]
 
@@ -191,16 +191,16 @@ package final class JSONGateway {
         return writer.bytes
     }
 
-    func fail(_ call: Call, _ status: GRPCStatus, _ common: [(name: String, value: String)]) {
+    func fail(_ call: ServerCall, _ status: GRPCStatus, _ common: [(name: String, value: String)]) {
         fail(status) { server.respond(call, status: $0, headers: common + $1, body: $2) }
     }
 
     private func fail(_ status: GRPCStatus, _ response: (Int, [(name: String, value: String)], Bytes) -> Void) {
-        let (headers, body) = form.error(status)
+        let (headers, body) = gatewayVersion.error(status)
         response(status.code.httpStatus(), headers, body)
     }
 
-    private func respond(_ call: Call, _ response: PlainResponse, _ common: [(name: String, value: String)]) {
+    private func respond(_ call: ServerCall, _ response: PlainHTTPResponse, _ common: [(name: String, value: String)]) {
         server.respond(
             call, status: response.status, headers: common + response.headers, body: Bytes(response.body.utf8))
     }

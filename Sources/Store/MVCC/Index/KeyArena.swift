@@ -30,8 +30,8 @@ import Primitives
     private var chunkCount = 0
     private var ownedChunks: [(first: Int, count: Int)] = []
     /// The bump allocator for small blocks: the reference of the next free 8-byte unit in the current chunk, and of that chunk's end.
-    private var cut: Int = 0
-    private var cutEnd: Int = 0
+    private var bumpOffset: Int = 0
+    private var bumpEnd: Int = 0
     /// The head of the free list for each size class. The first four bytes of a free block refer to the next one.
     private var freed: [Ref]
     /// Reusable chunk ranges of freed large blocks: their first chunk numbers, keyed by their length in chunks.
@@ -47,12 +47,12 @@ import Primitives
     }
 
     /// Loads what `save` has written; nil if it cannot be read.
-    init?(_ file: any SavedIndexReader) {
+    init?(_ file: any SavedKeyIndexReader) {
         unsafe chunks = .allocate(capacity: KeyArena.chunksMax)
         freed = []
         guard let numbers = file.numbers(5), let freed = file.numbers(KeyArena.classes), let owned = file.numbers(3 * Int(numbers[4]))
         else { return nil }
-        (chunkCount, cut, cutEnd) = (Int(numbers[0]), Int(numbers[1]), Int(numbers[2]))
+        (chunkCount, bumpOffset, bumpEnd) = (Int(numbers[0]), Int(numbers[1]), Int(numbers[2]))
         usedBytes = Int(numbers[3])
         self.freed = freed.map { Ref($0) }
         for i in stride(from: 0, to: owned.count, by: 3) {
@@ -69,9 +69,9 @@ import Primitives
     }
 
     /// Writes the arena's memory verbatim to a saved index.
-    func save(to file: any SavedIndexWriter) {
+    func save(to file: any SavedKeyIndexWriter) {
         let owned = ownedChunks.map { (first: $0.first, count: $0.count, bytes: savedBytes($0.first, $0.count)) }
-        file.write([chunkCount, cut, cutEnd, usedBytes, owned.count].map { UInt64($0) })
+        file.write([chunkCount, bumpOffset, bumpEnd, usedBytes, owned.count].map { UInt64($0) })
         file.write(freed.map { UInt64($0) })
         file.write(owned.flatMap { [UInt64($0.first), UInt64($0.count), UInt64($0.bytes)] })
         for part in owned where part.bytes > 0 {
@@ -83,7 +83,7 @@ import Primitives
     private func savedBytes(_ first: Int, _ count: Int) -> Int {
         if unsafe chunks[first] == nil { return 0 }
         let start = first << Int(KeyArena.chunkShift)
-        return cutEnd == start + KeyArena.chunkUnits ? (cut - start) * 8 : count * KeyArena.chunkBytes
+        return bumpEnd == start + KeyArena.chunkUnits ? (bumpOffset - start) * 8 : count * KeyArena.chunkBytes
     }
 
     deinit {
@@ -106,15 +106,15 @@ import Primitives
             freed[size.index] = load32(head, 0)
             return head
         }
-        if cut + size.units > cutEnd {
+        if bumpOffset + size.units > bumpEnd {
             // Start a new chunk. The unused end of the old one is wasted, usually a few hundred bytes per MiB.
             let chunk = addChunks(1)
-            cut = chunk << Int(KeyArena.chunkShift)
-            cutEnd = cut + KeyArena.chunkUnits
-            if chunk == 0 { cut += 1 }
+            bumpOffset = chunk << Int(KeyArena.chunkShift)
+            bumpEnd = bumpOffset + KeyArena.chunkUnits
+            if chunk == 0 { bumpOffset += 1 }
         }
-        let ref = Ref(cut)
-        cut += size.units
+        let ref = Ref(bumpOffset)
+        bumpOffset += size.units
         return ref
     }
 

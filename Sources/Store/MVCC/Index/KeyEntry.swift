@@ -29,7 +29,7 @@ struct KeyVersion: Equatable {
 }
 
 /// Reads and writes the key index's per-key entries, which are blocks in the arena. `KeyIndex` keeps them in key order.
-struct KeyEntries {
+struct KeyEntryAccessor {
     typealias Ref = KeyArena.Ref
 
     let arena: KeyArena
@@ -47,20 +47,20 @@ struct KeyEntries {
     // MARK: Reading
 
     @inline(__always)
-    func keyCount(_ ref: Ref) -> Int { Int(arena.load32(ref, 0) & KeyEntries.lengthMask) }
+    func keyCount(_ ref: Ref) -> Int { Int(arena.load32(ref, 0) & KeyEntryAccessor.lengthMask) }
 
     /// The offset of the key within the entry's block, after the header.
     @inline(__always)
     func keyOffset(_ ref: Ref) -> Int {
-        arena.load32(ref, 0) & KeyEntries.fullFlag != 0 ? KeyEntries.fullHeader : KeyEntries.singleHeader
+        arena.load32(ref, 0) & KeyEntryAccessor.fullFlag != 0 ? KeyEntryAccessor.fullHeader : KeyEntryAccessor.singleHeader
     }
 
     /// Negative, zero or positive when the entry's key sorts before, equal to or after `key`.
     @inline(__always)
     func compareKey(_ ref: Ref, _ key: RawSpan) -> Int {
         let word = arena.load32(ref, 0)
-        let header = word & KeyEntries.fullFlag != 0 ? KeyEntries.fullHeader : KeyEntries.singleHeader
-        return arena.compare(ref, header, Int(word & KeyEntries.lengthMask), with: key)
+        let header = word & KeyEntryAccessor.fullFlag != 0 ? KeyEntryAccessor.fullHeader : KeyEntryAccessor.singleHeader
+        return arena.compare(ref, header, Int(word & KeyEntryAccessor.lengthMask), with: key)
     }
 
     /// The number of leading bytes that the entry's key and `key` have in common.
@@ -75,18 +75,18 @@ struct KeyEntries {
     }
 
     @inline(__always)
-    func isTombstone(_ ref: Ref) -> Bool { arena.load32(ref, 0) & KeyEntries.tombstoneFlag != 0 }
+    func isTombstone(_ ref: Ref) -> Bool { arena.load32(ref, 0) & KeyEntryAccessor.tombstoneFlag != 0 }
 
     /// The key's newest version, which may be a tombstone.
     @inline(__always)
     func latest(_ ref: Ref) -> KeyVersion {
         let word = arena.load32(ref, 0)
         let mod = Int64(bitPattern: arena.load64(ref, 8))
-        let isTombstone = word & KeyEntries.tombstoneFlag != 0
-        let (sub, storedBytes) = KeyEntries.parts(arena.load32(ref, 4), isSized: word & KeyEntries.sizedFlag != 0)
+        let isTombstone = word & KeyEntryAccessor.tombstoneFlag != 0
+        let (sub, storedBytes) = KeyEntryAccessor.parts(arena.load32(ref, 4), isSized: word & KeyEntryAccessor.sizedFlag != 0)
         let revision = Revision(main: mod, sub: sub)
         if isTombstone { return KeyVersion(revision: revision, isTombstone: true) }
-        if word & KeyEntries.fullFlag == 0 {
+        if word & KeyEntryAccessor.fullFlag == 0 {
             return KeyVersion(
                 revision: revision, isTombstone: false, storedBytes: storedBytes, createRevision: mod, version: 1)
         }
@@ -131,7 +131,7 @@ struct KeyEntries {
     }
 
     func historyCount(_ ref: Ref) -> Int {
-        arena.load32(ref, 0) & KeyEntries.fullFlag == 0 ? 0 : Int(arena.load32(ref, 36))
+        arena.load32(ref, 0) & KeyEntryAccessor.fullFlag == 0 ? 0 : Int(arena.load32(ref, 36))
     }
 
     /// Item `i` of the key's history of superseded versions, where 0 is the oldest.
@@ -139,23 +139,23 @@ struct KeyEntries {
         let block = arena.load32(ref, 32)
         let offset = 8 + 12 * (Int(arena.load32(block, 4)) + i)
         let main = arena.load64(block, offset)
-        let (sub, storedBytes) = KeyEntries.parts(
-            arena.load32(block, offset + 8), isSized: main & KeyEntries.sizedBit != 0)
+        let (sub, storedBytes) = KeyEntryAccessor.parts(
+            arena.load32(block, offset + 8), isSized: main & KeyEntryAccessor.sizedBit != 0)
         return KeyVersion(
-            revision: Revision(main: Int64(bitPattern: main & ~(KeyEntries.tombstoneBit | KeyEntries.sizedBit)), sub: sub),
-            isTombstone: main & KeyEntries.tombstoneBit != 0, storedBytes: storedBytes)
+            revision: Revision(main: Int64(bitPattern: main & ~(KeyEntryAccessor.tombstoneBit | KeyEntryAccessor.sizedBit)), sub: sub),
+            isTombstone: main & KeyEntryAccessor.tombstoneBit != 0, storedBytes: storedBytes)
     }
 
     // MARK: Writing
 
     /// Creates an entry with `version` as its only revision.
     func make(_ key: RawSpan, _ version: KeyVersion) -> Ref {
-        invariant(key.byteCount <= Int(KeyEntries.lengthMask), "a key of \(key.byteCount) bytes")
+        invariant(key.byteCount <= Int(KeyEntryAccessor.lengthMask), "a key of \(key.byteCount) bytes")
         // A tombstone always gets the full layout: the compaction queue refers to its entry, which must therefore never move.
         let isSingle = !version.isTombstone && version.version == 1 && version.createRevision == version.revision.main
-        let header = isSingle ? KeyEntries.singleHeader : KeyEntries.fullHeader
+        let header = isSingle ? KeyEntryAccessor.singleHeader : KeyEntryAccessor.fullHeader
         let ref = arena.allocate(header + key.byteCount)
-        arena.store32(ref, 0, UInt32(key.byteCount) | (isSingle ? 0 : KeyEntries.fullFlag))
+        arena.store32(ref, 0, UInt32(key.byteCount) | (isSingle ? 0 : KeyEntryAccessor.fullFlag))
         if !isSingle { arena.store64(ref, 32, 0) }
         setLatest(ref, version)
         arena.write(ref, header, key)
@@ -177,7 +177,7 @@ struct KeyEntries {
     func setStoredBytes(_ ref: Ref, _ count: Int) {
         let sub = arena.load32(ref, 4)
         guard sub <= 0xffff, count <= 0xffff else { return }
-        arena.store32(ref, 0, arena.load32(ref, 0) | KeyEntries.sizedFlag)
+        arena.store32(ref, 0, arena.load32(ref, 0) | KeyEntryAccessor.sizedFlag)
         arena.store32(ref, 4, sub | UInt32(truncatingIfNeeded: count) << 16)
     }
 
@@ -201,22 +201,22 @@ struct KeyEntries {
 
     func free(_ ref: Ref) {
         let word = arena.load32(ref, 0)
-        let isFull = word & KeyEntries.fullFlag != 0
+        let isFull = word & KeyEntryAccessor.fullFlag != 0
         if isFull {
             let block = arena.load32(ref, 32)
             if block != 0 { arena.free(block, 8 + 12 * Int(arena.load32(block, 0))) }
         }
         arena.free(
-            ref, (isFull ? KeyEntries.fullHeader : KeyEntries.singleHeader) + Int(word & KeyEntries.lengthMask))
+            ref, (isFull ? KeyEntryAccessor.fullHeader : KeyEntryAccessor.singleHeader) + Int(word & KeyEntryAccessor.lengthMask))
     }
 
     private func setLatest(_ ref: Ref, _ version: KeyVersion) {
         let word = arena.load32(ref, 0)
-        let bare = word & ~(KeyEntries.tombstoneFlag | KeyEntries.sizedFlag)
-        arena.store32(ref, 0, version.isTombstone ? bare | KeyEntries.tombstoneFlag : bare)
+        let bare = word & ~(KeyEntryAccessor.tombstoneFlag | KeyEntryAccessor.sizedFlag)
+        arena.store32(ref, 0, version.isTombstone ? bare | KeyEntryAccessor.tombstoneFlag : bare)
         arena.store32(ref, 4, UInt32(version.revision.sub))
         arena.store64(ref, 8, UInt64(bitPattern: version.revision.main))
-        if word & KeyEntries.fullFlag != 0 {
+        if word & KeyEntryAccessor.fullFlag != 0 {
             arena.store64(ref, 16, UInt64(bitPattern: version.createRevision))
             arena.store64(ref, 24, UInt64(bitPattern: version.version))
         }
@@ -224,13 +224,13 @@ struct KeyEntries {
 
     private func makeFull(_ ref: Ref) -> Ref {
         let word = arena.load32(ref, 0)
-        if word & KeyEntries.fullFlag != 0 { return ref }
-        let count = Int(word & KeyEntries.lengthMask)
-        let full = arena.allocate(KeyEntries.fullHeader + count)
-        arena.store32(full, 0, word | KeyEntries.fullFlag)
+        if word & KeyEntryAccessor.fullFlag != 0 { return ref }
+        let count = Int(word & KeyEntryAccessor.lengthMask)
+        let full = arena.allocate(KeyEntryAccessor.fullHeader + count)
+        arena.store32(full, 0, word | KeyEntryAccessor.fullFlag)
         arena.store64(full, 32, 0)
-        arena.copy(ref, KeyEntries.singleHeader, to: full, KeyEntries.fullHeader, count)
-        arena.free(ref, KeyEntries.singleHeader + count)
+        arena.copy(ref, KeyEntryAccessor.singleHeader, to: full, KeyEntryAccessor.fullHeader, count)
+        arena.free(ref, KeyEntryAccessor.singleHeader + count)
         return full
     }
 
@@ -251,8 +251,8 @@ struct KeyEntries {
         let offset = 8 + 12 * (Int(arena.load32(block, 4)) + count)
         arena.store64(
             block, offset,
-            UInt64(bitPattern: version.revision.main) | (version.isTombstone ? KeyEntries.tombstoneBit : 0)
-                | (version.storedBytes > 0 ? KeyEntries.sizedBit : 0))
+            UInt64(bitPattern: version.revision.main) | (version.isTombstone ? KeyEntryAccessor.tombstoneBit : 0)
+                | (version.storedBytes > 0 ? KeyEntryAccessor.sizedBit : 0))
         arena.store32(block, offset + 8, UInt32(version.revision.sub) | UInt32(version.storedBytes) << 16)
         arena.store32(ref, 36, UInt32(count + 1))
     }

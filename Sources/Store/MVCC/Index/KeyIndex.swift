@@ -2,7 +2,7 @@
 //
 // A B+tree of up to 64 entries a node over the blocks of KeyArena:
 //
-//     leaf   a node (KeyNodes) whose middle 16 bytes are: next 4, previous 4, alive 8 (one bit an entry)
+//     leaf   a node (BTreeNodeAccessor) whose middle 16 bytes are: next 4, previous 4, alive 8 (one bit an entry)
 //     inner  a node of the smallest entry below each child; then child references 64 x 4 and the number of alive keys
 //            below each 64 x 4
 //
@@ -24,8 +24,8 @@ final class KeyIndex {
     }
 
     let arena: KeyArena
-    let entries: KeyEntries
-    private let nodes: KeyNodes
+    let entries: KeyEntryAccessor
+    private let nodes: BTreeNodeAccessor
 
     /// The number of keys in the index, including deleted keys that have not been compacted yet.
     private(set) var count = 0
@@ -44,11 +44,11 @@ final class KeyIndex {
     /// Never read. It keeps the compiler from optimizing away the loads in `prefetch`.
     var prefetchSink: UInt64 = 0
 
-    private static let fanout = KeyNodes.fanout
-    private static let leafBytes = KeyNodes.bytes
-    private static let childrenOffset = KeyNodes.bytes
-    private static let aliveOffset = KeyNodes.bytes + 4 * fanout
-    private static let innerBytes = KeyNodes.bytes + 8 * fanout
+    private static let fanout = BTreeNodeAccessor.fanout
+    private static let leafBytes = BTreeNodeAccessor.bytes
+    private static let childrenOffset = BTreeNodeAccessor.bytes
+    private static let aliveOffset = BTreeNodeAccessor.bytes + 4 * fanout
+    private static let innerBytes = BTreeNodeAccessor.bytes + 8 * fanout
     private static let nextOffset = 8
     private static let previousOffset = 12
     private static let fewEntries = 16
@@ -56,8 +56,8 @@ final class KeyIndex {
 
     init() {
         arena = KeyArena()
-        entries = KeyEntries(arena: arena)
-        nodes = KeyNodes(arena: arena, entries: entries)
+        entries = KeyEntryAccessor(arena: arena)
+        nodes = BTreeNodeAccessor(arena: arena, entries: entries)
         root = 0
         firstLeaf = 0
         root = makeLeaf()
@@ -65,16 +65,16 @@ final class KeyIndex {
     }
 
     /// Loads what `save` has written; nil if it cannot be read.
-    init?(_ file: any SavedIndexReader) {
+    init?(_ file: any SavedKeyIndexReader) {
         guard let numbers = file.numbers(5), let arena = KeyArena(file) else { return nil }
         self.arena = arena
-        entries = KeyEntries(arena: arena)
-        nodes = KeyNodes(arena: arena, entries: entries)
+        entries = KeyEntryAccessor(arena: arena)
+        nodes = BTreeNodeAccessor(arena: arena, entries: entries)
         (root, firstLeaf) = (Ref(numbers[0]), Ref(numbers[1]))
         (height, count, aliveCount) = (Int(numbers[2]), Int(numbers[3]), Int(numbers[4]))
     }
 
-    func save(to file: any SavedIndexWriter) {
+    func save(to file: any SavedKeyIndexWriter) {
         file.write([UInt64(root), UInt64(firstLeaf)] + [height, count, aliveCount].map { UInt64($0) })
         arena.save(to: file)
     }
@@ -119,7 +119,7 @@ final class KeyIndex {
         /// The leaf for which `deleteLast` last searched the tree. Further deletions in that leaf reuse the path.
         fileprivate var descended: Ref = 0
         /// The leaf whose entries `prefetch` has loaded.
-        fileprivate var warmed: Ref = 0
+        fileprivate var prefetchedLeaf: Ref = 0
     }
 
     /// Iterates over all keys from `from` on, and below `to` unless `isOpen` is true.
@@ -171,8 +171,8 @@ final class KeyIndex {
     /// memory. A tight loop overlaps about a dozen cache misses, whereas the scan would stall on each one in sequence.
     @inline(__always)
     func prefetch(_ scan: inout Scan) {
-        guard scan.warmed != scan.position.leaf else { return }
-        scan.warmed = scan.position.leaf
+        guard scan.prefetchedLeaf != scan.position.leaf else { return }
+        scan.prefetchedLeaf = scan.position.leaf
         prefetch(scan.position)
     }
 
@@ -240,7 +240,7 @@ final class KeyIndex {
     // MARK: Changing
 
     /// The result of writing a revision.
-    struct Change {
+    struct WriteResult {
         var entry: Ref
         /// The newest revision before this one, if the key was in the index.
         var before: KeyVersion?
@@ -248,14 +248,14 @@ final class KeyIndex {
     }
 
     /// Records a put.
-    func put(_ key: RawSpan, _ revision: Revision) -> Change {
+    func put(_ key: RawSpan, _ revision: Revision) -> WriteResult {
         let (leaf, slot, found) = descend(key)
         if !found {
             let version = KeyVersion(
                 revision: revision, isTombstone: false, createRevision: revision.main, version: 1)
             let ref = entries.make(key, version)
             insert(ref, isAlive: true, leaf: leaf, slot: slot)
-            return Change(entry: ref, before: nil, after: version)
+            return WriteResult(entry: ref, before: nil, after: version)
         }
         let ref = entry(leaf, slot)
         let before = entries.latest(ref)
@@ -269,7 +269,7 @@ final class KeyIndex {
     }
 
     /// Records the deletion of an existing key.
-    func delete(_ key: RawSpan, _ revision: Revision) -> Change {
+    func delete(_ key: RawSpan, _ revision: Revision) -> WriteResult {
         let (leaf, slot, found) = descend(key)
         invariant(found, "a key that is deleted is in the index")
         let ref = entry(leaf, slot)
@@ -280,7 +280,7 @@ final class KeyIndex {
 
     /// Records the deletion of the key that `nextAlive` has just returned, without invalidating the scan. It searches the tree only once
     /// per leaf. Nothing else may change the index until the scan is over.
-    func deleteLast(of scan: inout Scan, _ revision: Revision) -> Change {
+    func deleteLast(of scan: inout Scan, _ revision: Revision) -> WriteResult {
         let (leaf, slot) = (scan.position.leaf, scan.position.slot - 1)
         let ref = entry(leaf, slot)
         if scan.descended != leaf {
@@ -294,12 +294,12 @@ final class KeyIndex {
     }
 
     /// Records a revision loaded from the store. A key's revisions must arrive in ascending order. Fastest when the keys ascend too.
-    func restore(_ key: RawSpan, _ version: KeyVersion) -> Change {
+    func restore(_ key: RawSpan, _ version: KeyVersion) -> WriteResult {
         let (leaf, slot, found) = descendFromLast(key)
         if !found {
             let ref = entries.make(key, version)
             insert(ref, isAlive: !version.isTombstone, leaf: leaf, slot: slot)
-            return Change(entry: ref, before: nil, after: version)
+            return WriteResult(entry: ref, before: nil, after: version)
         }
         let ref = entry(leaf, slot)
         return advance(ref, entries.latest(ref), version, leaf: leaf, slot: slot)
@@ -316,7 +316,7 @@ final class KeyIndex {
         count -= 1
     }
 
-    private func advance(_ ref: Ref, _ before: KeyVersion, _ version: KeyVersion, leaf: Ref, slot: Int) -> Change {
+    private func advance(_ ref: Ref, _ before: KeyVersion, _ version: KeyVersion, leaf: Ref, slot: Int) -> WriteResult {
         let moved = entries.advance(ref, version)
         if moved != ref {
             nodes.move(leaf, slot, to: moved)
@@ -328,7 +328,7 @@ final class KeyIndex {
             arena.store64(leaf, 16, version.isTombstone ? alive & ~bit : alive | bit)
             addAlive(version.isTombstone ? -1 : 1)
         }
-        return Change(entry: moved, before: before, after: version)
+        return WriteResult(entry: moved, before: before, after: version)
     }
 
     // MARK: The tree

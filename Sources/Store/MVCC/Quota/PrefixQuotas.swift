@@ -63,7 +63,7 @@ package final class PrefixQuotas {
     @discardableResult
     package func update(_ kv: KeyValueStore) -> Bool {
         if !quotas.isEmpty { count(kv) }
-        guard kv.hasOwnChanges, changesRule(kv) else { return false }
+        guard kv.changesCoveyKeys, changesRule(kv) else { return false }
         readRules(kv, counted: quotas)
         return true
     }
@@ -122,16 +122,16 @@ package final class PrefixQuotas {
     // MARK: Admission
 
     /// The bytes that a request would add under each prefix that has a quota.
-    package struct Growth: Equatable, Sendable {
+    package struct UsageIncrease: Equatable, Sendable {
         fileprivate(set) var byPrefix: [(prefix: Bytes, bytes: Int)] = []
         package var isEmpty: Bool { byPrefix.isEmpty }
 
-        package static func == (a: Growth, b: Growth) -> Bool {
+        package static func == (a: UsageIncrease, b: UsageIncrease) -> Bool {
             a.byPrefix.elementsEqual(b.byPrefix) { $0.prefix == $1.prefix && $0.bytes == $1.bytes }
         }
     }
 
-    package func growth(ofPut request: borrowing PutRequestView, _ kv: KeyValueStore) -> Growth {
+    package func growth(ofPut request: borrowing PutRequestView, _ kv: KeyValueStore) -> UsageIncrease {
         var sums = [Int](repeating: 0, count: quotas.count)
         add(request, kv, &sums)
         return growth(sums)
@@ -141,14 +141,14 @@ package final class PrefixQuotas {
     ///
     /// Deletions and shrinking puts are not subtracted. Their space is free only once they are applied; before that, several operations or
     /// concurrent requests could all claim the same bytes.
-    package func growth(ofTxn request: RawSpan, _ kv: KeyValueStore) -> Growth {
+    package func growth(ofTxn request: RawSpan, _ kv: KeyValueStore) -> UsageIncrease {
         var sums = [Int](repeating: 0, count: quotas.count)
         add(request, kv, &sums)
         return growth(sums)
     }
 
-    private func growth(_ sums: [Int]) -> Growth {
-        Growth(byPrefix: zip(quotas, sums).filter { $1 > 0 }.map { ($0.prefix, $1) })
+    private func growth(_ sums: [Int]) -> UsageIncrease {
+        UsageIncrease(byPrefix: zip(quotas, sums).filter { $1 > 0 }.map { ($0.prefix, $1) })
     }
 
     private func add(_ request: borrowing PutRequestView, _ kv: KeyValueStore, _ sums: inout [Int]) {
@@ -168,9 +168,9 @@ package final class PrefixQuotas {
             key: request.key.byteCount, value: request.value.byteCount, create: 1 << 20, mod: 1 << 20, version: 1, lease: request.lease)
     }
 
-    /// Adds a transaction's growth to `sums`. Decoding and recursion are safe, because `TxnRules.check` has validated the request.
+    /// Adds a transaction's growth to `sums`. Decoding and recursion are safe, because `TxnValidator.check` has validated the request.
     private func add(_ txn: RawSpan, _ kv: KeyValueStore, _ sums: inout [Int]) {
-        let request = TxnDecoding.txn(txn)
+        let request = ValidatedTxnDecoder.txn(txn)
         var branches = [sums, sums]
         add(request.success, kv, &branches[0])
         add(request.failure, kv, &branches[1])
@@ -180,9 +180,9 @@ package final class PrefixQuotas {
     private func add(_ operations: borrowing RepeatedPayloads, _ kv: KeyValueStore, _ sums: inout [Int]) {
         var all = operations.makeIterator()
         while let bytes = all.next() {
-            let operation = TxnDecoding.operation(bytes)
+            let operation = ValidatedTxnDecoder.operation(bytes)
             switch operation.requestField {
-            case 2: add(TxnDecoding.put(operation.requestPut), kv, &sums)
+            case 2: add(ValidatedTxnDecoder.put(operation.requestPut), kv, &sums)
             case 4: add(operation.requestTxn, kv, &sums)
             default: break
             }
@@ -190,7 +190,7 @@ package final class PrefixQuotas {
     }
 
     /// The first quota that the growth would exceed; nil if it fits.
-    package func refusal(_ growth: Growth) -> Quota? {
+    package func exceededQuota(_ growth: UsageIncrease) -> Quota? {
         for (prefix, bytes) in growth.byPrefix {
             guard let quota = quotas.first(where: { $0.prefix == prefix }) else { continue }
             if quota.used + quota.reserved + bytes > quota.limit { return quota }
@@ -199,10 +199,10 @@ package final class PrefixQuotas {
     }
 
     /// Reserves space for a request in flight, until `release`.
-    package func reserve(_ growth: Growth) { change(growth, by: 1) }
-    package func release(_ growth: Growth) { change(growth, by: -1) }
+    package func reserve(_ growth: UsageIncrease) { change(growth, by: 1) }
+    package func release(_ growth: UsageIncrease) { change(growth, by: -1) }
 
-    private func change(_ growth: Growth, by sign: Int) {
+    private func change(_ growth: UsageIncrease, by sign: Int) {
         for (prefix, bytes) in growth.byPrefix {
             guard let place = quotas.firstIndex(where: { $0.prefix == prefix }) else { continue }
             quotas[place].reserved = max(0, quotas[place].reserved + sign * bytes)

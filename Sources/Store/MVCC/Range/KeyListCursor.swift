@@ -19,7 +19,7 @@ final class KeyListCursor {
         var budget = budget
         while measured.lists < lists.count {
             if budget <= 0 { return nil }
-            for key in lists[measured.lists] { measured.bytes += FieldWriter.bytesCount(key.count) }
+            for key in lists[measured.lists] { measured.bytes += ProtobufFieldWriter.bytesCount(key.count) }
             budget -= lists[measured.lists].count
             measured.lists += 1
         }
@@ -31,7 +31,7 @@ final class KeyListCursor {
         var weightLeft = weightMax
         while weightLeft > 0, !isFinished {
             let key = lists[list][slot]
-            FieldWriter.bytes(tag, key.rawSpan, &bytes)
+            ProtobufFieldWriter.bytes(tag, key.rawSpan, &bytes)
             weightLeft -= 64 + key.count
             slot += 1
             guard slot == lists[list].count else { continue }

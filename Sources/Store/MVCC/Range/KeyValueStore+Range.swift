@@ -10,15 +10,15 @@ import Primitives
 
 /// The options of a range request besides its keys.
 package struct RangeOptions: Sendable, Equatable {
-    package enum Order: Sendable { case none, ascend, descend }
-    package enum Target: Sendable { case key, version, create, mod, value }
+    package enum SortOrder: Sendable { case none, ascend, descend }
+    package enum SortTarget: Sendable { case key, version, create, mod, value }
 
     /// Zero or less for no limit.
     package var limit: Int64 = 0
     /// Zero or less for the latest revision.
     package var revision: Int64 = 0
-    package var order = Order.none
-    package var target = Target.key
+    package var order = SortOrder.none
+    package var target = SortTarget.key
     package var keysOnly = false
     package var countOnly = false
     /// Each of these filters is active when it is not zero.
@@ -34,7 +34,7 @@ package struct RangeOptions: Sendable, Equatable {
     }
 
     /// The sort order to use. As in etcd, an unspecified order means ascending if the sort target is not the key.
-    var effectiveOrder: Order { target != .key && order == .none ? .ascend : order }
+    var effectiveOrder: SortOrder { target != .key && order == .none ? .ascend : order }
     /// Whether the response is in ascending key order, so that no sorting is needed.
     var keepsKeyOrder: Bool { target == .key && order != .descend }
 
@@ -61,8 +61,8 @@ package struct RangeResult {
 
     /// Appends the `more` and `count` fields of a RangeResponse.
     package func appendCounts(to bytes: inout [UInt8]) {
-        FieldWriter.number(0x18, more ? 1 : 0, &bytes)
-        FieldWriter.number(0x20, count, &bytes)
+        ProtobufFieldWriter.number(0x18, more ? 1 : 0, &bytes)
+        ProtobufFieldWriter.number(0x20, count, &bytes)
     }
 }
 
@@ -111,11 +111,11 @@ extension KeyValueStore {
         operations.ranges += 1
         // Inside a write transaction, a request for `currentRevision` reads the state before the transaction's changes.
         let main = options.revision > 0 && (options.revision < currentRevision || isWriting) ? options.revision : newest
-        if options.countOnly { return counted(key, end, at: main, options, weightMax) }
-        if weightMax == 0 { return RangeResult(remainder: RangeRemainder(postponed(key, end, at: main, options))) }
-        if end.byteCount == 0 { return one(key, at: main, options, tag, &bytes) }
-        if options.keepsKeyOrder && !options.filters { return inOrder(key, end, at: main, options, tag, weightMax, &bytes) }
-        return beginning(of: postponed(key, end, at: main, options), tag, weightMax, &bytes)
+        if options.countOnly { return countOnlyRange(key, end, at: main, options, weightMax) }
+        if weightMax == 0 { return RangeResult(remainder: RangeRemainder(deferredCursor(key, end, at: main, options))) }
+        if end.byteCount == 0 { return singleKeyRange(key, at: main, options, tag, &bytes) }
+        if options.keepsKeyOrder && !options.filters { return keyOrderedRange(key, end, at: main, options, tag, weightMax, &bytes) }
+        return appendFirstPairs(of: deferredCursor(key, end, at: main, options), tag, weightMax, &bytes)
     }
 
     /// Appends the pairs that a write to these keys is about to replace (`prev_kv`). If their estimated cost in bytes exceeds `weightMax`,
@@ -123,14 +123,15 @@ extension KeyValueStore {
     package func listPrevious(
         _ key: RawSpan, _ end: RawSpan, field tag: UInt8, weightMax: Int = .max, into bytes: inout [UInt8]
     ) -> ResponseCursor? {
-        if weightMax == 0 { return ResponseCursor(pairs: postponed(key, end, at: newest, RangeOptions()), field: tag) }
+        if weightMax == 0 { return ResponseCursor(pairs: deferredCursor(key, end, at: newest, RangeOptions()), field: tag) }
         let result =
             end.byteCount == 0
-            ? one(key, at: newest, RangeOptions(), tag, &bytes) : inOrder(key, end, at: newest, RangeOptions(), tag, weightMax, &bytes)
+            ? singleKeyRange(key, at: newest, RangeOptions(), tag, &bytes)
+            : keyOrderedRange(key, end, at: newest, RangeOptions(), tag, weightMax, &bytes)
         return result.remainder.map { ResponseCursor(pairs: $0.cursor, field: tag) }
     }
 
-    private func postponed(_ key: RawSpan, _ end: RawSpan, at main: Int64, _ options: RangeOptions) -> RangeCursor {
+    private func deferredCursor(_ key: RawSpan, _ end: RawSpan, at main: Int64, _ options: RangeOptions) -> RangeCursor {
         if options.target == .key { return cursor(key, end, options, at: main) }
         let end = end.byteCount == 0 ? [UInt8](key) + [0] : [UInt8](end)
         return cursor(over: SortedRangeSearch(key, end.rawSpan, options, in: sortBudget), options, at: main)
@@ -139,7 +140,7 @@ extension KeyValueStore {
     /// Converts a cost limit in bytes into a number of keys to visit. Visiting a key costs about as much as copying 256 bytes.
     private static func stepsMax(_ weightMax: Int) -> Int { weightMax == .max ? .max : weightMax / 256 + 1 }
 
-    private func counted(
+    private func countOnlyRange(
         _ key: RawSpan, _ end: RawSpan, at main: Int64, _ options: RangeOptions, _ weightMax: Int
     ) -> RangeResult {
         if main == .max || end.byteCount == 0 { return RangeResult(count: Int64(count(key, end, at: main))) }
@@ -155,7 +156,7 @@ extension KeyValueStore {
         return result
     }
 
-    private func one(
+    private func singleKeyRange(
         _ key: RawSpan, at main: Int64, _ options: RangeOptions, _ tag: UInt8, _ bytes: inout [UInt8]
     ) -> RangeResult {
         let ref = index.find(key)
@@ -172,14 +173,14 @@ extension KeyValueStore {
         return RangeResult(count: 1, pairs: 1)
     }
 
-    private func inOrder(
+    private func keyOrderedRange(
         _ key: RawSpan, _ end: RawSpan, at main: Int64, _ options: RangeOptions, _ tag: UInt8, _ weightMax: Int,
         _ bytes: inout [UInt8]
     ) -> RangeResult {
         let limit = options.limit > 0 ? Int(options.limit) : Int.max
         var result = RangeResult()
         var scan = index.scan(from: key, to: end, isOpen: KeyValueStore.isOpenEnd(end))
-        var pairs = PairFetcher(self, options, tag)
+        var pairs = BatchedKeyValueReader(self, options, tag)
         var given = 0
         var last: KeyIndex.Ref = 0
         var weightLeft = weightMax
@@ -222,14 +223,14 @@ extension KeyValueStore {
             }
         }
         result.more = result.count > Int64(result.pairs)
-        if result.more, !isInsideWrite { notePage(min(main, currentRevision), last, end, result.count - Int64(given)) }
+        if result.more, !isInsideWrite { cacheRemainingCount(min(main, currentRevision), last, end, result.count - Int64(given)) }
         return result
     }
 
     /// Caches the number of remaining keys, in case the client requests the page after `last`.
-    private func notePage(_ revision: Int64, _ last: KeyIndex.Ref, _ end: RawSpan, _ left: Int64) {
+    private func cacheRemainingCount(_ revision: Int64, _ last: KeyIndex.Ref, _ end: RawSpan, _ left: Int64) {
         let index = index
-        countCache.note(revision, after: index.key(last), end, left)
+        countCache.insert(revision, after: index.key(last), end, left)
     }
 
     /// Appends one pair, with or without its value.
@@ -244,7 +245,7 @@ extension KeyValueStore {
 
     /// Appends pairs in order. Consecutive pairs are fetched from the store in groups, because most of the cost is the overhead of each
     /// lookup.
-    struct PairFetcher {
+    struct BatchedKeyValueReader {
         /// The most pairs fetched in one group, which bounds the disk reads between two checks for a stall. The first groups are smaller.
         private static let keysMax = 16
 
@@ -261,7 +262,7 @@ extension KeyValueStore {
             self.tag = tag
             firstPending = store.firstPending
             swap(&keys, &store.gatheredKeys)
-            if keys.isEmpty { keys = [UInt8](repeating: 0, count: PairFetcher.keysMax * RevisionKey.putCount) }
+            if keys.isEmpty { keys = [UInt8](repeating: 0, count: BatchedKeyValueReader.keysMax * RevisionKey.putCount) }
         }
 
         /// Adds a pair to the response, possibly later as part of a group. Returns true if a read had to wait for the disk.
@@ -276,7 +277,7 @@ extension KeyValueStore {
             gatheredBytes += RevisionKey.putCount
             if gatheredBytes < groupBytes { return false }
             read(store, &bytes)
-            groupBytes = min(2 * groupBytes, PairFetcher.keysMax * RevisionKey.putCount)
+            groupBytes = min(2 * groupBytes, BatchedKeyValueReader.keysMax * RevisionKey.putCount)
             return store.yieldPoint.checkDiskStall()
         }
 
@@ -296,19 +297,19 @@ extension KeyValueStore {
 
     /// Appends a pair without its value. The record must still be read, because the index does not know the lease.
     private func appendKeyOnly(_ revision: Revision, _ tag: UInt8, _ bytes: inout [UInt8]) {
-        withStored(revision) { FieldWriter.pairWithoutValue(tag, $0, &bytes) }
+        withStored(revision) { ProtobufFieldWriter.pairWithoutValue(tag, $0, &bytes) }
     }
 
     /// The encoded size of a pair as a protobuf field of a response, including tag and length.
     func fieldBytes(_ version: KeyVersion, keysOnly: Bool) -> Int {
-        if version.storedBytes > 0 && !keysOnly { return FieldWriter.bytesCount(Int(version.storedBytes)) }
+        if version.storedBytes > 0 && !keysOnly { return ProtobufFieldWriter.bytesCount(Int(version.storedBytes)) }
         var count = 0
         withStored(version.revision) { stored in
             guard keysOnly else { return count = stored.byteCount }
             guard let known = StoredKeyValue(stored) else { unreachable("stored bytes are a KeyValue") }
             count = known.countWithoutValue
         }
-        return FieldWriter.bytesCount(count)
+        return ProtobufFieldWriter.bytesCount(count)
     }
 
     /// Returns the numeric fields of a stored revision. The byte ranges in the result are invalid, because the record is not retained.
@@ -333,10 +334,10 @@ extension KeyValueStore {
     }
 
     /// Appends the first pairs of a sorted or filtered response.
-    private func beginning(of whole: consuming RangeCursor, _ tag: UInt8, _ weightMax: Int, _ bytes: inout [UInt8]) -> RangeResult {
+    private func appendFirstPairs(of whole: consuming RangeCursor, _ tag: UInt8, _ weightMax: Int, _ bytes: inout [UInt8]) -> RangeResult {
         var (cursor, result) = (whole, RangeResult())
         let options = cursor.options
-        var pairs = PairFetcher(self, options, tag)
+        var pairs = BatchedKeyValueReader(self, options, tag)
         var weightLeft = weightMax
         repeat {
             let steps = weightMax == .max ? 1_024 : Self.stepsMax(weightMax)

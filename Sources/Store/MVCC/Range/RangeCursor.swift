@@ -3,7 +3,7 @@
 //
 //     range(weightMax:) -> the first pairs, and a cursor behind them     openRange -> a cursor at the beginning
 //     measure(&copy) until finished -> bytes of all pairs to come, their count        (needs the index only)
-//     find(&cursor) until finished  -> the pairs (`LocatedPairs`)
+//     find(&cursor) until finished  -> the pairs (`KeyValueReadBatch`)
 //
 // When sorted by key, in either direction and with or without filters, a cursor holds only its position, so its size is independent of the
 // response. Any other sort order needs a search first (`SortedRangeSearch`), which takes 24 bytes per pair unless the limit is small.
@@ -12,19 +12,19 @@ import Primitives
 
 package struct RangeCursor {
     /// The revision at which the whole range is read.
-    package var revision: Int64 { hold.revision }
+    package var revision: Int64 { revisionPin.revision }
     package private(set) var isFinished = false
     /// Whether there are keys beyond the limit. Valid when the cursor is finished.
     package private(set) var more = false
     package private(set) var count: Int64 = 0
 
     let options: RangeOptions
-    private let hold: RevisionPin
+    private let revisionPin: RevisionPin
     private var source: Source
     private var remaining: Int
     /// The number of pairs returned so far, and of existing keys visited so far, including those beyond the limit.
-    private var given: Int64
-    private var walked: Int64
+    private var returnedCount: Int64
+    private var visitedCount: Int64
     /// The last key returned, once the limit has been reached. The next page of a paginated list starts after it.
     private var last: [UInt8]?
     /// The number of keys in the whole range, if known without scanning it. At the current revision the index counts them in logarithmic
@@ -44,10 +44,10 @@ package struct RangeCursor {
     ) {
         self.source = .keys(from: source, to: end, isOpen: isOpen)
         self.options = options
-        self.hold = hold
+        self.revisionPin = hold
         remaining = options.countOnly ? 0 : options.limit > 0 ? Int(options.limit) - given : Int.max
-        self.given = Int64(given)
-        self.walked = walked
+        self.returnedCount = Int64(given)
+        self.visitedCount = walked
         self.last = last
         self.total = total
     }
@@ -55,8 +55,8 @@ package struct RangeCursor {
     fileprivate init(_ search: SortedRangeSearch, _ options: RangeOptions, _ hold: RevisionPin) {
         source = .search(search, next: 0)
         self.options = options
-        self.hold = hold
-        (remaining, given, walked) = (0, 0, 0)
+        self.revisionPin = hold
+        (remaining, returnedCount, visitedCount) = (0, 0, 0)
     }
 
     /// Takes `count` and `more` from a finished copy of this cursor, so that the keys are not counted twice.
@@ -67,7 +67,7 @@ package struct RangeCursor {
 
     func check(_ store: KeyValueStore) throws(KeyValueError) {
         // A snapshot from the leader has replaced the store since this cursor was opened, so its revision may be gone.
-        if hold.pinned !== store.pinned { throw .compacted }
+        if revisionPin.pinned !== store.pinned { throw .compacted }
         if case .search(let search, _) = source { try search.checkBudget() }
     }
 
@@ -82,7 +82,7 @@ package struct RangeCursor {
             let key = [UInt8](index.key(last))
             source = options.keepsKeyOrder ? .keys(from: key + [0], to: end, isOpen: isOpen) : .keys(from: from, to: key, isOpen: false)
         case .search(let search, var next):
-            if !search.isDone { search.step(store, hold, budget: stepsMax) }
+            if !search.isDone { search.step(store, revisionPin, budget: stepsMax) }
             guard search.isDone else { return }
             let end = min(search.pairCount, next + stepsMax)
             var shouldContinue = true
@@ -101,7 +101,7 @@ package struct RangeCursor {
         _ store: KeyValueStore, _ from: [UInt8], _ end: [UInt8], _ isOpen: Bool, _ stepsMax: Int, _ take: (KeyVersion) -> Bool
     ) -> KeyIndex.Ref? {
         let index = store.index
-        let (main, changes) = (revision, hold.changes)
+        let (main, changes) = (revision, revisionPin.changes)
         let isNow = main >= store.currentRevision && !store.isWriting
         let (ascends, filters) = (options.keepsKeyOrder, options.filters)
         var scan = index.scan(from: from.rawSpan, to: end.rawSpan, isOpen: isOpen)
@@ -115,11 +115,11 @@ package struct RangeCursor {
             steps += 1
             var shouldContinue = true
             if let version = index.entries.version(ref, at: main, changes: changes), !version.isTombstone {
-                walked += 1
+                visitedCount += 1
                 let isWanted = !filters || (remaining > 0 || !more) && passes(version, store, &steps)
                 if isWanted && remaining > 0 {
                     remaining -= 1
-                    given += 1
+                    returnedCount += 1
                     if remaining == 0 && ascends && !filters { last = [UInt8](index.key(ref)) }
                     shouldContinue = take(version)
                 } else if isWanted {
@@ -138,14 +138,16 @@ package struct RangeCursor {
 
     private mutating func finish(_ store: KeyValueStore, _ end: [UInt8]) {
         isFinished = true
-        count = total ?? walked
-        more = (options.filters ? more : count > given) && !options.countOnly
-        if more, hold.changes == 0, let last { store.countCache.note(revision, after: last.rawSpan, end.rawSpan, count - given) }
+        count = total ?? visitedCount
+        more = (options.filters ? more : count > returnedCount) && !options.countOnly
+        if more, revisionPin.changes == 0, let last {
+            store.countCache.insert(revision, after: last.rawSpan, end.rawSpan, count - returnedCount)
+        }
     }
 }
 
 /// A compact form of `KeyVersion`, with only the revision and the stored size. A sorted range keeps one per pair.
-struct PackedVersion {
+struct PackedKeyVersion {
     private let main: Int64
     private let sub: UInt32
     private let storedBytes: UInt16
@@ -173,7 +175,7 @@ extension KeyValueStore {
     func cursor(_ key: RawSpan, _ end: RawSpan, _ options: RangeOptions, at main: Int64) -> RangeCursor {
         let from = [UInt8](key)
         return RangeCursor(
-            from, to: end.byteCount == 0 ? from + [0] : [UInt8](end), isOpen: KeyValueStore.isOpenEnd(end), options, hold(main),
+            from, to: end.byteCount == 0 ? from + [0] : [UInt8](end), isOpen: KeyValueStore.isOpenEnd(end), options, pinRevision(main),
             given: 0, walked: 0, total: main == .max ? Int64(count(key, end, at: main)) : nil)
     }
 
@@ -186,14 +188,14 @@ extension KeyValueStore {
         let index = index
         return RangeCursor(
             [UInt8](index.key(ref)) + [0], to: [UInt8](end), isOpen: KeyValueStore.isOpenEnd(end), options,
-            hold(main), given: given, walked: walked,
+            pinRevision(main), given: given, walked: walked,
             last: last == 0 ? nil : [UInt8](index.key(last)),
             total: main == .max ? Int64(count(key, end, at: main)) : nil)
     }
 
     /// A cursor for a response that is not sorted by key.
     func cursor(over search: SortedRangeSearch, _ options: RangeOptions, at main: Int64) -> RangeCursor {
-        RangeCursor(search, options, hold(main))
+        RangeCursor(search, options, pinRevision(main))
     }
 
     /// Advances the cursor by about `budget` keys, and adds the encoded size of their pairs to `bytes`.

@@ -106,7 +106,7 @@ package final class ResponseCursor {
                 // From the innermost message outwards, because an outer length includes the inner headers.
                 for tag in tags.reversed() {
                     var outer = [tag]
-                    FieldWriter.varint(UInt64(size + head.count), &outer)
+                    ProtobufFieldWriter.varint(UInt64(size + head.count), &outer)
                     head = outer + head
                 }
                 parts[begin] = .text(head)
@@ -121,18 +121,18 @@ package final class ResponseCursor {
     private static func tail(_ cursor: RangeCursor, _ tag: UInt8?) -> [UInt8] {
         guard tag == nil else { return [] }
         var tail: [UInt8] = []
-        FieldWriter.number(0x18, cursor.more ? 1 : 0, &tail)
-        FieldWriter.number(0x20, cursor.count, &tail)
+        ProtobufFieldWriter.number(0x18, cursor.more ? 1 : 0, &tail)
+        ProtobufFieldWriter.number(0x20, cursor.count, &tail)
         return tail
     }
 
     // MARK: Reading
 
     /// Locates the next chunk in the index. The caller must keep this cursor alive until the chunk has been read.
-    package func find(_ store: KeyValueStore, weightMax: Int, keysMax: Int = .max) throws(KeyValueError) -> LocatedPairs {
+    package func find(_ store: KeyValueStore, weightMax: Int, keysMax: Int = .max) throws(KeyValueError) -> KeyValueReadBatch {
         let before = texts()
         guard next < parts.count, case .range(var cursor, let tag) = parts[next] else {
-            var pairs = LocatedPairs()
+            var pairs = KeyValueReadBatch()
             pairs.addEncoded(before)
             if next < parts.count, case .keys(let keys) = parts[next] {
                 pairs.addEncoded { keys.append(weightMax: weightMax, to: &$0) }
@@ -140,7 +140,7 @@ package final class ResponseCursor {
             }
             return pairs
         }
-        var pairs = try store.find(&cursor, field: tag ?? LocatedPairs.rangeTag, after: before, weightMax: weightMax, keysMax: keysMax)
+        var pairs = try store.find(&cursor, field: tag ?? KeyValueReadBatch.rangeTag, after: before, weightMax: weightMax, keysMax: keysMax)
         parts[next] = .range(cursor, tag: tag)
         if cursor.isFinished {
             next += 1

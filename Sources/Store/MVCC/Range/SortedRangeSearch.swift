@@ -8,10 +8,10 @@ import Primitives
 
 final class SortedRangeSearch {
     /// A matching pair and its sort key. Kept to 24 bytes, because there may be one for every key in the store.
-    private struct Found {
+    private struct SortEntry {
         /// The sort key. When sorting by value it is the position in `values`, or 0 if only the top pairs are kept.
         var rank: Int64
-        var version: PackedVersion
+        var version: PackedKeyVersion
     }
 
     /// Keys in the whole range.
@@ -29,13 +29,13 @@ final class SortedRangeSearch {
     private let needsNumbers: Bool
     /// The number of top pairs to keep, which is the limit plus one; nil to keep all.
     private let bestCount: Int?
-    private var found: [Found] = []
-    private var sorting: IncrementalSort<Found>?
+    private var found: [SortEntry] = []
+    private var sorting: IncrementalSort<SortEntry>?
     /// When sorting by value: a prefix of each value.
     private var values = SortKeyPrefixes()
     private let memoryBudget: SortMemoryBudget
     /// Whether the final number of pairs has been charged to `memoryBudget`.
-    private var isNoted = false
+    private var isChargedToBudget = false
 
     init(_ key: RawSpan, _ end: RawSpan, _ options: RangeOptions, in room: SortMemoryBudget) {
         self.options = options
@@ -53,9 +53,9 @@ final class SortedRangeSearch {
 
     /// Charges the collected pairs to the shared memory budget, and throws if it is exceeded, unless collecting is already complete.
     func checkBudget() throws(KeyValueError) {
-        guard !isNoted else { return }
-        isNoted = isCollected
-        let hasRoom = memoryBudget.note(sorting?.elements.count ?? found.count, of: ObjectIdentifier(self))
+        guard !isChargedToBudget else { return }
+        isChargedToBudget = isCollected
+        let hasRoom = memoryBudget.charge(sorting?.elements.count ?? found.count, of: ObjectIdentifier(self))
         if !hasRoom && !isCollected { throw .sortBudgetExceeded }
     }
 
@@ -123,14 +123,14 @@ final class SortedRangeSearch {
             case .mod: version.revision.main
             case .value: bestCount == nil ? Int64(values.add(version.revision, store)) : 0
             }
-        let new = Found(rank: rank, version: PackedVersion(version))
+        let new = SortEntry(rank: rank, version: PackedKeyVersion(version))
         if let bestCount { keep(new, amongBest: bestCount, store, &budget) } else { self.found.append(new) }
     }
 
     /// Inserts a pair after those that compare equal, as the full stable sort would.
-    private func keep(_ new: Found, amongBest count: Int, _ store: KeyValueStore, _ budget: inout Int) {
+    private func keep(_ new: SortEntry, amongBest count: Int, _ store: KeyValueStore, _ budget: inout Int) {
         let descends = options.effectiveOrder == .descend
-        func precedes(_ other: Found) -> Bool {
+        func precedes(_ other: SortEntry) -> Bool {
             switch options.target {
             case .value:
                 budget -= Self.storedCost
@@ -156,7 +156,7 @@ final class SortedRangeSearch {
 
     private func sort(_ store: KeyValueStore, _ budget: Int) {
         let descends = options.effectiveOrder == .descend
-        let precedes: (Found, Found) -> Bool
+        let precedes: (SortEntry, SortEntry) -> Bool
         if options.target == .value {
             precedes = { [values] one, other in
                 let order =

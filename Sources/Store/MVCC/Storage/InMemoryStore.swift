@@ -45,14 +45,16 @@ package final class InMemoryStore: OrderedStore {
     }
 
     /// Stores what `body` writes as the saved index. Everything up to the saved revision must be committed.
-    package func saveIndex(_ body: (any SavedIndexWriter) -> Void) {
-        let saved = InMemorySavedIndex()
+    package func saveIndex(_ body: (any SavedKeyIndexWriter) -> Void) {
+        let saved = InMemorySavedKeyIndex()
         body(saved)
         index = (saved.portions, [])
         keepsIndex = true
     }
 
-    package func savedIndex() -> SavedIndexFile? { index.map { SavedIndexFile(InMemorySavedIndex($0.portions), forgotten: $0.forgotten) } }
+    package func savedIndex() -> SavedKeyIndexSource? {
+        index.map { SavedKeyIndexSource(InMemorySavedKeyIndex($0.portions), forgotten: $0.forgotten) }
+    }
 
     package func keepSavedIndex() -> Bool {
         keepsIndex = true
@@ -180,7 +182,7 @@ package final class InMemoryStore: OrderedStore {
 }
 
 /// A saved index in memory.
-package final class InMemorySavedIndex: SavedIndexWriter, SavedIndexReader {
+package final class InMemorySavedKeyIndex: SavedKeyIndexWriter, SavedKeyIndexReader {
     package private(set) var portions: [[UInt8]]
     private var next = 0
 

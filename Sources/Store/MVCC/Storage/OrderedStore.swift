@@ -129,7 +129,7 @@ package protocol OrderedStore: AnyObject {
     func read<Reader: StoreChunkReader>(_ reader: Reader, waiting: () -> Void, _ take: (Reader.Chunk) -> Bool)
 
     /// The key index saved by an earlier process; nil if there is none, or if later writes have invalidated it.
-    func savedIndex() -> SavedIndexFile?
+    func savedIndex() -> SavedKeyIndexSource?
 
     /// Called after the saved index was loaded. Returns true if the store will record compacted tombstones from now on, so that the saved
     /// index stays usable. Otherwise the first commit invalidates it.
@@ -147,7 +147,7 @@ package protocol OrderedStore: AnyObject {
 }
 
 extension OrderedStore {
-    package func savedIndex() -> SavedIndexFile? { nil }
+    package func savedIndex() -> SavedKeyIndexSource? { nil }
     package func keepSavedIndex() -> Bool { false }
 
     package func read<Reader: StoreChunkReader>(_ reader: Reader, waiting: () -> Void, _ take: (Reader.Chunk) -> Bool) {

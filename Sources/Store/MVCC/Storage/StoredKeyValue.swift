@@ -18,7 +18,7 @@ package struct StoredKeyValue {
 
     /// Nil when the bytes are not a KeyValue. Unknown fields are skipped.
     package init?(_ bytes: RawSpan) {
-        var reader = FieldReader(bytes)
+        var reader = ProtobufFieldReader(bytes)
         while let field = reader.next() {
             switch field.tag {
             case 0x0a: key = field.payload
@@ -42,25 +42,25 @@ package struct StoredKeyValue {
     package static func append(
         key: RawSpan, value: RawSpan, create: Int64, mod: Int64, version: Int64, lease: Int64, to bytes: inout [UInt8]
     ) {
-        FieldWriter.bytes(0x0a, key, &bytes)
-        FieldWriter.number(0x10, create, &bytes)
-        FieldWriter.number(0x18, mod, &bytes)
-        FieldWriter.number(0x20, version, &bytes)
-        if value.byteCount > 0 { FieldWriter.bytes(0x2a, value, &bytes) }
-        FieldWriter.number(0x30, lease, &bytes)
+        ProtobufFieldWriter.bytes(0x0a, key, &bytes)
+        ProtobufFieldWriter.number(0x10, create, &bytes)
+        ProtobufFieldWriter.number(0x18, mod, &bytes)
+        ProtobufFieldWriter.number(0x20, version, &bytes)
+        if value.byteCount > 0 { ProtobufFieldWriter.bytes(0x2a, value, &bytes) }
+        ProtobufFieldWriter.number(0x30, lease, &bytes)
     }
 
     package static func count(
         key: Int, value: Int, create: Int64, mod: Int64, version: Int64, lease: Int64
     ) -> Int {
-        FieldWriter.bytesCount(key) + FieldWriter.numberCount(create) + FieldWriter.numberCount(mod)
-            + FieldWriter.numberCount(version) + (value > 0 ? FieldWriter.bytesCount(value) : 0)
-            + FieldWriter.numberCount(lease)
+        ProtobufFieldWriter.bytesCount(key) + ProtobufFieldWriter.numberCount(create) + ProtobufFieldWriter.numberCount(mod)
+            + ProtobufFieldWriter.numberCount(version) + (value > 0 ? ProtobufFieldWriter.bytesCount(value) : 0)
+            + ProtobufFieldWriter.numberCount(lease)
     }
 }
 
 /// Iterates over the fields of a message whose field numbers are below 16, without copying.
-struct FieldReader: ~Escapable {
+struct ProtobufFieldReader: ~Escapable {
     struct Field {
         var tag: UInt8
         var number: UInt64
@@ -119,7 +119,7 @@ extension RawSpan {
 }
 
 /// Appends the fields of a message. Numbers that are zero are left out.
-enum FieldWriter {
+enum ProtobufFieldWriter {
     @inline(__always)
     static func varint(_ value: UInt64, _ bytes: inout [UInt8]) {
         var rest = value
@@ -161,7 +161,7 @@ enum FieldWriter {
     /// Appends the range `part` of `source` as a length-delimited field.
     @inline(__always)
     static func bytes(_ tag: UInt8, _ part: Range<Int>, of source: [UInt8], _ bytes: inout [UInt8]) {
-        FieldWriter.bytes(tag, source.rawSpan.extracting(part), &bytes)
+        ProtobufFieldWriter.bytes(tag, source.rawSpan.extracting(part), &bytes)
     }
 
     /// Appends an encoded KeyValue without its value, for a keys_only response.

@@ -21,21 +21,21 @@ struct CompareEvaluator {
     }
 
     private func choose(_ request: RawSpan, _ path: inout [Bool]) {
-        let txn = TxnDecoding.txn(request)
+        let txn = ValidatedTxnDecoder.txn(request)
         var succeeded = true
         var compares = txn.compare.makeIterator()
-        while succeeded, let bytes = compares.next() { succeeded = holds(TxnDecoding.compare(bytes)) }
+        while succeeded, let bytes = compares.next() { succeeded = holds(ValidatedTxnDecoder.compare(bytes)) }
         path.append(succeeded)
         var operations = succeeded ? txn.success.makeIterator() : txn.failure.makeIterator()
         while let bytes = operations.next() {
-            let operation = TxnDecoding.operation(bytes)
+            let operation = ValidatedTxnDecoder.operation(bytes)
             if operation.requestField == 4 { choose(operation.requestTxn, &path) }
         }
     }
 
     func holds(_ compare: borrowing CompareView) -> Bool {
         if compare.rangeEnd.isEmpty {
-            guard let version = store.index.version(of: compare.key, at: main) else { return absentHolds(compare) }
+            guard let version = store.index.version(of: compare.key, at: main) else { return holdsForMissingKey(compare) }
             return holds(compare, version)
         }
         var scan = store.index.scan(from: compare.key, to: compare.rangeEnd, isOpen: KeyValueStore.isOpenEnd(compare.rangeEnd))
@@ -44,11 +44,11 @@ struct CompareEvaluator {
             isEmpty = false
             if !holds(compare, version) { return false }
         }
-        return isEmpty ? absentHolds(compare) : true
+        return isEmpty ? holdsForMissingKey(compare) : true
     }
 
     /// Evaluates a compare for a key that does not exist: its revisions, version and lease are 0, and any compare of its value fails.
-    func absentHolds(_ compare: borrowing CompareView) -> Bool {
+    func holdsForMissingKey(_ compare: borrowing CompareView) -> Bool {
         compare.target != .value && Self.result(compare, Self.order(0, Self.given(compare)))
     }
 

@@ -27,12 +27,12 @@ package final class IncrementalCompareEvaluator {
             (revision, path, open, passed, walk) = (store.currentRevision, [], [request], 0, nil)
         }
         guard let bytes = open.last else { return true }
-        let txn = TxnDecoding.txn(bytes.rawSpan)
+        let txn = ValidatedTxnDecoder.txn(bytes.rawSpan)
         var compares = txn.compare.makeIterator()
         for _ in 0..<passed { _ = compares.next() }
         var succeeded = true
         if let compare = compares.next() {
-            guard let holds = evaluate(TxnDecoding.compare(compare), store, budget) else { return false }
+            guard let holds = evaluate(ValidatedTxnDecoder.compare(compare), store, budget) else { return false }
             (passed, walk, succeeded) = (passed + 1, nil, holds)
             if holds { return false }
         }
@@ -42,7 +42,7 @@ package final class IncrementalCompareEvaluator {
         let place = open.count
         var operations = succeeded ? txn.success.makeIterator() : txn.failure.makeIterator()
         while let bytes = operations.next() {
-            let operation = TxnDecoding.operation(bytes)
+            let operation = ValidatedTxnDecoder.operation(bytes)
             if operation.requestField == 4 { open.insert([UInt8](operation.requestTxn), at: place) }
         }
         return open.isEmpty
@@ -66,6 +66,6 @@ package final class IncrementalCompareEvaluator {
             walk = ([UInt8](index.key(ref)) + [0], hasKeys)
             return nil
         }
-        return hasKeys ? true : comparing.absentHolds(compare)
+        return hasKeys ? true : comparing.holdsForMissingKey(compare)
     }
 }

@@ -38,7 +38,7 @@ package struct TxnOutcome {
 }
 
 extension KeyValueStore {
-    /// Executes an encoded TxnRequest that `TxnRules.check` has accepted, on this member or on the proposer. If it throws, nothing was
+    /// Executes an encoded TxnRequest that `TxnValidator.check` has accepted, on this member or on the proposer. If it throws, nothing was
     /// changed. `changed` is called before the write ends, if any key was changed.
     package func txn(
         _ request: RawSpan, ranges: TxnRangePolicy = TxnRangePolicy(), leaseExists: (Int64) -> Bool, changed: () -> Void = {},
@@ -68,9 +68,9 @@ extension KeyValueStore {
 
     private func checkedRun(
         _ request: RawSpan, _ ranges: TxnRangePolicy, _ compares: IncrementalCompareEvaluator?, _ leaseExists: (Int64) -> Bool
-    ) throws(KeyValueError) -> TxnRun {
+    ) throws(KeyValueError) -> TxnExecutor {
         let path = compares?.path ?? CompareEvaluator(self, at: newest).path(request)
-        var run = TxnRun(path: path, ranges: ranges)
+        var run = TxnExecutor(path: path, ranges: ranges)
         // Check all puts, including nested ones, before any range. The order determines which error the client sees.
         try run.checkPuts(request, self, leaseExists)
         run.step = 0
@@ -84,7 +84,7 @@ extension KeyValueStore {
     package func checkDirectRanges(
         _ request: RawSpan, compares: IncrementalCompareEvaluator? = nil, leaseExists: (Int64) -> Bool
     ) throws(KeyValueError) {
-        var run = TxnRun(path: compares?.path ?? CompareEvaluator(self, at: newest).path(request), ranges: TxnRangePolicy())
+        var run = TxnExecutor(path: compares?.path ?? CompareEvaluator(self, at: newest).path(request), ranges: TxnRangePolicy())
         do throws(KeyValueError) { try run.checkPuts(request, self, leaseExists) } catch { return }
         run.step = 0
         try run.checkDirectRanges(request, self)
@@ -92,7 +92,7 @@ extension KeyValueStore {
 }
 
 /// Checks and executes one transaction, following the branches that its compares chose (`path`).
-private struct TxnRun {
+private struct TxnExecutor {
     let path: [Bool]
     let ranges: TxnRangePolicy
     /// The position in `path` of the next transaction, outer or nested, to visit.
@@ -117,10 +117,10 @@ private struct TxnRun {
     mutating func checkPuts(_ request: RawSpan, _ store: KeyValueStore, _ leaseExists: (Int64) -> Bool) throws(KeyValueError) {
         var operations = next(request)
         while let bytes = operations.next() {
-            let operation = TxnDecoding.operation(bytes)
+            let operation = ValidatedTxnDecoder.operation(bytes)
             switch operation.requestField {
             case 2:
-                let put = TxnDecoding.put(operation.requestPut)
+                let put = ValidatedTxnDecoder.put(operation.requestPut)
                 if put.ignoreValue || put.ignoreLease, store.current(put.key) == nil { throw .keyNotFound }
                 if put.lease != 0 && !leaseExists(put.lease) { throw .leaseNotFound }
             case 4: try checkPuts(operation.requestTxn, store, leaseExists)
@@ -132,9 +132,9 @@ private struct TxnRun {
     mutating func checkRanges(_ request: RawSpan, _ store: KeyValueStore, directRanges: Bool) throws(KeyValueError) {
         var operations = next(request)
         while let bytes = operations.next() {
-            let operation = TxnDecoding.operation(bytes)
+            let operation = ValidatedTxnDecoder.operation(bytes)
             switch operation.requestField {
-            case 1 where directRanges: try store.checkTxnRevision(TxnDecoding.range(operation.requestRange).revision)
+            case 1 where directRanges: try store.checkTxnRevision(ValidatedTxnDecoder.range(operation.requestRange).revision)
             case 4: try checkRanges(operation.requestTxn, store, directRanges: true)
             default: break
             }
@@ -146,9 +146,9 @@ private struct TxnRun {
     mutating func checkDirectRanges(_ request: RawSpan, _ store: KeyValueStore) throws(KeyValueError) {
         var operations = next(request)
         while let bytes = operations.next() {
-            let operation = TxnDecoding.operation(bytes)
+            let operation = ValidatedTxnDecoder.operation(bytes)
             switch operation.requestField {
-            case 1: try store.checkTxnRevision(TxnDecoding.range(operation.requestRange).revision)
+            case 1: try store.checkTxnRevision(ValidatedTxnDecoder.range(operation.requestRange).revision)
             case 4:
                 do throws(KeyValueError) { try checkRanges(operation.requestTxn, store, directRanges: true) } catch { return }
             default: break
@@ -159,7 +159,7 @@ private struct TxnRun {
     /// Returns the operations of the branch that this transaction's compares chose, and advances `step`.
     @_lifetime(copy request)
     private mutating func next(_ request: RawSpan) -> RepeatedPayloads.Iterator {
-        let txn = TxnDecoding.txn(request)
+        let txn = ValidatedTxnDecoder.txn(request)
         let chosen = path[step]
         step += 1
         return chosen ? txn.success.makeIterator() : txn.failure.makeIterator()
@@ -169,11 +169,11 @@ private struct TxnRun {
 
     /// Runs the chosen operations and appends their responses to `body`. If one is too large, returns a cursor for it and all later ones.
     mutating func execute(_ request: RawSpan, _ store: KeyValueStore, _ body: inout [UInt8]) -> ResponseCursor? {
-        if path[step] { FieldWriter.number(0x10, 1, &body) }
+        if path[step] { ProtobufFieldWriter.number(0x10, 1, &body) }
         var rest: ResponseCursor?
         var operations = next(request)
         while let bytes = operations.next() {
-            let operation = TxnDecoding.operation(bytes)
+            let operation = ValidatedTxnDecoder.operation(bytes)
             var response = buffers.popLast() ?? []
             var inner: ResponseCursor?
             switch operation.requestField {
@@ -194,7 +194,7 @@ private struct TxnRun {
                 if let inner { rest.add(inner) }
                 rest.end()
             } else if ranges.needResponses {
-                TxnRun.append(operation.requestField, response, &body)
+                TxnExecutor.append(operation.requestField, response, &body)
             }
             response.removeAll(keepingCapacity: response.capacity <= 1 << 16)
             buffers.append(response)
@@ -208,7 +208,7 @@ private struct TxnRun {
 
     private mutating func range(_ request: RawSpan, _ store: KeyValueStore, _ response: inout [UInt8]) -> ResponseCursor? {
         guard ranges.needResponses else { return nil }
-        let range = TxnDecoding.range(request)
+        let range = ValidatedTxnDecoder.range(request)
         var options = RangeOptions(range)
         appendHeader(store, &response)
         do throws(KeyValueError) {
@@ -227,9 +227,9 @@ private struct TxnRun {
     }
 
     private mutating func put(_ request: RawSpan, _ store: KeyValueStore, _ response: inout [UInt8]) -> ResponseCursor? {
-        let put = TxnDecoding.put(request)
+        let put = ValidatedTxnDecoder.put(request)
         // A put cannot fail here, so the revision is the next one.
-        TxnRun.appendHeader(store.currentRevision + 1, &response)
+        TxnExecutor.appendHeader(store.currentRevision + 1, &response)
         var rest: ResponseCursor?
         if put.prevKv && ranges.needResponses {
             rest = store.listPrevious(put.key, request.extracting(first: 0), field: 0x12, weightMax: weightLeft, into: &response)
@@ -240,7 +240,7 @@ private struct TxnRun {
     }
 
     private mutating func delete(_ request: RawSpan, _ store: KeyValueStore, _ response: inout [UInt8]) -> ResponseCursor? {
-        let delete = TxnDecoding.delete(request)
+        let delete = ValidatedTxnDecoder.delete(request)
         var previous = buffers.popLast() ?? []
         var rest: ResponseCursor?
         if delete.prevKv && ranges.needResponses {
@@ -249,7 +249,7 @@ private struct TxnRun {
         }
         let count = store.deleteRange(delete.key, delete.rangeEnd)
         appendHeader(store, &response)
-        FieldWriter.number(0x10, Int64(count), &response)
+        ProtobufFieldWriter.number(0x10, Int64(count), &response)
         response += previous
         previous.removeAll(keepingCapacity: true)
         buffers.append(previous)
@@ -258,13 +258,13 @@ private struct TxnRun {
 
     /// Appends a ResponseHeader that contains only the revision visible at this point of the transaction.
     private func appendHeader(_ store: KeyValueStore, _ response: inout [UInt8]) {
-        TxnRun.appendHeader(revision ?? store.visibleRevision, &response)
+        TxnExecutor.appendHeader(revision ?? store.visibleRevision, &response)
     }
 
     private static func appendHeader(_ revision: Int64, _ response: inout [UInt8]) {
         response.append(0x0a)
-        response.append(UInt8(FieldWriter.numberCount(revision)))
-        FieldWriter.number(0x18, revision, &response)
+        response.append(UInt8(ProtobufFieldWriter.numberCount(revision)))
+        ProtobufFieldWriter.number(0x18, revision, &response)
     }
 
     /// Appends a ResponseOp to `responses`. `field` is the RequestOp's field number, which is the same in ResponseOp.
@@ -274,8 +274,8 @@ private struct TxnRun {
             body.append(0)
             return
         }
-        FieldWriter.varint(UInt64(FieldWriter.bytesCount(response.count)), &body)
-        FieldWriter.bytes(UInt8(field << 3 | 2), response.rawSpan, &body)
+        ProtobufFieldWriter.varint(UInt64(ProtobufFieldWriter.bytesCount(response.count)), &body)
+        ProtobufFieldWriter.bytes(UInt8(field << 3 | 2), response.rawSpan, &body)
     }
 }
 
@@ -297,7 +297,7 @@ extension KeyValueStore {
     }
 }
 
-extension RangeOptions.Order {
+extension RangeOptions.SortOrder {
     fileprivate init(_ order: RangeRequest.SortOrder) {
         switch order {
         case .ascend: self = .ascend
@@ -307,7 +307,7 @@ extension RangeOptions.Order {
     }
 }
 
-extension RangeOptions.Target {
+extension RangeOptions.SortTarget {
     fileprivate init(_ target: RangeRequest.SortTarget) {
         switch target {
         case .version: self = .version
@@ -329,8 +329,8 @@ extension RangeOptions {
         maxModRevision = request.maxModRevision
         minCreateRevision = request.minCreateRevision
         maxCreateRevision = request.maxCreateRevision
-        if request.sortOrder.rawValue != 0 { order = Order(request.sortOrder) }
-        if request.sortTarget.rawValue != 0 { target = Target(request.sortTarget) }
+        if request.sortOrder.rawValue != 0 { order = SortOrder(request.sortOrder) }
+        if request.sortTarget.rawValue != 0 { target = SortTarget(request.sortTarget) }
     }
 
     /// Whether the sort order and target are known enum values. Others are rejected (docs/spec/requests.md#ranges).

@@ -23,7 +23,7 @@ package struct WatchDelivery {
         /// Encoded events in revision order. `cuts` are the offsets at which to split them into fragments; empty for a single message.
         case events(WatchEventBlock, cuts: [Int])
         /// The events of one very large revision. They stay in the store, and are read as the client consumes them.
-        case stored(StoredEvents)
+        case stored(WatchEventCursor)
         /// A progress notification: all events up to the delivery's revision have been delivered.
         case progress
         /// The watcher has ended, because the history that it needs was compacted.
@@ -54,24 +54,25 @@ struct WatchEventEncoder {
     /// Appends one encoded Event. `stored`: the change's record in the store. `previous`: the KeyValue for `prev_kv`, if wanted.
     mutating func append(isDelete: Bool, main: Int64, stored: RawSpan, previous: [UInt8]?) {
         // A tombstone contains only its key, so the event adds the revision.
-        let kvCount = stored.byteCount + (isDelete ? FieldWriter.numberCount(main) : 0)
+        let kvCount = stored.byteCount + (isDelete ? ProtobufFieldWriter.numberCount(main) : 0)
         let count = WatchEventEncoder.size(
             isDelete: isDelete, main: main, storedBytes: stored.byteCount,
-            previousFieldBytes: previous.map { FieldWriter.bytesCount($0.count) } ?? 0)
+            previousFieldBytes: previous.map { ProtobufFieldWriter.bytesCount($0.count) } ?? 0)
         bytes.append(0x5a)
-        FieldWriter.varint(UInt64(count), &bytes)
-        if isDelete { FieldWriter.number(0x08, 1, &bytes) }
+        ProtobufFieldWriter.varint(UInt64(count), &bytes)
+        if isDelete { ProtobufFieldWriter.number(0x08, 1, &bytes) }
         bytes.append(0x12)
-        FieldWriter.varint(UInt64(kvCount), &bytes)
+        ProtobufFieldWriter.varint(UInt64(kvCount), &bytes)
         bytes.append(stored)
-        if isDelete { FieldWriter.number(0x18, main, &bytes) }
-        if let previous { FieldWriter.bytes(0x1a, previous.rawSpan, &bytes) }
+        if isDelete { ProtobufFieldWriter.number(0x18, main, &bytes) }
+        if let previous { ProtobufFieldWriter.bytes(0x1a, previous.rawSpan, &bytes) }
         ends.append(bytes.count)
     }
 
     /// The size of an event, without its own tag and length.
     static func size(isDelete: Bool, main: Int64, storedBytes: Int, previousFieldBytes: Int) -> Int {
-        (isDelete ? 2 : 0) + FieldWriter.bytesCount(storedBytes + (isDelete ? FieldWriter.numberCount(main) : 0)) + previousFieldBytes
+        (isDelete ? 2 : 0) + ProtobufFieldWriter.bytesCount(storedBytes + (isDelete ? ProtobufFieldWriter.numberCount(main) : 0))
+            + previousFieldBytes
     }
 
     consuming func block() -> WatchEventBlock { WatchEventBlock(bytes: bytes, ends: ends) }

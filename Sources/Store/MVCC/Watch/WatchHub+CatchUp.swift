@@ -13,7 +13,7 @@ extension WatchHub {
     private static var messageRevisionsMax: Int { 1000 }
 
     struct CatchUpScan {
-        var survey: LargeRevisionScan
+        var revisionScan: LargeRevisionWatcherScan
         var index: WatcherIndex
         /// The watchers waiting for this scan to finish. They count as lagging, but are not in `laggingQueue`.
         var waiting: [(watcher: Number, ticket: Int32)] = []
@@ -35,15 +35,19 @@ extension WatchHub {
 
     private func continueCatchUpScan(_ store: KeyValueStore, _ sink: some WatchSink) {
         guard var passage = catchUpScan.take() else { return }
-        let isSameStore = passage.survey.hold.pinned === store.pinned
-        if isSameStore, !passage.survey.step(store, passage.index, watchers, weightMax: sliceWeight / 4) {
+        let isSameStore = passage.revisionScan.revisionPin.pinned === store.pinned
+        if isSameStore, !passage.revisionScan.step(store, passage.index, watchers, weightMax: sliceWeight / 4) {
             return self.catchUpScan = passage
         }
         for (number, ticket) in passage.waiting where watchers[Int(number)].state == .lagging && watchers[Int(number)].place == ticket {
             removeLagging(number)
             if isSameStore {
-                if let share = passage.survey.shares[number], !deliver(share, passage.survey.hold, to: number, store, sink) { continue }
-                watchers[Int(number)].next = passage.survey.main + 1
+                if let share = passage.revisionScan.spansByWatcher[number],
+                    !deliver(share, passage.revisionScan.revisionPin, to: number, store, sink)
+                {
+                    continue
+                }
+                watchers[Int(number)].next = passage.revisionScan.main + 1
             }
             if watchers[Int(number)].next > store.currentRevision { addSynced(number) } else { addLagging(number) }
         }
@@ -52,7 +56,7 @@ extension WatchHub {
     private func addToCatchUpScan(_ number: Number, _ store: KeyValueStore) {
         let (watcher, ticket) = (watchers[Int(number)], markLagging(number))
         if catchUpScan == nil {
-            catchUpScan = CatchUpScan(survey: LargeRevisionScan(watcher.next, store), index: WatcherIndex(seed: seed &+ 2))
+            catchUpScan = CatchUpScan(revisionScan: LargeRevisionWatcherScan(watcher.next, store), index: WatcherIndex(seed: seed &+ 2))
         }
         _ = catchUpScan?.index.insert(number, key: watcher.key, end: watcher.end)
         catchUpScan?.waiting.append((number, ticket))
@@ -77,7 +81,7 @@ extension WatchHub {
     }
 
     /// The changes that one catch-up pass has read from the history, limited to those that its watchers want.
-    private struct Slice {
+    private struct HistoryBatch {
         struct Change {
             var main: Int64
             var isDelete: Bool
@@ -92,18 +96,18 @@ extension WatchHub {
         var hits: [(watcher: Number, change: Int32)] = []
         /// The last revision that was read completely.
         var through: Int64 = 0
-        /// Whether reading stopped because the next revision is too large for one pass, and needs a `LargeRevisionScan`.
+        /// Whether reading stopped because the next revision is too large for one pass, and needs a `LargeRevisionWatcherScan`.
         var endsEarly = false
     }
 
-    private func read(_ store: KeyValueStore, from: Int64, _ picked: [Number], budget: Int) -> Slice {
+    private func read(_ store: KeyValueStore, from: Int64, _ picked: [Number], budget: Int) -> HistoryBatch {
         for number in picked {
             let (group, place) = passIndex.insert(
                 number, key: watchers[Int(number)].key, end: watchers[Int(number)].end)
             watchers[Int(number)].group = group
             passPlaces[number] = place
         }
-        var slice = Slice()
+        var slice = HistoryBatch()
         slice.through = store.currentRevision
         var matched: [Number] = []
         var left = budget
@@ -136,8 +140,8 @@ extension WatchHub {
             guard let parts = StoredKeyValue(stored) else { unreachable("stored bytes are a KeyValue") }
             matched.removeAll(keepingCapacity: true)
             passIndex.match(stored.extracting(parts.key), into: &matched)
-            let dropped: Options = isTombstone ? .dropsDeletes : .dropsPuts
-            var (isWanted, options): (Bool, Options) = (false, [])
+            let dropped: WatcherOptions = isTombstone ? .dropsDeletes : .dropsPuts
+            var (isWanted, options): (Bool, WatcherOptions) = (false, [])
             for number in matched
             where watchers[Int(number)].next <= main && !watchers[Int(number)].options.contains(dropped) {
                 slice.hits.append((number, Int32(slice.changes.count)))
@@ -149,7 +153,7 @@ extension WatchHub {
             if isWanted {
                 let start = slice.bytes.count
                 slice.bytes.append(stored)
-                var change = Slice.Change(main: main, isDelete: isTombstone, stored: start..<slice.bytes.count)
+                var change = HistoryBatch.Change(main: main, isDelete: isTombstone, stored: start..<slice.bytes.count)
                 if options.contains(.previousPairs) {
                     change.previous = store.previousPair(stored.extracting(parts.key), main, create: parts.createRevision)
                 }
@@ -173,7 +177,7 @@ extension WatchHub {
         return slice
     }
 
-    private func serve(_ picked: [Number], _ slice: Slice, _ store: KeyValueStore, _ sink: some WatchSink) {
+    private func serve(_ picked: [Number], _ slice: HistoryBatch, _ store: KeyValueStore, _ sink: some WatchSink) {
         var last: (changes: [Int32], withPrevious: Bool, block: WatchEventBlock)?
         for number in picked.sorted() {
             let low = slice.hits.prefixCount { $0.watcher < number }
@@ -207,7 +211,7 @@ extension WatchHub {
     }
 
     private func encode(
-        _ changes: [Int32], _ withPrevious: Bool, _ slice: Slice, _ store: KeyValueStore
+        _ changes: [Int32], _ withPrevious: Bool, _ slice: HistoryBatch, _ store: KeyValueStore
     ) -> WatchEventBlock {
         var encoder = WatchEventEncoder()
         for i in changes {

@@ -10,8 +10,8 @@ import Primitives
 extension WatchHub {
     struct PendingNotifications {
         let revision: Int64
-        var survey: LargeRevisionScan?
-        var isSurveying = false
+        var revisionScan: LargeRevisionWatcherScan?
+        var isScanning = false
         /// The watchers still to be notified, with their encoded events. A nil block means that the events are read from the store.
         var remaining: [(watcher: Number, block: WatchEventBlock?)] = []
     }
@@ -25,10 +25,11 @@ extension WatchHub {
         invariant(pendingNotifications == nil, "watchers are notified of one transaction before the next one runs")
         guard synced.count > 0, let main = store.changes.first?.revision.main else { return }
         guard findHits(store, main) else {
-            pendingNotifications = PendingNotifications(revision: main, survey: LargeRevisionScan(main, store), isSurveying: true)
+            pendingNotifications = PendingNotifications(
+                revision: main, revisionScan: LargeRevisionWatcherScan(main, store), isScanning: true)
             return
         }
-        var blocks = LiveBlocks()
+        var blocks = WatchEventBlockCache()
         var (i, left) = (0, notifiedAtOnceMax)
         var unnotified: [(watcher: Number, block: WatchEventBlock?)] = []
         while i < hits.count {
@@ -49,11 +50,11 @@ extension WatchHub {
     /// Continues the deferred notifications of the last transaction, for a fraction of a millisecond.
     package func continueNotifying(_ store: KeyValueStore, _ sink: some WatchSink) {
         guard var pending = pendingNotifications.take() else { return }
-        defer { if pending.isSurveying || !pending.remaining.isEmpty { self.pendingNotifications = pending } }
-        if pending.isSurveying {
-            guard pending.survey?.step(store, synced, watchers, weightMax: sliceWeight / 4) == true else { return }
-            pending.isSurveying = false
-            pending.remaining = pending.survey?.shares.keys.sorted(by: >).map { ($0, nil) } ?? []
+        defer { if pending.isScanning || !pending.remaining.isEmpty { self.pendingNotifications = pending } }
+        if pending.isScanning {
+            guard pending.revisionScan?.step(store, synced, watchers, weightMax: sliceWeight / 4) == true else { return }
+            pending.isScanning = false
+            pending.remaining = pending.revisionScan?.spansByWatcher.keys.sorted(by: >).map { ($0, nil) } ?? []
         }
         for _ in 0...notifiedAtOnceMax / 4 {
             guard let (number, block) = pending.remaining.popLast() else { return }
@@ -61,8 +62,8 @@ extension WatchHub {
             guard watchers[Int(number)].state == .synced, watchers[Int(number)].next <= pending.revision else { continue }
             if let block {
                 recordDelivery(number, pending.revision, deliver(block, to: number, revision: pending.revision, sink))
-            } else if let survey = pending.survey, let share = survey.shares[number] {
-                recordDelivery(number, pending.revision, deliver(share, survey.hold, to: number, store, sink))
+            } else if let survey = pending.revisionScan, let share = survey.spansByWatcher[number] {
+                recordDelivery(number, pending.revision, deliver(share, survey.revisionPin, to: number, store, sink))
             }
         }
     }
@@ -82,8 +83,8 @@ extension WatchHub {
             if !isOne && weight + 16 * hits.count > sliceWeight { return false }
             matched.removeAll(keepingCapacity: true)
             store.withChange(change) { key, _ in synced.match(key, into: &matched) }
-            let dropped: Options = change.isDelete ? .dropsDeletes : .dropsPuts
-            var wanted: Options = []
+            let dropped: WatcherOptions = change.isDelete ? .dropsDeletes : .dropsPuts
+            var wanted: WatcherOptions = []
             for number in matched where watchers[Int(number)].next <= main && !watchers[Int(number)].options.contains(dropped) {
                 hits.append((number, Int32(i)))
                 wanted.formUnion(watchers[Int(number)].options)
@@ -98,7 +99,7 @@ extension WatchHub {
 }
 
 /// The event blocks of one transaction. Watchers that want the same events share a block.
-private struct LiveBlocks {
+private struct WatchEventBlockCache {
     private var made: [(changes: [Int32], withPrevious: Bool, block: WatchEventBlock)] = []
     private static let keptMax = 8
 
@@ -122,7 +123,7 @@ private struct LiveBlocks {
             }
         }
         let block = encoder.block()
-        if made.count < LiveBlocks.keptMax { made.append((hits.map(\.change), withPrevious, block)) }
+        if made.count < WatchEventBlockCache.keptMax { made.append((hits.map(\.change), withPrevious, block)) }
         return block
     }
 }

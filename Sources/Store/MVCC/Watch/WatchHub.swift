@@ -63,22 +63,22 @@ package final class WatchHub {
     package typealias StreamNumber = Int32
     typealias Number = WatcherIndex.Number
 
-    enum State: UInt8 { case free, synced, lagging, parked }
+    enum WatcherState: UInt8 { case free, synced, lagging, parked }
 
-    struct Options: OptionSet {
+    struct WatcherOptions: OptionSet {
         let rawValue: UInt8
-        static let previousPairs = Options(rawValue: 1)
-        static let fragments = Options(rawValue: 2)
-        static let progress = Options(rawValue: 4)
-        static let dropsPuts = Options(rawValue: 8)
-        static let dropsDeletes = Options(rawValue: 16)
+        static let previousPairs = WatcherOptions(rawValue: 1)
+        static let fragments = WatcherOptions(rawValue: 2)
+        static let progress = WatcherOptions(rawValue: 4)
+        static let dropsPuts = WatcherOptions(rawValue: 8)
+        static let dropsDeletes = WatcherOptions(rawValue: 16)
         /// The watcher has received events since the last progress tick.
-        static let hadEvents = Options(rawValue: 32)
+        static let hadEvents = WatcherOptions(rawValue: 32)
     }
 
     struct Watcher {
-        var state = State.free
-        var options: Options = []
+        var state = WatcherState.free
+        var options: WatcherOptions = []
         var stream: StreamNumber = -1
         var id: Int64 = 0
         /// The start revision of the request; 0 when it had none.
@@ -204,7 +204,7 @@ package final class WatchHub {
         if request.startRevision < 0 { throw .negativeStart }
         let id = try chooseID(request.watchID, stream)
 
-        var options: Options = []
+        var options: WatcherOptions = []
         if request.previousPairs { options.insert(.previousPairs) }
         if request.fragments { options.insert(.fragments) }
         if request.progress { options.insert(.progress) }
@@ -308,11 +308,11 @@ package final class WatchHub {
     /// Delivers a watcher's events in a very large revision, which are read from the store later. Returns false if the stream's buffer is
     /// full.
     func deliver(
-        _ share: LargeRevisionScan.EventSpan, _ hold: RevisionPin, to number: Number, _ store: KeyValueStore, _ sink: some WatchSink
+        _ share: LargeRevisionWatcherScan.EventSpan, _ hold: RevisionPin, to number: Number, _ store: KeyValueStore, _ sink: some WatchSink
     ) -> Bool {
         let watcher = watchers[Int(number)]
         let bytesMax = watcher.options.contains(.fragments) ? messageBytesMax - envelopeBytes : .max
-        let events = StoredEvents(watcher, share.changes, hold, messageBytesMax: bytesMax, store)
+        let events = WatchEventCursor(watcher, share.changes, hold, messageBytesMax: bytesMax, store)
         return deliver(.stored(events), count: share.count, to: number, revision: store.currentRevision, sink)
     }
 
@@ -425,6 +425,6 @@ extension KeyValueStore {
         guard let version = index.version(of: key, at: main - 1) else { return 0 }
         var bytes = 0
         withStored(version.revision) { bytes = $0.byteCount }
-        return 256 + WatchHub.weight(FieldWriter.bytesCount(bytes))
+        return 256 + WatchHub.weight(ProtobufFieldWriter.bytesCount(bytes))
     }
 }

@@ -10,7 +10,7 @@ struct WatcherIndex {
     /// A watcher's position in `WatchHub.watchers`.
     typealias Number = Int32
 
-    private struct Group {
+    private struct SameRangeWatchers {
         var key: [UInt8]
         /// The end of the watched range: empty for a single key, [0] for no upper bound.
         var end: [UInt8]
@@ -23,7 +23,7 @@ struct WatcherIndex {
         var greatest: Int32
     }
 
-    private var groups: [Group] = []
+    private var groups: [SameRangeWatchers] = []
     private var freeGroups: [Int32] = []
     /// An open-addressing hash table of indexes into `groups`; -1 marks an empty slot. Its size is a power of two, and it is at most half
     /// full.
@@ -119,12 +119,12 @@ struct WatcherIndex {
         let number: Int32
         if let free = freeGroups.popLast() {
             number = free
-            groups[Int(number)] = Group(
+            groups[Int(number)] = SameRangeWatchers(
                 key: key, end: end, hash: hash, members: [], priority: random.next(), greatest: number)
         } else {
             number = Int32(groups.count)
             groups.append(
-                Group(key: key, end: end, hash: hash, members: [], priority: random.next(), greatest: number))
+                SameRangeWatchers(key: key, end: end, hash: hash, members: [], priority: random.next(), greatest: number))
         }
         groupCount += 1
         if groupCount * 2 > table.count { resize(table.count * 2) }

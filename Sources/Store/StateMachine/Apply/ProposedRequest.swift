@@ -12,48 +12,48 @@ import Primitives
 import Protobuf
 
 /// A protobuf request that can be proposed to Raft. `requestKind` is its field number in InternalRaftRequest.
-package protocol LoggedMessage: WireMessage {
+package protocol ProposableRequest: WireMessage {
     static var requestKind: UInt32 { get }
 }
 
-extension CompactionRequest: LoggedMessage { package static var requestKind: UInt32 { RequestKind.compaction } }
-extension LeaseGrantRequest: LoggedMessage { package static var requestKind: UInt32 { RequestKind.leaseGrant } }
-extension LeaseRevokeRequest: LoggedMessage { package static var requestKind: UInt32 { RequestKind.leaseRevoke } }
-extension LeaseCheckpointRequest: LoggedMessage { package static var requestKind: UInt32 { RequestKind.leaseCheckpoint } }
-extension AlarmRequest: LoggedMessage { package static var requestKind: UInt32 { RequestKind.alarm } }
-extension AuthEnableRequest: LoggedMessage { package static var requestKind: UInt32 { RequestKind.authEnable } }
-extension AuthDisableRequest: LoggedMessage { package static var requestKind: UInt32 { RequestKind.authDisable } }
-extension AuthStatusRequest: LoggedMessage { package static var requestKind: UInt32 { RequestKind.authStatus } }
-extension InternalAuthenticateRequest: LoggedMessage { package static var requestKind: UInt32 { RequestKind.authenticate } }
-extension AuthUserAddRequest: LoggedMessage { package static var requestKind: UInt32 { RequestKind.userAdd } }
-extension AuthUserDeleteRequest: LoggedMessage { package static var requestKind: UInt32 { RequestKind.userDelete } }
-extension AuthUserGetRequest: LoggedMessage { package static var requestKind: UInt32 { RequestKind.userGet } }
-extension AuthUserChangePasswordRequest: LoggedMessage {
+extension CompactionRequest: ProposableRequest { package static var requestKind: UInt32 { RequestKind.compaction } }
+extension LeaseGrantRequest: ProposableRequest { package static var requestKind: UInt32 { RequestKind.leaseGrant } }
+extension LeaseRevokeRequest: ProposableRequest { package static var requestKind: UInt32 { RequestKind.leaseRevoke } }
+extension LeaseCheckpointRequest: ProposableRequest { package static var requestKind: UInt32 { RequestKind.leaseCheckpoint } }
+extension AlarmRequest: ProposableRequest { package static var requestKind: UInt32 { RequestKind.alarm } }
+extension AuthEnableRequest: ProposableRequest { package static var requestKind: UInt32 { RequestKind.authEnable } }
+extension AuthDisableRequest: ProposableRequest { package static var requestKind: UInt32 { RequestKind.authDisable } }
+extension AuthStatusRequest: ProposableRequest { package static var requestKind: UInt32 { RequestKind.authStatus } }
+extension InternalAuthenticateRequest: ProposableRequest { package static var requestKind: UInt32 { RequestKind.authenticate } }
+extension AuthUserAddRequest: ProposableRequest { package static var requestKind: UInt32 { RequestKind.userAdd } }
+extension AuthUserDeleteRequest: ProposableRequest { package static var requestKind: UInt32 { RequestKind.userDelete } }
+extension AuthUserGetRequest: ProposableRequest { package static var requestKind: UInt32 { RequestKind.userGet } }
+extension AuthUserChangePasswordRequest: ProposableRequest {
     package static var requestKind: UInt32 { RequestKind.userChangePassword }
 }
-extension AuthUserGrantRoleRequest: LoggedMessage { package static var requestKind: UInt32 { RequestKind.userGrantRole } }
-extension AuthUserRevokeRoleRequest: LoggedMessage { package static var requestKind: UInt32 { RequestKind.userRevokeRole } }
-extension AuthUserListRequest: LoggedMessage { package static var requestKind: UInt32 { RequestKind.userList } }
-extension AuthRoleListRequest: LoggedMessage { package static var requestKind: UInt32 { RequestKind.roleList } }
-extension AuthRoleAddRequest: LoggedMessage { package static var requestKind: UInt32 { RequestKind.roleAdd } }
-extension AuthRoleDeleteRequest: LoggedMessage { package static var requestKind: UInt32 { RequestKind.roleDelete } }
-extension AuthRoleGetRequest: LoggedMessage { package static var requestKind: UInt32 { RequestKind.roleGet } }
-extension AuthRoleGrantPermissionRequest: LoggedMessage {
+extension AuthUserGrantRoleRequest: ProposableRequest { package static var requestKind: UInt32 { RequestKind.userGrantRole } }
+extension AuthUserRevokeRoleRequest: ProposableRequest { package static var requestKind: UInt32 { RequestKind.userRevokeRole } }
+extension AuthUserListRequest: ProposableRequest { package static var requestKind: UInt32 { RequestKind.userList } }
+extension AuthRoleListRequest: ProposableRequest { package static var requestKind: UInt32 { RequestKind.roleList } }
+extension AuthRoleAddRequest: ProposableRequest { package static var requestKind: UInt32 { RequestKind.roleAdd } }
+extension AuthRoleDeleteRequest: ProposableRequest { package static var requestKind: UInt32 { RequestKind.roleDelete } }
+extension AuthRoleGetRequest: ProposableRequest { package static var requestKind: UInt32 { RequestKind.roleGet } }
+extension AuthRoleGrantPermissionRequest: ProposableRequest {
     package static var requestKind: UInt32 { RequestKind.roleGrantPermission }
 }
-extension AuthRoleRevokePermissionRequest: LoggedMessage {
+extension AuthRoleRevokePermissionRequest: ProposableRequest {
     package static var requestKind: UInt32 { RequestKind.roleRevokePermission }
 }
-extension MembershipPB.ClusterVersionSetRequest: LoggedMessage {
+extension MembershipPB.ClusterVersionSetRequest: ProposableRequest {
     package static var requestKind: UInt32 { RequestKind.clusterVersionSet }
 }
-extension MembershipPB.ClusterMemberAttrSetRequest: LoggedMessage {
+extension MembershipPB.ClusterMemberAttrSetRequest: ProposableRequest {
     package static var requestKind: UInt32 { RequestKind.memberAttributesSet }
 }
-extension MembershipPB.DowngradeInfoSetRequest: LoggedMessage {
+extension MembershipPB.DowngradeInfoSetRequest: ProposableRequest {
     package static var requestKind: UInt32 { RequestKind.downgradeInfoSet }
 }
-extension DowngradeVersionTestRequest: LoggedMessage {
+extension DowngradeVersionTestRequest: ProposableRequest {
     package static var requestKind: UInt32 { RequestKind.downgradeVersionTest }
 }
 

@@ -25,7 +25,7 @@ package enum RequestChecks {
     @discardableResult
     package static func txn(_ request: RawSpan, operationsMax: Int) throws(GRPCStatus) -> TxnSummary {
         do {
-            return try TxnRules.check(request, operationsMax: operationsMax)
+            return try TxnValidator.check(request, operationsMax: operationsMax)
         } catch {
             throw GRPCStatus(error)
         }
@@ -45,7 +45,7 @@ package enum RequestChecks {
 
 extension AlarmRequest {
     /// Whether the request is a valid alarm operation: a query, the activation of a known alarm type, or a non-empty deactivation.
-    package var isMeaningful: Bool {
+    package var isValidOperation: Bool {
         switch action {
         case .get: true
         case .activate: alarm == .nospace || alarm == .corrupt
@@ -56,7 +56,7 @@ extension AlarmRequest {
 }
 
 extension GRPCStatus {
-    package init(_ refusal: TxnRefusal) {
+    package init(_ refusal: TxnValidationError) {
         switch refusal {
         case .malformed(let error): self = EtcdError.undecodableRequest("\(error)")
         case .tooManyOperations: self = EtcdError.tooManyOps

@@ -9,15 +9,15 @@ package struct ResponseHeaderEncoder: Sendable {
 
     package init(cluster: ClusterID, member: MemberID) {
         var bytes: Bytes = []
-        FieldBytes.number(0x08, cluster.rawValue, &bytes)
-        FieldBytes.number(0x10, member.rawValue, &bytes)
+        ResponseFieldWriter.number(0x08, cluster.rawValue, &bytes)
+        ResponseFieldWriter.number(0x10, member.rawValue, &bytes)
         identity = bytes
     }
 
     /// Appends the header as field 1 of a response. A revision of 0 is left out.
     package func append(revision: Int64, term: Term, to bytes: inout Bytes) {
         let count =
-            identity.count + FieldBytes.numberCount(UInt64(bitPattern: revision)) + FieldBytes.numberCount(term)
+            identity.count + ResponseFieldWriter.numberCount(UInt64(bitPattern: revision)) + ResponseFieldWriter.numberCount(term)
         // The header has four fields of at most 11 bytes each, so its length fits in a one-byte varint.
         invariant(count < 0x80, "a header of \(count) bytes")
         bytes.append(addingCapacity: 2 + count) { output in
@@ -43,7 +43,7 @@ package struct ResponseHeaderEncoder: Sendable {
 }
 
 /// Appends protobuf fields with one-byte tags, front to back, for responses that are assembled from stored bytes.
-enum FieldBytes {
+enum ResponseFieldWriter {
     @inline(__always)
     static func varint(_ value: UInt64, _ bytes: inout Bytes) {
         var rest = value

@@ -8,9 +8,9 @@ import Protobuf
 
 extension StateMachine {
     func dispatchAuth(
-        _ kind: UInt32, _ body: RawSpan, _ identity: Identity, index: LogIndex, _ isAwaited: Bool,
+        _ kind: UInt32, _ body: RawSpan, _ identity: AuthIdentity, index: LogIndex, _ isAwaited: Bool,
         _ output: inout Bytes
-    ) throws -> Applied.Effect {
+    ) throws -> ApplyResult.SideEffect {
         switch kind {
         case RequestKind.authenticate:
             let request = try InternalAuthenticateRequest(decoding: body)

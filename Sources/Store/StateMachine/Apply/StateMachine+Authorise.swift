@@ -7,18 +7,18 @@ import Primitives
 import Protobuf
 
 extension StateMachine {
-    package func authoriseRange(_ request: borrowing RangeRequestView, _ identity: Identity) throws(GRPCStatus) {
+    package func authoriseRange(_ request: borrowing RangeRequestView, _ identity: AuthIdentity) throws(GRPCStatus) {
         try auth.check(identity, .read, key: request.key, rangeEnd: request.rangeEnd)
     }
 
-    package func authorisePut(_ request: borrowing PutRequestView, _ identity: Identity) throws(GRPCStatus) {
+    package func authorisePut(_ request: borrowing PutRequestView, _ identity: AuthIdentity) throws(GRPCStatus) {
         guard auth.isEnabled else { return }
         try authorisePut(
             identity, key: request.key, lease: LeaseID(request.lease), wantsPrevious: request.prevKv)
     }
 
     package func authoriseDeleteRange(
-        _ request: borrowing DeleteRangeRequestView, _ identity: Identity
+        _ request: borrowing DeleteRangeRequestView, _ identity: AuthIdentity
     ) throws(GRPCStatus) {
         guard auth.isEnabled else { return }
         try auth.check(identity, .write, key: request.key, rangeEnd: request.rangeEnd)
@@ -26,7 +26,7 @@ extension StateMachine {
     }
 
     private func authorisePut(
-        _ identity: Identity, key: RawSpan, lease: LeaseID, wantsPrevious: Bool
+        _ identity: AuthIdentity, key: RawSpan, lease: LeaseID, wantsPrevious: Bool
     ) throws(GRPCStatus) {
         let none: Bytes = []
         try auth.check(identity, .write, key: key, rangeEnd: none.rawSpan)
@@ -37,37 +37,37 @@ extension StateMachine {
 
     /// Throws unless the caller has `access` to every key attached to the lease. An unknown lease, or one without keys, always passes.
     package func authoriseLeaseKeys(
-        _ lease: LeaseID, _ access: AuthStore.Access, _ identity: Identity
+        _ lease: LeaseID, _ access: AuthStore.Access, _ identity: AuthIdentity
     ) throws(GRPCStatus) {
         guard auth.isEnabled, let keys = lessor.keys(of: lease), !keys.isEmpty else { return }
         if let allowed = try auth.restriction(identity, access), !keys.areAll(in: allowed) { throw EtcdError.permissionDenied }
     }
 
     /// Keeping a lease alive needs a valid user who may write its keys.
-    package func authoriseLeaseRenewal(_ lease: LeaseID, _ identity: Identity) throws(GRPCStatus) {
+    package func authoriseLeaseRenewal(_ lease: LeaseID, _ identity: AuthIdentity) throws(GRPCStatus) {
         try auth.checkUser(identity)
         try authoriseLeaseKeys(lease, .write, identity)
     }
 
-    package func authoriseLeaseRevoke(_ lease: LeaseID, _ identity: Identity) throws(GRPCStatus) {
+    package func authoriseLeaseRevoke(_ lease: LeaseID, _ identity: AuthIdentity) throws(GRPCStatus) {
         try authoriseLeaseRenewal(lease, identity)
     }
 
-    package func authoriseTimeToLive(_ lease: LeaseID, withKeys: Bool, _ identity: Identity) throws(GRPCStatus) {
+    package func authoriseTimeToLive(_ lease: LeaseID, withKeys: Bool, _ identity: AuthIdentity) throws(GRPCStatus) {
         try auth.checkUser(identity)
         if withKeys { try authoriseLeaseKeys(lease, .read, identity) }
     }
 
     /// Checks permissions for all compares of a transaction, and all operations of both branches. Before proposing, everything is checked.
     /// With `atApply`, the cluster's rules apply, which below 3.7 skip top-level ranges (docs/spec/apply.md#logged-ranges).
-    package func authoriseTxn(_ request: RawSpan, _ identity: Identity, atApply: Bool) throws(GRPCStatus) {
+    package func authoriseTxn(_ request: RawSpan, _ identity: AuthIdentity, atApply: Bool) throws(GRPCStatus) {
         guard auth.isEnabled else { return }
         try authoriseTxn(
             request, identity, skipsRanges: atApply && !checksLoggedRanges, isFull: !atApply || auth.rules.checksNestedTransactions)
     }
 
     private func authoriseTxn(
-        _ request: RawSpan, _ identity: Identity, skipsRanges: Bool, isFull: Bool
+        _ request: RawSpan, _ identity: AuthIdentity, skipsRanges: Bool, isFull: Bool
     ) throws(GRPCStatus) {
         do {
             let txn = try TxnRequestView(decoding: request)
@@ -86,7 +86,7 @@ extension StateMachine {
     }
 
     private func authorise(
-        _ operations: borrowing RepeatedPayloads, _ identity: Identity, skipsRanges: Bool, isFull: Bool
+        _ operations: borrowing RepeatedPayloads, _ identity: AuthIdentity, skipsRanges: Bool, isFull: Bool
     ) throws {
         var list = operations.makeIterator()
         while let bytes = list.next() {

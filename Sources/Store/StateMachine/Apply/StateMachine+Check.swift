@@ -16,13 +16,13 @@ extension StateMachine {
         guard entry.hasHeader, entry.requestID != 0 else { return false }
         switch entry.kindField {
         case RequestKind.put: return (try? PutRequestView(decoding: entry.body)) != nil
-        case RequestKind.txn: return TxnRules.isApplicable(entry.body)
+        case RequestKind.txn: return TxnValidator.isApplicable(entry.body)
         case RequestKind.deleteRange: return (try? DeleteRangeRequestView(decoding: entry.body)) != nil
         case RequestKind.range: return (try? RangeRequestView(decoding: entry.body)) != nil
-        case RequestKind.alarm: return (try? AlarmRequest(decoding: entry.body))?.isMeaningful ?? false
+        case RequestKind.alarm: return (try? AlarmRequest(decoding: entry.body))?.isValidOperation ?? false
         case RequestKind.clusterVersionSet:
             guard let request = try? MembershipPB.ClusterVersionSetRequest(decoding: entry.body) else { return false }
-            return canRise(to: request.ver)
+            return supportsClusterVersion(to: request.ver)
         case RequestKind.memberAttributesSet:
             guard let request = try? MembershipPB.ClusterMemberAttrSetRequest(decoding: entry.body) else { return false }
             return isKnown(MemberID(request.memberID))
@@ -38,8 +38,8 @@ extension StateMachine {
     }
 
     private func canApplyLegacy(_ data: RawSpan) -> Bool {
-        guard let request = LegacyEntry.request(in: data) else { return false }
-        if request.method == "PUT", request.path == "/0/version" { return canRise(to: request.val) }
+        guard let request = V2RequestEntry.request(in: data) else { return false }
+        if request.method == "PUT", request.path == "/0/version" { return supportsClusterVersion(to: request.val) }
         guard request.method == "PUT", let id = memberPublished(request.path) else { return true }
         var member = MemberRecord(id: id, peerURLs: [])
         return isKnown(id) && member.publish(attributesJSON: Bytes(request.val.utf8))
@@ -48,14 +48,14 @@ extension StateMachine {
     /// Whether `id` is a current or removed member. etcd crashes on an entry that publishes the attributes of any other.
     private func isKnown(_ id: MemberID) -> Bool { membership[id] != nil || membership.removed.contains(id) }
 
-    private func canRise(to text: String) -> Bool {
+    private func supportsClusterVersion(to text: String) -> Bool {
         guard let version = ClusterVersion(text) else { return false }
         return version.release <= settings.serverVersion.release
     }
 
     /// The request types that `canApply` validates by just decoding them, keyed by their field number in InternalRaftRequest.
-    static let loggedMessages: [UInt32: any LoggedMessage.Type] = {
-        let types: [any LoggedMessage.Type] = [
+    static let loggedMessages: [UInt32: any ProposableRequest.Type] = {
+        let types: [any ProposableRequest.Type] = [
             CompactionRequest.self, LeaseGrantRequest.self, LeaseRevokeRequest.self, LeaseCheckpointRequest.self,
             AlarmRequest.self, AuthEnableRequest.self, AuthDisableRequest.self, AuthStatusRequest.self,
             InternalAuthenticateRequest.self, AuthUserAddRequest.self, AuthUserDeleteRequest.self, AuthUserGetRequest.self,

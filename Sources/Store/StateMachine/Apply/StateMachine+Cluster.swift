@@ -8,10 +8,10 @@ import Primitives
 import Protobuf
 
 extension StateMachine {
-    func applyAlarm(_ request: AlarmRequest, _ isAwaited: Bool, _ output: inout Bytes) -> Applied.Effect {
+    func applyAlarm(_ request: AlarmRequest, _ isAwaited: Bool, _ output: inout Bytes) -> ApplyResult.SideEffect {
         let alarm = Alarms.Alarm(member: request.memberID, type: request.alarm)
         let listed: [Alarms.Alarm]
-        var effect = Applied.Effect.none
+        var effect = ApplyResult.SideEffect.none
         switch request.action {
         case .get:
             listed = alarms.list(request.alarm)
@@ -31,7 +31,7 @@ extension StateMachine {
         return effect
     }
 
-    func applyClusterVersion(_ text: String, index: LogIndex) throws(ApplyFailure) -> Applied.Effect {
+    func applyClusterVersion(_ text: String, index: LogIndex) throws(ApplyFailure) -> ApplyResult.SideEffect {
         guard let version = ClusterVersion(text) else { throw .halt(.undecodableEntry(index: index)) }
         guard version.release <= settings.serverVersion.release else {
             throw .halt(.clusterVersionAboveOwn(cluster: version, own: settings.serverVersion))
@@ -56,9 +56,9 @@ extension StateMachine {
     // MARK: v2 requests
 
     /// Applies a v2 API request. It may be the whole entry, as etcd writes it, or wrapped in an InternalRaftRequest.
-    func applyLegacy(_ data: RawSpan, index: LogIndex) -> Applied {
-        guard let request = LegacyEntry.request(in: data) else { return Applied(effect: .halt(.undecodableEntry(index: index))) }
-        var applied = Applied(requestID: request.id)
+    func applyLegacy(_ data: RawSpan, index: LogIndex) -> ApplyResult {
+        guard let request = V2RequestEntry.request(in: data) else { return ApplyResult(effect: .halt(.undecodableEntry(index: index))) }
+        var applied = ApplyResult(requestID: request.id)
         guard request.method == "PUT" else { return applied }
         if request.path == "/0/version" {
             do {
@@ -72,7 +72,7 @@ extension StateMachine {
         } else if let id = memberPublished(request.path) {
             var member = membership[id] ?? MemberRecord(id: id, peerURLs: [])
             guard member.publish(attributesJSON: Bytes(request.val.utf8)) else {
-                return Applied(requestID: request.id, effect: .halt(.undecodableEntry(index: index)))
+                return ApplyResult(requestID: request.id, effect: .halt(.undecodableEntry(index: index)))
             }
             _ = membership.publish(id, name: member.name, clientURLs: member.clientURLs, into: &kv.batch)
         }
@@ -90,8 +90,8 @@ extension StateMachine {
 }
 
 /// A v2 API log entry that publishes member attributes or the cluster version, as etcd 3.4 needs them. etcd 3.7 crashes on such entries, so
-/// they are written only while the cluster may have a 3.4 member (`MembershipEncoding`).
-package struct LegacyEntry {
+/// they are written only while the cluster may have a 3.4 member (`MembershipRequestEncoding`).
+package struct V2RequestEntry {
     package let data: Bytes
 
     /// Whether a committed entry contains a v2 request, wrapped or not.
@@ -110,25 +110,25 @@ package struct LegacyEntry {
     }
 
     /// The key that a v2 API client changes with this entry; nil for other entries. Covey does not store v2 keys.
-    package static func keyOfClient(in data: RawSpan) -> String? {
+    package static func changedV2Key(in data: RawSpan) -> String? {
         guard isLegacy(data), let request = request(in: data), ["PUT", "POST", "DELETE"].contains(request.method) else { return nil }
         return request.path.hasPrefix("/1/") ? String(request.path.dropFirst(2)) : nil
     }
 
-    package static func publish(requestID: UInt64, _ member: MemberRecord) -> LegacyEntry {
+    package static func publish(requestID: UInt64, _ member: MemberRecord) -> V2RequestEntry {
         put(requestID, "/0/members/\(member.id)/attributes", String(decoding: member.attributesJSON, as: UTF8.self))
     }
 
-    package static func clusterVersion(requestID: UInt64, _ version: ClusterVersion) -> LegacyEntry {
+    package static func clusterVersion(requestID: UInt64, _ version: ClusterVersion) -> V2RequestEntry {
         put(requestID, "/0/version", version.description)
     }
 
-    private static func put(_ requestID: UInt64, _ path: String, _ value: String) -> LegacyEntry {
+    private static func put(_ requestID: UInt64, _ path: String, _ value: String) -> V2RequestEntry {
         var request = Request()
         request.id = requestID
         request.method = "PUT"
         request.path = path
         request.val = value
-        return LegacyEntry(data: request.encoded())
+        return V2RequestEntry(data: request.encoded())
     }
 }

@@ -6,7 +6,7 @@ import Primitives
 import Protobuf
 
 /// The request ID and kind of a log entry, decoded before the entry is applied.
-package struct LoggedRequest {
+package struct LogEntrySummary {
     package let id: UInt64
     package let kind: UInt32
     /// False if the entry is certainly cheap, like nearly all puts, so that `keysVisited` need not be called.
@@ -60,7 +60,7 @@ extension StateMachine {
     private static let comparedCost = 4
 
     private func visited(byTxn request: RawSpan, depth: Int) -> Int {
-        guard depth <= TxnRules.appliedDepthMax, let txn = try? TxnRequestView(decoding: request) else { return 0 }
+        guard depth <= TxnValidator.appliedDepthMax, let txn = try? TxnRequestView(decoding: request) else { return 0 }
         var (compares, sum) = (txn.compare.makeIterator(), 0)
         while let bytes = compares.next() {
             guard let compare = try? CompareView(decoding: bytes), !compare.rangeEnd.isEmpty else { continue }

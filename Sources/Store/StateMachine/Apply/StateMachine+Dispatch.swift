@@ -54,10 +54,10 @@ enum ApplyFailure: Error {
 extension StateMachine {
     func dispatch(
         _ entry: borrowing InternalRaftRequestView, index: LogIndex, isAwaited: Bool, output: inout Bytes
-    ) throws(ApplyFailure) -> Applied.Effect {
+    ) throws(ApplyFailure) -> ApplyResult.SideEffect {
         let identity =
             auth.isEnabled
-            ? Identity(user: Bytes(entry.header.username), authRevision: entry.header.authRevision) : .anonymous
+            ? AuthIdentity(user: Bytes(entry.header.username), authRevision: entry.header.authRevision) : .anonymous
         let body = entry.body
         do {
             switch entry.kindField {
@@ -65,7 +65,7 @@ extension StateMachine {
                 try applyPut(try PutRequestView(decoding: body), identity, isAwaited, &output)
             case RequestKind.txn:
                 // If a local client waits for this transaction, this member has already validated it. Otherwise validate it now.
-                guard isAwaited || TxnRules.isApplicable(body) else { throw ApplyFailure.halt(.undecodableEntry(index: index)) }
+                guard isAwaited || TxnValidator.isApplicable(body) else { throw ApplyFailure.halt(.undecodableEntry(index: index)) }
                 try applyTxn(body, identity, isAwaited, &output)
             case RequestKind.deleteRange:
                 try applyDeleteRange(try DeleteRangeRequestView(decoding: body), identity, isAwaited, &output)

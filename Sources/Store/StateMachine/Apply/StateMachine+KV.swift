@@ -12,7 +12,7 @@ extension StateMachine {
     /// estimated cost in bytes exceeds `weightMax`, the returned cursor produces the rest.
     @discardableResult
     package func range(
-        _ request: borrowing RangeRequestView, _ identity: Identity, weightMax: Int = .max, into output: inout Bytes
+        _ request: borrowing RangeRequestView, _ identity: AuthIdentity, weightMax: Int = .max, into output: inout Bytes
     ) throws(GRPCStatus) -> ResponseCursor? {
         try auth.check(identity, .read, key: request.key, rangeEnd: request.rangeEnd)
         return try serveRange(request, weightMax: weightMax, into: &output)
@@ -38,7 +38,7 @@ extension StateMachine {
     }
 
     func applyPut(
-        _ request: borrowing PutRequestView, _ identity: Identity, _ isAwaited: Bool, _ output: inout Bytes
+        _ request: borrowing PutRequestView, _ identity: AuthIdentity, _ isAwaited: Bool, _ output: inout Bytes
     ) throws(GRPCStatus) {
         if alarms.isCorrupt { throw EtcdError.corrupt }
         if alarms.isOutOfSpace { throw EtcdError.noSpace }
@@ -60,7 +60,7 @@ extension StateMachine {
     }
 
     func applyDeleteRange(
-        _ request: borrowing DeleteRangeRequestView, _ identity: Identity, _ isAwaited: Bool, _ output: inout Bytes
+        _ request: borrowing DeleteRangeRequestView, _ identity: AuthIdentity, _ isAwaited: Bool, _ output: inout Bytes
     ) throws(GRPCStatus) {
         if alarms.isCorrupt { throw EtcdError.corrupt }
         try authoriseDeleteRange(request, identity)
@@ -76,7 +76,7 @@ extension StateMachine {
         kv.endWrite()
         if isAwaited {
             header.append(revision: kv.currentRevision, term: raftTerm, to: &output)
-            FieldBytes.number(0x10, UInt64(deleted), &output)
+            ResponseFieldWriter.number(0x10, UInt64(deleted), &output)
             output.append(contentsOf: previous)
             responseCursor = rest
         }
@@ -92,7 +92,7 @@ extension StateMachine {
     /// such ranges (docs/spec/apply.md#logged-ranges). The proposer checks them with `checkTxnProposal`. If one fails anyway, the client
     /// gets its error although the writes took effect.
     func applyTxn(
-        _ request: RawSpan, _ identity: Identity, _ isAwaited: Bool, _ output: inout Bytes
+        _ request: RawSpan, _ identity: AuthIdentity, _ isAwaited: Bool, _ output: inout Bytes
     ) throws(GRPCStatus) {
         if alarms.isCorrupt { throw EtcdError.corrupt }
         if alarms.isOutOfSpace, StateMachine.hasPut(txn: request, nested: membership.version?.refusesNestedPutsAtApply ?? false) {
@@ -131,7 +131,7 @@ extension StateMachine {
     /// bytes exceeds `weightMax`, the returned cursor produces the rest.
     @discardableResult
     package func readOnlyTxn(
-        _ request: RawSpan, _ identity: Identity, compares: IncrementalCompareEvaluator? = nil, weightMax: Int = .max,
+        _ request: RawSpan, _ identity: AuthIdentity, compares: IncrementalCompareEvaluator? = nil, weightMax: Int = .max,
         into output: inout Bytes
     ) throws(GRPCStatus) -> ResponseCursor? {
         try authoriseTxn(request, identity, atApply: false)
@@ -143,7 +143,7 @@ extension StateMachine {
     /// Checks a validated transaction before it is proposed: all permissions, and the revisions of the ranges in the branch that would run
     /// now. A "future revision" error may only mean that this member lags, so the caller should wait for a read index and check again.
     package func checkTxnProposal(
-        _ request: RawSpan, _ identity: Identity, _ facts: TxnSummary, compares: IncrementalCompareEvaluator? = nil
+        _ request: RawSpan, _ identity: AuthIdentity, _ facts: TxnSummary, compares: IncrementalCompareEvaluator? = nil
     )
         throws(GRPCStatus)
     {
@@ -172,7 +172,7 @@ extension StateMachine {
 
     func applyCompaction(
         _ request: CompactionRequest, _ isAwaited: Bool, _ output: inout Bytes
-    ) throws(GRPCStatus) -> Applied.Effect {
+    ) throws(GRPCStatus) -> ApplyResult.SideEffect {
         if alarms.isCorrupt { throw EtcdError.corrupt }
         do { try kv.compact(request.revision) } catch { throw GRPCStatus(error) }
         appendEmptyResponse(isAwaited, &output)

@@ -14,14 +14,14 @@ extension StateMachine {
         let ttl = try lessor.grant(LeaseID(request.id), ttl: request.ttl, now: clock.now, into: &kv.batch)
         guard isAwaited else { return }
         header.append(revision: kv.currentRevision, term: raftTerm, to: &output)
-        FieldBytes.number(0x10, UInt64(bitPattern: request.id), &output)
-        FieldBytes.number(0x18, UInt64(bitPattern: ttl), &output)
+        ResponseFieldWriter.number(0x10, UInt64(bitPattern: request.id), &output)
+        ResponseFieldWriter.number(0x18, UInt64(bitPattern: ttl), &output)
     }
 
     /// Deletes the keys of the lease in byte order in a single transaction. The order affects the hash.
     func applyLeaseRevoke(
-        _ request: LeaseRevokeRequest, _ identity: Identity, _ isAwaited: Bool, _ output: inout Bytes
-    ) throws(GRPCStatus) -> Applied.Effect {
+        _ request: LeaseRevokeRequest, _ identity: AuthIdentity, _ isAwaited: Bool, _ output: inout Bytes
+    ) throws(GRPCStatus) -> ApplyResult.SideEffect {
         if alarms.isCorrupt { throw EtcdError.corrupt }
         let lease = LeaseID(request.id)
         try authoriseLeaseKeys(lease, .write, identity)

@@ -26,7 +26,7 @@ package final class StateMachine {
         package var serverVersion = CompatibilityVersion.newest.version
         package var lease = Lessor.Settings()
         package var learnersMax = Membership.learnersMaxDefault
-        package var authRules = AuthStore.Rules.current
+        package var authRules = AuthStore.CompatibilityRules.current
         package var tokenTimeToLive = SimpleTokens.defaultTimeToLive
         /// Whether each compaction computes and keeps a hash, so that members can compare them to detect corruption.
         package var remembersCompactionHashes = false
@@ -70,11 +70,11 @@ package final class StateMachine {
     package init(
         _ store: any OrderedStore, settings: Settings, hasher: any PasswordHasher, signer: (any TokenSigner)? = nil,
         yieldPoint: YieldPoint = YieldPoint()
-    ) throws(RestoreError) {
+    ) throws(StoreLoadError) {
         self.settings = settings
         header = ResponseHeaderEncoder(cluster: settings.cluster, member: settings.member)
         let view = store.view()
-        try RecordCheck.checkAllButRevisions(view)
+        try StoreRecordValidator.checkAllButRevisions(view)
         var lessor = Lessor(settings.lease)
         try lessor.restore(view)
         kv = try KeyValueStore(store, yieldPoint: yieldPoint) { key, lease in lessor.setLease(of: key.rawSpan, to: LeaseID(lease)) }
@@ -126,13 +126,13 @@ package final class StateMachine {
     package var hasBatch: Bool { hasUnsavedIndex || !kv.batch.isEmpty }
 
     @discardableResult
-    package func batchCommitted(_ number: UInt64) -> RetiredBuffers? { kv.batchCommitted(number) }
+    package func batchCommitted(_ number: UInt64) -> BuffersToFree? { kv.batchCommitted(number) }
 
     /// Saves the index, so that the next start need not rebuild it from all revisions. All batches must be committed.
-    package func saveIndex(to file: any SavedIndexWriter) { kv.save(lessor.keysWithLeases, to: file) }
+    package func saveIndex(to file: any SavedKeyIndexWriter) { kv.save(lessor.keysWithLeases, to: file) }
 
     /// Encodes up to `keysMost` more keys of a key index that is being saved while the member runs.
-    package func saveIndex(_ walk: inout IndexSaveCursor, keysMost: Int) {
+    package func saveIndex(_ walk: inout KeyIndexSaveCursor, keysMost: Int) {
         let hasLeases = lessor.hasKeys
         kv.save(&walk, keysMost: keysMost) { hasLeases ? lessor.lease(of: Bytes($0)).rawValue : 0 }
     }
@@ -156,7 +156,7 @@ package final class StateMachine {
 
     /// Called after a received snapshot has replaced the store. Takes the membership from `snapshotDocument`, and resumes applying after
     /// `index`.
-    package func adopt(snapshotDocument: Bytes, index: LogIndex, term: Term) throws(SnapshotDocumentError) {
+    package func adopt(snapshotDocument: Bytes, index: LogIndex, term: Term) throws(SnapshotMembershipError) {
         let document = try Membership(learnersMax: settings.learnersMax, snapshotDocument: snapshotDocument)
         // The v2 membership document does not record a downgrade in progress, but the store's table does.
         membership = Membership(
@@ -175,8 +175,8 @@ package final class StateMachine {
     /// to `output` or an error. Otherwise reads in the entry are skipped.
     package func apply(
         index: LogIndex, term: Term, data: RawSpan, isAwaited: Bool, output: inout Bytes
-    ) -> Applied {
-        if let reason = check(index, term) { return Applied(effect: .halt(reason)) }
+    ) -> ApplyResult {
+        if let reason = check(index, term) { return ApplyResult(effect: .halt(reason)) }
         kv.retractIndex()
         let applied = apply(data, index: index, isAwaited: isAwaited, output: &output)
         // An entry that halts the member is not marked as applied. It is retried after a restart, perhaps by a release that supports it.
@@ -185,13 +185,13 @@ package final class StateMachine {
         return applied
     }
 
-    private func apply(_ data: RawSpan, index: LogIndex, isAwaited: Bool, output: inout Bytes) -> Applied {
-        if data.byteCount == 0 { return Applied(effect: .termBegan) }
+    private func apply(_ data: RawSpan, index: LogIndex, isAwaited: Bool, output: inout Bytes) -> ApplyResult {
+        if data.byteCount == 0 { return ApplyResult(effect: .termBegan) }
         guard let entry = try? InternalRaftRequestView(decoding: data), entry.kindField != RequestKind.legacy else {
             return applyLegacy(data, index: index)
         }
         let revisionBefore = kv.currentRevision
-        var applied = Applied(requestID: entry.requestID)
+        var applied = ApplyResult(requestID: entry.requestID)
         let start = output.count
         do {
             applied.effect = try dispatch(entry, index: index, isAwaited: isAwaited, output: &output)

@@ -14,11 +14,11 @@ package protocol TokenSigner: Sendable {
     func sign(user: Bytes, authRevision: UInt64, unixTime: Int64) -> Bytes?
 
     /// The identity in the token, if its algorithm, signature and expiry are valid.
-    func verify(_ token: Bytes, unixTime: Int64) -> Identity?
+    func verify(_ token: Bytes, unixTime: Int64) -> AuthIdentity?
 }
 
 /// The user who makes a request, and the auth revision at which the user was authenticated. The header of a proposal contains it.
-package struct Identity: Equatable, Sendable {
+package struct AuthIdentity: Equatable, Sendable {
     package var user: Bytes
     package var authRevision: UInt64
 
@@ -28,5 +28,5 @@ package struct Identity: Equatable, Sendable {
     }
 
     /// The caller of a request without credentials.
-    package static let anonymous = Identity(user: [], authRevision: 0)
+    package static let anonymous = AuthIdentity(user: [], authRevision: 0)
 }

@@ -47,7 +47,7 @@ extension AuthStore {
             permissions.insert(permission, at: behind ?? permissions.endIndex)
         }
         storeRole(key, permissions, into: &batch)
-        forgetPermissions()
+        clearPermissionCache()
         commitRevision(into: &batch)
     }
 
@@ -70,7 +70,7 @@ extension AuthStore {
         let rest = permissions.filter { $0.key != key || $0.rangeEnd != rangeEnd }
         guard rest.count < permissions.count else { throw EtcdError.permissionNotGranted }
         storeRole(role, rest, into: &batch)
-        forgetPermissions()
+        clearPermissionCache()
         commitRevision(into: &batch)
     }
 

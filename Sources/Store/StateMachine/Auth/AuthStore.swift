@@ -15,7 +15,7 @@ import Protobuf
 
 package final class AuthStore {
     /// Auth behavior that differs between etcd releases. All members must use the same rules, or they would apply an entry differently.
-    package struct Rules: Sendable {
+    package struct CompatibilityRules: Sendable {
         /// Whether to refuse grants on an empty key or an inverted range (3.4.25, 3.5.8 and later).
         package var checksGrantedRanges = true
         /// Whether permissions are checked in nested transactions, and for a put's lease and prev_kv (etcd 3.4.44, 3.5.30, 3.6.11 and
@@ -24,10 +24,10 @@ package final class AuthStore {
 
         package init() {}
 
-        package static let current = Rules()
+        package static let current = CompatibilityRules()
         /// The rules of 3.4.23 and 3.5.1, for clusters that still have such members.
-        package static let before3530: Rules = {
-            var rules = Rules()
+        package static let before3530: CompatibilityRules = {
+            var rules = CompatibilityRules()
             rules.checksGrantedRanges = false
             rules.checksNestedTransactions = false
             return rules
@@ -59,7 +59,7 @@ package final class AuthStore {
     private static let enabledKey = Bytes("authEnabled".utf8)
     private static let revisionKey = Bytes("authRevision".utf8)
 
-    package let rules: Rules
+    package let rules: CompatibilityRules
     package internal(set) var isEnabled = false
     package private(set) var revision: UInt64 = 1
     package var tokens: SimpleTokens
@@ -74,7 +74,7 @@ package final class AuthStore {
     private var lastUser: UserRecord?
 
     package init(
-        hasher: any PasswordHasher, signer: (any TokenSigner)? = nil, rules: Rules = .current,
+        hasher: any PasswordHasher, signer: (any TokenSigner)? = nil, rules: CompatibilityRules = .current,
         tokens: SimpleTokens = SimpleTokens()
     ) {
         self.hasher = hasher
@@ -90,7 +90,7 @@ package final class AuthStore {
         guard let user = users[AuthStore.root] else { throw EtcdError.rootUserNotExist }
         guard user.isRoot else { throw EtcdError.rootRoleNotExist }
         isEnabled = true
-        forgetPermissions()
+        clearPermissionCache()
         batch.put(.auth, AuthStore.enabledKey, [1])
     }
 
@@ -107,19 +107,19 @@ package final class AuthStore {
     /// Throws unless `identity` may access these keys. Clients can observe the order of the checks
     /// (docs/spec/apply.md#users-and-permissions).
     package func check(
-        _ identity: Identity, _ access: Access, key: RawSpan, rangeEnd: RawSpan
+        _ identity: AuthIdentity, _ access: Access, key: RawSpan, rangeEnd: RawSpan
     ) throws(GRPCStatus) {
         guard let allowed = try restriction(identity, access) else { return }
         guard allowed.contains(key: key, rangeEnd: rangeEnd) else { throw EtcdError.permissionDenied }
     }
 
-    package func check(_ identity: Identity, _ access: Access, key: Bytes, rangeEnd: Bytes = []) throws(GRPCStatus) {
+    package func check(_ identity: AuthIdentity, _ access: Access, key: Bytes, rangeEnd: Bytes = []) throws(GRPCStatus) {
         try check(identity, access, key: key.rawSpan, rangeEnd: rangeEnd.rawSpan)
     }
 
     /// The only keys that `identity` may access; nil for root, and while authentication is off.
     @inline(__always)
-    package func restriction(_ identity: Identity, _ access: Access) throws(GRPCStatus) -> KeyIntervalSet? {
+    package func restriction(_ identity: AuthIdentity, _ access: Access) throws(GRPCStatus) -> KeyIntervalSet? {
         guard isEnabled else { return nil }
         let user = try validUser(identity)
         guard !user.isRoot else { return nil }
@@ -127,26 +127,26 @@ package final class AuthStore {
     }
 
     /// The keys that `check` lets this identity read while authentication is on; nil if it is not a valid user.
-    package func readableKeys(_ identity: Identity) -> KeyIntervalSet? {
+    package func readableKeys(_ identity: AuthIdentity) -> KeyIntervalSet? {
         // The error is dropped here. The caller gets it from `check`.
         guard let user = try? validUser(identity) else { return nil }
         if user.isRoot { return KeyIntervalSet([KeyInterval(key: [0], rangeEnd: [0])]) }
         return permissions(of: user).read
     }
 
-    package func allowsEverything(_ identity: Identity, _ access: Access) -> Bool {
+    package func allowsEverything(_ identity: AuthIdentity, _ access: Access) -> Bool {
         do throws(GRPCStatus) { try check(identity, access, key: [0], rangeEnd: [0]) } catch { return false }
         return true
     }
 
     /// Throws unless `identity` is an existing user with a current auth revision. Its roles do not matter.
-    package func checkUser(_ identity: Identity) throws(GRPCStatus) {
+    package func checkUser(_ identity: AuthIdentity) throws(GRPCStatus) {
         guard isEnabled else { return }
         _ = try validUser(identity)
     }
 
     /// Throws unless the user has the role root. Does not check the auth revision.
-    package func checkAdmin(_ identity: Identity) throws(GRPCStatus) {
+    package func checkAdmin(_ identity: AuthIdentity) throws(GRPCStatus) {
         guard isEnabled else { return }
         guard !identity.user.isEmpty else { throw EtcdError.userEmpty }
         guard let user = users[identity.user] else { throw EtcdError.userNotFound }
@@ -154,19 +154,19 @@ package final class AuthStore {
     }
 
     /// Throws unless the caller has the root role, or is the user `name`.
-    package func checkUserGet(_ identity: Identity, name: ByteString) throws(GRPCStatus) {
+    package func checkUserGet(_ identity: AuthIdentity, name: ByteString) throws(GRPCStatus) {
         guard isEnabled, identity.user.isEmpty || identity.user != name.bytes else { return }
         try checkAdmin(identity)
     }
 
     /// Throws unless the caller has the root role, or has `role`.
-    package func checkRoleGet(_ identity: Identity, role: ByteString) throws(GRPCStatus) {
+    package func checkRoleGet(_ identity: AuthIdentity, role: ByteString) throws(GRPCStatus) {
         guard isEnabled else { return }
         if let user = users[identity.user], user.roles.contains(role.bytes) { return }
         try checkAdmin(identity)
     }
 
-    private func validUser(_ identity: Identity) throws(GRPCStatus) -> UserRecord {
+    private func validUser(_ identity: AuthIdentity) throws(GRPCStatus) -> UserRecord {
         guard identity.authRevision != 0 else { throw EtcdError.userEmpty }
         guard identity.authRevision >= revision else { throw EtcdError.authOldRevision }
         if let lastUser, lastUser.name == identity.user { return lastUser }
@@ -201,12 +201,12 @@ package final class AuthStore {
         package var authRevision: UInt64
     }
 
-    private static let hashOfNobody = Bytes("$2a$10$CwTycUXWue0Thq9StjUM0uJ8H7E7hV8uQ9vYlqm4nD1mZy7wqkM7S".utf8)
+    private static let dummyPasswordHash = Bytes("$2a$10$CwTycUXWue0Thq9StjUM0uJ8H7E7hV8uQ9vYlqm4nD1mZy7wqkM7S".utf8)
 
     package func passwordCheck(for name: ByteString) throws(GRPCStatus) -> PasswordCheck {
         guard isEnabled else { throw EtcdError.authNotEnabled }
         guard let user = users[name.bytes] else {
-            return PasswordCheck(hash: AuthStore.hashOfNobody, authRevision: revision)
+            return PasswordCheck(hash: AuthStore.dummyPasswordHash, authRevision: revision)
         }
         guard !user.noPassword else { throw EtcdError.noPasswordUser }
         return PasswordCheck(hash: user.passwordHash, authRevision: revision)
@@ -234,14 +234,14 @@ package final class AuthStore {
 
     /// The identity for a token; nil if the token is unknown or expired. A simple token always has the current auth revision. An unknown
     /// simple token may become valid once its entry is applied (see `SimpleTokens.index`).
-    package func identify(token: Bytes, clock: ApplyClock) -> Identity? {
+    package func identify(token: Bytes, clock: ApplyClock) -> AuthIdentity? {
         if let signer { return signer.verify(token, unixTime: clock.unixTime) }
-        return tokens.user(of: token, now: clock.now).map { Identity(user: $0, authRevision: revision) }
+        return tokens.user(of: token, now: clock.now).map { AuthIdentity(user: $0, authRevision: revision) }
     }
 
     // MARK: persistence
 
-    package func restore(_ view: any StoreView) throws(RestoreError) {
+    package func restore(_ view: any StoreView) throws(StoreLoadError) {
         users.removeAll()
         roles.removeAll()
         tokens.removeAll()
@@ -254,7 +254,7 @@ package final class AuthStore {
         view.get(.auth, AuthStore.revisionKey.rawSpan) { value in
             if let value, let stored = bigEndianNumber(value) { revision = stored }
         }
-        var failure: RestoreError?
+        var failure: StoreLoadError?
         view.scan(.authUsers, from: [], to: nil) { _, value in
             guard let user = try? User(decoding: value) else {
                 failure = .badRecord(.authUsers, Bytes(value))
@@ -314,7 +314,7 @@ package final class AuthStore {
         batch.delete(.authRoles, name)
     }
 
-    func forgetPermissions() {
+    func clearPermissionCache() {
         for user in users.values { user.permissions = nil }
     }
 

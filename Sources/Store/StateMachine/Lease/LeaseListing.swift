@@ -5,7 +5,7 @@ import GRPC
 import Primitives
 
 package struct LeaseListing: Sendable {
-    let records: PagedList<Lessor.Record>
+    let records: PagedList<Lessor.LeaseRecord>
     let leadership: LeadershipPeriod?
 
     /// The IDs of all leases. The leader sorts them by remaining time; other members, which have no deadlines, by ID.

@@ -11,7 +11,7 @@
 //
 // Costs: a grant takes O(log n), a renewal O(1) (the heap is lazy, see ExpiryQueue), an expired lease O(log n). Leases that are not
 // due cost nothing per tick. A lease takes about 100 bytes beside its keys. A change of the leader costs nothing at once; the new one
-// goes through its leases in slices (`LeaseTakeover`).
+// goes through its leases in slices (`LeaderChangeLeaseScheduler`).
 
 import GRPC
 import MVCC
@@ -39,7 +39,7 @@ package struct Lessor {
         }
     }
 
-    package enum Renewal: Equatable, Sendable {
+    package enum RenewalResult: Equatable, Sendable {
         /// The lease was renewed for `ttl` seconds. If `clearCheckpoint` is set, the caller must propose a checkpoint with a remaining TTL
         /// of 0, to clear the outdated one.
         case renewed(ttl: Int64, clearCheckpoint: Bool)
@@ -62,9 +62,9 @@ package struct Lessor {
     package static let expirationsPerSecondMax = 750
 
     /// The most outdated queue entries that one call skips. This bounds the pause when many leases granted at the same time were renewed.
-    static let passedMax = 512
+    static let skippedEntriesMax = 512
 
-    struct Record: Sendable {
+    struct LeaseRecord: Sendable {
         var id: Int64
         var ttl: Int64
         /// The remaining seconds at the last checkpoint; 0 for the full time to live.
@@ -78,7 +78,7 @@ package struct Lessor {
         var isLive: Bool
         /// Whether the lease is queued in `checkpointTimes`. It is never queued twice.
         var isCheckpointScheduled = false
-        var keys = SortedKeys()
+        var keys = SortedLeaseKeys()
 
         /// Restarts the lease's TTL. Returns the TTL and whether a checkpoint was set; nil if the lease has already expired.
         fileprivate mutating func renew(now: Nanoseconds) -> (ttl: Int64, hadCheckpoint: Bool)? {
@@ -91,7 +91,7 @@ package struct Lessor {
     }
 
     /// Lease counters since the process started, for metrics.
-    package struct Counts: Sendable {
+    package struct MetricCounters: Sendable {
         package var granted: UInt64 = 0
         package var revoked: UInt64 = 0
         package var renewed: UInt64 = 0
@@ -107,17 +107,17 @@ package struct Lessor {
         }
     }
 
-    package private(set) var counts = Counts()
+    package private(set) var counts = MetricCounters()
     package let settings: Settings
     package var isLeader: Bool { leadership != nil }
     /// Whether `takeExpired` has left work for its next call, which should then follow soon.
-    package var isBehind: Bool { takeover != nil || hasMoreToPass }
+    package var isBehind: Bool { takeover != nil || hasMoreToSkip }
 
     private var leadership: LeadershipPeriod?
     private var leaderships: UInt32 = 0
-    private var takeover: LeaseTakeover?
+    private var takeover: LeaderChangeLeaseScheduler?
     private var slots = LinearHashTable<Int64, UInt32>()
-    private var records = PagedList<Record>()
+    private var records = PagedList<LeaseRecord>()
     private var free = PagedList<UInt32>()
     /// Maps each key that has a lease to the lease's ID. It is the inverse of `Record.keys`.
     private var leaseOfKey = LinearHashTable<Bytes, Int64>()
@@ -126,7 +126,7 @@ package struct Lessor {
     private var checkpointTimes = ExpiryQueue()
     private var intervalStart: Nanoseconds = .min
     private var takenInInterval = 0
-    private var hasMoreToPass = false
+    private var hasMoreToSkip = false
 
     package init(_ settings: Settings) { self.settings = settings }
 
@@ -160,7 +160,7 @@ package struct Lessor {
     }
 
     /// The keys attached to a lease, in the order in which revoking it deletes them; nil for an unknown lease.
-    package func keys(of id: LeaseID) -> SortedKeys? {
+    package func keys(of id: LeaseID) -> SortedLeaseKeys? {
         slots[id.rawValue].map { records[Int($0)].keys }
     }
 
@@ -215,7 +215,7 @@ package struct Lessor {
     // MARK: the leader's clock
 
     /// Renews a lease for a client. This is not replicated.
-    package mutating func renew(_ id: LeaseID, now: Nanoseconds, isCounted: Bool = true) -> Renewal {
+    package mutating func renew(_ id: LeaseID, now: Nanoseconds, isCounted: Bool = true) -> RenewalResult {
         guard isLeader else { return .notLeader }
         guard let slot = slots[id.rawValue] else { return .unknown }
         let i = Int(slot)
@@ -233,7 +233,7 @@ package struct Lessor {
         demote()
         leaderships += 1
         leadership = LeadershipPeriod(number: leaderships, start: now.adding(settings.electionTimeout))
-        takeover = LeaseTakeover(slots: records.count)
+        takeover = LeaderChangeLeaseScheduler(slots: records.count)
         takenInInterval = 0
         intervalStart = .min
         continueTakeover(now: now)
@@ -248,7 +248,7 @@ package struct Lessor {
 
     /// Called when this member is no longer the leader. Nothing expires here any more.
     package mutating func demote() {
-        (leadership, takeover, hasMoreToPass) = (nil, nil, false)
+        (leadership, takeover, hasMoreToSkip) = (nil, nil, false)
         deadlines.removeAll()
         checkpointTimes.removeAll()
     }
@@ -264,10 +264,10 @@ package struct Lessor {
         }
         var expired: [LeaseID] = []
         var popped = 0
-        hasMoreToPass = false
+        hasMoreToSkip = false
         while expired.count < max, takenInInterval < Lessor.expiredPerIntervalMax {
-            hasMoreToPass = popped - expired.count == Lessor.passedMax
-            guard !hasMoreToPass, let due = deadlines.popDue(now) else { break }
+            hasMoreToSkip = popped - expired.count == Lessor.skippedEntriesMax
+            guard !hasMoreToSkip, let due = deadlines.popDue(now) else { break }
             popped += 1
             let i = Int(due.slot)
             guard records[i].isLive, records[i].generation == due.generation else { continue }
@@ -287,7 +287,8 @@ package struct Lessor {
         guard isLeader, settings.checkpoints else { return [] }
         var due: [(id: LeaseID, remainingTTL: Int64)] = []
         var popped = 0
-        while due.count < Lessor.checkpointBatchMax, popped - due.count < Lessor.passedMax, let entry = checkpointTimes.popDue(now) {
+        while due.count < Lessor.checkpointBatchMax, popped - due.count < Lessor.skippedEntriesMax, let entry = checkpointTimes.popDue(now)
+        {
             popped += 1
             let i = Int(entry.slot)
             guard records[i].isLive, records[i].generation == entry.generation else { continue }
@@ -304,9 +305,9 @@ package struct Lessor {
     // MARK: restart
 
     /// Loads the leases from a store, without deadlines. The caller then attaches their keys with `setLease`.
-    package mutating func restore(_ view: any StoreView) throws(RestoreError) {
+    package mutating func restore(_ view: any StoreView) throws(StoreLoadError) {
         self = Lessor(settings)
-        var failure: RestoreError?
+        var failure: StoreLoadError?
         view.scan(.lease, from: [], to: nil) { _, value in
             guard let stored = try? LeasePB.Lease(decoding: value) else {
                 failure = .badRecord(.lease, Bytes(value))
@@ -326,10 +327,10 @@ package struct Lessor {
         if let reused = free.popLast() {
             slot = reused
             let generation = records[Int(reused)].generation
-            records[Int(reused)] = Record(id: id, ttl: ttl, remainingTTL: remainingTTL, generation: generation, isLive: true)
+            records[Int(reused)] = LeaseRecord(id: id, ttl: ttl, remainingTTL: remainingTTL, generation: generation, isLive: true)
         } else {
             slot = UInt32(records.count)
-            records.append(Record(id: id, ttl: ttl, remainingTTL: remainingTTL, generation: 0, isLive: true))
+            records.append(LeaseRecord(id: id, ttl: ttl, remainingTTL: remainingTTL, generation: 0, isLive: true))
         }
         slots.set(id, slot)
         return slot

@@ -162,7 +162,7 @@ package struct Membership {
     // MARK: strict reconfiguration: what a proposer checks beforehand (docs/spec/requests.md#members)
 
     /// This member's connection to another one: down, only recently established, or up for at least five seconds.
-    package enum Connectivity: Sendable { case away, recent, steady }
+    package enum Connectivity: Sendable { case disconnected, recent, steady }
 
     /// etcd's --strict-reconfig-check: throws if the change could cost the cluster its quorum. `reach` returns the state of the connection
     /// to each member, and must return `.steady` for this member.
@@ -189,7 +189,7 @@ package struct Membership {
             let startedRest = voters.count { $0.isStarted && $0.id != id }
             guard startedRest >= Membership.quorum(voters.count - 1) else { throw EtcdError.notEnoughStartedMembers }
             // Removing an unreachable member cannot reduce the active quorum. One that has just reconnected counts as reachable.
-            guard reach(id) != .away else { return }
+            guard reach(id) != .disconnected else { return }
             guard connected - 1 >= Membership.quorum(voters.count - 1) else { throw EtcdError.unhealthy }
         case .update:
             return
@@ -203,9 +203,9 @@ package struct Membership {
     private static let versionKey = Bytes("clusterVersion".utf8)
     private static let downgradeKey = Bytes("downgrade".utf8)
 
-    package mutating func restore(_ view: any StoreView) throws(RestoreError) {
+    package mutating func restore(_ view: any StoreView) throws(StoreLoadError) {
         self = Membership(learnersMax: learnersMax)
-        var failure: RestoreError?
+        var failure: StoreLoadError?
         view.scan(.members, from: [], to: nil) { key, value in
             guard let member = MemberRecord(json: Bytes(value)) else {
                 failure = .badRecord(.members, Bytes(key))

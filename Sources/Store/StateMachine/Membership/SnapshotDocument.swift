@@ -15,7 +15,7 @@ import JSON
 import Primitives
 
 /// Why the membership data in a Raft snapshot cannot be used.
-package enum SnapshotDocumentError: Error, Equatable, CustomStringConvertible {
+package enum SnapshotMembershipError: Error, Equatable, CustomStringConvertible {
     case notJSON
     case noRoot
     case badMember(path: String)
@@ -38,7 +38,7 @@ package enum SnapshotDocumentError: Error, Equatable, CustomStringConvertible {
 
 extension Membership {
     package var snapshotDocument: Bytes {
-        var tree = Node.directory([:])
+        var tree = V2StoreNode.directory([:])
         for member in members {
             let path = ["0", "members", member.id.description]
             tree.set(path + ["raftAttributes"], String(decoding: member.raftAttributesJSON, as: UTF8.self))
@@ -57,7 +57,7 @@ extension Membership {
     }
 
     /// Decodes the members, the removed members and the cluster version from a Raft snapshot's membership data.
-    package init(learnersMax: Int = learnersMaxDefault, snapshotDocument: Bytes) throws(SnapshotDocumentError) {
+    package init(learnersMax: Int = learnersMaxDefault, snapshotDocument: Bytes) throws(SnapshotMembershipError) {
         guard let document = GoJSON.parse(snapshotDocument) else { throw .notJSON }
         guard let root = document["Root"], let base = root.child("0") else { throw .noRoot }
         if let users = root.child("1"), !users.children.isEmpty { throw .holdsUserData }
@@ -79,8 +79,8 @@ extension Membership {
         self.init(learnersMax: learnersMax, members: members, removed: removed, version: version)
     }
 
-    private static func member(_ name: String, _ node: JSONValue) throws(SnapshotDocumentError) -> MemberRecord {
-        let damaged = SnapshotDocumentError.badMember(path: "/0/members/\(name)")
+    private static func member(_ name: String, _ node: JSONValue) throws(SnapshotMembershipError) -> MemberRecord {
+        let damaged = SnapshotMembershipError.badMember(path: "/0/members/\(name)")
         guard let id = MemberID(hexadecimal: name),
             let raftText = node.child("raftAttributes")?.string("Value"),
             let raft = GoJSON.parse(Bytes(raftText.utf8)), let peerURLs = raft.strings("peerURLs"),
@@ -104,9 +104,9 @@ extension JSONValue {
 }
 
 /// A node of etcd's v2 store tree, built in order to encode a snapshot's membership data.
-private enum Node {
+private enum V2StoreNode {
     case leaf(String)
-    case directory([String: Node])
+    case directory([String: V2StoreNode])
 
     mutating func set(_ path: [String], _ value: String) {
         change(path[...]) { $0 = .leaf(value) }
@@ -114,7 +114,7 @@ private enum Node {
 
     mutating func makeDirectory(_ path: [String]) { change(path[...]) { _ in } }
 
-    private mutating func change(_ path: ArraySlice<String>, _ body: (inout Node) -> Void) {
+    private mutating func change(_ path: ArraySlice<String>, _ body: (inout V2StoreNode) -> Void) {
         guard let name = path.first else { return body(&self) }
         guard case .directory(var children) = self else { unreachable("a leaf has nothing below it") }
         children[name, default: .directory([:])].change(path.dropFirst(), body)

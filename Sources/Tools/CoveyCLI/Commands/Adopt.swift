@@ -2,7 +2,7 @@
 //
 //     look      members say who they are; each host tells what its server was started with
 //     draft     the inventory that describes it, what could not be found out, and what stands in the way (`AdoptionDraft`)
-//     --yes     hosts get agents and records (`Adoption`); no member is stopped, started or changed
+//     --yes     hosts get agents and records (`AdoptionProcedure`); no member is stopped, started or changed
 //
 // Until --yes nothing is written but the inventory, here. It may be run again at any time.
 
@@ -41,10 +41,10 @@ extension Subcommand {
             ])
     ) { typed in
         do { return try AdoptCommand(typed).run() } catch let error as OperationError {
-            Output.problem(error.text, of: "adopt")
+            TerminalOutput.problem(error.text, of: "adopt")
             return error.code
         } catch {
-            Output.problem("\(error)", of: "adopt")
+            TerminalOutput.problem("\(error)", of: "adopt")
             return 1
         }
     }
@@ -88,11 +88,11 @@ private struct AdoptCommand {
         let inventory = try there ?? writeDraft(draft)
         show(draft, inventory, isOwn: there != nil)
         guard draft.refusals.isEmpty else {
-            Output.problem("the cluster cannot be adopted in its current state. Nothing was changed on any host.", of: "adopt")
+            TerminalOutput.problem("the cluster cannot be adopted in its current state. Nothing was changed on any host.", of: "adopt")
             return 3
         }
         guard values.bool("yes") else {
-            Output.data("Nothing was changed on any host. Review \(path), then run the same command with --yes.\n")
+            TerminalOutput.data("Nothing was changed on any host. Review \(path), then run the same command with --yes.\n")
             return 0
         }
         return try adopt(draft)
@@ -148,7 +148,7 @@ private struct AdoptCommand {
     }
 
     private func show(_ draft: AdoptionDraft, _ inventory: Inventory, isOwn: Bool) {
-        if Output.isJSONMode.isSet {
+        if TerminalOutput.isJSONMode.isSet {
             func list(_ lines: [String]) -> JSONValue { .array(lines.map { .string($0) }) }
             let hosts = inventory.hosts.map { host in
                 JSONValue.object([
@@ -156,20 +156,20 @@ private struct AdoptCommand {
                     .init("unit", host.unit.map { .string($0) } ?? .null), .init("isMember", .bool(host.role == .voter)),
                 ])
             }
-            return Output.json([
+            return TerminalOutput.json([
                 "inventory": .string(path), "hosts": .array(hosts), "refusals": list(draft.refusals), "unknown": list(draft.unknown),
                 "remarks": list(draft.remarks),
             ])
         }
-        Output.data(isOwn ? "using the existing inventory \(path)\n" : "\(path):\n\n\(draft.text)\n")
+        TerminalOutput.data(isOwn ? "using the existing inventory \(path)\n" : "\(path):\n\n\(draft.text)\n")
         let rows = inventory.hosts.map { host in
             host.role == .spare
                 ? [host.name, host.clientURL, "-", "enroll an agent (spare host, no member)"]
                 : [host.name, host.clientURL, host.unit ?? "?", "enroll an agent; the member is not touched"]
         }
-        Output.data(TextTable.text([["HOST", "ENDPOINT", "RUN BY", "ACTION"]] + rows))
+        TerminalOutput.data(TextTable.text([["HOST", "ENDPOINT", "RUN BY", "ACTION"]] + rows))
         for (mark, lines) in [("!", draft.refusals), ("?", draft.unknown), ("-", draft.remarks)] {
-            Output.data(lines.map { "\(mark) \($0)\n" }.joined())
+            TerminalOutput.data(lines.map { "\(mark) \($0)\n" }.joined())
         }
     }
 
@@ -206,7 +206,7 @@ private struct AdoptCommand {
             try await fleet.wait(seconds: 30, "not all agents are reachable") {
                 await fleet.agents.observe(fleet.inventory.hosts.map(\.name), fleet.cluster).count == fleet.inventory.hosts.count
             }
-            try await fleet.run(Adoption())
+            try await fleet.run(AdoptionProcedure())
             let isPod = fleet.inventory.voters.contains(where: \.isMonitoredOnly)
             let next = isPod ? "see docs/how-to/kubernetes.md" : "covey migrate --to covey"
             fleet.events.log("cluster adopted; check it: covey status. To migrate it to Covey: \(next)")

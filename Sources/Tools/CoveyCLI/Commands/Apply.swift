@@ -20,6 +20,6 @@ extension Subcommand {
                 Option("rebuild", .list, "Reinstalled hosts whose members should resync all data from the others."),
             ])
     ) { command, fleet throws(OperationError) in
-        try await command.applyChange(ClusterChange(try command.desiredState(), "apply"), fleet)
+        try await command.applyChange(ApplyProcedure(try command.desiredState(), "apply"), fleet)
     }
 }

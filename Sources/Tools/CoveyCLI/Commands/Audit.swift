@@ -60,8 +60,8 @@ private struct AuditCommand {
 
     func run(directory: String) -> Int32 {
         do throws(PKIError) {
-            guard try !PKIFile.perform({ () throws(SystemError) in try AuditLogReader.segments(directory) }).isEmpty else {
-                Output.problem("\(directory) contains no audit log (audit-*.log)", of: "audit")
+            guard try !PKIFileSystem.perform({ () throws(SystemError) in try AuditLogReader.segments(directory) }).isEmpty else {
+                TerminalOutput.problem("\(directory) contains no audit log (audit-*.log)", of: "audit")
                 return 1
             }
             if !verifies {
@@ -70,7 +70,7 @@ private struct AuditCommand {
             }
             return printResults([HostResult(host: directory, chain: try AuditLogReader.check(directory, nil))])
         } catch {
-            Output.problem("\(error)", of: "audit")
+            TerminalOutput.problem("\(error)", of: "audit")
             return 1
         }
     }
@@ -97,7 +97,7 @@ private struct AuditCommand {
             case .success(let response): read.append((name, response.data))
             case .failure(let error):
                 isComplete = false
-                Output.problem("\(error)", of: "audit")
+                TerminalOutput.problem("\(error)", of: "audit")
             }
         }
         show(read)
@@ -110,7 +110,7 @@ private struct AuditCommand {
             for line in bytes.split(separator: 0x0a) {
                 // A line that does not match its hash is reported by --verify.
                 guard let json = AuditChain.read(line)?.json else {
-                    Output.problem("\(host): a record does not match its hash; see: covey audit --verify", of: "audit")
+                    TerminalOutput.problem("\(host): a record does not match its hash; see: covey audit --verify", of: "audit")
                     continue
                 }
                 guard operation.isEmpty || json["op"]?.string == operation else { continue }
@@ -120,7 +120,7 @@ private struct AuditCommand {
         records.sort { ($0.time, $0.host, $0.number) < ($1.time, $1.host, $1.number) }
         if asJSON {
             let list = JSONValue.array(records.map(\.json))
-            Output.json(["records": list])
+            TerminalOutput.json(["records": list])
             return
         }
         var rows = [["TIME", "HOST", "N", "WHO", "FROM", "OPERATION", "STEP", "", "RESULT"]]
@@ -132,7 +132,7 @@ private struct AuditCommand {
                 text("phase"), text("result") + reason(record.json),
             ])
         }
-        Output.data(rows.count == 1 ? "no audit records\n" : TextTable.text(rows))
+        TerminalOutput.data(rows.count == 1 ? "no audit records\n" : TextTable.text(rows))
     }
 
     private func reason(_ json: JSONValue) -> String {
@@ -155,7 +155,7 @@ private struct AuditCommand {
         guard let directory = fleet.identity.directory else { unreachable("only operators verify audit logs") }
         let memory: AuditCheckpoints
         do throws(SystemError) { memory = try AuditCheckpoints(directory) } catch {
-            Output.problem("cannot read the last verified audit records: \(error)", of: "audit")
+            TerminalOutput.problem("cannot read the last verified audit records: \(error)", of: "audit")
             return 1
         }
         var found: [HostResult] = []
@@ -212,24 +212,24 @@ private struct AuditCommand {
                     .init("remarks", .array(found.remarks.map { .string($0) })),
                 ])
             }
-            Output.json(["hosts": .array(hosts)])
+            TerminalOutput.json(["hosts": .array(hosts)])
             return isGood ? 0 : 1
         }
         for found in found {
             let chain = found.chain
             if let failure = found.failure {
-                Output.data("\(found.host)  NOT READ  \(failure)\n")
+                TerminalOutput.data("\(found.host)  NOT READ  \(failure)\n")
             } else if let broken = chain.broken {
-                Output.data("\(found.host)  BROKEN  \(broken)\n")
-                Output.data("  earlier records are intact; preserve the files, and investigate who had root access to that host\n")
+                TerminalOutput.data("\(found.host)  BROKEN  \(broken)\n")
+                TerminalOutput.data("  earlier records are intact; preserve the files, and investigate who had root access to that host\n")
             } else if chain.first == nil {
-                Output.data("\(found.host)  intact  no records yet\n")
+                TerminalOutput.data("\(found.host)  intact  no records yet\n")
             } else {
                 let begin = chain.first.map { $0 > 0 ? ", from record \($0) on" : "" } ?? ""
-                Output.data("\(found.host)  intact  \(chain.count) records\(begin), the last one \(chain.head?.prefix(12) ?? "")\n")
+                TerminalOutput.data("\(found.host)  intact  \(chain.count) records\(begin), the last one \(chain.head?.prefix(12) ?? "")\n")
             }
-            for remark in found.remarks { Output.data("  - \(remark)\n") }
-            if chain.tornBytes > 0 { Output.data("  - \(chain.tornBytes) bytes of an unfinished record at the end\n") }
+            for remark in found.remarks { TerminalOutput.data("  - \(remark)\n") }
+            if chain.tornBytes > 0 { TerminalOutput.data("  - \(chain.tornBytes) bytes of an unfinished record at the end\n") }
         }
         return isGood ? 0 : 1
     }

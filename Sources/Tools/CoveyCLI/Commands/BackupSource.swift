@@ -53,12 +53,12 @@ struct BackupSource {
         var last: any Error = UsageError(description: "no backup target is configured")
         for settings in targets {
             do {
-                let archive = BackupArchive(try Targets.open(settings))
+                let archive = BackupArchive(try BackupTargetFactory.open(settings))
                 let contents = try archive.contents(of: cluster)
                 if !contents.manifests.isEmpty { return (archive, contents) }
                 last = UsageError(description: "\(archive.target.title) has no backups" + (cluster.map { " of \($0)" } ?? ""))
             } catch {
-                if targets.count > 1 { Output.error("\(error)\n") }
+                if targets.count > 1 { TerminalOutput.error("\(error)\n") }
                 last = error
             }
         }
@@ -87,7 +87,7 @@ struct BackupSource {
     private func restorePoint() throws -> RestoreChain.RestorePoint? {
         let (revision, text) = (values.integer("revision"), values.text("at"))
         guard !text.isEmpty else { return revision > 0 ? .revision(revision) : nil }
-        guard let moment = Moment.parse(text) else {
+        guard let moment = BackupTimestamp.parse(text) else {
             throw UsageError(
                 description: "\"\(text)\" is not a valid time; include the time zone: 2026-12-18T14:03:20Z, or 2026-12-18T15:03:20+01:00")
         }

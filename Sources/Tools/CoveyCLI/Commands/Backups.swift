@@ -65,7 +65,7 @@ extension Subcommand {
     ) -> Subcommand {
         Subcommand(definition, unusedOptions: unusedOptions) { typed in
             do { return try act(try BackupCommand(typed)) } catch {
-                Output.problem("\(error)", of: typed.name)
+                TerminalOutput.problem("\(error)", of: typed.name)
                 return 1
             }
         }
@@ -97,20 +97,20 @@ private struct BackupCommand {
         var listing = TableOutput(["BACKUP", "TAKEN", "KEYS", "SIZE", "STATE", "READABLE BY", "TARGET"])
         var lines: [String] = []
         for settings in targets {
-            let contents = try BackupArchive(Targets.open(settings)).contents(of: cluster)
+            let contents = try BackupArchive(BackupTargetFactory.open(settings)).contents(of: cluster)
             for manifest in contents.manifests.sorted(by: { $0.name.taken < $1.name.taken }) {
                 listing.add(
                     [
                         manifest.name.short, "\(manifest.name.taken)", "\(manifest.facts.keys)",
-                        ByteSize.format(UInt64(clamping: manifest.stored.bytes)),
-                        manifest.state.word, manifest.isEncrypted ? "\(manifest.recipients.count) keys" : "anyone (not encrypted)",
+                        ByteSizeFormatter.format(UInt64(clamping: manifest.stored.bytes)),
+                        manifest.state.label, manifest.isEncrypted ? "\(manifest.recipients.count) keys" : "anyone (not encrypted)",
                         settings.name,
                     ],
                     ["target": .string(settings.name), "manifest": manifest.json])
                 if case .suspect(let why) = manifest.state { lines.append("\(manifest.name.short) is suspect: \(why)") }
             }
-            if let timeline = contents.newestHistory, let chain = try? contents.chain(.newest, in: timeline) {
-                let until = contents.known[timeline]?.moment
+            if let timeline = contents.newestTimeline, let chain = try? contents.chain(.newest, in: timeline) {
+                let until = contents.heartbeats[timeline]?.moment
                 let last = chain.segments.last?.complete
                 lines.append(
                     "\(settings.name): \(timeline.cluster) can be restored to any revision up to \(chain.revision ?? 0)"
@@ -120,11 +120,11 @@ private struct BackupCommand {
             for name in contents.incomplete { lines.append("\(settings.name): \(name.short) is being taken, or was interrupted") }
         }
         if command.values.asJSON {
-            Output.json(["backups": listing.json, "notes": .array(lines.map { .string($0) })])
+            TerminalOutput.json(["backups": listing.json, "notes": .array(lines.map { .string($0) })])
             return 0
         }
-        Output.data(listing.isEmpty ? "no backups\n" : listing.text)
-        for line in lines { Output.data(line + "\n") }
+        TerminalOutput.data(listing.isEmpty ? "no backups\n" : listing.text)
+        for line in lines { TerminalOutput.data(line + "\n") }
         return 0
     }
 
@@ -133,19 +133,20 @@ private struct BackupCommand {
     func get() throws -> Int32 {
         let (archive, contents) = try source.open()
         let chain = try source.chain(contents, command.arguments.first) { try $0.chain(.backup(try $0.find("latest").name)) }
-        if case .suspect(let why) = chain.base.state { Output.error("this backup is suspect: \(why)\n") }
+        if case .suspect(let why) = chain.base.state { TerminalOutput.error("this backup is suspect: \(why)\n") }
         let identities = try source.identities()
         if command.values.bool("inventory") {
             let files = try archive.operatorFiles(of: chain.base, with: identities)
-            guard let file = files.first(where: { $0.name == BundledFile.inventory }) else {
+            guard let file = files.first(where: { $0.name == OperatorBundleFile.inventory }) else {
                 throw BackupUsageError(description: "\(chain.base.name.short) contains no inventory")
             }
             let stored = String(decoding: file.bytes, as: UTF8.self)
             let text = InventoryFile.disablingHooks(in: stored)
             if text != stored {
-                Output.error("Lines that may define hooks are commented out, because hooks run on this machine. Review them first.\n")
+                TerminalOutput.error(
+                    "Lines that may define hooks are commented out, because hooks run on this machine. Review them first.\n")
             }
-            if command.values.asJSON { Output.json(["inventory": .string(text)]) } else { Output.data(text) }
+            if command.values.asJSON { TerminalOutput.json(["inventory": .string(text)]) } else { TerminalOutput.data(text) }
             return 0
         }
         if let path = given("to") {
@@ -154,12 +155,13 @@ private struct BackupCommand {
             }
             let restored = try archive.restore(chain, with: identities, to: path)
             if command.values.asJSON {
-                Output.json([
+                TerminalOutput.json([
                     "file": .string(path), "cluster": .string(chain.base.name.timeline.cluster), "revision": .number(restored.revision),
                     "moment": .string("\(restored.moment)"),
                 ])
             }
-            Output.error("\(path): \(chain.base.name.timeline.cluster) at revision \(restored.revision), as of \(restored.moment)\n")
+            TerminalOutput.error(
+                "\(path): \(chain.base.name.timeline.cluster) at revision \(restored.revision), as of \(restored.moment)\n")
             return 0
         }
         return try withScratchFile { path in
@@ -177,10 +179,10 @@ private struct BackupCommand {
             start = Array(prefix.utf8)
             end = keyAfter(prefix: start)
         }
-        let pairs = try SnapshotPairs.read(try DatabaseFile(path), from: start, to: end)
+        let pairs = try SnapshotKeyValues.read(try DatabaseFile(path), from: start, to: end)
         if command.values.asJSON {
             // The same form as `covey ctl get -o json`.
-            Output.json([
+            TerminalOutput.json([
                 "revision": .number(revision), "count": .number(pairs.count),
                 "kvs": .array(
                     pairs.map { pair in
@@ -194,9 +196,9 @@ private struct BackupCommand {
             return 0
         }
         for pair in pairs {
-            Output.data(String(decoding: pair.key, as: UTF8.self) + "\n" + String(decoding: pair.value, as: UTF8.self) + "\n")
+            TerminalOutput.data(String(decoding: pair.key, as: UTF8.self) + "\n" + String(decoding: pair.value, as: UTF8.self) + "\n")
         }
-        if pairs.isEmpty { Output.error("no such key at revision \(revision)\n") }
+        if pairs.isEmpty { TerminalOutput.error("no such key at revision \(revision)\n") }
         return 0
     }
 
@@ -219,17 +221,17 @@ private struct BackupCommand {
             }
             let isGood = outcome.keys == manifest.facts.keys && manifest.facts.hashKV.map { $0 == outcome.hash } ?? true
             if command.values.asJSON {
-                Output.json([
+                TerminalOutput.json([
                     "backup": .string(manifest.name.short), "isGood": .bool(isGood), "revision": .number(restored.revision),
                     "keys": .number(outcome.keys), "hashKV": .number(outcome.hash), "expectedKeys": .number(manifest.facts.keys),
                     "expectedHashKV": manifest.facts.hashKV.map { .number($0) } ?? .null,
                 ])
             }
-            Output.data(
+            TerminalOutput.data(
                 "\(manifest.name.short): decrypted and started a member from it: revision \(restored.revision), "
                     + "\(outcome.keys) keys, hash \(String(outcome.hash, radix: 16))\n")
             if !isGood {
-                Output.error(
+                TerminalOutput.error(
                     "mismatch: the cluster had \(manifest.facts.keys) keys, hash \(String(manifest.facts.hashKV ?? 0, radix: 16))\n"
                 )
             }
@@ -244,26 +246,28 @@ private struct BackupCommand {
         }
         var facts: [JSONValue] = []
         for settings in targets {
-            let target = try Targets.open(settings)
-            guard let timeline = try BackupArchive(target).contents(of: cluster).newestHistory else { continue }
-            let now = Moment(nanoseconds: Int64(Clock.wall()))
-            let result = try Pruning.run(target, timeline, backupSettings.retention, now: now, reallyRemoves: !dryRun)
+            let target = try BackupTargetFactory.open(settings)
+            guard let timeline = try BackupArchive(target).contents(of: cluster).newestTimeline else { continue }
+            let now = BackupTimestamp(nanoseconds: Int64(Clock.wall()))
+            let result = try BackupPruner.run(target, timeline, backupSettings.retention, now: now, reallyRemoves: !dryRun)
             facts.append(
                 .object([
                     .init("target", .string(settings.name)), .init("backups", .array(result.backups.map { .string($0.short) })),
                     .init("filesWithChanges", .number(result.segments)), .init("refusal", result.refusal.map { .string("\($0)") } ?? .null),
                 ]))
             if let refusal = result.refusal {
-                Output.data("\(settings.name): nothing removed: \(refusal)\n")
+                TerminalOutput.data("\(settings.name): nothing removed: \(refusal)\n")
                 continue
             }
-            for name in result.backups { Output.data("\(settings.name): \(name.short)\(dryRun ? " would be removed" : " removed")\n") }
-            Output.data(
+            for name in result.backups {
+                TerminalOutput.data("\(settings.name): \(name.short)\(dryRun ? " would be removed" : " removed")\n")
+            }
+            TerminalOutput.data(
                 "\(settings.name): \(result.backups.count) backups and \(result.segments) change files"
                     + (dryRun ? " would be removed\n" : " removed\n")
             )
         }
-        if command.values.asJSON { Output.json(["isDryRun": .bool(dryRun), "targets": .array(facts)]) }
+        if command.values.asJSON { TerminalOutput.json(["isDryRun": .bool(dryRun), "targets": .array(facts)]) }
         return 0
     }
 

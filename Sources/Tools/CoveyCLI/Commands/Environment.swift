@@ -21,7 +21,7 @@ extension Subcommand {
             }
         }
         let environment = ClientEnvironment(command.inventory, command.directory)
-        if command.values.asJSON { Output.json(["variables": environment.json]) } else { Output.data(environment.file) }
+        if command.values.asJSON { TerminalOutput.json(["variables": environment.json]) } else { TerminalOutput.data(environment.file) }
         return 0
     }
 }

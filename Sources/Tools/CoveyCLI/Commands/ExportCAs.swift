@@ -51,7 +51,7 @@ extension Subcommand {
                 try act(command)
                 return 0
             } catch {
-                Output.problem(error.text, of: command.name)
+                TerminalOutput.problem(error.text, of: command.name)
                 return error.code
             }
         }
@@ -60,7 +60,7 @@ extension Subcommand {
 
 extension FleetCommand {
     fileprivate func exportCAs() throws(OperationError) {
-        guard ClusterCAs.areOnThisMachine(directory) else { throw OperatorGrant.missingCAKeysFailure }
+        guard ClusterCAs.areOnThisMachine(directory) else { throw OperatorCertificateGrant.missingCAKeysFailure }
         var recipients: [AgeRecipient] = []
         for text in values.list("to") {
             guard let one = AgeRecipient(text) else {
@@ -80,15 +80,16 @@ extension FleetCommand {
         guard !exists else { throw OperationError(code: 3, text: "\(path) already exists and will not be overwritten") }
         do throws(PKIError) {
             let files = try CAArchive.files(of: directory)
-            try PKIFile.write(CAArchive.encrypted(files, to: recipients), to: path, mode: 0o600)
+            try PKIFileSystem.write(CAArchive.encrypted(files, to: recipients), to: path, mode: 0o600)
         } catch { throw OperationError(text: "\(error)") }
-        if Output.isJSONMode.isSet {
-            Output.json(["file": .string(path), "recipients": .array(recipients.map { .string($0.description) })])
+        if TerminalOutput.isJSONMode.isSet {
+            TerminalOutput.json(["file": .string(path), "recipients": .array(recipients.map { .string($0.description) })])
         } else {
-            Output.data("\(path)\n")
+            TerminalOutput.data("\(path)\n")
         }
-        Output.error("Exported the CAs of \(inventory.name), encrypted to \(recipients.map(\.description).joined(separator: ", ")).\n")
-        Output.error("On another machine, with the inventory: covey ca import \(path) --identity KEY\n")
+        TerminalOutput.error(
+            "Exported the CAs of \(inventory.name), encrypted to \(recipients.map(\.description).joined(separator: ", ")).\n")
+        TerminalOutput.error("On another machine, with the inventory: covey ca import \(path) --identity KEY\n")
     }
 
     fileprivate func importCAs() throws(OperationError) {
@@ -96,14 +97,14 @@ extension FleetCommand {
             throw OperationError(code: 2, text: "specify one file written by covey ca export")
         }
         let identities: [AgeIdentity]
-        do throws(AgeIdentity.FileProblem) { identities = try AgeIdentity.load(values.text("identity")) } catch {
+        do throws(AgeIdentity.KeyFileError) { identities = try AgeIdentity.load(values.text("identity")) } catch {
             throw OperationError(code: 2, text: "\(error)")
         }
         do throws(PKIError) {
-            let archive = try CAArchive(encrypted: try PKIFile.read(path), identities, source: path)
+            let archive = try CAArchive(encrypted: try PKIFileSystem.read(path), identities, source: path)
             try archive.install(in: directory, of: inventory.name)
         } catch { throw OperationError(code: 3, text: "\(error). Nothing was changed") }
-        Output.error(
+        TerminalOutput.error(
             "Imported the CAs of \(inventory.name) into \(directory.pki). The next command will issue certificates for this machine\n")
     }
 }

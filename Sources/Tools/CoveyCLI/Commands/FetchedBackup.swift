@@ -21,7 +21,7 @@ struct FetchedBackup: Sendable {
     /// For example `918204-20261218T140000Z of near (/srv/backup), with 17 changes after it`.
     var title: String
     /// The backup contains everything that happened up to this time.
-    var moment: Moment
+    var moment: BackupTimestamp
     /// The token of the incarnation from which the backup comes; empty when unknown.
     var token: String
 
@@ -83,8 +83,9 @@ struct BackupDownloader {
         return backup
     }
 
-    private static func token(_ files: [BundledFile]) -> String {
-        files.first { $0.name == BundledFile.ledger }.flatMap { Ledger(text: String(decoding: $0.bytes, as: UTF8.self)) }?.token ?? ""
+    private static func token(_ files: [OperatorBundleFile]) -> String {
+        files.first { $0.name == OperatorBundleFile.ledger }.flatMap { Ledger(text: String(decoding: $0.bytes, as: UTF8.self)) }?.token
+            ?? ""
     }
 
     // MARK: A machine that is no operator's yet
@@ -94,11 +95,11 @@ struct BackupDownloader {
         ClusterCAs.areOnThisMachine(directory) || FileSystem.mayExist(ClusterCAs.operatorDirectory(directory) + "/agent.crt")
     }
 
-    private func restoreCAs(_ files: [BundledFile]) throws {
+    private func restoreCAs(_ files: [OperatorBundleFile]) throws {
         guard !hasOperatorIdentity else { return }
         guard let archive = CAArchive(files) else {
             let why =
-                files.contains { $0.name == BundledFile.encryptedCAs }
+                files.contains { $0.name == OperatorBundleFile.encryptedCAs }
                 ? "the CAs in the backup are encrypted to a different key" : "the backup contains no CAs"
             return events.log("\(why): new CAs will be created, and every client will need new certificates")
         }
@@ -107,7 +108,7 @@ struct BackupDownloader {
     }
 
     /// Nil when this command enrolls nobody.
-    private func beginEnrollment(_ files: [BundledFile]) throws -> BackgroundWork? {
+    private func beginEnrollment(_ files: [OperatorBundleFile]) throws -> BackgroundWork? {
         // For a cluster that this machine knows, hosts may be off and are then left out. New hosts must all be there.
         let isNew = !hasOperatorIdentity || command.values.isSet("to")
         try restoreCAs(files)

@@ -12,21 +12,21 @@ extension Subcommand {
     ) { file, values in
         let inventory = file.inventory
         if values.asJSON {
-            Output.json([
+            TerminalOutput.json([
                 "file": .string(file.path), "cluster": .string(inventory.name), "voters": .number(inventory.voters.count),
                 "tolerance": .number(inventory.tolerance), "digest": .string(inventory.digest.hex),
                 "warnings": .array(file.warnings.map { .string($0.line(file: file.path)) }),
             ])
             return 0
         }
-        Output.data(
+        TerminalOutput.data(
             "\(file.path): cluster \(inventory.name), \(inventory.voters.count) voters, can lose \(inventory.tolerance), "
                 + "digest \(inventory.digest.short)\n")
         return 0
     }
 
     static let schema = Subcommand(Command("schema", "", "print the JSON Schema of inventories"), supportsJSON: false) { _ in
-        Output.data(JSONSchema.text)
+        TerminalOutput.data(JSONSchema.text)
         return 0
     }
 
@@ -38,10 +38,10 @@ extension Subcommand {
     ) { typed in
         let first = StarterInventory(name: typed.values.text("name"), addresses: typed.arguments)
         do throws(InventoryFile.Failure) { _ = try InventoryFile.parse(Array(first.text.utf8), "inventory") } catch {
-            Output.problem(error.description)
+            TerminalOutput.problem(error.description)
             return 2
         }
-        if typed.values.asJSON { Output.document(first.json) } else { Output.data(first.text) }
+        if typed.values.asJSON { TerminalOutput.document(first.json) } else { TerminalOutput.data(first.text) }
         return 0
     }
 }

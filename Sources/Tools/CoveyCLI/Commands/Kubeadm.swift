@@ -27,7 +27,7 @@ extension Subcommand {
     private static func kubeadm(_ inventory: Inventory, _ directory: StateDirectory, _ output: String, asks: Bool) -> Int32 {
         // New authorities would not fit any existing cluster.
         guard ClusterCAs.areOnThisMachine(directory) || isLocal(inventory, directory) else {
-            Output.problem(
+            TerminalOutput.problem(
                 "there is no cluster \(inventory.name) in \(directory.root). Run this on the machine that created the cluster, "
                     + "with the same --state-dir, or create it first: covey \(inventory.supervisor == .processes ? "up" : "apply")",
                 of: "kubeadm")
@@ -38,18 +38,18 @@ extension Subcommand {
             let (trusted, leaf) =
                 try ClusterCAs.areOnThisMachine(directory)
                 ? issueFromClusterCA(inventory, directory, key) : issueFromLocalCA(inventory, directory, key)
-            try PKIFile.makeDirectories(output)
-            try PKIFile.write(trusted, to: output + "/ca.crt", mode: 0o644)
-            try PKIFile.write(key.pem, to: output + "/apiserver-etcd-client.key", mode: 0o600)
-            try PKIFile.write(leaf.pem, to: output + "/apiserver-etcd-client.crt", mode: 0o644)
+            try PKIFileSystem.makeDirectories(output)
+            try PKIFileSystem.write(trusted, to: output + "/ca.crt", mode: 0o644)
+            try PKIFileSystem.write(key.pem, to: output + "/apiserver-etcd-client.key", mode: 0o600)
+            try PKIFileSystem.write(leaf.pem, to: output + "/apiserver-etcd-client.crt", mode: 0o644)
         } catch {
-            Output.problem("\(error)", of: "kubeadm")
+            TerminalOutput.problem("\(error)", of: "kubeadm")
             return 1
         }
         let endpoints = inventory.voters.map(\.clientURL)
         let refusals = asks ? KubeadmPreflight(endpoints: endpoints, certificates: output).refusals() : []
-        if Output.isJSONMode.isSet {
-            Output.json([
+        if TerminalOutput.isJSONMode.isSet {
+            TerminalOutput.json([
                 "files": .string(output), "refusals": .array(refusals.map { .string($0) }),
                 "configuration": .object([
                     .init("apiVersion", .string("kubeadm.k8s.io/v1beta4")), .init("kind", .string("ClusterConfiguration")),
@@ -57,10 +57,10 @@ extension Subcommand {
                 ]),
             ])
         } else {
-            Output.data(configuration(endpoints, files: output))
+            TerminalOutput.data(configuration(endpoints, files: output))
         }
         guard !refusals.isEmpty else { return 0 }
-        Output.problem(
+        TerminalOutput.problem(
             "the files were written, but kubeadm would reject the cluster in its current state:\n" + refusals.map { "  \($0)\n" }.joined()
                 + "Run this again when all members are reachable, or with --skip-check if this machine cannot reach them.", of: "kubeadm")
         return 1

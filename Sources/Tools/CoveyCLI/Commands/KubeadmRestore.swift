@@ -75,14 +75,14 @@ private struct StackedControlPlane: Sendable {
         let source =
             seen == nil
             ? "The local member is unreachable, so these steps are based on its manifest: check that all nodes are listed.\n# " : ""
-        if Output.isJSONMode.isSet {
-            Output.json([
+        if TerminalOutput.isJSONMode.isSet {
+            TerminalOutput.json([
                 "backup": .string(backup), "revision": .number(facts.revision), "records": .number(facts.records),
                 "isByManifest": .bool(seen == nil), "steps": .string(steps.text),
             ])
             return 0
         }
-        Output.data(
+        TerminalOutput.data(
             """
             # \(backup) holds revision \(facts.revision), \(facts.records) records. Everything written after it is lost.
             # \(source)Nothing was changed. `covey` must be installed on each node; run there, as root:
@@ -93,7 +93,7 @@ private struct StackedControlPlane: Sendable {
     }
 
     private func refuse(_ text: String) -> Int32 {
-        Output.problem(text, of: "kubeadm restore")
+        TerminalOutput.problem(text, of: "kubeadm restore")
         return 2
     }
 

@@ -16,7 +16,7 @@ extension Subcommand {
     ) { command, fleet in
         let seen = await fleet.agents.observe(fleet.inventory.hosts.map(\.name), fleet.cluster)
         let caSet = command.caRows(fleet, seen)
-        if command.values.asJSON { Output.json(["cas": caSet.json]) } else { Output.data(caSet.text) }
+        if command.values.asJSON { TerminalOutput.json(["cas": caSet.json]) } else { TerminalOutput.data(caSet.text) }
         return 0
     }
 
@@ -29,7 +29,7 @@ extension Subcommand {
                 Every `covey apply` that changes something also does this.
                 """, options: CommonOptions.standard)
     ) { _, fleet throws(OperationError) in
-        guard fleet.identity.caSet != nil else { throw OperatorGrant.missingCAKeysFailure }
+        guard fleet.identity.caSet != nil else { throw OperatorCertificateGrant.missingCAKeysFailure }
         let distribution = CADistribution()
         try await fleet.run(distribution)
         return distribution.isComplete ? 0 : 1
@@ -42,12 +42,12 @@ extension FleetCommand {
         func add(_ certificate: Certificate, _ place: String) {
             let end = certificate.notAfter
             list.add(
-                [certificate.commonName, UTCTime.text(end), CertificateTime.left(end), place],
+                [certificate.commonName, UTCTime.text(end), CertificateTimeFormat.left(end), place],
                 ["ca": .string(certificate.commonName), "notAfter": .number(end), "key": .string(place)])
         }
         func add(_ host: String, _ role: String, _ end: Int64?, _ place: String) {
             list.add(
-                ["  intermediate \(role) CA on \(host)", end.map(UTCTime.text) ?? "-", end.map(CertificateTime.left) ?? "-", place],
+                ["  intermediate \(role) CA on \(host)", end.map(UTCTime.text) ?? "-", end.map(CertificateTimeFormat.left) ?? "-", place],
                 ["host": .string(host), "role": .string(role), "notAfter": end.map { .number($0) } ?? .null, "key": .string(place)])
         }
         for role in IntermediateCAKind.allCases {

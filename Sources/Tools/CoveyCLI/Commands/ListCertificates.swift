@@ -17,7 +17,7 @@ extension Subcommand {
     ) { command, fleet in await command.certificates(fleet) }
 }
 
-enum CertificateTime {
+enum CertificateTimeFormat {
     static var now: Int64 { Int64(Clock.wall() / 1_000_000_000) }
 
     static func left(_ end: Int64) -> String {
@@ -43,15 +43,15 @@ extension FleetCommand {
                 let end = ended[host.name]
                 rows.append([
                     host.name, end == nil ? "(agent unreachable)" : AgentIdentity.name, end.map(UTCTime.text) ?? "-",
-                    end.map(CertificateTime.left) ?? "-", "-", "-", "-",
+                    end.map(CertificateTimeFormat.left) ?? "-", "-", "-", "-",
                 ])
                 if let end { problems.append("\(host.name): \(AgentIdentity.expiredMessage(host.name, end))") }
                 continue
             }
             for leaf in agent.certificates {
                 rows.append([
-                    host.name, leaf.name, UTCTime.text(leaf.notAfter), CertificateTime.left(leaf.notAfter),
-                    CertificateTime.commonName(leaf.issuer), String(leaf.serial.prefix(16)),
+                    host.name, leaf.name, UTCTime.text(leaf.notAfter), CertificateTimeFormat.left(leaf.notAfter),
+                    CertificateTimeFormat.commonName(leaf.issuer), String(leaf.serial.prefix(16)),
                     externalDirectory(leaf).map { "external, in \($0)" } ?? (agent.renewal.isEmpty ? "-" : agent.renewal),
                 ])
                 // A host that is no longer a member should have no valid certificates.
@@ -66,8 +66,8 @@ extension FleetCommand {
             }
             if let own = agent.agentCertificate {
                 rows.append([
-                    host.name, own.name, UTCTime.text(own.notAfter), CertificateTime.left(own.notAfter),
-                    CertificateTime.commonName(own.issuer),
+                    host.name, own.name, UTCTime.text(own.notAfter), CertificateTimeFormat.left(own.notAfter),
+                    CertificateTimeFormat.commonName(own.issuer),
                     String(own.serial.prefix(16)), agent.agentRenewal,
                 ])
                 if !own.problem.isEmpty {
@@ -77,24 +77,26 @@ extension FleetCommand {
         }
         for own in operatorCertificates(fleet) {
             rows.append([
-                "operator", own.name, UTCTime.text(own.leaf.notAfter), CertificateTime.left(own.leaf.notAfter),
-                CertificateTime.commonName(own.leaf.issuer),
+                "operator", own.name, UTCTime.text(own.leaf.notAfter), CertificateTimeFormat.left(own.leaf.notAfter),
+                CertificateTimeFormat.commonName(own.leaf.issuer),
                 String(Hexadecimal.encode(own.leaf.serial).prefix(16)),
-                fleet.identity.caSet == nil ? OperatorGrant.renewalAdvice : "automatically, after two thirds of its lifetime",
+                fleet.identity.caSet == nil ? OperatorCertificateGrant.renewalAdvice : "automatically, after two thirds of its lifetime",
             ])
         }
         let caSet = caRows(fleet, seen)
         if values.asJSON {
-            Output.json([
+            TerminalOutput.json([
                 "certificates": .array(certificateFacts(seen)), "cas": caSet.json,
                 "revoked": revokedFacts(fleet, seen),
                 "problems": .array(problems.map { .string($0) }),
             ])
             return 0
         }
-        Output.data(TextTable.text(rows) + "\n" + caSet.text + revokedRows(fleet, seen))
-        for problem in problems { Output.data("\(problem)\n") }
-        if let open = inventory.unencryptedTrafficWarning { Output.data("No certificates are listed for traffic without TLS: \(open)\n") }
+        TerminalOutput.data(TextTable.text(rows) + "\n" + caSet.text + revokedRows(fleet, seen))
+        for problem in problems { TerminalOutput.data("\(problem)\n") }
+        if let open = inventory.unencryptedTrafficWarning {
+            TerminalOutput.data("No certificates are listed for traffic without TLS: \(open)\n")
+        }
         return 0
     }
 

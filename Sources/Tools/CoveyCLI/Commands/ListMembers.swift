@@ -26,7 +26,7 @@ extension Subcommand {
                     "role": .string(role),
                 ])
         }
-        if command.values.asJSON { Output.json(["members": list.json]) } else { Output.data(list.text) }
+        if command.values.asJSON { TerminalOutput.json(["members": list.json]) } else { TerminalOutput.data(list.text) }
         return 0
     }
 }

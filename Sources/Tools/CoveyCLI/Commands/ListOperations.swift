@@ -31,9 +31,9 @@ extension Subcommand {
                 ])
         }
         if command.values.asJSON {
-            Output.json(["operations": list.json])
+            TerminalOutput.json(["operations": list.json])
         } else {
-            Output.data(list.isEmpty ? "no operation was recorded\n" : list.text)
+            TerminalOutput.data(list.isEmpty ? "no operation was recorded\n" : list.text)
         }
         return 0
     }
@@ -68,23 +68,23 @@ extension Fleet {
 extension FleetCommand {
     fileprivate func show(_ operation: AgentPB.Operation, _ responses: [(String, AgentPB.ReadJournalResponse?)], _ fleet: Fleet) {
         if !values.asJSON {
-            Output.data(
+            TerminalOutput.data(
                 "\(operation.id)  \(operation.kind) \(operation.arguments.joined(separator: " "))  \(operation.state)  "
                     + "epoch \(operation.epoch)  \(operation.owner)\n")
             if let progress = operation.parsedStatus {
                 let waits =
                     progress.checks.filter { $0.state == .waits }.map(\.details) + (progress.waiting.isEmpty ? [] : [progress.waiting])
-                if !progress.step.isEmpty { Output.data("step \(progress.step)\n") }
-                for why in waits { Output.data("waiting: \(why)\n") }
+                if !progress.step.isEmpty { TerminalOutput.data("step \(progress.step)\n") }
+                for why in waits { TerminalOutput.data("waiting: \(why)\n") }
             }
         }
         var steps: [JSONValue] = []
         for (host, response) in responses {
             guard let response else {
-                Output.data("\(host): unreachable\n")
+                TerminalOutput.data("\(host): unreachable\n")
                 continue
             }
-            if !response.damage.isEmpty { Output.data("\(host): DAMAGED: \(response.damage)\n") }
+            if !response.damage.isEmpty { TerminalOutput.data("\(host): DAMAGED: \(response.damage)\n") }
             for record in response.records {
                 guard let json = try? JSONValue(parsing: record), json["op"]?.string == operation.id else { continue }
                 let texts = ["step", "phase", "evidence"].map { json[$0]?.string ?? "" }
@@ -97,12 +97,12 @@ extension FleetCommand {
                         ]))
                 } else {
                     let shown = UTCTime.clock(UInt64(clamping: time) * 1_000_000_000).prefix(8)
-                    Output.data("\(host)  \(shown)  \(texts.joined(separator: "  "))\n")
+                    TerminalOutput.data("\(host)  \(shown)  \(texts.joined(separator: "  "))\n")
                 }
             }
         }
         if values.asJSON {
-            Output.json([
+            TerminalOutput.json([
                 "id": .string(operation.id), "kind": .string(operation.kind), "state": .string(operation.state),
                 "epoch": .number(operation.epoch), "owner": .string(operation.owner),
                 "arguments": .array(operation.arguments.map { .string($0) }), "steps": .array(steps),

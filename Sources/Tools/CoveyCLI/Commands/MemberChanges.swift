@@ -35,7 +35,7 @@ extension FleetCommand {
         let ledger = try await fleet.observe().activeLedger()
         let current = ledger.members.map(\.name)
         let voters = (current.filter { !removing.contains($0) } + adding.filter { !current.contains($0) }).sorted()
-        let code = try await applyChange(ClusterChange(try desiredState(voters), "members", voters), fleet)
+        let code = try await applyChange(ApplyProcedure(try desiredState(voters), "members", voters), fleet)
         if code == 0 && !values.bool("dry-run") && voters != inventory.voters.map(\.name).sorted() {
             fleet.events.log(
                 "update \(file.path) to match: set role voter for \(voters.joined(separator: ", ")), and role spare for the other hosts"

@@ -31,7 +31,7 @@ extension Subcommand {
         let (file, text) = try command.file.with(engine: engine, fleet.text)
         let wanted = try Fleet(fleet, file, text)
         let plan = try await MigrationPlan(wanted, from: fleet)
-        Output.data(plan.text)
+        TerminalOutput.data(plan.text)
         guard !plan.isDone, !command.values.bool("dry-run") else { return 0 }
         try await wanted.run(EngineMigration(to: engine, try command.overrides()))
         wanted.events.log("to revert: covey migrate --to \(engine == "covey" ? "etcd" : "covey")")
@@ -64,7 +64,7 @@ private struct MigrationPlan {
         for host in hosts.filter({ $0.name != leader }) + hosts.filter({ $0.name == leader }) {
             let version = view.members[host.name]?.facts?.version ?? "down"
             let now = "\(view.agents[host.name]?.engine ?? "not known") \(version)"
-            let size = ByteSize.format(UInt64(clamping: view.members[host.name]?.facts?.storeBytes ?? 0))
+            let size = ByteSizeFormatter.format(UInt64(clamping: view.members[host.name]?.facts?.storeBytes ?? 0))
             let what = "stop, convert \(size) of data in \(fleet.inventory.dataDirectory), start as the same member"
             let transfer = host.name == leader && hosts.count > 1 ? "transfer leadership, " : ""
             list.add([host.name, now, engine, behind.contains(host.name) ? transfer + what : "nothing"], nil)

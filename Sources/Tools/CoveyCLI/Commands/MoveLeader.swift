@@ -19,7 +19,7 @@ extension Subcommand {
             fleet.events.log("\(to) is already the leader")
             return 0
         }
-        try await fleet.run(LeaderTransfer(to: target, overrides))
+        try await fleet.run(MoveLeaderProcedure(to: target, overrides))
         return 0
     }
 }

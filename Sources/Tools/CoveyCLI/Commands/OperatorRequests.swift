@@ -42,7 +42,7 @@ extension Subcommand {
                 try act(command, word)
                 return 0
             } catch {
-                Output.problem("\(error)", of: command.name)
+                TerminalOutput.problem("\(error)", of: command.name)
                 return error is OperatorUsageError ? 2 : 3
             }
         }
@@ -53,18 +53,18 @@ private struct OperatorUsageError: Error, CustomStringConvertible { var descript
 
 extension FleetCommand {
     fileprivate func request(_ name: String) throws {
-        guard isPlainName(name), name != OperatorGrant.root else {
+        guard isPlainName(name), name != OperatorCertificateGrant.root else {
             throw OperatorUsageError(description: "\"\(name)\" is not a valid name: use letters, digits and dashes, and not root")
         }
         guard !ClusterCAs.areOnThisMachine(directory) else {
             throw OperatorUsageError(
                 description: "this machine has the CAs of \(inventory.name) (\(directory.pki)), so it already has access")
         }
-        let request = try OperatorGrant.request(name, inventory.name, directory)
-        Output.document(request.json)
-        Output.error(
+        let request = try OperatorCertificateGrant.request(name, inventory.name, directory)
+        TerminalOutput.document(request.json)
+        TerminalOutput.error(
             "Send this to the person who has the CAs of \(inventory.name). They run: covey operator add FILE > \(name).grant\n")
-        Output.error(
+        TerminalOutput.error(
             "Give them the fingerprint \(Self.fingerprint(request)) over a separate channel, then run here: covey operator accept "
                 + "\(name).grant\n")
     }
@@ -73,13 +73,13 @@ extension FleetCommand {
         guard let request = OperatorCSR(try read(path)), request.cluster == inventory.name else {
             throw OperatorUsageError(description: "\(path) is not an operator request for cluster \(inventory.name)")
         }
-        guard request.name != OperatorGrant.root, seconds > 0 else {
+        guard request.name != OperatorCertificateGrant.root, seconds > 0 else {
             throw OperatorUsageError(description: "the operator's name must not be root, and the lifetime must be positive")
         }
         let caSet = try ClusterCAs(directory, inventory)
-        let grant = try OperatorGrant(request, by: caSet, seconds: seconds)
-        Output.document(grant.json)
-        Output.error(
+        let grant = try OperatorCertificateGrant(request, by: caSet, seconds: seconds)
+        TerminalOutput.document(grant.json)
+        TerminalOutput.error(
             """
             \(request.name) (\(Self.fingerprint(request))) has full access to \(inventory.name) until \
             \(UTCTime.text(caSet.now + seconds)), except for enrolling hosts and adding operators.
@@ -89,11 +89,12 @@ extension FleetCommand {
     }
 
     fileprivate func accept(_ path: String) throws {
-        guard let grant = OperatorGrant(try read(path)), grant.cluster == inventory.name else {
+        guard let grant = OperatorCertificateGrant(try read(path)), grant.cluster == inventory.name else {
             throw OperatorUsageError(description: "\(path) is not an operator grant for cluster \(inventory.name)")
         }
         try grant.accept(directory)
-        Output.error("You are now \(OperatorGrant.commonName(grant.name)) of \(inventory.name). To begin: covey status\n")
+        TerminalOutput.error(
+            "You are now \(OperatorCertificateGrant.commonName(grant.name)) of \(inventory.name). To begin: covey status\n")
     }
 
     /// A short text that two people can compare.

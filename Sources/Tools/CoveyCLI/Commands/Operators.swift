@@ -26,15 +26,15 @@ extension FleetCommand {
         do throws(PKIError) { return try caSet.issuedIndex.all(now: caSet.now) } catch { throw OperationError(text: "\(error)") }
     }
     fileprivate func listOperators(_ fleet: Fleet) async throws(OperationError) -> Int32 {
-        guard let caSet = fleet.identity.caSet else { throw OperatorGrant.missingCAKeysFailure }
+        guard let caSet = fleet.identity.caSet else { throw OperatorCertificateGrant.missingCAKeysFailure }
         let seen = await fleet.agents.observe(inventory.hosts.map(\.name), inventory.name)
         let revoked = Dictionary(fleet.revocations.known(seen).map { ($0.serial, $0.revoked) }, uniquingKeysWith: { first, _ in first })
         let all = try issued(by: caSet).filter {
-            $0.owner.hasPrefix(OperatorGrant.ownerPrefix) && $0.ca == IntermediateCAKind.agent.rawValue
+            $0.owner.hasPrefix(OperatorCertificateGrant.ownerPrefix) && $0.ca == IntermediateCAKind.agent.rawValue
         }
         var list = TableOutput(["OPERATOR", "UNTIL", "SERIAL", "STATE"])
         for one in all {
-            let name = String(one.owner.dropFirst(OperatorGrant.ownerPrefix.utf8.count))
+            let name = String(one.owner.dropFirst(OperatorCertificateGrant.ownerPrefix.utf8.count))
             let ended = revoked[one.serial]
             list.add(
                 [
@@ -46,7 +46,7 @@ extension FleetCommand {
                     "revoked": ended.map { .number($0) } ?? .null,
                 ])
         }
-        if values.asJSON { Output.json(["operators": list.json]) } else { Output.data(list.text) }
+        if values.asJSON { TerminalOutput.json(["operators": list.json]) } else { TerminalOutput.data(list.text) }
         return 0
     }
 
@@ -54,11 +54,11 @@ extension FleetCommand {
         guard let name = words.first, words.count == 1 else {
             throw OperationError(code: 2, text: "specify an operator; see: covey operator ls")
         }
-        guard let caSet = fleet.identity.caSet else { throw OperatorGrant.missingCAKeysFailure }
-        guard name != OperatorGrant.root else {
+        guard let caSet = fleet.identity.caSet else { throw OperatorCertificateGrant.missingCAKeysFailure }
+        guard name != OperatorCertificateGrant.root else {
             throw OperationError(code: 2, text: "root is the operator that has the CAs on this machine, and cannot be revoked")
         }
-        let theirs = try issued(by: caSet).filter { $0.owner == OperatorGrant.owner(name) }
+        let theirs = try issued(by: caSet).filter { $0.owner == OperatorCertificateGrant.owner(name) }
         guard !theirs.isEmpty else { throw OperationError(code: 2, text: "there is no operator called \(name): covey operator ls") }
         // Recorded before any host is asked, because the book also reaches hosts that are away now.
         do throws(PKIError) { try caSet.revoked.add(theirs.map { $0.revoked(at: caSet.now) }, now: caSet.now) } catch {

@@ -39,15 +39,15 @@ private struct PlanCommand {
     func run() -> Int32 {
         if !explain.isEmpty {
             do throws(SettingExplanation.Failure) {
-                Output.data(try SettingExplanation.of(explain, in: file.inventory, file: file.path).text)
+                TerminalOutput.data(try SettingExplanation.of(explain, in: file.inventory, file: file.path).text)
                 return 0
             } catch {
-                Output.problem("\(error)", of: "plan")
+                TerminalOutput.problem("\(error)", of: "plan")
                 return 2
             }
         }
         guard file.inventory.supervisor == .processes else {
-            Output.problem(
+            TerminalOutput.problem(
                 "\(file.path) describes a multi-host cluster; to see its plan: covey apply --dry-run -f \(file.path)", of: "plan")
             return 3
         }
@@ -58,17 +58,17 @@ private struct PlanCommand {
                     code: 3, text: "\(directory.ledger) is not a valid membership ledger; restore it from a copy")
             }
             let members = try UpCommand.localState(file.inventory, directory)
-            do throws(LocalPlan.Refusal) {
-                let plan = try LocalPlan.decide(file.inventory, ledger, members)
+            do throws(LocalClusterPlan.Refusal) {
+                let plan = try LocalClusterPlan.decide(file.inventory, ledger, members)
                 if asJSON {
-                    Output.document(plan.json(file.inventory))
+                    TerminalOutput.document(plan.json(file.inventory))
                 } else {
-                    Output.data(plan.text(file.inventory, ledger))
+                    TerminalOutput.data(plan.text(file.inventory, ledger))
                 }
                 return 0
             } catch { throw CommandFailure(code: 3, text: "\(error.what).\n\(error.next)") }
         } catch {
-            Output.problem(error.text, of: "plan")
+            TerminalOutput.problem(error.text, of: "plan")
             return error.code
         }
     }

@@ -88,16 +88,16 @@ extension FleetCommand {
                     .init("evidence", .string(check.evidence)), .init("remedy", .string(check.remedy)),
                 ])
             }
-            Output.json([
+            TerminalOutput.json([
                 "pass": .number(count(.pass)), "warn": .number(count(.warn)), "fail": .number(count(.fail)), "checks": .array(checks),
             ])
             return count(.fail) > 0 ? 1 : 0
         }
-        Output.data("PASS \(count(.pass))  WARN \(count(.warn))  FAIL \(count(.fail))\n")
+        TerminalOutput.data("PASS \(count(.pass))  WARN \(count(.warn))  FAIL \(count(.fail))\n")
         for verdict in [AgentPB.Check.Verdict.fail, .warn] {
             for (host, check) in found where check.verdict == verdict {
                 let remedy = check.remedy.isEmpty ? "" : "      fix: \(check.remedy)"
-                Output.data("\(verdict == .fail ? "FAIL" : "WARN") \(check.name) \(host): \(check.evidence)\(remedy)\n")
+                TerminalOutput.data("\(verdict == .fail ? "FAIL" : "WARN") \(check.name) \(host): \(check.evidence)\(remedy)\n")
             }
         }
         return count(.fail) > 0 ? 1 : 0

@@ -30,6 +30,6 @@ extension Subcommand {
         var desired = try command.desiredState(voters)
         desired.acceptsAnyCount = true
         desired.rebuilds = [name: member.id]
-        return try await command.applyChange(ClusterChange(desired, "members", voters), fleet)
+        return try await command.applyChange(ApplyProcedure(desired, "members", voters), fleet)
     }
 }

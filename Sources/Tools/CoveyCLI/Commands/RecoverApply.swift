@@ -39,15 +39,15 @@ extension Subcommand {
         let absent = plan.lost.filter { view.agents[$0] == nil }
         try command.confirm(
             "\(fleet.cluster) will be recovered from the data of \(plan.best.name).\n" + plan.losses.map { "  - \($0)\n" }.joined()
-                + AbsentHostsNotice.confirmationText(absent))
-        let newCluster = RebuildSpec(
+                + UnreachableHostsNotice.confirmationText(absent))
+        let newCluster = ClusterRebuildSpec(
             try fleet.host(plan.best.name), fleet.cluster, ended: plan.token, bump: plan.bump, lost: absent)
         try await fleet.run(QuorumLossRecovery(newCluster))
         return 0
     }
 }
 
-enum AbsentHostsNotice {
+enum UnreachableHostsNotice {
     /// What the operator confirms by continuing without asking these hosts.
     static func confirmationText(_ names: [String]) -> String {
         guard !names.isEmpty else { return "" }
@@ -77,7 +77,7 @@ extension CommonOptions {
 extension FleetCommand {
     /// Asks the user to type the cluster's name before anything that cannot be undone.
     func confirm(_ text: String) throws(OperationError) {
-        Output.error(text)
+        TerminalOutput.error(text)
         let (given, cluster) = (values.text("confirm"), inventory.name)
         if given == cluster { return }
         guard given.isEmpty else {
@@ -87,7 +87,7 @@ extension FleetCommand {
             throw OperationError(
                 code: 2, text: "cannot prompt without a terminal; to confirm, use --confirm \(cluster). Nothing was changed")
         }
-        Output.error("Type the cluster's name to continue: ")
+        TerminalOutput.error("Type the cluster's name to continue: ")
         guard readLine() == cluster else { throw OperationError(code: 2, text: "the name does not match. Nothing was changed") }
     }
 }

@@ -45,8 +45,8 @@ private struct RecoverPlanCommand {
             let view = await fleet.observe()
             let ledger = try fleet.ledgerToRecover(view)
             if hasQuorum(ledger, view) {
-                if command.values.asJSON { Output.json(["cluster": .string(cluster), "verdict": .string("quorum")]) }
-                Output.data("\(cluster) has quorum: no recovery is needed. See: covey status\n")
+                if command.values.asJSON { TerminalOutput.json(["cluster": .string(cluster), "verdict": .string("quorum")]) }
+                TerminalOutput.data("\(cluster) has quorum: no recovery is needed. See: covey status\n")
                 return 0
             }
             let assessment = await fleet.recoveryProbe.assess(view)
@@ -80,7 +80,7 @@ private struct RecoverPlanCommand {
         -> Int32
     {
         let present = assessment.voters.filter { $0.offlineState != nil }.count
-        Output.data(
+        TerminalOutput.data(
             "\(cluster)  NO QUORUM  \(present) of \(assessment.voters.count) voters \(present == 1 ? "has" : "have") data, "
                 + "\(assessment.needed) are needed\n\n\(table(assessment))\n")
         switch assessment.verdict {
@@ -150,15 +150,15 @@ private struct RecoverPlanCommand {
             throw OperationError(text: "\(error)")
         }
         guard !command.values.asJSON else {
-            Output.document(plan.json)
+            TerminalOutput.document(plan.json)
             return 0
         }
         if names.isEmpty {
             let lost = plan.lost.isEmpty ? "all hosts with data are reachable" : "\(plan.lost.joined(separator: ", ")) lost all data"
-            Output.data("Waiting will not restore quorum: \(lost).\n")
+            TerminalOutput.data("Waiting will not restore quorum: \(lost).\n")
         } else {
             let which = count == names.count ? names.joined(separator: " and ") : "\(count) of \(names.joined(separator: ", "))"
-            Output.data(
+            TerminalOutput.data(
                 """
                 NOTHING IS LOST if \(which) \(count == 1 ? "comes" : "come") back. Restore power and network, and wait:
                     covey recover plan --wait 30m \(fileArgument)
@@ -166,7 +166,7 @@ private struct RecoverPlanCommand {
 
                 """)
         }
-        Output.data(
+        TerminalOutput.data(
             "\(cluster) can be recovered from the data of \(plan.best.name).\n" + plan.losses.map { "  - \($0)\n" }.joined()
                 + "Nothing was changed. To execute the plan: covey recover apply \(path) \(fileArgument)\n")
         return 0

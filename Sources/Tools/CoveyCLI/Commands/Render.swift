@@ -39,7 +39,7 @@ private struct RenderCommand {
             identity.state = .new
             identity.token = newToken
         }
-        let files = inventory.voters.flatMap { host in HostFiles.all(inventory, host, identity).map { (host.name, $0) } }
+        let files = inventory.voters.flatMap { host in HostFileRenderer.all(inventory, host, identity).map { (host.name, $0) } }
         return Self.put(files, under: directory)
     }
 
@@ -54,10 +54,10 @@ private struct RenderCommand {
         var facts: [JSONValue] = []
         for (host, file) in files {
             let label = host.isEmpty ? "" : "\(host): "
-            if directory.isEmpty && !Output.isJSONMode.isSet { Output.data("# \(label)\(file.path)\n\(file.text)\n") }
+            if directory.isEmpty && !TerminalOutput.isJSONMode.isSet { TerminalOutput.data("# \(label)\(file.path)\n\(file.text)\n") }
             let path = host.isEmpty ? directory + file.path : "\(directory)/\(host)\(file.path)"
             do throws(PKIError) { if !directory.isEmpty { try write(file.text, to: path) } } catch {
-                Output.problem("\(error)", of: "render")
+                TerminalOutput.problem("\(error)", of: "render")
                 return 1
             }
             facts.append(
@@ -66,12 +66,12 @@ private struct RenderCommand {
                     .init("text", .string(file.text)),
                 ]))
         }
-        if Output.isJSONMode.isSet { Output.json(["files": .array(facts)]) }
+        if TerminalOutput.isJSONMode.isSet { TerminalOutput.json(["files": .array(facts)]) }
         return 0
     }
 
     private static func write(_ text: String, to path: String) throws(PKIError) {
-        if let slash = path.lastIndex(of: "/") { try PKIFile.makeDirectories(String(path[..<slash]), mode: 0o755) }
-        try PKIFile.write(Array(text.utf8), to: path, mode: 0o644)
+        if let slash = path.lastIndex(of: "/") { try PKIFileSystem.makeDirectories(String(path[..<slash]), mode: 0o755) }
+        try PKIFileSystem.write(Array(text.utf8), to: path, mode: 0o644)
     }
 }

@@ -49,7 +49,7 @@ extension Subcommand {
             throw OperationError(code: 3, text: "the agent on \(name) is unreachable; nothing was repaired")
         }
         if names.isEmpty {
-            Output.data("Nothing to repair: all certificates that were checked are valid.\n")
+            TerminalOutput.data("Nothing to repair: all certificates that were checked are valid.\n")
             return members.allSatisfy { seen[$0] != nil } ? 0 : 1
         }
         try await fleet.run(CertificateRepair(recorded: names))

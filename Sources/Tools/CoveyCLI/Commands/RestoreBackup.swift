@@ -68,18 +68,18 @@ extension Subcommand {
         let backup: FetchedBackup
         do { backup = try BackupDownloader(command).run(isForAll: isForAll) } catch {
             let failure = error as? OperationError
-            Output.problem(failure?.text ?? "\(error)", of: command.name)
+            TerminalOutput.problem(failure?.text ?? "\(error)", of: command.name)
             return failure?.code ?? 1
         }
         let code: Int32
         if command.values.bool("dry-run") && !BackupDownloader(command).hasOperatorIdentity {
             // No host can be asked from here yet.
-            if Output.isJSONMode.isSet {
-                Output.json([
+            if TerminalOutput.isJSONMode.isSet {
+                TerminalOutput.json([
                     "cluster": .string(command.inventory.name), "backup": .string(backup.title), "moment": .string("\(backup.moment)"),
                 ])
             }
-            Output.data("\(command.inventory.name) would be restored from \(backup.title), as it was at \(backup.moment)\n")
+            TerminalOutput.data("\(command.inventory.name) would be restored from \(backup.title), as it was at \(backup.moment)\n")
             code = 0
         } else {
             code = command.run { command, fleet throws(OperationError) in
@@ -131,20 +131,20 @@ private struct RestoreBackupCommand {
         let apiServers = isForKubernetes ? try await fleet.apiServers.hosts(hosts.filter { view.agents[$0] != nil }) : []
         let text =
             lossSummary(backup, path, seen, view, host.name) + (isForKubernetes ? kubernetesNotice(apiServers) : "")
-            + AbsentHostsNotice.confirmationText(absent.filter(members.contains))
+            + UnreachableHostsNotice.confirmationText(absent.filter(members.contains))
         guard !command.values.bool("dry-run") else {
-            if Output.isJSONMode.isSet {
-                Output.json([
+            if TerminalOutput.isJSONMode.isSet {
+                TerminalOutput.json([
                     "cluster": .string(cluster), "backup": .string(fetched?.title ?? path), "host": .string(host.name),
                     "revision": .number(backup.revision), "records": .number(backup.records),
                     "lastRevisionSeen": seen.map { .number($0) } ?? .null, "absent": .array(absent.map { .string($0) }),
                 ])
             }
-            Output.data(text)
+            TerminalOutput.data(text)
             return 0
         }
         try command.confirm(text)
-        var newCluster = RebuildSpec(
+        var newCluster = ClusterRebuildSpec(
             host, cluster, ended: view.ledger?.token ?? fetched?.token ?? "",
             backup: .init(path: path, sha256: backup.sha256, bytes: backup.bytes), bump: bump, lost: absent)
         newCluster.apiServers = apiServers
@@ -176,7 +176,7 @@ private struct RestoreBackupCommand {
         guard let binary = MemberProcess.ownBinary() else {
             throw OperationError(text: "cannot find the covey binary through /proc/self/exe")
         }
-        let response = DataToolRunner(binary: binary, isUnit: false).run(
+        let response = OfflineToolRunner(binary: binary, isUnit: false).run(
             ["get", path, key, "-w", "json"] + (isPrefix ? ["--prefix"] : []))
         // The output is not JSON when the command failed.
         guard response.succeeded, let json = try? JSONValue(parsing: response.output), let keys = KeyRestore(json) else {
@@ -195,22 +195,24 @@ private struct RestoreBackupCommand {
             do throws(ClientError) {
                 let outcome = try await keys.put(pair, client, overwrites: overwrites, isDryRun: isDryRun)
                 counts[outcome, default: 0] += 1
-                if outcome == .newer { Output.data("modified since the backup, skipped: \(String(decoding: pair.key, as: UTF8.self))\n") }
+                if outcome == .newer {
+                    TerminalOutput.data("modified since the backup, skipped: \(String(decoding: pair.key, as: UTF8.self))\n")
+                }
             } catch { throw OperationError(text: "\(String(decoding: pair.key, as: UTF8.self)): \(error)") }
         }
         let written = (counts[.restored] ?? 0) + (counts[.replaced] ?? 0)
-        if Output.isJSONMode.isSet {
-            Output.json([
+        if TerminalOutput.isJSONMode.isSet {
+            TerminalOutput.json([
                 "isDryRun": .bool(isDryRun), "keys": .number(keys.pairs.count), "restored": .number(written),
                 "same": .number(counts[.unchanged] ?? 0), "changedSince": .number(counts[.newer] ?? 0),
             ])
         }
-        Output.data(
+        TerminalOutput.data(
             "\(isDryRun ? "would restore" : "restored") \(written) of \(keys.pairs.count) keys; \(counts[.unchanged] ?? 0) are "
                 + "unchanged, \(counts[.newer] ?? 0) were modified since the "
                 + "backup\(counts[.newer] == nil ? "" : " (--overwrite replaces them)")\n")
         if written > 0, keys.pairs.contains(where: \.hadLease) {
-            Output.data("Some of these keys had leases that no longer exist: they will not expire until you delete them.\n")
+            TerminalOutput.data("Some of these keys had leases that no longer exist: they will not expire until you delete them.\n")
         }
         return 0
     }
@@ -270,7 +272,7 @@ struct SnapshotFileInfo {
             throw OperationError(text: "cannot find the covey binary through /proc/self/exe")
         }
         // Runs in a process of its own, as everywhere, because the file may come from anybody.
-        let response = DataToolRunner(binary: binary, isUnit: false).run(["snapshot", "status", path, "-w", "json"])
+        let response = OfflineToolRunner(binary: binary, isUnit: false).run(["snapshot", "status", path, "-w", "json"])
         // The output is not JSON when the command failed.
         guard response.succeeded, let json = try? JSONValue(parsing: response.output), let revision = json["revision"]?.int64,
             let records = json["totalKey"]?.int64

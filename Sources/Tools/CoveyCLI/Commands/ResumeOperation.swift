@@ -80,7 +80,7 @@ extension FleetCommand {
 
     fileprivate func resumeOperation(_ operation: AgentPB.Operation, _ fleet: Fleet) async throws(OperationError) -> Int32 {
         let recorded = operation.arguments
-        guard ClusterChange.kinds.contains(operation.kind) else {
+        guard ApplyProcedure.kinds.contains(operation.kind) else {
             guard !values.bool("dry-run") else {
                 throw OperationError(code: 2, text: "--dry-run is not supported when resuming a \(operation.kind) operation")
             }
@@ -97,7 +97,7 @@ extension FleetCommand {
         desired.attestedDead.formUnion(recorded.compactMap { $0.hasPrefix("--attest-dead=") ? String($0.dropFirst(14)) : nil })
         desired.rebuilds = ChangePlan.DesiredState.rebuilds(recorded: recorded)
         desired.acceptsAnyCount = desired.acceptsAnyCount || recorded.contains("--accept-even")
-        return try await applyChange(ClusterChange(desired, operation.kind, recorded.words, resuming: operation), fleet)
+        return try await applyChange(ApplyProcedure(desired, operation.kind, recorded.words, resuming: operation), fleet)
     }
 }
 
@@ -106,7 +106,7 @@ extension Fleet {
         let procedure = ProcedureRegistry.procedure(operation.kind, recorded: operation.arguments)
         let lock = try await acquireLock(operation.kind, operation.arguments, resuming: operation, without: procedure?.absent ?? [])
         try await procedure?.rollBack(self, lock)
-        if ClusterChange.kinds.contains(operation.kind) {
+        if ApplyProcedure.kinds.contains(operation.kind) {
             let ledger = await observe().ledger
             if ledger?.state == .active {
                 try await membership.removeLearners(lock)
@@ -114,7 +114,7 @@ extension Fleet {
                 try await bootstrapper.rollBack(lock)
             }
         }
-        await releaseLock(lock, "aborted", "by \(lock.operation.owner)", isGivenUp: true)
+        await releaseLock(lock, "aborted", "by \(lock.operation.owner)", isAborted: true)
         events.log("operation \(operation.id) was aborted")
         return 0
     }

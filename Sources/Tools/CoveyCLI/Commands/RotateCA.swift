@@ -49,7 +49,7 @@ extension Subcommand {
 
 extension FleetCommand {
     fileprivate func rotate(_ role: IntermediateCAKind, _ fleet: Fleet) async throws(OperationError) -> Int32 {
-        guard fleet.identity.caSet != nil else { throw OperatorGrant.missingCAKeysFailure }
+        guard fleet.identity.caSet != nil else { throw OperatorCertificateGrant.missingCAKeysFailure }
         if let settings = CARole(rawValue: role.rawValue)?.settings(inventory), settings.isNone {
             throw OperationError(
                 code: 3, text: "spec.tls.\(role.rawValue)CA has mode none: there is no CA to rotate. Nothing was changed.")
@@ -64,7 +64,7 @@ extension FleetCommand {
         }
         let names = try fleet.caStore(role).names
         // A rotation that is under way is continued, and no other one begins after it.
-        let from = names.former ?? names.current
+        let from = names.previous ?? names.current
         let parameters = CARotationProcedure.Parameters(
             role: role, from: from, quiet: values.duration("quiet-period") / GoDuration.second, waived: Set(values.list("waive")),
             isCompromised: values.bool("compromised"))
@@ -72,13 +72,13 @@ extension FleetCommand {
         try await fleet.run(rotation)
         let waiting = rotation.waiting
         guard !waiting.isEmpty else {
-            Output.data("\(try fleet.caStore(role).names.current) has replaced \(from).\n")
+            TerminalOutput.data("\(try fleet.caStore(role).names.current) has replaced \(from).\n")
             return 0
         }
         var list = TableOutput(["STILL NEEDS \(from.uppercased())", "ADDRESS", "SEEN"])
         for client in waiting { list.add([client.name, client.address, client.age == 0 ? "now" : "\(client.age) s ago"], nil) }
-        Output.data(list.text)
-        Output.error(
+        TerminalOutput.data(list.text)
+        TerminalOutput.error(
             "All hosts have new certificates. Both CAs stay trusted until these clients have new ones too. Then run again "
                 + "(use --waive to skip clients): covey certs rotate-ca \(role.rawValue) -f \(file.path)\n")
         return 4
@@ -109,9 +109,9 @@ extension FleetCommand {
         }
         let unreachable = usages.filter { $0.value == nil }.map(\.key)
         if values.asJSON {
-            Output.json(["clients": list.json, "unreachable": .array(unreachable.map { .string($0) })])
+            TerminalOutput.json(["clients": list.json, "unreachable": .array(unreachable.map { .string($0) })])
         } else {
-            Output.data(list.text)
+            TerminalOutput.data(list.text)
         }
         return unreachable.isEmpty && !usages.isEmpty ? 0 : 1
     }

@@ -65,7 +65,7 @@ struct UpCommand {
         do throws(CommandFailure) {
             return try prepareAndServe()
         } catch {
-            Output.problem(error.text, of: "up")
+            TerminalOutput.problem(error.text, of: "up")
             return error.code
         }
     }
@@ -82,9 +82,9 @@ struct UpCommand {
         let lock = try lock()
         var ledger = try readLedger()
         let members = try Self.localState(inventory, directory)
-        let plan: LocalPlan
-        do throws(LocalPlan.Refusal) {
-            plan = try LocalPlan.decide(inventory, ledger, members)
+        let plan: LocalClusterPlan
+        do throws(LocalClusterPlan.Refusal) {
+            plan = try LocalClusterPlan.decide(inventory, ledger, members)
         } catch {
             throw CommandFailure(code: 3, text: "\(error.what).\nnothing was changed; \(error.next)")
         }
@@ -124,11 +124,13 @@ struct UpCommand {
         return ledger
     }
 
-    static func localState(_ inventory: Inventory, _ directory: StateDirectory) throws(CommandFailure) -> [String: LocalPlan.MemberData] {
-        var found: [String: LocalPlan.MemberData] = [:]
+    static func localState(_ inventory: Inventory, _ directory: StateDirectory) throws(CommandFailure) -> [String: LocalClusterPlan
+        .MemberData]
+    {
+        var found: [String: LocalClusterPlan.MemberData] = [:]
         for host in inventory.hosts {
             do throws(SystemError) {
-                found[host.name] = LocalPlan.MemberData(
+                found[host.name] = LocalClusterPlan.MemberData(
                     hasData: directory.hasData(host.name), token: try MemberIdentityFile.token(directory.identity(host.name)))
             } catch { throw CommandFailure(code: 1, text: "\(error)") }
         }
@@ -137,7 +139,7 @@ struct UpCommand {
 
     /// If a port were taken, its member would end again and again. The members of a supervisor that was just killed may still be
     /// stopping, so they get two seconds.
-    private func checkPorts(_ plan: LocalPlan) throws(CommandFailure) {
+    private func checkPorts(_ plan: LocalClusterPlan) throws(CommandFailure) {
         let timeout = Clock.monotonic() + 2_000_000_000
         for host in inventory.voters where plan.members.contains(host.name) {
             let listen = inventory.listenAddress ?? host.address
@@ -170,7 +172,7 @@ struct UpCommand {
 
     // MARK: What is on disk
 
-    private func checkEngine(_ plan: LocalPlan) throws(CommandFailure) {
+    private func checkEngine(_ plan: LocalClusterPlan) throws(CommandFailure) {
         for name in plan.members {
             let made: String
             do throws(SystemError) { made = try DataDirectoryFormat.engine(directory.data(name)) } catch {
@@ -184,7 +186,7 @@ struct UpCommand {
         }
     }
 
-    private func begin(_ plan: LocalPlan, _ ledger: inout Ledger?, _ events: ProgressLog) throws(CommandFailure) {
+    private func begin(_ plan: LocalClusterPlan, _ ledger: inout Ledger?, _ events: ProgressLog) throws(CommandFailure) {
         switch plan.kind {
         case .start:
             events.log("cluster \(inventory.name): starting \(plan.members.joined(separator: ", ")) with their data")
@@ -209,7 +211,7 @@ struct UpCommand {
                 for index in record.members.indices { record.members[index].wasStarted = true }
                 try record.save(directory.ledger)
                 for name in plan.members {
-                    try PKIFile.makeDirectories(directory.member(name))
+                    try PKIFileSystem.makeDirectories(directory.member(name))
                     try MemberIdentityFile.write(directory.identity(name), inventory.name, name, token: record.token)
                 }
             }
@@ -224,21 +226,21 @@ struct UpCommand {
         try system { () throws(PKIError) in
             try certificates.ensure()
             let text = ClientEnvironment(inventory, directory).file
-            try PKIFile.write(Array(text.utf8), to: directory.environment, mode: 0o600)
+            try PKIFileSystem.write(Array(text.utf8), to: directory.environment, mode: 0o600)
         }
         for event in certificates.events { events.log(event) }
     }
 
     // MARK: Serving
 
-    private func serve(_ plan: LocalPlan, _ ledger: inout Ledger, _ events: ProgressLog) throws(CommandFailure) -> Int32 {
+    private func serve(_ plan: LocalClusterPlan, _ ledger: inout Ledger, _ events: ProgressLog) throws(CommandFailure) -> Int32 {
         let loop: EventLoop
         let memberHTTP: MemberHTTPClient
         do {
             loop = try EventLoop()
             memberHTTP = try MemberHTTPClient(loop, TLSCredentials(toMembersOf: inventory, in: directory.client))
         } catch { throw CommandFailure(code: 1, text: "\(error)") }
-        let binary = try ownProgram()
+        let binary = try ownBinaryPath()
         let feed = try statusPage(loop, memberHTTP)
         let isNew = ledger.state == .pending
         var identity = MemberIdentity(
@@ -277,13 +279,13 @@ struct UpCommand {
             ready: { _ in
                 feed?.begin()
                 let environment = ClientEnvironment(inventory, directory)
-                if Output.isJSONMode.isSet {
-                    Output.json([
+                if TerminalOutput.isJSONMode.isSet {
+                    TerminalOutput.json([
                         "cluster": .string(inventory.name), "page": feed.map { .string($0.address) } ?? .null,
                         "variables": environment.json,
                     ])
                 }
-                Output.data(environment.instructions(statusCommand, page: feed?.address))
+                TerminalOutput.data(environment.instructions(statusCommand, page: feed?.address))
             })
         renewLater(loop, events)
         let code = cluster.run()
@@ -309,7 +311,7 @@ struct UpCommand {
         }
     }
 
-    private func ownProgram() throws(CommandFailure) -> String {
+    private func ownBinaryPath() throws(CommandFailure) -> String {
         guard let path = MemberProcess.ownBinary() else {
             throw CommandFailure(code: 1, text: "cannot find the covey binary through /proc/self/exe")
         }

@@ -1,4 +1,4 @@
-// `covey upgrade`, `covey rollback` and `covey finalize`. `Upgrade`, `Rollback` and `UpgradeFinalization` do the work.
+// `covey upgrade`, `covey rollback` and `covey finalize`. `UpgradeProcedure`, `RollbackProcedure` and `UpgradeFinalization` do the work.
 
 import AgentAPI
 import CLI
@@ -24,7 +24,7 @@ extension Subcommand {
             ])
     ) { command, fleet throws(OperationError) in
         let canary = command.values.duration("canary") / GoDuration.second
-        try await fleet.run(Upgrade(canary: canary, try command.overrides()))
+        try await fleet.run(UpgradeProcedure(canary: canary, try command.overrides()))
         return 0
     }
 
@@ -43,7 +43,7 @@ extension Subcommand {
             throw OperationError(
                 code: 3, text: "there is nothing to roll back to: no member has a previous release, or covey finalize has removed it")
         }
-        try await fleet.run(Rollback(recorded: former))
+        try await fleet.run(RollbackProcedure(recorded: former))
         if fleet.inventory.artifact.file != nil {
             fleet.events.log(
                 "\(command.file.path) still specifies the release that was rolled back: the next apply would install it again")
@@ -78,10 +78,10 @@ extension Subcommand {
         }
         if !former.isEmpty { list.add(["rollback target", former.sorted().joined(separator: ", "), "nothing"], nil) }
         guard !list.isEmpty else {
-            Output.data("Nothing to finalize: the data is in the newest format, and there is no rollback target.\n")
+            TerminalOutput.data("Nothing to finalize: the data is in the newest format, and there is no rollback target.\n")
             return 0
         }
-        Output.data(list.text)
+        TerminalOutput.data(list.text)
         if !command.values.bool("dry-run") { try await fleet.run(UpgradeFinalization()) }
         return 0
     }

@@ -29,7 +29,7 @@ extension FleetCommand {
             rows.append([
                 check.from, check.target.host, "\(check.target.role) \(check.target.port)",
                 shown.serial.isEmpty ? "-" : String(shown.serial.prefix(16)),
-                shown.serial.isEmpty ? "-" : CertificateTime.left(shown.notAfter),
+                shown.serial.isEmpty ? "-" : CertificateTimeFormat.left(shown.notAfter),
                 shown.failure.isEmpty ? "ok" : "FAILED: \(shown.failure)",
             ])
         }
@@ -42,10 +42,10 @@ extension FleetCommand {
                     .init("notAfter", .number(check.handshake.notAfter)), .init("failure", .string(check.handshake.failure)),
                 ])
             }
-            Output.json(["succeeded": .number(checks.count - failed), "handshakes": .array(all)])
+            TerminalOutput.json(["succeeded": .number(checks.count - failed), "handshakes": .array(all)])
             return failed == 0 ? 0 : 1
         }
-        Output.data(TextTable.text(rows) + "\(checks.count - failed) of \(checks.count) handshakes succeed\n")
+        TerminalOutput.data(TextTable.text(rows) + "\(checks.count - failed) of \(checks.count) handshakes succeed\n")
         return failed == 0 ? 0 : 1
     }
 }

@@ -28,15 +28,15 @@ extension Subcommand {
             options: CommonOptions.standard)
     ) { command in
         guard let key = command.words.first, !key.isEmpty, command.words.count == 1 else {
-            Output.problem("specify one key, such as /registry/secrets/default/token", of: "who")
+            TerminalOutput.problem("specify one key, such as /registry/secrets/default/token", of: "who")
             return 2
         }
         let clusterObserver = ClusterObserver(command.file, stateDirectory: command.values.text("state-dir"))
-        return WhoCommand(observer: clusterObserver, key: Array(key.utf8), asJSON: command.values.asJSON).run()
+        return WhoChangedCommand(observer: clusterObserver, key: Array(key.utf8), asJSON: command.values.asJSON).run()
     }
 }
 
-private struct WhoCommand: Sendable {
+private struct WhoChangedCommand: Sendable {
     let observer: ClusterObserver
     let key: [UInt8]
     let asJSON: Bool
@@ -49,7 +49,7 @@ private struct WhoCommand: Sendable {
             let (mailbox, outcome) = (loop.mailbox, Outcome(loop))
             Task {
                 let report = await lookUp(agents)
-                if asJSON { Output.document(report.json) } else { Output.data(report.text) }
+                if asJSON { TerminalOutput.document(report.json) } else { TerminalOutput.data(report.text) }
                 mailbox.post {
                     outcome.code = report.change == nil ? 1 : 0
                     outcome.loop.stop()
@@ -58,17 +58,17 @@ private struct WhoCommand: Sendable {
             loop.run()
             return outcome.code
         } catch let error as CommandFailure {
-            Output.problem(error.text, of: "who")
+            TerminalOutput.problem(error.text, of: "who")
             return error.code
         } catch {
-            Output.problem("\(error)", of: "who")
+            TerminalOutput.problem("\(error)", of: "who")
             return 1
         }
     }
 
     private func lookUp(_ agents: AgentClient?) async -> LastChangeReport {
         var readFailure: String?
-        var current: LastChangeReport.Current?
+        var current: LastChangeReport.CurrentValue?
         do throws(ClientError) {
             var configuration = ClientConfiguration(endpoints: observer.file.inventory.voters.map(\.clientURL), timeout: .seconds(5))
             configuration.tls = observer.credentials.tls
@@ -106,7 +106,7 @@ private struct WhoCommand: Sendable {
         if log.isJournal {
             return AccessLogResult(problem: "the access log is in the journal; see: journalctl -t \(AccessLogWriter.journalIdentifier)")
         }
-        let place = isLocal ? observer.directory.accessLog(host) : HostFiles.accessLog(inventory.name)
+        let place = isLocal ? observer.directory.accessLog(host) : HostFileRenderer.accessLog(inventory.name)
         do throws(SystemError) {
             let found = try AccessLogSearch(revision: payload.revision, key: payload.key).run(in: place)
             return AccessLogResult(place: place, line: found.line, since: found.since)
@@ -115,7 +115,7 @@ private struct WhoCommand: Sendable {
 
     /// By the name its member has, which is in the settings the agent has written.
     private func isThisHost(_ host: String) -> Bool {
-        let path = HostFiles.configurationDirectory(observer.file.inventory.name) + "/server.yaml"
+        let path = HostFileRenderer.configurationDirectory(observer.file.inventory.name) + "/server.yaml"
         // Without access to the settings, the host is treated as remote.
         guard let settings = bestEffort({ try FileSystem.read(path) }) else { return false }
         return SettingsDifference.settings(String(decoding: settings, as: UTF8.self)).contains("name: \"\(host)\"")

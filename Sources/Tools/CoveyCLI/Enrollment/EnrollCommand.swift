@@ -45,7 +45,7 @@ extension Subcommand {
         if values.bool("token") {
             let seconds = values.duration("ttl") / GoDuration.second
             guard (1...86_400).contains(seconds) else {
-                Output.problem("--ttl must be at least a second and at most a day", of: "enroll")
+                TerminalOutput.problem("--ttl must be at least a second and at most a day", of: "enroll")
                 return 2
             }
             enroll.token = .init(listen: values.text("listen"), advertise: values.text("advertise"), seconds: Int64(seconds))

@@ -29,7 +29,7 @@ final class EnrollmentServer {
     private var waiting: Set<String>
     private let hosts: [Inventory.Host]
 
-    struct Refused: Error, CustomStringConvertible { var description: String }
+    struct Refusal: Error, CustomStringConvertible { var description: String }
 
     /// `listen`: ADDRESS:PORT, with port 0 for any free one. `advertise`: the address that hosts use, if it is a different one.
     static func run(
@@ -38,7 +38,7 @@ final class EnrollmentServer {
     ) throws -> Int32 {
         let loop = try EventLoop()
         // Must come before any thread is created, because threads inherit the blocked signals.
-        let signals = try SignalWatch(loop) { _ in loop.stop() }
+        let signals = try SignalHandler(loop) { _ in loop.stop() }
         defer { withExtendedLifetime(signals) {} }
         let server = try EnrollmentServer(loop, caSet, hosts, listen, events)
         var commands: [JSONValue] = []
@@ -49,9 +49,9 @@ final class EnrollmentServer {
                 "covey agent join --server \(place) --host \(host.name) --token \(token) --ca-pin "
                 + CAFingerprint.of(caSet.agents.certificate)
             commands.append(.object([.init("host", .string(host.name)), .init("command", .string(command))]))
-            Output.data("# on \(host.name), as root, within \(CertificateExpiryWarning.span(seconds)):\n\(command)\n")
+            TerminalOutput.data("# on \(host.name), as root, within \(CertificateExpiryWarning.span(seconds)):\n\(command)\n")
         }
-        if Output.isJSONMode.isSet { Output.json(["seconds": .number(seconds), "hosts": .array(commands)]) }
+        if TerminalOutput.isJSONMode.isSet { TerminalOutput.json(["seconds": .number(seconds), "hosts": .array(commands)]) }
         loop.schedule(after: UInt64(seconds) * 1_000_000_000) { loop.stop() }
         loop.run()
         server.listener.stop()
@@ -73,7 +73,7 @@ final class EnrollmentServer {
         let server = HTTPServer(loop: loop, router: router)
         self.server = server
         guard let address = try SocketAddress.listening(at: listen) else {
-            throw Refused(description: "--listen \(listen) is not an ADDRESS:PORT")
+            throw Refusal(description: "--listen \(listen) is not an ADDRESS:PORT")
         }
         let tls = tls
         listener = try Listener(address, loop: loop) { descriptor in
@@ -135,13 +135,13 @@ final class EnrollmentServer {
             do throws(GRPCStatus) { reply(context.call, try join(request)) } catch {
                 // Anybody can connect, and this text appears beside the line to copy, so it must be harmless.
                 let name = isPlainName(request.host) ? request.host : "(invalid name)"
-                events.log(name, "refused: \(PrintableText.line(String(error.message.prefix(300))))")
+                events.log(name, "refused: \(ControlCharacterEscaping.line(String(error.message.prefix(300))))")
                 server.finish(context.call, error)
             }
         }
     }
 
-    private func reply(_ call: Call, _ message: some WireMessage) {
+    private func reply(_ call: ServerCall, _ message: some WireMessage) {
         var bytes: [UInt8] = []
         message.append(to: &bytes)
         server.reply(call, bytes)

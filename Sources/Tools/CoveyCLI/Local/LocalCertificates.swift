@@ -41,7 +41,7 @@ struct LocalCertificates {
         let peers = try ca(.peer)
         for host in inventory.voters {
             let tls = directory.tls(host.name)
-            try PKIFile.makeDirectories(tls)
+            try PKIFileSystem.makeDirectories(tls)
             let newClientCA = try copy(clients.certificate, to: "\(tls)/\(CertificateFiles.clientCA)")
             let newPeerCA = try copy(peers.certificate, to: "\(tls)/\(CertificateFiles.peerCA)")
             let names =
@@ -55,7 +55,7 @@ struct LocalCertificates {
                 "\(tls)/\(CertificateFiles.peerKey)", profile(host.name, [host.address, host.name]),
                 newCA: newPeerCA)
         }
-        try PKIFile.makeDirectories(directory.client)
+        try PKIFileSystem.makeDirectories(directory.client)
         let newCA = try copy(clients.certificate, to: directory.client + "/ca.crt")
         // When users are enabled, a certificate with this name is the user root.
         var operatorProfile = profile("root", [])
@@ -81,8 +81,8 @@ struct LocalCertificates {
         let (certificate, key) = files(role)
         // The key is written first, so an interrupted bootstrap can leave it alone. Once members have run they trust the CA, and a
         // missing certificate is an error.
-        let isInUse = try PKIFile.exists(key) && inventory.hosts.contains { directory.hasData($0.name) }
-        guard try PKIFile.exists(certificate) || isInUse else { return nil }
+        let isInUse = try PKIFileSystem.exists(key) && inventory.hosts.contains { directory.hasData($0.name) }
+        guard try PKIFileSystem.exists(certificate) || isInUse else { return nil }
         guard let first = try Certificate.load(certificate).first else { throw .noCertificate(source: certificate) }
         let ca = try CertificateAuthority(certificate: first, key: PrivateKey.load(key, mustBePrivate: true))
         guard first.secondsLeft(now: now) > 0 else {
@@ -101,12 +101,12 @@ struct LocalCertificates {
         if let there = try existing(role) { return there }
         let (certificate, key) = files(role)
         let lifetime = role.settings(inventory).lifetime
-        try PKIFile.makeDirectories(directory.pki)
+        try PKIFileSystem.makeDirectories(directory.pki)
         let made = try CertificateAuthority.create(
             name: "\(inventory.name) \(role.rawValue) CA", organizations: [inventory.name], now: now,
             validitySeconds: lifetime / Self.second)
-        try PKIFile.write(made.key.pem, to: key, mode: 0o600)
-        try PKIFile.write(made.certificate.pem, to: certificate, mode: 0o644)
+        try PKIFileSystem.write(made.key.pem, to: key, mode: 0o600)
+        try PKIFileSystem.write(made.certificate.pem, to: certificate, mode: 0o644)
         events.append("created the \(role.rawValue) CA, valid \(DurationText.format(lifetime))")
         return made
     }
@@ -115,7 +115,7 @@ struct LocalCertificates {
     private func copy(_ certificate: Certificate, to path: String) throws(PKIError) -> Bool {
         // An unreadable copy is simply written again.
         if let there = try? Certificate.load(path).first, there.fingerprint == certificate.fingerprint { return false }
-        try PKIFile.write(certificate.pem, to: path, mode: 0o644)
+        try PKIFileSystem.write(certificate.pem, to: path, mode: 0o644)
         return true
     }
 
@@ -130,8 +130,8 @@ struct LocalCertificates {
         let key = try PrivateKey.generate()
         let certificate = try ca.issue(profile, for: key)
         // A server that reads the files in between sees a mismatched pair. It keeps the old one and looks again.
-        try PKIFile.write(key.pem, to: keyPath, mode: 0o600)
-        try PKIFile.write(certificate.pem, to: path, mode: 0o644)
+        try PKIFileSystem.write(key.pem, to: keyPath, mode: 0o600)
+        try PKIFileSystem.write(certificate.pem, to: path, mode: 0o644)
         events.append(
             "issued the \(what)\(reason.isEmpty ? "" : " (\(reason))"), valid \(DurationText.format(inventory.leafLifetime))"
         )

@@ -26,10 +26,10 @@ final class LocalCluster {
     private let events: ProgressLog
     private let readyLimit: UInt64
     /// Checks whether this is the expected cluster, once all members are healthy.
-    private let prove: @Sendable () async -> Result<BootstrapVerifier.VerifiedCluster, BootstrapVerifier.Failure>
+    private let verify: @Sendable () async -> Result<BootstrapVerifier.VerifiedCluster, BootstrapVerifier.Failure>
     /// Called when the cluster has been proven to be the expected one. Returns false when that cannot be recorded; the cluster must
     /// not serve then.
-    private let proven: (BootstrapVerifier.VerifiedCluster) -> Bool
+    private let onVerified: (BootstrapVerifier.VerifiedCluster) -> Bool
     /// Called with the leader's name when all members serve.
     private let ready: (String) -> Void
     private let isNew: Bool
@@ -39,7 +39,7 @@ final class LocalCluster {
     private var exitCode: Int32 = 0
     private var startedAt: UInt64 = 0
     private var verificationAttempts = 0
-    private var signals: SignalWatch?
+    private var signals: SignalHandler?
     private var stopping: LocalMember?
     private var lastLeader = ""
 
@@ -58,15 +58,15 @@ final class LocalCluster {
         self.isNew = isNew
         self.quorum = quorum
         self.readyLimit = readyLimit
-        self.prove = prove
-        self.proven = proven
+        self.verify = prove
+        self.onVerified = proven
         self.ready = ready
     }
 
     /// Runs until a signal ends it, and returns the exit code.
     func run() -> Int32 {
         do throws(SystemError) {
-            signals = try SignalWatch(loop, [SIGTERM, SIGINT, SIGHUP, SIGCHLD]) { [unowned self] in received($0) }
+            signals = try SignalHandler(loop, [SIGTERM, SIGINT, SIGHUP, SIGCHLD]) { [unowned self] in received($0) }
         } catch {
             events.log("cannot watch signals: \(error)")
             return 1
@@ -88,7 +88,7 @@ final class LocalCluster {
         member.startedAt = Clock.monotonic()
         member.view = nil
         do throws(SystemError) {
-            let process = try SupervisedProcess.start(binary, member.words, log: member.log)
+            let process = try SupervisedProcess.start(binary, member.arguments, log: member.log)
             member.phase = .running(process)
             events.log(member.host.name, "started (pid \(process.id))")
         } catch {
@@ -143,7 +143,7 @@ final class LocalCluster {
     private func poll() {
         guard stage != .stopping else { return }
         let hosts = members.filter { $0.process != nil }.map(\.host)
-        let (memberHTTP, mailbox, back) = (memberHTTP, loop.mailbox, LoopBound(self))
+        let (memberHTTP, mailbox, back) = (memberHTTP, loop.mailbox, EventLoopBound(self))
         Task {
             let seen = await [String: MemberView].observe(hosts, memberHTTP)
             mailbox.post { back.value.handle(seen) }
@@ -191,7 +191,7 @@ final class LocalCluster {
 
     private func verifyCluster() {
         stage = .verifying
-        let (prove, mailbox, back) = (prove, loop.mailbox, LoopBound(self))
+        let (prove, mailbox, back) = (verify, loop.mailbox, EventLoopBound(self))
         Task {
             let result = await prove()
             mailbox.post { back.value.handleVerification(result) }
@@ -202,7 +202,7 @@ final class LocalCluster {
         guard stage == .verifying else { return }
         switch result {
         case .success(let facts):
-            guard proven(facts) else { return stop(code: 1, "stopping: the new cluster cannot be recorded") }
+            guard onVerified(facts) else { return stop(code: 1, "stopping: the new cluster cannot be recorded") }
             stage = .serving
             let leader = members.first(where: \.isLeader)?.host.name ?? "unknown"
             let seconds = ProgressLog.seconds(Clock.monotonic() &- startedAt)

@@ -14,7 +14,7 @@ final class LocalMember {
     }
 
     let host: Inventory.Host
-    let words: [String]
+    let arguments: [String]
     let log: String
     var phase = Phase.stopped
     /// The start of the current or last run, in monotonic nanoseconds.
@@ -28,7 +28,7 @@ final class LocalMember {
 
     init(_ host: Inventory.Host, words: [String], log: String) {
         self.host = host
-        self.words = words
+        self.arguments = words
         self.log = log
     }
 

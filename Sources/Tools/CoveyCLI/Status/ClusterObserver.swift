@@ -14,7 +14,7 @@ import Protobuf
 
 struct ClusterObserver: Sendable {
     /// Where this command runs, which decides where it finds the ledger and the certificates.
-    private enum VantagePoint: Sendable {
+    private enum ObservationSource: Sendable {
         /// On a machine with a cluster of `covey up`.
         case local
         /// On the operator's machine.
@@ -30,7 +30,7 @@ struct ClusterObserver: Sendable {
     let file: InventoryFile
     let directory: StateDirectory
     let credentials: TLSCredentials
-    private let vantagePoint: VantagePoint
+    private let vantagePoint: ObservationSource
 
     private var inventory: Inventory { file.inventory }
 
@@ -55,7 +55,7 @@ struct ClusterObserver: Sendable {
         } else {
             vantagePoint = .outside
             if !FileSystem.isAccessible(directory.client + "/client.crt") {
-                usual = HostFiles.configurationDirectory(file.inventory.name) + "/client"
+                usual = HostFileRenderer.configurationDirectory(file.inventory.name) + "/client"
             }
         }
         if file.inventory.clientCA.isNone {
@@ -76,7 +76,7 @@ struct ClusterObserver: Sendable {
         case .waiting(let note): throw CommandFailure(code: 3, text: "there is no cluster \(inventory.name) yet. \(note)")
         case .outside where !credentials.isPlaintext && !FileSystem.isAccessible(credentials.certificate):
             throw CommandFailure(
-                code: ClusterReport.Level.unknown.exitCode,
+                code: ClusterReport.HealthLevel.unknown.exitCode,
                 text: "cannot query cluster \(inventory.name): this machine has no certificate for it "
                     + "(\(credentials.certificate)). To manage the cluster from here: covey operator request NAME")
         case .host, .outside: break
@@ -95,7 +95,7 @@ struct ClusterObserver: Sendable {
     func observe(_ memberHTTP: MemberHTTPClient, _ agents: AgentClient?, _ memory: inout LastKnownStatus)
         async throws(CommandFailure) -> ClusterReport
     {
-        var evidence = ClusterReport.Evidence()
+        var evidence = ClusterReport.Observations()
         var notes: [String] = []
         var early: [String: MemberView] = [:]
         switch vantagePoint {
@@ -162,7 +162,7 @@ struct ClusterObserver: Sendable {
         do throws(PKIError) {
             guard ClusterCAs.areOnThisMachine(directory) else {
                 if let leaf = try Certificate.load(path).first, leaf.notAfter <= now {
-                    throw PKIError.library(what: path, reason: "has expired; \(OperatorGrant.renewalAdvice)")
+                    throw PKIError.library(what: path, reason: "has expired; \(OperatorCertificateGrant.renewalAdvice)")
                 }
                 return
             }
@@ -204,10 +204,10 @@ struct ClusterObserver: Sendable {
         return disks
     }
 
-    private func collectEvidence(_ seen: [String: AgentPB.ObserveResponse], _ agents: AgentClient) async -> ClusterReport.Evidence {
-        var evidence = ClusterReport.Evidence()
-        let voided = Set(seen.values.flatMap(\.discardedTokens))
-        evidence.ledger = Ledger.newest(seen.values.compactMap { Ledger(text: $0.ledger) }.filter { !voided.contains($0.token) })
+    private func collectEvidence(_ seen: [String: AgentPB.ObserveResponse], _ agents: AgentClient) async -> ClusterReport.Observations {
+        var evidence = ClusterReport.Observations()
+        let discardedTokens = Set(seen.values.flatMap(\.discardedTokens))
+        evidence.ledger = Ledger.newest(seen.values.compactMap { Ledger(text: $0.ledger) }.filter { !discardedTokens.contains($0.token) })
         evidence.source = "agents of \(seen.keys.sorted().joined(separator: ", "))"
         let inEffect = seen.values.filter { $0.inventoryDigest == evidence.ledger?.digest.hex }
         evidence.generationInEffect = inEffect.map(\.inventoryGeneration).max() ?? 0

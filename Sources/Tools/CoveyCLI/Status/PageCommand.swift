@@ -27,25 +27,29 @@ extension Subcommand {
             try observer.prepare()
             let loop = try EventLoop()
             // Must come before any thread is created, because threads inherit the blocked signals.
-            let signals = try SignalWatch(loop) { _ in loop.stop() }
+            let signals = try SignalHandler(loop) { _ in loop.stop() }
             let memberHTTP = try MemberHTTPClient(loop, observer.credentials)
             let feed = StatusPageFeed(loop, memberHTTP, observer, agents: try observer.agents(), source: "this machine")
             try feed.listen(values.isSet("listen") ? values.text("listen") : "127.0.0.1:0", .link)
-            if Output.isJSONMode.isSet { Output.json(["page": .string(feed.address)]) } else { Output.data("\(feed.address)\n") }
-            Output.error("the link works once, in one browser; press Ctrl-C to stop\n")
+            if TerminalOutput.isJSONMode.isSet {
+                TerminalOutput.json(["page": .string(feed.address)])
+            } else {
+                TerminalOutput.data("\(feed.address)\n")
+            }
+            TerminalOutput.error("the link works once, in one browser; press Ctrl-C to stop\n")
             feed.begin()
             loop.run()
             memberHTTP.stop()
             _ = consume signals
             return 0
         } catch let error as CommandFailure {
-            Output.problem(error.text, of: "ui")
+            TerminalOutput.problem(error.text, of: "ui")
             return error.code
         } catch let error as StatusPageFeed.Refusal {
-            Output.problem("--listen \(values.text("listen")): \(error.text)", of: "ui")
+            TerminalOutput.problem("--listen \(values.text("listen")): \(error.text)", of: "ui")
             return 2
         } catch {
-            Output.problem("\(error)", of: "ui")
+            TerminalOutput.problem("\(error)", of: "ui")
             return 1
         }
     }

@@ -46,7 +46,7 @@ private struct StatusCommand {
             let loop = try EventLoop()
             let screen = StatusScreen(loop, asJSON: asJSON, isWatching: watching, isDetailed: isDetailed)
             // Must come before any thread is created, because threads inherit the blocked signals.
-            let signals = watching ? try SignalWatch(loop) { _ in screen.end() } : nil
+            let signals = watching ? try SignalHandler(loop) { _ in screen.end() } : nil
             let memberHTTP = try MemberHTTPClient(loop, observer.credentials)
             let agents = try observer.agents()
             let clusterObserver = observer
@@ -69,10 +69,10 @@ private struct StatusCommand {
             _ = consume signals
             return screen.code
         } catch let error as CommandFailure {
-            Output.problem(error.text, of: "status")
+            TerminalOutput.problem(error.text, of: "status")
             return error.code
         } catch {
-            Output.problem("\(error)", of: "status")
+            TerminalOutput.problem("\(error)", of: "status")
             return 1
         }
     }

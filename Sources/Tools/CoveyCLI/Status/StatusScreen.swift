@@ -37,7 +37,7 @@ final class StatusScreen: @unchecked Sendable {
         switch result {
         case .failure(let refused):
             code = refused.code
-            if refused.text != lastFailure { Output.problem(refused.text, of: "status") }
+            if refused.text != lastFailure { TerminalOutput.problem(refused.text, of: "status") }
             lastFailure = refused.text
             last = nil
         case .success(let report):
@@ -51,17 +51,17 @@ final class StatusScreen: @unchecked Sendable {
 
     /// False when nobody reads the output any more.
     private func write(_ report: ClusterReport) -> Bool {
-        guard isWatching else { return asJSON ? Output.document(PrettyJSON.text(report.json)) : put(report.text) }
+        guard isWatching else { return asJSON ? TerminalOutput.document(PrettyJSON.text(report.json)) : put(report.text) }
         if isTerminal && !asJSON { return put(report.text, over: "\u{1b}[H\u{1b}[2J") }
         let lines = report.changes(since: last)
         if lines.isEmpty { return true }
-        if asJSON { return Output.document(report.json.text() + "\n") }
+        if asJSON { return TerminalOutput.document(report.json.text() + "\n") }
         let time = UTCTime.clock(report.observed ?? Clock.wall())
         return put(lines.map { "\(time)  \($0)\n" }.joined())
     }
 
     /// `over`: our own control characters for the terminal. Those in the text are removed, because it contains what others say.
     private func put(_ text: String, over orders: String = "") -> Bool {
-        StandardStreams.write(STDOUT_FILENO, Array((orders + PrintableText.of(text)).utf8))
+        StandardStreams.write(STDOUT_FILENO, Array((orders + ControlCharacterEscaping.of(text)).utf8))
     }
 }

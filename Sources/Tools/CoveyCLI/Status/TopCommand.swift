@@ -31,7 +31,7 @@ extension Subcommand {
     ) { file, values in
         let interval = values.duration("interval")
         guard interval >= GoDuration.second / 10, interval <= 60 * GoDuration.second else {
-            Output.problem("--interval must be between 100ms and 1m", of: "top")
+            TerminalOutput.problem("--interval must be between 100ms and 1m", of: "top")
             return 2
         }
         return TopCommand(
@@ -54,16 +54,16 @@ private struct TopCommand {
             let loop = try EventLoop()
             let isLive = StandardStreams.isTerminal(STDOUT_FILENO) && !asJSON
             // Must come before any thread is created, because threads inherit the blocked signals.
-            let signals = isLive ? try SignalWatch(loop) { _ in loop.stop() } : nil
+            let signals = isLive ? try SignalHandler(loop) { _ in loop.stop() } : nil
             let memberHTTP = try MemberHTTPClient(loop, observer.credentials)
             let agents = try observer.agents()
-            let changes = countsKeys ? try ChangeCounter(observer) : nil
+            let changes = countsKeys ? try KeyChangeCounter(observer) : nil
             let (command, mailbox, outcome) = (self, loop.mailbox, Outcome(loop))
             Task {
                 do throws(CommandFailure) {
                     try await command.show(isLive: isLive, memberHTTP, agents, changes)
                 } catch {
-                    Output.problem(error.text, of: "top")
+                    TerminalOutput.problem(error.text, of: "top")
                     mailbox.post { outcome.code = error.code }
                 }
                 mailbox.post { outcome.loop.stop() }
@@ -73,16 +73,16 @@ private struct TopCommand {
             _ = consume signals
             return outcome.code
         } catch let error as CommandFailure {
-            Output.problem(error.text, of: "top")
+            TerminalOutput.problem(error.text, of: "top")
             return error.code
         } catch {
-            Output.problem("\(error)", of: "top")
+            TerminalOutput.problem("\(error)", of: "top")
             return 1
         }
     }
 
     /// The first look is only the starting point for the counts.
-    private func show(isLive: Bool, _ memberHTTP: MemberHTTPClient, _ agents: AgentClient?, _ changes: ChangeCounter?)
+    private func show(isLive: Bool, _ memberHTTP: MemberHTTPClient, _ agents: AgentClient?, _ changes: KeyChangeCounter?)
         async throws(CommandFailure)
     {
         var (watch, memory) = (RateTracker(), LastKnownStatus())
@@ -98,23 +98,23 @@ private struct TopCommand {
             let counters = await counts
             let rates = watch.record(counters, at: Clock.monotonic())
             var table = TopTable(report: report, rates: rates, prefixes: changes?.takeRates(at: Clock.monotonic()), clients: await clients)
-            table.busy = BusyPrefix.busiest(counters)
-            table.busyNotice = BusyPrefix.notice(counters)
+            table.busy = TopPrefix.busiest(counters)
+            table.busyNotice = TopPrefix.notice(counters)
             if asJSON {
-                Output.document(table.json)
+                TerminalOutput.document(table.json)
             } else {
                 // Only our own control characters reach the terminal, not those in what others say.
-                let text = (isLive ? "\u{1b}[H\u{1b}[2J" : "") + PrintableText.of(table.text)
+                let text = (isLive ? "\u{1b}[H\u{1b}[2J" : "") + ControlCharacterEscaping.of(table.text)
                 guard StandardStreams.write(STDOUT_FILENO, Array(text.utf8)) else { return }
             }
         } while isLive
     }
 
     /// Only Covey's members tell, and only an operator.
-    private static func clients(_ hosts: [Inventory.Host], _ memberHTTP: MemberHTTPClient) async -> [BusyClients.Client] {
-        var busy = BusyClients()
+    private static func clients(_ hosts: [Inventory.Host], _ memberHTTP: MemberHTTPClient) async -> [TopClients.Client] {
+        var busy = TopClients()
         let pages = await hosts.concurrentMap { host -> JSONValue? in
-            guard case .success(let page) = await memberHTTP.send(host.address, host.clientPort, BusyClients.path), page.status == 200
+            guard case .success(let page) = await memberHTTP.send(host.address, host.clientPort, TopClients.path), page.status == 200
             else {
                 return nil
             }
@@ -133,7 +133,7 @@ private struct TopCommand {
 }
 
 /// Counts changes by key prefix, by watching all keys.
-private final class ChangeCounter: Sendable {
+private final class KeyChangeCounter: Sendable {
     private static let shown = 10
     /// With more prefixes than this, the others are counted together.
     private static let prefixesMax = 10_000
@@ -166,7 +166,7 @@ private final class ChangeCounter: Sendable {
         }
     }
 
-    private func count(_ changes: [Change]) {
+    private func count(_ changes: [KeyChange]) {
         counts.withLock { counts in
             for change in changes {
                 let prefix = Self.prefix(change.key.bytes)

@@ -50,7 +50,7 @@ struct AuditCheckpoints {
     /// For enrollment, which has already succeeded and must not fail because of this file.
     static func markReenrolled(_ host: String, in directory: StateDirectory) {
         do throws(SystemError) { try AuditCheckpoints(directory).markReenrolled(host) } catch {
-            Output.problem("cannot read the last verified audit records: \(error)", of: "audit")
+            TerminalOutput.problem("cannot read the last verified audit records: \(error)", of: "audit")
         }
     }
 
@@ -61,7 +61,7 @@ struct AuditCheckpoints {
                 return .init(host, .object([.init("record", .number(anchor.record)), .init("hash", .string(anchor.hash))] + again))
             })
         do throws(SystemError) { try FileSystem.write(Array(PrettyJSON.text(json).utf8), to: path, mode: 0o600) } catch {
-            Output.problem("cannot save the last verified audit records: \(error)", of: "audit")
+            TerminalOutput.problem("cannot save the last verified audit records: \(error)", of: "audit")
         }
     }
 }

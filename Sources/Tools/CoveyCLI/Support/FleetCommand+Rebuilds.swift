@@ -14,10 +14,10 @@ extension FleetCommand {
         if agreed.isEmpty, let first = lost.first, StandardStreams.isTerminal(0), values.option("rebuild") != nil {
             let finding = "\(first.name) was member \(first.id) but has no data: the host was reinstalled, or its disk was replaced.\n"
             if values.bool("dry-run") {
-                Output.error(finding + "The following plan assumes that you agree to resync it from the other members.\n")
+                TerminalOutput.error(finding + "The following plan assumes that you agree to resync it from the other members.\n")
                 agreed = [first]
             } else {
-                Output.error(
+                TerminalOutput.error(
                     finding + "Resync it from the other members? Until it has caught up, the cluster has one voter fewer. [y/N] ")
                 // This blocks on purpose: nothing else may happen before there is an answer.
                 if ["y", "yes"].contains(readLine()?.lowercased()) { agreed = [first] }

@@ -37,7 +37,7 @@ struct FleetCommand: Sendable {
     }
 
     /// Uses the options about how the plan is shown and how far the command goes.
-    func applyChange(_ change: ClusterChange, _ fleet: Fleet) async throws(OperationError) -> Int32 {
+    func applyChange(_ change: ApplyProcedure, _ fleet: Fleet) async throws(OperationError) -> Int32 {
         var change = change
         change.startedAt = startedAt
         change.isDryRun = values.bool("dry-run")
@@ -70,14 +70,14 @@ extension Subcommand {
             let other = typed.command.name == "restore" && typed.values.isSet("to") ? typed.values.text("to") : nil
             let given = other ?? (takesInventory ? typed.arguments.first : nil)
             if let given, typed.values.isSet("file") {
-                Output.problem("the inventory is given twice: \(typed.values.text("file")) and \(given)", of: typed.name)
+                TerminalOutput.problem("the inventory is given twice: \(typed.values.text("file")) and \(given)", of: typed.name)
                 return 2
             }
             do throws(InventoryFile.Failure) {
                 let file = try InventoryFile.read(given ?? typed.values.text("file"))
                 return act(FleetCommand(name: typed.name, words: takesInventory ? [] : typed.arguments, values: typed.values, file: file))
             } catch {
-                Output.problem(error.description)
+                TerminalOutput.problem(error.description)
                 return 2
             }
         }
@@ -127,7 +127,7 @@ extension FleetCommand {
     }
 
     private func printOutcome(_ failure: OperationError) -> Int32 {
-        Output.problem(failure.text, of: name)
+        TerminalOutput.problem(failure.text, of: name)
         return failure.code
     }
 

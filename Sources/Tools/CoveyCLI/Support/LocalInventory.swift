@@ -15,16 +15,16 @@ extension Subcommand {
             if let code = alone(typed) { return code }
             let given = typed.values.text("file")
             if !given.isEmpty && !typed.arguments.isEmpty {
-                Output.problem("the inventory is given twice: \(given) and \(typed.arguments[0])", of: typed.name)
+                TerminalOutput.problem("the inventory is given twice: \(given) and \(typed.arguments[0])", of: typed.name)
                 return 2
             }
             let path = typed.arguments.first ?? (given.isEmpty ? "cluster.yaml" : given)
             do throws(InventoryFile.Failure) {
                 let file = try InventoryFile.read(path)
-                if printsWarnings { for warning in file.warnings { Output.error(warning.line(file: path) + "\n") } }
+                if printsWarnings { for warning in file.warnings { TerminalOutput.error(warning.line(file: path) + "\n") } }
                 return act(file, typed.values)
             } catch {
-                Output.problem(error.description)
+                TerminalOutput.problem(error.description)
                 return 2
             }
         }

@@ -94,7 +94,7 @@ extension CommandOutput {
         case .fields: return try FieldsFormatter(style).render(self)
         case .json: return JSONFormatter(style).render(self)
         case .protobuf: return try ProtobufFormatter.render(self)
-        case .table: return try TableFormatter(form: style.form).render(self)
+        case .table: return try TableFormatter(conventions: style.conventions).render(self)
         }
     }
 

@@ -6,13 +6,13 @@ import Protobuf
 
 struct FieldsFormatter {
     private var lines = OutputBuffer()
-    private let form: OutputConventions
+    private let conventions: ReleaseOutputConventions
     /// Whether ids are shown in hexadecimal.
     private let hex: Bool
 
     init(_ style: OutputStyle) {
-        form = style.form
-        hex = style.hex && style.form.hasHexFields
+        conventions = style.conventions
+        hex = style.hex && style.conventions.hasHexFields
     }
 
     func render(_ reply: CommandOutput) throws(ToolError) -> Bytes {
@@ -56,7 +56,7 @@ struct FieldsFormatter {
                 header(entry.hash.header)
                 quoted("Endpoint", entry.endpoint)
                 field("Hash", entry.hash.hash)
-                if form.showsStorage { field("HashRevision", entry.hash.hashRevision) }
+                if conventions.showsStorage { field("HashRevision", entry.hash.hashRevision) }
                 lines.line()
             }
         case .alarms(let alarms):
@@ -71,14 +71,14 @@ struct FieldsFormatter {
             field("Revision", status.revision)
             field("Keys", status.totalKeys)
             field("Size", status.totalBytes)
-            if form.showsStorage { lines.line("\"Version\" : \(status.version)") }
+            if conventions.showsStorage { lines.line("\"Version\" : \(status.version)") }
 
         case .roleAdd(_, let response): header(response.header)
         case .roleGet(_, let response): write(response)
         case .roleDelete(_, let response): header(response.header)
         case .roleList(let list):
             header(list.header)
-            lines.line("\"Roles\" :" + list.roles.map { " " + GoText.quote($0.bytes) }.joined())
+            lines.line("\"Roles\" :" + list.roles.map { " " + GoStrconv.quote($0.bytes) }.joined())
         case .roleGrant(_, let response): header(response.header)
         case .roleRevoke(_, _, _, let response): header(response.header)
 
@@ -98,8 +98,8 @@ struct FieldsFormatter {
 
     private mutating func field(_ name: String, _ value: some FixedWidthInteger) { lines.line("\"\(name)\" : \(value)") }
     private mutating func field(_ name: String, _ value: Bool) { lines.line("\"\(name)\" : \(value)") }
-    private mutating func quoted(_ name: String, _ value: String) { lines.line("\"\(name)\" : \(GoText.quote(value))") }
-    private mutating func quoted(_ name: String, _ value: Bytes) { lines.line("\"\(name)\" : \(GoText.quote(value))") }
+    private mutating func quoted(_ name: String, _ value: String) { lines.line("\"\(name)\" : \(GoStrconv.quote(value))") }
+    private mutating func quoted(_ name: String, _ value: Bytes) { lines.line("\"\(name)\" : \(GoStrconv.quote(value))") }
 
     private mutating func id(_ name: String, _ value: UInt64) { lines.line("\"\(name)\" : \(hex ? value.hex : String(value))") }
     private mutating func lease(_ name: String, _ value: Int64) { lines.line("\"\(name)\" : \(hex ? value.fullHex : String(value))") }
@@ -108,7 +108,7 @@ struct FieldsFormatter {
         let header = header ?? ResponseHeader()
         id("ClusterID", header.clusterId)
         id("MemberID", header.memberId)
-        if !form.hasHexFields || header.revision > 0 { field("Revision", header.revision) }
+        if !conventions.hasHexFields || header.revision > 0 { field("Revision", header.revision) }
         field("RaftTerm", header.raftTerm)
     }
 
@@ -188,9 +188,9 @@ struct FieldsFormatter {
         let status = entry.status
         header(status.header)
         quoted("Version", status.version)
-        if form.showsStorage { quoted("StorageVersion", status.storageVersion) }
+        if conventions.showsStorage { quoted("StorageVersion", status.storageVersion) }
         field("DBSize", status.dbSize)
-        if form.showsStorage {
+        if conventions.showsStorage {
             field("DBSizeInUse", status.dbSizeInUse)
             field("DBSizeQuota", status.dbSizeQuota)
         }
@@ -201,7 +201,7 @@ struct FieldsFormatter {
         field("RaftAppliedIndex", status.raftAppliedIndex)
         lines.line("\"Errors\" : [\(status.errors.joined(separator: " "))]")
         quoted("Endpoint", entry.endpoint)
-        if form.showsStorage {
+        if conventions.showsStorage {
             quoted("DowngradeTargetVersion", status.downgradeInfo?.targetVersion ?? "")
             field("DowngradeEnabled", status.downgradeInfo?.enabled ?? false)
         }

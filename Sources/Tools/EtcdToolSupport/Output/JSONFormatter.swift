@@ -7,12 +7,12 @@ import Protobuf
 
 struct JSONFormatter {
     private let hex: Bool
-    private let form: OutputConventions
+    private let conventions: ReleaseOutputConventions
     private var json = JSONWriter(escapesHTML: true)
 
     init(_ style: OutputStyle) {
         hex = style.hex
-        form = style.form
+        conventions = style.conventions
     }
 
     func render(_ reply: CommandOutput) -> Bytes {
@@ -49,11 +49,12 @@ struct JSONFormatter {
         case .leaseTimeToLive(let lease, _): write(lease)
         case .leaseList(let list): write(list)
 
-        case .memberAdd(_, let response) where hex && form.hasHexMembers: members(response.header, response.members, added: response.member)
-        case .memberRemove(_, let response) where hex && form.hasHexMembers: members(response.header, response.members)
-        case .memberUpdate(_, let response) where hex && form.hasHexMembers: members(response.header, response.members)
-        case .memberPromote(_, let response) where hex && form.hasHexMembers: members(response.header, response.members)
-        case .memberList(let list) where hex && form.hasHexMembers: members(list.header, list.members)
+        case .memberAdd(_, let response) where hex && conventions.hasHexMembers:
+            members(response.header, response.members, added: response.member)
+        case .memberRemove(_, let response) where hex && conventions.hasHexMembers: members(response.header, response.members)
+        case .memberUpdate(_, let response) where hex && conventions.hasHexMembers: members(response.header, response.members)
+        case .memberPromote(_, let response) where hex && conventions.hasHexMembers: members(response.header, response.members)
+        case .memberList(let list) where hex && conventions.hasHexMembers: members(list.header, list.members)
         case .memberAdd(_, let response): message(response)
         case .memberRemove(_, let response): message(response)
         case .memberUpdate(_, let response): message(response)
@@ -81,7 +82,7 @@ struct JSONFormatter {
             json.number(status.totalKeys)
             json.name("totalSize")
             json.number(status.totalBytes)
-            if form.showsStorage {
+            if conventions.showsStorage {
                 json.name("version")
                 json.string(status.version)
             }
@@ -108,14 +109,14 @@ struct JSONFormatter {
 
     /// Removes the fields that the tool of an older release does not know.
     private func known(_ status: StatusResponse) -> StatusResponse {
-        guard !form.showsStorage else { return status }
+        guard !conventions.showsStorage else { return status }
         var status = status
         (status.storageVersion, status.dbSizeQuota, status.downgradeInfo) = ("", 0, nil)
         return status
     }
 
     private func known(_ hash: HashKVResponse) -> HashKVResponse {
-        guard !form.showsStorage else { return hash }
+        guard !conventions.showsStorage else { return hash }
         var hash = hash
         hash.hashRevision = 0
         return hash
@@ -186,7 +187,7 @@ struct JSONFormatter {
         json.bool(watch.canceled)
         json.name("Created")
         json.bool(watch.created)
-        if form.showsCancelReason {
+        if conventions.showsCancelReason {
             json.name("CancelReason")
             json.string(watch.cancelReason)
         }
@@ -238,7 +239,7 @@ struct JSONFormatter {
         json.number(header.raftTerm)
         json.endObject()
         json.name("members")
-        let clientURLs = form.hexClientURLs
+        let clientURLs = conventions.hexClientURLs
         array(list.members) { json, member in
             json.beginObject()
             json.name("ID")

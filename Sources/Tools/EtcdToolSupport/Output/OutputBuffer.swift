@@ -5,9 +5,9 @@ import Primitives
 struct OutputBuffer {
     private(set) var bytes: Bytes = []
 
-    /// Appends a line. Bytes of arguments that were not valid UTF-8 are restored (see `ArgumentText`).
+    /// Appends a line. Bytes of arguments that were not valid UTF-8 are restored (see `ArgumentBytesCodec`).
     mutating func line(_ text: String = "") {
-        bytes.append(contentsOf: ArgumentText.bytes(of: text))
+        bytes.append(contentsOf: ArgumentBytesCodec.bytes(of: text))
         bytes.append(0x0a)
     }
 
@@ -16,7 +16,7 @@ struct OutputBuffer {
         bytes.append(0x0a)
     }
 
-    mutating func text(_ text: String) { bytes.append(contentsOf: ArgumentText.bytes(of: text)) }
+    mutating func text(_ text: String) { bytes.append(contentsOf: ArgumentBytesCodec.bytes(of: text)) }
     mutating func raw(_ more: Bytes) { bytes.append(contentsOf: more) }
 }
 

@@ -13,12 +13,12 @@ package struct OutputStyle: Sendable {
     /// For `get --print-value-only`.
     package var valueOnly = false
     /// The release whose output is imitated.
-    package var form: OutputConventions
+    package var conventions: ReleaseOutputConventions
 
     package init(_ format: OutputFormat, hex: Bool = false, valueOnly: Bool = false, level: CompatibilityVersion = .standard) {
         self.format = format
         self.hex = hex
         self.valueOnly = valueOnly
-        form = .of(level)
+        conventions = .of(level)
     }
 }

@@ -18,8 +18,8 @@ enum MemberRows {
     }
 }
 
-enum StatusRows {
-    static func header(_ form: OutputConventions) -> [String] {
+enum EndpointStatusRows {
+    static func header(_ form: ReleaseOutputConventions) -> [String] {
         ["Endpoint", "ID", "Version"]
             + (form.showsStorage
                 ? ["Storage Version", "DB Size", "In Use", "Percentage Not In Use", "Quota"] : ["DB Size"])
@@ -27,7 +27,7 @@ enum StatusRows {
             + (form.showsStorage ? ["Downgrade Target Version", "Downgrade Enabled"] : [])
     }
 
-    static func of(_ statuses: [EndpointStatus], _ form: OutputConventions) -> [[String]] {
+    static func of(_ statuses: [EndpointStatus], _ form: ReleaseOutputConventions) -> [[String]] {
         statuses.map { entry in
             let status = entry.status
             let id = status.header?.memberId ?? 0
@@ -43,7 +43,7 @@ enum StatusRows {
         }
     }
 
-    private static func size(_ bytes: Int64) -> String { ByteSize.format(UInt64(clamping: bytes)) }
+    private static func size(_ bytes: Int64) -> String { ByteSizeFormatter.format(UInt64(clamping: bytes)) }
 
     /// The percentage of the store that is not in use; 0% for an empty store.
     private static func free(_ status: StatusResponse) -> String {
@@ -53,23 +53,25 @@ enum StatusRows {
     }
 }
 
-enum HashRows {
-    static func header(_ form: OutputConventions) -> [String] { ["Endpoint", "Hash"] + (form.showsStorage ? ["Hash Revision"] : []) }
+enum EndpointHashRows {
+    static func header(_ form: ReleaseOutputConventions) -> [String] {
+        ["Endpoint", "Hash"] + (form.showsStorage ? ["Hash Revision"] : [])
+    }
 
-    static func of(_ hashes: [EndpointHashKV], _ form: OutputConventions) -> [[String]] {
+    static func of(_ hashes: [EndpointHashKV], _ form: ReleaseOutputConventions) -> [[String]] {
         hashes.map { [$0.endpoint, String($0.hash.hash)] + (form.showsStorage ? [String($0.hash.hashRevision)] : []) }
     }
 }
 
-enum SnapshotRow {
-    static func header(_ form: OutputConventions) -> [String] {
+enum SnapshotStatusRow {
+    static func header(_ form: ReleaseOutputConventions) -> [String] {
         ["Hash", "Revision", "Total Keys", "Total Size"] + (form.showsStorage ? ["Version"] : [])
     }
 
-    static func of(_ status: SnapshotStatus, _ form: OutputConventions) -> [String] {
+    static func of(_ status: SnapshotStatus, _ form: ReleaseOutputConventions) -> [String] {
         [
             String(status.hash, radix: 16), String(status.revision), String(status.totalKeys),
-            ByteSize.format(UInt64(clamping: status.totalBytes)),
+            ByteSizeFormatter.format(UInt64(clamping: status.totalBytes)),
         ] + (form.showsStorage ? [status.version] : [])
     }
 }

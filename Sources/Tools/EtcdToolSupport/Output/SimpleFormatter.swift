@@ -39,14 +39,14 @@ package struct SimpleFormatter {
         case .memberList(let list): rows(MemberRows.of(list))
 
         case .endpointHealth(let checks): for check in checks { lines.line(SimpleFormatter.health(check)) }
-        case .endpointStatus(let statuses): rows(StatusRows.of(statuses, style.form))
-        case .endpointHashKV(let hashes): rows(HashRows.of(hashes, style.form))
+        case .endpointStatus(let statuses): rows(EndpointStatusRows.of(statuses, style.conventions))
+        case .endpointHashKV(let hashes): rows(EndpointHashRows.of(hashes, style.conventions))
 
         case .moveLeader(let leader, let target, _):
             lines.line("Leadership transferred from \(leader.hex) to \(target.hex)")
-        case .alarms(let alarms): for alarm in alarms.alarms { lines.line(alarm.shown + style.form.alarmEnd) }
+        case .alarms(let alarms): for alarm in alarms.alarms { lines.line(alarm.shown + style.conventions.alarmEnd) }
         case .downgrade(let verb, let response): lines.line("Downgrade \(verb) success, cluster version \(response.version)")
-        case .snapshotStatus(let status): rows([SnapshotRow.of(status, style.form)])
+        case .snapshotStatus(let status): rows([SnapshotStatusRow.of(status, style.conventions)])
 
         case .roleAdd, .roleGet, .roleDelete, .roleList, .roleGrant, .roleRevoke: writeRole(reply)
         case .userAdd, .userGet, .userList, .userDelete, .userPassword, .userGrant, .userRevoke, .authStatus:
@@ -138,12 +138,12 @@ package struct SimpleFormatter {
 
     private mutating func write(_ name: String, _ added: MemberAddResponse) {
         let new = added.member ?? Member()
-        member(new.id, new.isLearner && style.form.showsLearners ? "added as learner to" : "added to", added.header)
+        member(new.id, new.isLearner && style.conventions.showsLearners ? "added as learner to" : "added to", added.header)
         let initial = added.members.flatMap { member in
             member.peerURLs.map { "\(member.id == new.id ? name : member.name)=\($0)" }
         }
         lines.line()
-        lines.line("ETCD_NAME=\(GoText.quote(name))")
+        lines.line("ETCD_NAME=\(GoStrconv.quote(name))")
         lines.line("ETCD_INITIAL_CLUSTER=\"\(initial.joined(separator: ","))\"")
         lines.line("ETCD_INITIAL_ADVERTISE_PEER_URLS=\"\(new.peerURLs.joined(separator: ","))\"")
         lines.line("ETCD_INITIAL_CLUSTER_STATE=\"existing\"")

@@ -3,7 +3,7 @@
 import Primitives
 
 struct TableFormatter {
-    let form: OutputConventions
+    let conventions: ReleaseOutputConventions
 
     func render(_ reply: CommandOutput) throws(ToolError) -> Bytes {
         let (header, rows): ([String], [[String]])
@@ -12,16 +12,18 @@ struct TableFormatter {
         case .endpointHealth(let checks):
             header = ["Endpoint", "Health", "Took", "Error"]
             rows = checks.map { [$0.endpoint, String($0.isHealthy), $0.took, $0.error ?? ""] }
-        case .endpointStatus(let statuses): (header, rows) = (StatusRows.header(form), StatusRows.of(statuses, form))
-        case .endpointHashKV(let hashes): (header, rows) = (HashRows.header(form), HashRows.of(hashes, form))
-        case .snapshotStatus(let status): (header, rows) = (SnapshotRow.header(form), [SnapshotRow.of(status, form)])
+        case .endpointStatus(let statuses):
+            (header, rows) = (EndpointStatusRows.header(conventions), EndpointStatusRows.of(statuses, conventions))
+        case .endpointHashKV(let hashes): (header, rows) = (EndpointHashRows.header(conventions), EndpointHashRows.of(hashes, conventions))
+        case .snapshotStatus(let status):
+            (header, rows) = (SnapshotStatusRow.header(conventions), [SnapshotStatusRow.of(status, conventions)])
         default: throw CommandOutput.unsupported(.table)
         }
-        return Bytes(form.table(header, rows).utf8)
+        return Bytes(conventions.table(header, rows).utf8)
     }
 }
 
-extension OutputConventions {
+extension ReleaseOutputConventions {
     package func table(_ header: [String], _ rows: [[String]]) -> String {
         switch tables {
         case .dashes: AsciiTable(header, rows).text

@@ -23,7 +23,7 @@ extension CtlCommandTree {
     }
 
     static func endpoint(_ release: EmulatedRelease) -> Command {
-        let whole = release.shownLevel == .v3_5 ? "all revisions" : "latest revision"
+        let whole = release.reportedVersion == .v3_5 ? "all revisions" : "latest revision"
         let cluster = Option("cluster", .bool, "use all endpoints from the cluster member list")
         var group = Command(
             "endpoint", "<subcommand>", "Endpoint related commands",

@@ -19,7 +19,7 @@ enum CtlCommandTree {
                 help(name)
             ]
         root.runnable = false
-        return release.level == .v3_7 ? CtlHelp.inSections(root) : root
+        return release.version == .v3_7 ? CtlHelp.inSections(root) : root
     }
 
     static func globals(_ release: EmulatedRelease) -> [Option] {

@@ -32,18 +32,18 @@ struct CtlHelp {
         return root
     }
 
-    private var isCommonLayout: Bool { release.level == .v3_7 }
+    private var isCommonLayout: Bool { release.version == .v3_7 }
 
-    private var ownLayout: LegacyEtcdctlUsage {
-        LegacyEtcdctlUsage(
-            root: root, version: CtlVersion.shown(root.name, release), apiVersion: release.shownLevel.name,
-            margin: release.level == .v3_6 ? "  " : "\t")
+    private var ownLayout: LegacyEtcdctlHelpFormatter {
+        LegacyEtcdctlHelpFormatter(
+            root: root, version: CtlVersion.shown(root.name, release), apiVersion: release.reportedVersion.name,
+            margin: release.version == .v3_6 ? "  " : "\t")
     }
 
-    private var commonLayout: CobraUsage {
-        var usage = CobraUsage(root: root)
+    private var commonLayout: CobraHelpFormatter {
+        var usage = CobraHelpFormatter(root: root)
         usage.sections = CtlHelp.sections.map(\.heading)
-        usage.leavesOutGlobals = true
+        usage.omitsGlobalOptions = true
         return usage
     }
 
@@ -62,7 +62,7 @@ struct CtlHelp {
             console.errorLine("Run '\(root.name) --help' for usage.")
             if !console.isEtcdctl { return console.errorLine("") }
             // 3.5 prints the message twice.
-            if release.shownLevel == .v3_5 { console.errorLine("Error: \(failure)") }
+            if release.reportedVersion == .v3_5 { console.errorLine("Error: \(failure)") }
         case .badFlag(let message, let path, let command):
             guard console.isEtcdctl else {
                 let full = ([root.name] + path).joined(separator: " ")
@@ -70,7 +70,7 @@ struct CtlHelp {
             }
             if isCommonLayout { return console.errorLine(commonLayout.text(path, command)) }
             console.out(ownLayout.text(path, command))
-            console.errorLine(release.shownLevel == .v3_5 ? "\nError: \(message)" : "")
+            console.errorLine(release.reportedVersion == .v3_5 ? "\nError: \(message)" : "")
         }
     }
 }
@@ -78,6 +78,6 @@ struct CtlHelp {
 enum CtlVersion {
     /// The version in the output of `help` and `version`. Under etcdctl's name, this is the emulated etcd release.
     static func shown(_ name: String, _ release: EmulatedRelease) -> String {
-        name == "etcdctl" ? "\(release.shownLevel.release)" : ReleaseVersion.covey
+        name == "etcdctl" ? "\(release.reportedVersion.release)" : ReleaseVersion.covey
     }
 }

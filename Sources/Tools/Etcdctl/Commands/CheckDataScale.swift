@@ -16,7 +16,7 @@ enum CheckDataScale {
         let load = try CheckWorkload.dataScale(invocation.values.text("load"))
         let session = try await CtlSession(invocation)
         let console = session.console
-        let ground = CheckKeyspace(session: session, prefix: invocation.values.text("prefix"))
+        let ground = CheckKeyPrefix(session: session, prefix: invocation.values.text("prefix"))
         try await ground.requireEmpty()
         guard let endpoint = session.settings.endpoints.first, let before = await memory(endpoint, session) else {
             throw unreadable("before", console)
@@ -24,7 +24,7 @@ enum CheckDataScale {
         console.line(
             "Start data scale check for work load [\(load.count) key-value pairs, \(keyBytes + valueBytes) bytes per "
                 + "key-value, \(load.clients) concurrent clients].")
-        let results = PutResults()
+        let results = CheckPutResults()
         await put(load, ground, results)
         console.endProgress()
         let after = await memory(endpoint, session)
@@ -49,8 +49,8 @@ enum CheckDataScale {
         return "\(hundredths / 100).\(hundredths % 100 < 10 ? "0" : "")\(hundredths % 100)"
     }
 
-    private static func put(_ load: CheckWorkload, _ ground: CheckKeyspace, _ results: PutResults) async {
-        let next = TicketCounter()
+    private static func put(_ load: CheckWorkload, _ ground: CheckKeyPrefix, _ results: CheckPutResults) async {
+        let next = PutCounter()
         let value = Bytes(repeating: UInt8(ascii: "v"), count: valueBytes)
         await withTaskGroup(of: Void.self) { group in
             for client in 0..<load.clients {
@@ -58,7 +58,7 @@ enum CheckDataScale {
                     var random = SeededRandom(seed: Clock.wall() ^ UInt64(client) << 32)
                     while case let ticket = next.nextTicket(), ticket < load.count {
                         if ticket % 100 == 0 { ground.session.console.progress("check datascale: \(ticket) of \(load.count) pairs") }
-                        let key = ground.range.key + CheckKeyspace.randomCharacters(keyBytes, using: &random)
+                        let key = ground.range.key + CheckKeyPrefix.randomCharacters(keyBytes, using: &random)
                         do {
                             _ = try await ground.session.client.kv.put(PutRequest(key: key, value: value))
                         } catch {
@@ -70,7 +70,7 @@ enum CheckDataScale {
         }
     }
 
-    private final class TicketCounter: Sendable {
+    private final class PutCounter: Sendable {
         private let value = Atomic(0)
         func nextTicket() -> Int { value.wrappingAdd(1, ordering: .relaxed).oldValue }
     }

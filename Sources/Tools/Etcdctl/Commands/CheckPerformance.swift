@@ -17,18 +17,18 @@ enum CheckPerformance {
     static func run(_ invocation: CtlInvocation) async throws(ToolError) {
         let load = try CheckWorkload.perf(invocation.values.text("load"))
         let session = try await CtlSession(invocation)
-        let ground = CheckKeyspace(session: session, prefix: invocation.values.text("prefix"))
+        let ground = CheckKeyPrefix(session: session, prefix: invocation.values.text("prefix"))
         try await ground.requireEmpty()
-        let results = PutResults()
+        let results = CheckPutResults()
         await putForAMinute(load, ground, results)
         session.console.endProgress()
         try await ground.clean()
-        let verdict = PerformanceVerdict(results.values, rate: load.count, seconds: Double(seconds))
+        let verdict = CheckPerfVerdict(results.values, rate: load.count, seconds: Double(seconds))
         for line in verdict.lines { session.console.line(line) }
         if !verdict.isPassed { throw ToolError(code: ToolError.ExitCode.error.rawValue) }
     }
 
-    private static func putForAMinute(_ load: CheckWorkload, _ ground: CheckKeyspace, _ results: PutResults) async {
+    private static func putForAMinute(_ load: CheckWorkload, _ ground: CheckKeyPrefix, _ results: CheckPutResults) async {
         let pace = RequestPacer(rate: load.count, total: load.count * seconds)
         let bar = Task {
             for second in 1...seconds {
@@ -44,7 +44,7 @@ enum CheckPerformance {
                 group.addTask {
                     var random = SeededRandom(seed: Clock.wall() ^ UInt64(client) << 32)
                     while await pace.wait() {
-                        let key = ground.range.key + CheckKeyspace.randomCharacters(keyBytes, using: &random)
+                        let key = ground.range.key + CheckKeyPrefix.randomCharacters(keyBytes, using: &random)
                         let start = Clock.monotonic()
                         do {
                             _ = try await ground.session.client.kv.put(PutRequest(key: key, value: value))
@@ -81,26 +81,26 @@ final class RequestPacer: Sendable {
     }
 }
 
-final class PutResults: Sendable {
-    struct Values: Sendable {
+final class CheckPutResults: Sendable {
+    struct Samples: Sendable {
         var seconds: [Double] = []
         var errors: [String: Int] = [:]
     }
 
-    private let state = Mutex(Values())
+    private let state = Mutex(Samples())
 
     func add(_ seconds: Double) { state.withLock { $0.seconds.append(seconds) } }
     func add(_ error: String) { state.withLock { $0.errors[error, default: 0] += 1 } }
-    var values: Values { state.withLock { $0 } }
+    var values: Samples { state.withLock { $0 } }
     var count: Int { state.withLock { $0.seconds.count } }
 }
 
 /// The PASS and FAIL lines that `check perf` prints.
-package struct PerformanceVerdict: Equatable, Sendable {
+package struct CheckPerfVerdict: Equatable, Sendable {
     package private(set) var lines: [String] = []
     package private(set) var isPassed = true
 
-    init(_ results: PutResults.Values, rate: Int, seconds: Double) {
+    init(_ results: CheckPutResults.Samples, rate: Int, seconds: Double) {
         self.init(results.seconds, errors: results.errors, rate: rate, seconds: seconds)
     }
 
@@ -111,17 +111,17 @@ package struct PerformanceVerdict: Equatable, Sendable {
             for (text, count) in errors.sorted(by: { $0.key < $1.key }) { fail("ERROR(\(text)) -> \(count)") }
         }
         let shown = Int(throughput.rounded(.down)) + (throughput.truncatingRemainder(dividingBy: 1) > 0 ? 1 : 0)
-        judge(throughput / Double(rate) > 0.9, "Throughput is \(shown) writes/s", "Throughput too low: \(shown) writes/s")
+        addCheck(throughput / Double(rate) > 0.9, "Throughput is \(shown) writes/s", "Throughput too low: \(shown) writes/s")
         let slowest = durations.max() ?? 0
         let slowestText = Self.sixDigits(slowest)
-        judge(slowest <= 0.5, "Slowest request took \(slowestText)s", "Slowest request took too long: \(slowestText)s")
+        addCheck(slowest <= 0.5, "Slowest request took \(slowestText)s", "Slowest request took too long: \(slowestText)s")
         let deviation = Self.deviation(durations)
         let deviationText = Self.sixDigits(deviation)
-        judge(deviation <= 0.1, "Stddev is \(deviationText)s", "Stddev too high: \(deviationText)s")
+        addCheck(deviation <= 0.1, "Stddev is \(deviationText)s", "Stddev too high: \(deviationText)s")
         lines.append(isPassed ? "PASS" : "FAIL")
     }
 
-    private mutating func judge(_ good: Bool, _ pass: String, _ failure: String) {
+    private mutating func addCheck(_ good: Bool, _ pass: String, _ failure: String) {
         good ? lines.append("PASS: " + pass) : fail(failure)
     }
 

@@ -42,11 +42,11 @@ struct CheckWorkload: Sendable {
 }
 
 /// The key prefix that a check writes to, with the setup and cleanup that both checks share.
-struct CheckKeyspace: Sendable {
+struct CheckKeyPrefix: Sendable {
     let session: CtlSession
     let prefix: String
 
-    var range: RequestedRange { .prefix(ArgumentText.bytes(of: prefix)) }
+    var range: RequestedRange { .prefix(ArgumentBytesCodec.bytes(of: prefix)) }
 
     /// Fails unless the prefix is empty, so that the check cannot overwrite or delete existing keys.
     func requireEmpty() async throws(ToolError) {
@@ -56,7 +56,7 @@ struct CheckKeyspace: Sendable {
         }
         guard found.kvs.isEmpty else {
             throw ToolError(
-                .badInput, "prefix \(GoText.quote(prefix)) has keys. Delete with 'etcdctl del --prefix \(prefix)' first")
+                .badInput, "prefix \(GoStrconv.quote(prefix)) has keys. Delete with 'etcdctl del --prefix \(prefix)' first")
         }
     }
 
@@ -75,11 +75,11 @@ struct CheckKeyspace: Sendable {
         }
         guard session.values.bool("auto-defrag") else { return }
         for endpoint in session.settings.endpoints {
-            console.line("Defragmenting \(GoText.quote(endpoint))")
+            console.line("Defragmenting \(GoStrconv.quote(endpoint))")
             _ = try await orFail { () async throws(ClientError) in
                 try await session.client.maintenance.defragment(DefragmentRequest(), CallOptions(endpoint: endpoint))
             }
-            console.line("Defragmented \(GoText.quote(endpoint))")
+            console.line("Defragmented \(GoStrconv.quote(endpoint))")
         }
     }
 

@@ -31,7 +31,7 @@ enum DiskUsageCommand {
         if values.text("output") == "json" || session.style.format == .json {
             session.console.line(json(all, leftOut: tally.leftOut, isMoved: isMoved).text())
         } else {
-            session.console.out(PrintableText.of(text(all)))
+            session.console.out(ControlCharacterEscaping.of(text(all)))
         }
         if tally.leftOut > 0 { session.console.warn("\(tally.leftOut) smaller prefixes are not shown; see --lines and --depth") }
         if isMoved {
@@ -81,10 +81,11 @@ enum DiskUsageCommand {
         return there
     }
 
-    private static func text(_ lines: [PrefixUsageTally.Line]) -> String {
+    private static func text(_ lines: [PrefixUsageTally.PrefixUsage]) -> String {
         let rows = lines.enumerated().map { number, line in
             [
-                ByteSize.format(UInt64(clamping: line.bytes)), String(line.keys), String(line.oldRevisionsMax), String(line.leases),
+                ByteSizeFormatter.format(UInt64(clamping: line.bytes)), String(line.keys), String(line.oldRevisionsMax),
+                String(line.leases),
                 number == lines.count - 1 && line.prefix.isEmpty ? "all keys" : String(decoding: line.prefix, as: UTF8.self),
             ]
         }
@@ -95,8 +96,8 @@ enum DiskUsageCommand {
         }.joined()
     }
 
-    private static func json(_ lines: [PrefixUsageTally.Line], leftOut: Int, isMoved: Bool) -> JSONValue {
-        func object(_ line: PrefixUsageTally.Line) -> JSONValue {
+    private static func json(_ lines: [PrefixUsageTally.PrefixUsage], leftOut: Int, isMoved: Bool) -> JSONValue {
+        func object(_ line: PrefixUsageTally.PrefixUsage) -> JSONValue {
             .object([
                 .init("prefix", .string(String(decoding: line.prefix, as: UTF8.self))), .init("bytes", .number(line.bytes)),
                 .init("keys", .number(line.keys)), .init("oldRevisionsAtMost", .number(line.oldRevisionsMax)),

@@ -19,9 +19,9 @@ enum ElectCommand {
         if words.count == 2 && listens { throw .arguments("proposal given but -l is set") }
         let session = try await CtlSession(invocation)
         if listens {
-            try await observe(words[0], session, StopEvents(invocation.signals, nil))
+            try await observe(words[0], session, StopEventMonitor(invocation.signals, nil))
         } else {
-            try await campaign(words[0], ArgumentText.bytes(of: words[1]), session)
+            try await campaign(words[0], ArgumentBytesCodec.bytes(of: words[1]), session)
         }
     }
 
@@ -29,7 +29,7 @@ enum ElectCommand {
         let lease = try await orFail { () async throws(ClientError) in
             try await LeaseSession(session.client, ttl: sessionTTL)
         }
-        let stop = StopEvents(session.invocation.signals, lease)
+        let stop = StopEventMonitor(session.invocation.signals, lease)
         let line = LockQueue(session.client, name: name, lease: lease)
         do throws(ToolError) {
             try await orFail { () async throws(ClientError) in
@@ -53,7 +53,7 @@ enum ElectCommand {
     // MARK: Observing
 
     /// Shows each leader, and every new value that it proclaims.
-    private static func observe(_ name: String, _ session: CtlSession, _ stop: StopEvents) async throws(ToolError) {
+    private static func observe(_ name: String, _ session: CtlSession, _ stop: StopEventMonitor) async throws(ToolError) {
         do throws(ToolError) {
             try await stop.runUntilStopped { () async throws(ToolError) in try await follow(name, session) }
         } catch {
@@ -63,7 +63,7 @@ enum ElectCommand {
     }
 
     private static func follow(_ name: String, _ session: CtlSession) async throws(ToolError) {
-        let prefix = ArgumentText.bytes(of: name + "/")
+        let prefix = ArgumentBytesCodec.bytes(of: name + "/")
         let first = RangeRequest(
             key: prefix, rangeEnd: rangeEnd(ofPrefix: prefix), limit: 1, sortOrder: .ascend, sortTarget: .create)
         while true {

@@ -77,8 +77,8 @@ enum KeyCommands {
     static func delete(_ invocation: CtlInvocation) async throws(ToolError) {
         let request = try KeyArguments.delete(invocation.arguments, invocation.values)
         let session = try await CtlSession(invocation)
-        if invocation.arguments.count > 1, !invocation.values.bool("range"), await session.form(session.options).delaysRangeDelete {
-            let (first, end) = (GoText.quote(request.key), GoText.quote(request.rangeEnd))
+        if invocation.arguments.count > 1, !invocation.values.bool("range"), await session.conventions(session.options).delaysRangeDelete {
+            let (first, end) = (GoStrconv.quote(request.key), GoStrconv.quote(request.rangeEnd))
             session.console.errorLine(
                 "Warning: Keys between \(first) and \(end) will be deleted. Please interrupt the command within next 2 seconds to cancel. "
                     + "You can provide `--range` flag to avoid the delay.")
@@ -106,7 +106,7 @@ enum KeyCommands {
         let console = invocation.console
         let isAsking = invocation.values.bool("interactive")
         let script = TransactionScript(
-            nextLine: { input.readLine().map(ArgumentText.text) },
+            nextLine: { input.readLine().map(ArgumentBytesCodec.text) },
             prompt: isAsking ? { console.line($0) } : nil)
         return try script.read()
     }
@@ -114,7 +114,7 @@ enum KeyCommands {
     static func compact(_ invocation: CtlInvocation) async throws(ToolError) {
         let word = try invocation.singleArgument("compaction command needs 1 argument")
         let revision: Int64
-        do { revision = try GoText.parseInt(word) } catch {
+        do { revision = try GoStrconv.parseInt(word) } catch {
             throw ToolError(.error, NumberArguments.errorMessage("ParseInt", word, error))
         }
         let session = try await CtlSession(invocation)

@@ -10,7 +10,7 @@ enum LeaseCommands {
     static func grant(_ invocation: CtlInvocation) async throws(ToolError) {
         let word = try invocation.singleArgument("lease grant command needs TTL argument")
         let ttl: Int64
-        do { ttl = try GoText.parseInt(word) } catch {
+        do { ttl = try GoStrconv.parseInt(word) } catch {
             throw .arguments("bad TTL (\(NumberArguments.errorMessage("ParseInt", word, error)))")
         }
         let session = try await CtlSession(invocation)
@@ -59,7 +59,7 @@ enum LeaseCommands {
         let id = try NumberArguments.leaseID(word)
         let session = try await CtlSession(invocation)
         if invocation.values.bool("once") { return try await keepAliveOnce(id, session) }
-        let renewer = LeaseKeeper(session.client, id: id)
+        let renewer = LeaseRenewer(session.client, id: id)
         while let response = await renewer.renewed() { try await session.show(.leaseKeepAlive(response)) }
         session.console.line("lease \(id.fullHex) expired or revoked.")
     }

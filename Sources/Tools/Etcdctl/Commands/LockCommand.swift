@@ -16,7 +16,7 @@ enum LockCommand {
         let lease = try await orFail { () async throws(ClientError) in
             try await LeaseSession(session.client, ttl: invocation.values.integer("ttl"))
         }
-        let stop = StopEvents(invocation.signals, lease)
+        let stop = StopEventMonitor(invocation.signals, lease)
         let line = LockQueue(session.client, name: name, lease: lease)
         let place = try await orFail { () async throws(ClientError) in
             try await stop.runUntilStopped { () async throws(ClientError) in try await line.join(value: []) }
@@ -36,7 +36,7 @@ enum LockCommand {
     }
 
     private static func hold(
-        _ line: LockQueue, _ stop: StopEvents, _ session: CtlSession
+        _ line: LockQueue, _ stop: StopEventMonitor, _ session: CtlSession
     ) async throws(ToolError) {
         let own = try await orFail { () async throws(ClientError) in
             try await session.client.kv.range(RangeRequest(key: line.key))
@@ -51,10 +51,10 @@ enum LockCommand {
 
     /// Holds the lock while the command runs, and exits with the command's exit code.
     private static func use(
-        _ command: [String], _ line: LockQueue, _ place: LockQueue.Position, _ session: CtlSession
+        _ command: [String], _ line: LockQueue, _ place: LockQueue.AcquiredLock, _ session: CtlSession
     ) async throws(ToolError) {
         let environment =
-            ["ETCD_LOCK_KEY=\(ArgumentText.text(of: line.key))", "ETCD_LOCK_REV=\(place.header.revision)"]
+            ["ETCD_LOCK_KEY=\(ArgumentBytesCodec.text(of: line.key))", "ETCD_LOCK_REV=\(place.header.revision)"]
             + ChildProcess.environment
         let result = await ChildCommandRunner.run(command, environment: environment)
         try await orFail { () async throws(ClientError) in try await line.leave() }

@@ -11,7 +11,7 @@ enum MaintenanceCommands {
     static func moveLeader(_ invocation: CtlInvocation) async throws(ToolError) {
         let word = try invocation.singleArgument("move-leader command needs 1 argument")
         let target: UInt64
-        do { target = try GoText.parseUInt(word, base: 16) } catch {
+        do { target = try GoStrconv.parseUInt(word, base: 16) } catch {
             throw .arguments(NumberArguments.errorMessage("ParseUint", word, error))
         }
         let session = try await CtlSession(invocation)
@@ -77,13 +77,13 @@ enum MaintenanceCommands {
                 _ = try await session.client.maintenance.defragment(
                     DefragmentRequest(), session.options(to: endpoint))
                 let took = GoDuration.format(Int64(Clock.monotonic() - start))
-                let showsDurations = await session.form(session.options(to: endpoint)).showsDurations
+                let showsDurations = await session.conventions(session.options(to: endpoint)).showsDurations
                 session.console.line("Finished defragmenting etcd member[\(endpoint)]" + (showsDurations ? ". took \(took)" : ""))
             } catch {
                 failed = true
                 let took = GoDuration.format(Int64(Clock.monotonic() - start))
                 // The member did not respond, so do not request its version.
-                let showsDurations = OutputConventions.of(await session.member.known ?? .standard).showsDurations
+                let showsDurations = ReleaseOutputConventions.of(await session.member.known ?? .standard).showsDurations
                 session.console.failed("defragment etcd member[\(endpoint)]" + (showsDurations ? ". took \(took)." : ""), error)
             }
         }

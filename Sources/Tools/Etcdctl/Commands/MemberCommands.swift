@@ -57,7 +57,7 @@ enum MemberCommands {
         switch invocation.values.text("consistency") {
         case "l": isLinearizable = true
         case "s": isLinearizable = false
-        case let other: throw ToolError(.badFeature, "unknown consistency flag \(GoText.quote(other))")
+        case let other: throw ToolError(.badFeature, "unknown consistency flag \(GoStrconv.quote(other))")
         }
         let session = try await CtlSession(invocation)
         let request = MemberListRequest(linearizable: isLinearizable)

@@ -23,14 +23,14 @@ enum MirrorCommand {
         var settings = session.settings
         settings.endpoints = [destination]
         settings.tls = try CertificateFlags(values, prefix: "dest-").tls(endpoints: settings.endpoints)
-        settings.credentials = try Login.credentials(invocation, userFlag: "dest-user", passwordFlag: "dest-password")
+        settings.credentials = try CredentialFlags.credentials(invocation, userFlag: "dest-user", passwordFlag: "dest-password")
         settings.token = nil
         let target = try settings.open()
         try await CtlSession.logIn(target, settings)
-        let mirror = Mirror(
-            source: session.client, target: target, prefix: ArgumentText.bytes(of: values.text("prefix")),
+        let mirror = KeyRangeMirror(
+            source: session.client, target: target, prefix: ArgumentBytesCodec.bytes(of: values.text("prefix")),
             targetPrefix: values.bool("no-dest-prefix")
-                ? [] : ArgumentText.bytes(of: values.text(values.text("dest-prefix").isEmpty ? "prefix" : "dest-prefix")),
+                ? [] : ArgumentBytesCodec.bytes(of: values.text(values.text("dest-prefix").isEmpty ? "prefix" : "dest-prefix")),
             operationsMax: Int(clamping: values.unsigned("max-txn-ops")))
         let reports = Task { await report(mirror.total, session.console) }
         defer { reports.cancel() }
@@ -41,7 +41,7 @@ enum MirrorCommand {
         }
     }
 
-    private static func report(_ total: Mirror.Total, _ console: ToolConsole) async {
+    private static func report(_ total: KeyRangeMirror.KeyCounter, _ console: ToolConsole) async {
         while !Task.isCancelled {
             for _ in 0..<30 {
                 // The loop's condition notices a cancellation.
@@ -54,16 +54,16 @@ enum MirrorCommand {
     }
 }
 
-struct Mirror: Sendable {
+struct KeyRangeMirror: Sendable {
     let source: Client
     let target: Client
     let prefix: Bytes
     let targetPrefix: Bytes
     let operationsMax: Int
-    let total = Total()
+    let total = KeyCounter()
 
     /// The number of keys written or removed so far.
-    final class Total: Sendable {
+    final class KeyCounter: Sendable {
         private let count = Atomic<Int64>(0)
         var value: Int64 { count.load(ordering: .relaxed) }
         func add(_ more: Int) { count.add(Int64(more), ordering: .relaxed) }
@@ -99,7 +99,7 @@ struct Mirror: Sendable {
             let page = try await source.kv.range(request)
             if revision == 0 { revision = page.header?.revision ?? 0 }
             for pair in page.kvs {
-                _ = try await target.kv.put(PutRequest(key: moved(pair.key), value: pair.value), CallOptions(isSafe: true))
+                _ = try await target.kv.put(PutRequest(key: destinationKey(pair.key), value: pair.value), CallOptions(isSafe: true))
                 total.add(1)
             }
             guard page.more, let last = page.kvs.last else { return revision }
@@ -118,9 +118,9 @@ struct Mirror: Sendable {
             }
             revision = pair.modRevision
             if event.type == .delete {
-                operations.append(RequestOp(request: .requestDeleteRange(DeleteRangeRequest(key: moved(pair.key)))))
+                operations.append(RequestOp(request: .requestDeleteRange(DeleteRangeRequest(key: destinationKey(pair.key)))))
             } else {
-                operations.append(RequestOp(request: .requestPut(PutRequest(key: moved(pair.key), value: pair.value))))
+                operations.append(RequestOp(request: .requestPut(PutRequest(key: destinationKey(pair.key), value: pair.value))))
             }
         }
         try await commit(&operations)
@@ -134,5 +134,5 @@ struct Mirror: Sendable {
         operations = []
     }
 
-    private func moved(_ key: Bytes) -> Bytes { targetPrefix + key.dropFirst(prefix.count) }
+    private func destinationKey(_ key: Bytes) -> Bytes { targetPrefix + key.dropFirst(prefix.count) }
 }

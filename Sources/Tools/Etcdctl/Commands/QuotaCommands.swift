@@ -46,12 +46,15 @@ enum QuotaCommands {
         if response.quotas.isEmpty { session.console.line("no prefix has a quota") }
         for quota in response.quotas {
             let share = quota.limit > 0 ? quota.used * 100 / quota.limit : 100
-            let (used, limit) = (ByteSize.format(UInt64(clamping: quota.used)), ByteSize.format(UInt64(clamping: quota.limit)))
+            let (used, limit) = (
+                ByteSizeFormatter.format(UInt64(clamping: quota.used)), ByteSizeFormatter.format(UInt64(clamping: quota.limit))
+            )
             session.console.out(
-                PrintableText.line("\(used) of \(limit) (\(share)%)  \(String(decoding: quota.prefix, as: UTF8.self))") + "\n")
+                ControlCharacterEscaping.line("\(used) of \(limit) (\(share)%)  \(String(decoding: quota.prefix, as: UTF8.self))") + "\n")
         }
         for prefix in response.ignored {
-            session.console.warn(PrintableText.line("not enforced: \(String(decoding: prefix, as: UTF8.self)); set it again with a size"))
+            session.console.warn(
+                ControlCharacterEscaping.line("not enforced: \(String(decoding: prefix, as: UTF8.self)); set it again with a size"))
         }
     }
 
@@ -65,7 +68,7 @@ enum QuotaCommands {
             guard let endpoint = member.clientURLs.first else { continue }
             do throws(ClientError) { _ = try await session.client.quotas.list(session.options(to: endpoint)) } catch {
                 guard error.code == .unimplemented else { continue }
-                session.console.warn(PrintableText.line("\(member.name) runs etcd, which does not enforce prefix quotas"))
+                session.console.warn(ControlCharacterEscaping.line("\(member.name) runs etcd, which does not enforce prefix quotas"))
             }
         }
     }

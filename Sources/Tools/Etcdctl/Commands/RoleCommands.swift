@@ -70,7 +70,7 @@ enum RoleCommands {
         let range = try keyRange(Array(words[1...]), invocation)
         let session = try await CtlSession(invocation)
         let request = AuthRoleRevokePermissionRequest(role: .word(words[0]), key: range.key, rangeEnd: range.end)
-        let shownKey = ArgumentText.bytes(of: words[1])
+        let shownKey = ArgumentBytesCodec.bytes(of: words[1])
         let response = try await orFail { () async throws(ClientError) in
             try await session.client.auth.roleRevokePermission(request, session.options)
         }
@@ -82,11 +82,11 @@ enum RoleCommands {
         let isFromKey = invocation.values.bool("from-key")
         if isPrefix && isFromKey { throw .arguments("--from-key and --prefix flags are mutually exclusive") }
         // Keys cannot be empty, so an empty argument stands for the smallest key, "\0".
-        let key = words[0].isEmpty ? [0] : ArgumentText.bytes(of: words[0])
+        let key = words[0].isEmpty ? [0] : ArgumentBytesCodec.bytes(of: words[0])
         guard words.count == 1 else {
             if isPrefix { throw .arguments("unexpected endkey argument with --prefix flag") }
             if isFromKey { throw .arguments("unexpected endkey argument with --from-key flag") }
-            return RequestedRange(key: key, end: ArgumentText.bytes(of: words[1]))
+            return RequestedRange(key: key, end: ArgumentBytesCodec.bytes(of: words[1]))
         }
         if isPrefix && words[0].isEmpty { return .prefix([]) }
         return isPrefix ? .prefix(key) : isFromKey ? .from(key) : .one(key)

@@ -16,7 +16,7 @@ enum SnapshotCommands {
     /// Writes to `FILE.part` first. A file with the final name is complete and synced, and its digest has been checked.
     static func save(_ invocation: CtlInvocation) async throws(ToolError) {
         guard invocation.arguments.count == 1 else {
-            throw .arguments("snapshot save expects one argument" + (invocation.release.shownLevel == .v3_5 ? "" : " <filename>"))
+            throw .arguments("snapshot save expects one argument" + (invocation.release.reportedVersion == .v3_5 ? "" : " <filename>"))
         }
         let path = invocation.arguments[0]
         let session = try await CtlSession(invocation)
@@ -27,14 +27,14 @@ enum SnapshotCommands {
         let version = try await receive(into: path, session)
         session.console.line("Snapshot saved at \(path)")
         // etcd 3.5 reports no version, and its etcdctl prints none.
-        if !version.isEmpty && invocation.release.level != .v3_5 { session.console.line("Server version \(version)") }
+        if !version.isEmpty && invocation.release.version != .v3_5 { session.console.line("Server version \(version)") }
     }
 
     /// Returns the version of the server's storage; empty when the server reports none.
     private static func receive(into path: String, _ session: CtlSession) async throws(ToolError) -> String {
         let part = path + ".part"
-        var file: NewFile
-        do { file = try NewFile(path, temporaryPath: part) } catch {
+        var file: AtomicFileWriter
+        do { file = try AtomicFileWriter(path, temporaryPath: part) } catch {
             throw ToolError(.interrupted, "could not open \(part) (\(GoFileErrors.describe(error)))", advice: GoFileErrors.advice(error))
         }
         var digest = SnapshotDigest()
@@ -71,7 +71,7 @@ enum SnapshotCommands {
     private static func progress(_ received: Int, remaining: UInt64) -> String {
         let total = UInt64(received) + remaining
         let percent = total == 0 ? 100 : UInt64(received) * 100 / total
-        return "snapshot: \(ByteSize.format(UInt64(received))) of \(ByteSize.format(total)) (\(percent) %)"
+        return "snapshot: \(ByteSizeFormatter.format(UInt64(received))) of \(ByteSizeFormatter.format(total)) (\(percent) %)"
     }
 
     // MARK: status, restore

@@ -47,7 +47,7 @@ enum UserCommands {
     private static func newPassword(of user: String, _ invocation: CtlInvocation) throws(ToolError) -> String {
         let input = StandardInput()
         guard invocation.values.bool("interactive") else {
-            let line = ArgumentText.text(of: input.readLine(partial: true) ?? [])
+            let line = ArgumentBytesCodec.text(of: input.readLine(partial: true) ?? [])
             return line.split(whereSeparator: \.isWhitespace).first.map(String.init) ?? ""
         }
         let first = PasswordPrompt.read("Password of \(user): ", invocation.console, input)
@@ -78,7 +78,7 @@ enum UserCommands {
             let permissions = try await orFail { () async throws(ClientError) in
                 try await session.client.auth.roleGet(AuthRoleGetRequest(role: role), session.options)
             }
-            try await session.show(.roleGet(role: ArgumentText.text(of: role.bytes), permissions))
+            try await session.show(.roleGet(role: ArgumentBytesCodec.text(of: role.bytes), permissions))
         }
     }
 

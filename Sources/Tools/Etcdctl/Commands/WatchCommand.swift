@@ -44,8 +44,8 @@ enum WatchCommand {
         let environment =
             ChildProcess.environment + [
                 "ETCD_WATCH_REVISION=\(response.header?.revision ?? 0)",
-                "ETCD_WATCH_EVENT_TYPE=\(GoText.quote(event.type.shown))",
-                "ETCD_WATCH_KEY=\(GoText.quote(pair.key))", "ETCD_WATCH_VALUE=\(GoText.quote(pair.value))",
+                "ETCD_WATCH_EVENT_TYPE=\(GoStrconv.quote(event.type.shown))",
+                "ETCD_WATCH_KEY=\(GoStrconv.quote(pair.key))", "ETCD_WATCH_VALUE=\(GoStrconv.quote(pair.value))",
             ]
         let result = await ChildCommandRunner.run(command, environment: environment)
         guard let reason = ChildCommandRunner.failureMessage(result, command) else { return }
@@ -61,10 +61,10 @@ enum WatchCommand {
     ) async throws(ToolError) {
         let session = try await CtlSession(invocation)
         var feeds: [ReconnectingWatch] = []
-        for await line in InputLines.stream() {
+        for await line in StandardInputLines.stream() {
             switch InteractiveWatchLine(line, environment) {
             case .refused(let text): session.console.errorLine(text)
-            case .wrong(let failure): throw failure
+            case .invalidFlag(let failure): throw failure
             case .progress:
                 for feed in feeds {
                     do { try await feed.requestProgress() } catch {
@@ -108,12 +108,12 @@ extension ToolConsole {
 }
 
 /// Reads lines from standard input without blocking other work.
-enum InputLines {
+enum StandardInputLines {
     static func stream() -> AsyncStream<String> {
         AsyncStream { continuation in
             BackgroundThread(name: "stdin") {
                 let input = StandardInput()
-                while let line = input.readLine() { continuation.yield(ArgumentText.text(of: line)) }
+                while let line = input.readLine() { continuation.yield(ArgumentBytesCodec.text(of: line)) }
                 continuation.finish()
             }.detach()
         }

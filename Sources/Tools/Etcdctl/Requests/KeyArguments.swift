@@ -13,20 +13,20 @@ package enum KeyArguments {
         let missing = ToolError.arguments("put command needs 1 argument and input from stdin or 2 arguments")
         guard let key = words.first else { throw missing }
         var request = PutRequest()
-        request.key = ArgumentText.bytes(of: key)
+        request.key = ArgumentBytesCodec.bytes(of: key)
         request.ignoreValue = values.bool("ignore-value")
         if request.ignoreValue {
             guard words.count == 1 else {
                 throw .arguments("put command needs only 1 argument when 'ignore-value' is set")
             }
         } else if words.count > 1 {
-            request.value = ArgumentText.bytes(of: words[1])
+            request.value = ArgumentBytesCodec.bytes(of: words[1])
         } else {
             request.value = try input?() ?? []
             guard !request.value.isEmpty else { throw missing }
         }
         do {
-            request.lease = try GoText.parseInt(values.text("lease"), base: 16)
+            request.lease = try GoStrconv.parseInt(values.text("lease"), base: 16)
         } catch {
             throw .arguments(
                 "bad lease ID (\(NumberArguments.errorMessage("ParseInt", values.text("lease"), error))), expecting ID in Hex")
@@ -46,7 +46,7 @@ package enum KeyArguments {
         switch values.text("consistency") {
         case "s": request.serializable = true
         case "l": break
-        case let other: throw ToolError(.badFeature, "unknown consistency flag \(GoText.quote(other))")
+        case let other: throw ToolError(.badFeature, "unknown consistency flag \(GoStrconv.quote(other))")
         }
         (request.sortOrder, request.sortTarget) = try sorting(values)
         if words.count > 1 && (values.bool("prefix") || values.bool("from-key")) {
@@ -97,10 +97,10 @@ package enum KeyArguments {
         guard let first = words.first, words.count <= wordsMax ?? .max else {
             throw .arguments("\(command) command needs one argument as key and an optional argument as range_end")
         }
-        let key = ArgumentText.bytes(of: first)
+        let key = ArgumentBytesCodec.bytes(of: first)
         if values.bool("prefix") { return .prefix(key) }
         if values.bool("from-key") { return .from(key) }
-        return RequestedRange(key: key, end: words.count > 1 ? ArgumentText.bytes(of: words[1]) : [])
+        return RequestedRange(key: key, end: words.count > 1 ? ArgumentBytesCodec.bytes(of: words[1]) : [])
     }
 
     /// Reads `--order` and `--sort-by`. `--sort-by` without `--order` sorts in ascending order.

@@ -29,7 +29,7 @@ struct LineScanner {
         if rest.first == "`" {
             guard let end = rest.dropFirst().firstIndex(of: "`") else { return nil }
             defer { rest = rest[rest.index(after: end)...] }
-            return ArgumentText.bytes(of: String(rest[rest.index(after: rest.startIndex)..<end]))
+            return ArgumentBytesCodec.bytes(of: String(rest[rest.index(after: rest.startIndex)..<end]))
         }
         guard rest.first == "\"" else { return nil }
         var end = rest.index(after: rest.startIndex)
@@ -49,7 +49,7 @@ struct LineScanner {
         var scalars = ArraySlice(Array(text.unicodeScalars))
         while let scalar = scalars.popFirst() {
             guard scalar == "\\" else {
-                bytes.append(contentsOf: ArgumentText.bytes(of: String(scalar)))
+                bytes.append(contentsOf: ArgumentBytesCodec.bytes(of: String(scalar)))
                 continue
             }
             guard let kind = scalars.popFirst() else { return nil }
@@ -97,7 +97,7 @@ enum ShellWords {
             if first == "\"", let end = closingQuote(text.rest) {
                 var quoted = LineScanner(text.rest[...end])
                 guard let bytes = quoted.quoted() else { throw ToolError(.badInput, "bad quoted string: \(line)") }
-                words.append(ArgumentText.text(of: bytes))
+                words.append(ArgumentBytesCodec.text(of: bytes))
                 text = LineScanner(text.rest[text.rest.index(after: end)...])
             } else if first == "'", let end = text.rest.dropFirst().firstIndex(of: "'") {
                 words.append(String(text.rest[text.rest.index(after: text.rest.startIndex)..<end]))

@@ -7,7 +7,7 @@ import Primitives
 import Protobuf
 
 package struct PrefixUsageTally: Sendable {
-    package struct Line: Equatable, Sendable {
+    package struct PrefixUsage: Equatable, Sendable {
         package var prefix: Bytes
         package var keys: Int64 = 0
         /// The bytes of keys and their present values.
@@ -17,8 +17,8 @@ package struct PrefixUsageTally: Sendable {
         package var leases: Int64 = 0
     }
 
-    private struct Group: Sendable {
-        var line: Line
+    private struct OpenPrefix: Sendable {
+        var line: PrefixUsage
         var leases: Set<Int64> = []
     }
 
@@ -27,8 +27,8 @@ package struct PrefixUsageTally: Sendable {
     private let compacted: Int64
     private let linesMax: Int
     /// The groups that the current key is in. The first contains all keys.
-    private var open: [Group]
-    private var closed: [Line] = []
+    private var open: [OpenPrefix]
+    private var closed: [PrefixUsage] = []
     /// The number of smaller groups that were dropped.
     package private(set) var leftOut = 0
 
@@ -38,12 +38,12 @@ package struct PrefixUsageTally: Sendable {
         self.depth = depth
         self.compacted = compacted
         self.linesMax = linesMax
-        open = [Group(line: Line(prefix: prefix))]
+        open = [OpenPrefix(line: PrefixUsage(prefix: prefix))]
     }
 
     package mutating func add(_ pair: KeyValue) {
         while open.count > 1, !pair.key.starts(with: open[open.count - 1].line.prefix) { close() }
-        while open.count <= depth, let next = nextPrefix(pair.key) { open.append(Group(line: Line(prefix: next))) }
+        while open.count <= depth, let next = nextPrefix(pair.key) { open.append(OpenPrefix(line: PrefixUsage(prefix: next))) }
         let last = open.count - 1
         open[last].line.keys += 1
         open[last].line.bytes += Int64(pair.key.count + pair.value.count)
@@ -79,7 +79,7 @@ package struct PrefixUsageTally: Sendable {
     }
 
     /// Returns the groups, largest first, with the total at the end.
-    package mutating func end() -> [Line] {
+    package mutating func end() -> [PrefixUsage] {
         while open.count > 1 { close() }
         keepLargest()
         var whole = open[0].line

@@ -61,7 +61,7 @@ package struct TransactionScript {
         let target = line[..<parenthesis]
         var text = LineScanner(line[line.index(after: parenthesis)...])
         func malformed(_ key: Bytes, _ sign: Substring) -> ToolError {
-            let understood = "\(target)(\(GoText.quote(key))) \(sign) \"\""
+            let understood = "\(target)(\(GoStrconv.quote(key))) \(sign) \"\""
             return ToolError(.badInput, "malformed comparison: \(line); got \(understood)")
         }
         guard let key = text.quoted() else { throw malformed([], "") }
@@ -80,7 +80,7 @@ package struct TransactionScript {
         default: throw ToolError(.badInput, "malformed comparison: \(line) (unknown operator \(sign))")
         }
         func number(_ base: Int) throws(ToolError) -> Int64 {
-            do { return try GoText.parseInt(String(decoding: operand, as: UTF8.self), base: base) } catch {
+            do { return try GoStrconv.parseInt(String(decoding: operand, as: UTF8.self), base: base) } catch {
                 throw ToolError(.badInput, "invalid txn compare request: \(line)")
             }
         }

@@ -42,12 +42,12 @@ package struct WatchArguments: Equatable, Sendable {
         }
         guard let first = keys.first else { throw .arguments("bad number of arguments") }
         let values = parsed.values
-        let key = ArgumentText.bytes(of: first)
+        let key = ArgumentBytesCodec.bytes(of: first)
         if values.bool("prefix") {
             guard keys.count == 1 else { throw .arguments("`range_end` and `--prefix` are mutually exclusive") }
             range = .prefix(key)
         } else {
-            range = RequestedRange(key: key, end: keys.count > 1 ? ArgumentText.bytes(of: keys[1]) : [])
+            range = RequestedRange(key: key, end: keys.count > 1 ? ArgumentBytesCodec.bytes(of: keys[1]) : [])
         }
         revision = values.integer("rev")
         previous = values.bool("prev-kv")
@@ -56,7 +56,7 @@ package struct WatchArguments: Equatable, Sendable {
 
     static func missingKey(_ environment: Environment) -> ToolError {
         .arguments(
-            "ETCDCTL_WATCH_KEY is empty but got ETCDCTL_WATCH_RANGE_END=\(GoText.quote(environment.rangeEnd))")
+            "ETCDCTL_WATCH_KEY is empty but got ETCDCTL_WATCH_RANGE_END=\(GoStrconv.quote(environment.rangeEnd))")
     }
 
     package var request: WatchCreateRequest {
@@ -77,7 +77,7 @@ package enum InteractiveWatchLine: Sendable {
     /// An invalid line. The message is printed to standard error, and reading continues.
     case refused(String)
     /// An unknown flag or an invalid value, which ends the process as it does for a non-interactive `watch`.
-    case wrong(ToolError)
+    case invalidFlag(ToolError)
 
     private static let parser: CommandLineParser = {
         var root = Command("etcdctl")
@@ -105,7 +105,7 @@ package enum InteractiveWatchLine: Sendable {
         }
         guard first == "watch" else { return .refused("Invalid command \(line) (only support watch)") }
         let result: CommandLineResult
-        do { result = try parser.parse(words) } catch { return .wrong(.arguments(error.description)) }
+        do { result = try parser.parse(words) } catch { return .invalidFlag(.arguments(error.description)) }
         guard case .run(let parsed) = result else { throw .arguments("flag: help requested") }
         return .watch(try WatchArguments(parsed, environment))
     }

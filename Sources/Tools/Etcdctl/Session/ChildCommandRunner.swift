@@ -30,23 +30,23 @@ enum ChildCommandRunner {
         switch result {
         case .success(.exited(0)): nil
         case .success(.exited(let code)): "exit status \(code)"
-        case .success(.killed(let signal)): "signal: \(SignalText.name(signal))"
+        case .success(.killed(let signal)): "signal: \(SignalName.name(signal))"
         case .failure(.notFound): notFound(command.first ?? "")
         case .failure(.notStarted(let error)): "fork/\(GoFileErrors.describe(error))"
         }
     }
 
     /// Writes a command as `["sh" "-c" "exit 1"]`.
-    static func quoted(_ command: [String]) -> String { "[" + command.map { GoText.quote($0) }.joined(separator: " ") + "]" }
+    static func quoted(_ command: [String]) -> String { "[" + command.map { GoStrconv.quote($0) }.joined(separator: " ") + "]" }
 
     private static func notFound(_ program: String) -> String {
         program.contains("/") || program.isEmpty
             ? "fork/exec \(program): no such file or directory"
-            : "exec: \(GoText.quote(program)): executable file not found in $PATH"
+            : "exec: \(GoStrconv.quote(program)): executable file not found in $PATH"
     }
 }
 
-enum SignalText {
+enum SignalName {
     static func name(_ signal: Int32) -> String {
         switch signal {
         case SIGINT: "interrupt"

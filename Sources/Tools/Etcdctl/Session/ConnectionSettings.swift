@@ -22,7 +22,7 @@ struct ConnectionSettings: Sendable {
         let values = invocation.values
         endpoints = values.list("endpoints")
         if !values.text("discovery-srv").isEmpty {
-            endpoints = try ServiceRecords.endpoints(
+            endpoints = try SRVEndpointDiscovery.endpoints(
                 domain: values.text("discovery-srv"), name: values.text("discovery-srv-name"),
                 takesInsecure: values.bool("insecure-discovery"))
         }
@@ -38,7 +38,7 @@ struct ConnectionSettings: Sendable {
         let jwt = values.text("auth-jwt-token")
         token = jwt.isEmpty ? nil : jwt
         // With a token no password is needed, so there is no prompt.
-        credentials = try jwt.isEmpty ? Login.credentials(invocation, userFlag: "user", passwordFlag: "password") : nil
+        credentials = try jwt.isEmpty ? CredentialFlags.credentials(invocation, userFlag: "user", passwordFlag: "password") : nil
     }
 
     var configuration: ClientConfiguration {
@@ -104,7 +104,7 @@ struct CertificateFlags {
 }
 
 /// `--user name:password`, `--user name --password password`, or `--user name` and a prompt.
-enum Login {
+enum CredentialFlags {
     static func credentials(
         _ invocation: CtlInvocation, userFlag: String, passwordFlag: String
     ) throws(ToolError) -> ClientConfiguration.Credentials? {
@@ -130,6 +130,6 @@ enum PasswordPrompt {
             return input.readLine(partial: true) ?? []
         }
         console.out("\n")
-        return ArgumentText.text(of: line)
+        return ArgumentBytesCodec.text(of: line)
     }
 }

@@ -11,7 +11,7 @@ struct CtlInvocation: Sendable {
     let help: CtlHelp
     let environment: EnvironmentVariables
     let console: ToolConsole
-    let signals: StopSignals?
+    let signals: StopSignalWaiter?
 
     var root: Command { help.root }
     var release: EmulatedRelease { help.release }
@@ -36,7 +36,7 @@ struct CtlInvocation: Sendable {
         for option in globals where values.isSet(option.name) {
             fromEnvironment.set(option.name, values[option.name], from: .flag)
         }
-        let notices: [EnvironmentVariables.Notice]
+        let notices: [EnvironmentVariables.LogMessage]
         do {
             notices = try environment.apply(prefixes: ["ETCDCTL"], to: &fromEnvironment, longReasons: true)
         } catch {

@@ -27,7 +27,7 @@ struct CtlSession: Sendable {
         style = try invocation.style()
         self.settings = settings
         client = try settings.open()
-        member = MemberVersionCache(client, chosen: invocation.release.level)
+        member = MemberVersionCache(client, chosen: invocation.release.version)
         guard logsIn, try await !CtlSession.logIn(client, settings) else { return }
         invocation.console.logLine(
             "warn", "retrying of unary invoker failed",
@@ -55,7 +55,7 @@ struct CtlSession: Sendable {
 
     func show(_ reply: CommandOutput) async throws(ToolError) {
         var style = style
-        style.form = await form(of: reply)
+        style.conventions = await conventions(of: reply)
         console.out(try reply.rendered(style))
     }
 }

@@ -108,9 +108,9 @@ struct HTTPFetch {
     }
 
     private func waits(for event: Int32) -> Bool {
-        var wish = pollfd(fd: descriptor, events: Int16(event), revents: 0)
+        var pollEntry = pollfd(fd: descriptor, events: Int16(event), revents: 0)
         while true {
-            let ready = unsafe poll(&wish, 1, Self.timeoutMilliseconds)
+            let ready = unsafe poll(&pollEntry, 1, Self.timeoutMilliseconds)
             if ready < 0 && errno == EINTR { continue }
             return ready > 0
         }

@@ -19,12 +19,12 @@ struct LockQueue: Sendable {
 
     init(_ client: Client, name: String, lease: LeaseSession) {
         self.client = client
-        prefix = ArgumentText.bytes(of: name + "/")
+        prefix = ArgumentBytesCodec.bytes(of: name + "/")
         key = prefix + Bytes(lease.id.hex.utf8)
         self.lease = lease.id
     }
 
-    struct Position: Sendable {
+    struct AcquiredLock: Sendable {
         /// The revision at which our key was created.
         var revision: Int64
         /// The response header from the moment the lock was acquired.
@@ -32,14 +32,14 @@ struct LockQueue: Sendable {
     }
 
     /// Joins the queue and returns when our key is first. After an error or a cancellation, the key is removed.
-    func join(value: Bytes) async throws(ClientError) -> Position {
+    func join(value: Bytes) async throws(ClientError) -> AcquiredLock {
         do throws(ClientError) {
             let (revision, owner, header) = try await enter(value)
-            if owner == revision { return Position(revision: revision, header: header) }
+            if owner == revision { return AcquiredLock(revision: revision, header: header) }
             try await waitForPredecessors(createdBefore: revision)
             let own = try await client.kv.range(RangeRequest(key: key))
             guard own.kvs.first != nil else { throw ClientError(EtcdError.sessionExpired) }
-            return Position(revision: revision, header: own.header ?? header)
+            return AcquiredLock(revision: revision, header: own.header ?? header)
         } catch {
             await leaveQuietly()
             throw error

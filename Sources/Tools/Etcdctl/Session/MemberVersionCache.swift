@@ -17,11 +17,11 @@ actor MemberVersionCache {
     }
 
     /// A member that does not report its version counts as 3.5, whose output all scripts understand.
-    func level(_ options: CallOptions) async -> CompatibilityVersion {
+    func version(_ options: CallOptions) async -> CompatibilityVersion {
         if let known { return known }
         // An error can be ignored here, because the command's own request to the same member will report it.
         let status = try? await client.maintenance.status(StatusRequest(), options)
-        let level = EmulatedRelease.level(of: status.map { [$0.version] } ?? [])
+        let level = EmulatedRelease.version(of: status.map { [$0.version] } ?? [])
         known = level
         return level
     }
@@ -29,21 +29,21 @@ actor MemberVersionCache {
 
 extension CtlSession {
     /// The output conventions for `reply`, based on the version of the member that sent it.
-    func form(of reply: CommandOutput) async -> OutputConventions {
-        if let level = invocation.release.level { return .of(level) }
+    func conventions(of reply: CommandOutput) async -> ReleaseOutputConventions {
+        if let level = invocation.release.version { return .of(level) }
         switch reply {
-        case .endpointStatus(let statuses): return .of(EmulatedRelease.level(of: statuses.map(\.status.version)))
+        case .endpointStatus(let statuses): return .of(EmulatedRelease.version(of: statuses.map(\.status.version)))
         case .endpointHealth(let checks):
             guard style.format == .table, let alive = checks.first(where: \.isHealthy) else { return .of(.standard) }
-            return .of(await member.level(options(to: alive.endpoint)))
+            return .of(await member.version(options(to: alive.endpoint)))
         case .endpointHashKV(let hashes):
             guard let first = hashes.first else { return .of(.standard) }
-            return .of(await member.level(options(to: first.endpoint)))
-        default: return reply.dependsOnRelease(style) ? await form(options) : .of(.standard)
+            return .of(await member.version(options(to: first.endpoint)))
+        default: return reply.dependsOnRelease(style) ? await conventions(options) : .of(.standard)
         }
     }
 
-    func form(_ options: CallOptions) async -> OutputConventions { .of(await member.level(options)) }
+    func conventions(_ options: CallOptions) async -> ReleaseOutputConventions { .of(await member.version(options)) }
 }
 
 extension CommandOutput {

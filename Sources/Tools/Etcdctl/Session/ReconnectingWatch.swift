@@ -9,7 +9,7 @@ import Protobuf
 actor ReconnectingWatch {
     private let client: Client
     private var request: WatchCreateRequest
-    private var stream: RawStream<WatchRequest, WatchResponse>?
+    private var stream: MessageStream<WatchRequest, WatchResponse>?
     private var isOver = false
     private var failures = 0
     /// The first event, if it arrived during `begin`.
@@ -83,7 +83,7 @@ actor ReconnectingWatch {
         error.code == .permissionDenied || error.code == .invalidArgument || error.code == .unauthenticated
     }
 
-    private func opened() async throws(ClientError) -> RawStream<WatchRequest, WatchResponse> {
+    private func opened() async throws(ClientError) -> MessageStream<WatchRequest, WatchResponse> {
         if let stream { return stream }
         let new = client.watches.open(CallOptions(requireLeader: true))
         stream = new

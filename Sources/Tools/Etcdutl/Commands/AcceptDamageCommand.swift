@@ -12,11 +12,11 @@ import Telemetry
 import WAL
 
 enum AcceptDamageCommand {
-    private static let restoreAdvice = "If no other member can repair it, \(CoveyDirectory.restoreAdvice)."
+    private static let restoreAdvice = "If no other member can repair it, \(CoveyDataDirectory.restoreAdvice)."
 
     static func run(_ invocation: UtilInvocation) throws(ToolError) {
         let path = try invocation.singleArgument("accept-damage requires exactly one argument: a data directory")
-        let (directory, console) = (try CoveyDirectory(unexamined: path, wal: invocation.path("wal-dir")), invocation.console)
+        let (directory, console) = (try CoveyDataDirectory(unexamined: path, wal: invocation.path("wal-dir")), invocation.console)
         let store = directory.data.store
         let findings = StoreVerifier.run(store)
         guard !findings.isGood else {
@@ -42,10 +42,10 @@ enum AcceptDamageCommand {
     }
 
     /// Returns one line for each damaged revision. Throws unless a server could start on the store despite the damage.
-    private static func describe(_ revisions: [Bytes], _ directory: CoveyDirectory) throws(ToolError) -> [String] {
+    private static func describe(_ revisions: [Bytes], _ directory: CoveyDataDirectory) throws(ToolError) -> [String] {
         let store = try directory.store()
         let view = store.view()
-        var (lines, check) = ([String](), RecordCheck())
+        var (lines, check) = ([String](), StoreRecordValidator())
         for revision in revisions {
             var problem: String? = "revision \(Hexadecimal.encode(revision)) cannot be found"
             view.scan(.key, from: revision, to: revision + [0]) { key, value in

@@ -14,12 +14,12 @@ import WAL
 enum DefragCommand {
     static func run(_ invocation: UtilInvocation) throws(ToolError) {
         let directory = invocation.values.text("data-dir")
-        if try CoveyDirectory.exists(directory) {
-            let source = try CoveyDirectory(directory)
+        if try CoveyDataDirectory.exists(directory) {
+            let source = try CoveyDataDirectory(directory)
             let file = source.data.store + "/data.mdb"
             try report(file, invocation.console) { () throws(ToolError) in try rewriteStore(source) }
         } else {
-            let file = EtcdDirectory.databasePath(directory)
+            let file = EtcdDataDirectory.databasePath(directory)
             guard try GoFileErrors.exists(file) else {
                 throw ToolError(
                     .error, "\(directory) is not a data directory: there is no \(file)",
@@ -59,11 +59,11 @@ enum DefragCommand {
         }
     }
 
-    private static func shown(_ bytes: Int) -> String { ByteSize.format(UInt64(bytes)) }
+    private static func shown(_ bytes: Int) -> String { ByteSizeFormatter.format(UInt64(bytes)) }
 
     // MARK: Covey's store
 
-    private static func rewriteStore(_ source: CoveyDirectory) throws(ToolError) {
+    private static func rewriteStore(_ source: CoveyDataDirectory) throws(ToolError) {
         let new = source.data.store + ".defrag"
         try DataDirectoryBuilder.onDisk { () throws(SystemError) in try FileSystem.removeTree(new) }
         do throws(StoreError) {

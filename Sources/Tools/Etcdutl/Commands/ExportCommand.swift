@@ -23,7 +23,7 @@ enum ExportCommand {
             throw .arguments("export needs one of --snapshot, --data-dir and --in-place")
         }
         if isInPlace { return try exportInPlace(path, invocation) }
-        let source = try CoveyDirectory(path, wal: invocation.path("source-wal-dir"))
+        let source = try CoveyDataDirectory(path, wal: invocation.path("source-wal-dir"))
         if let file { try exportSnapshot(source, to: file, invocation.console) }
         if let directory {
             try exportDirectory(source, to: directory, wal: invocation.path("wal-dir"), invocation.console)
@@ -33,7 +33,7 @@ enum ExportCommand {
     // MARK: a snapshot file
 
     private static func exportSnapshot(
-        _ source: CoveyDirectory, to file: String, _ console: UtilConsole
+        _ source: CoveyDataDirectory, to file: String, _ console: UtilConsole
     ) throws(ToolError) {
         guard try !GoFileErrors.entryExists(file) else { throw ToolError(.error, "\(file) exists; choose another name, or remove it") }
         let log = try source.log()
@@ -58,7 +58,7 @@ enum ExportCommand {
             try GoFileErrors.copy(source.data.store + "/data.mdb", to: copy + "/data.mdb")
             let entries = try LogReplay.apply(log, upTo: limit, to: copy)
             console.info("applied the WAL entries that were not in the store yet", json: [("entries", "\(entries)")])
-            try write(try CoveyDirectory.open(copy), to: file, withDigest: true)
+            try write(try CoveyDataDirectory.open(copy), to: file, withDigest: true)
         }
         console.info("exported snapshot", [("path", file)], json: [("index", "\(max(applied, limit))")])
     }
@@ -72,7 +72,7 @@ enum ExportCommand {
     private static func write(_ store: LMDBStore, to path: String, withDigest: Bool) throws(ToolError) {
         do {
             let image = try store.snapshot()
-            var target = try NewFile(path, temporaryPath: path + ".part")
+            var target = try AtomicFileWriter(path, temporaryPath: path + ".part")
             while let chunk = image.next(chunkBytes) {
                 // The digest follows the image, and is dropped unless `withDigest` is set.
                 let over = max(0, image.imageBytes - (image.fileBytes - image.remainingBytes - chunk.count))
@@ -87,7 +87,7 @@ enum ExportCommand {
     // MARK: a data directory
 
     static func exportDirectory(
-        _ source: CoveyDirectory, to directory: String, wal: String?, _ console: UtilConsole
+        _ source: CoveyDataDirectory, to directory: String, wal: String?, _ console: UtilConsole
     ) throws(ToolError) {
         let member = try ExportableMember(source)
         let site = try DataDirectoryBuilder(directory, wal: wal, isOurs: false)
@@ -105,15 +105,15 @@ enum ExportCommand {
             throw .arguments("--wal-dir applies only to a new directory; with --in-place, use --source-wal-dir")
         }
         let wal = invocation.path("source-wal-dir")
-        if try !CoveyDirectory.exists(path), try GoFileErrors.entryExists(EtcdDirectory.databasePath(path)) {
+        if try !CoveyDataDirectory.exists(path), try GoFileErrors.entryExists(EtcdDataDirectory.databasePath(path)) {
             try InPlaceImport.recover(DataDirectory(path, wal: wal))
             return invocation.console.info("the data directory is already in etcd's format", [("data-dir", path)])
         }
-        let source = try CoveyDirectory(path, wal: wal)
+        let source = try CoveyDataDirectory(path, wal: wal)
         let site = try InPlaceConversion(source.data, .toEtcd, lock: source.lock)
         let member = try ExportableMember(source)
         try site.saveOriginal()
-        try write(member.store, to: EtcdDirectory.databasePath(path), withDigest: false)
+        try write(member.store, to: EtcdDataDirectory.databasePath(path), withDigest: false)
         let kept = try site.finish()
         member.report(
             "converted the data directory to etcd's format; the old data is kept", [("data-dir", path), ("kept", kept)], invocation.console)
@@ -122,13 +122,13 @@ enum ExportCommand {
 
 /// A stopped Covey member whose data has been checked to be usable by etcd.
 private struct ExportableMember {
-    let log: StoredLog
+    let log: ReadOnlyWAL
     let store: LMDBStore
     private let applied: LogIndex
     /// The cluster version. An etcd of an older release would refuse to start on the exported data.
     private let version: ClusterVersion
 
-    init(_ source: CoveyDirectory) throws(ToolError) {
+    init(_ source: CoveyDataDirectory) throws(ToolError) {
         guard try !GoFileErrors.entryExists(source.data.fencingFile) else {
             throw ToolError(
                 .error,

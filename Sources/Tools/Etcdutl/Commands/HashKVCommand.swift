@@ -20,11 +20,11 @@ enum HashKVCommand {
     }
 
     static func hash(_ path: String, _ revision: Int64) throws(ToolError) -> StoreHash {
-        if try CoveyDirectory.exists(path) {
-            let directory = try CoveyDirectory(path)
+        if try CoveyDataDirectory.exists(path) {
+            let directory = try CoveyDataDirectory(path)
             return try hash(try directory.store(), revision, path)
         }
-        let database = EtcdDirectory.databasePath(path)
+        let database = EtcdDataDirectory.databasePath(path)
         let file = try BoltFile(GoFileErrors.exists(database) ? database : path, call: "stat")
         let store: BoltImageStore
         do throws(BoltDamage) { store = try BoltImageStore(try file.image()) } catch {
@@ -52,7 +52,7 @@ enum HashKVCommand {
         let row = ["\(hash.hash)", "\(hash.revision)", "\(hash.compactRevision)"]
         switch style.format {
         case .simple: return Bytes((row.joined(separator: ", ") + "\n").utf8)
-        case .table: return Bytes(style.form.table(["hash", "hash revision", "compact revision"], [row]).utf8)
+        case .table: return Bytes(style.conventions.table(["hash", "hash revision", "compact revision"], [row]).utf8)
         case .fields:
             let text = "\"Hash\" : \(row[0])\n\"Hash revision\" : \(row[1])\n\"Compact revision\" : \(row[2])\n"
             return Bytes(text.utf8)

@@ -41,10 +41,10 @@ enum ImportCommand {
         let data = DataDirectory(path, wal: invocation.path("source-wal-dir"))
         switch try InPlaceImport.run(data, objection: { _, _ in nil }, report: { console.info($0, $1) }) {
         case .done: break
-        case .wasOurs: console.info("the data directory is already in Covey's format", [("data-dir", path)])
+        case .alreadyConverted: console.info("the data directory is already in Covey's format", [("data-dir", path)])
         case .isEmpty:
             throw ToolError(
-                .error, "\(path) is not a data directory of etcd: there is no \(EtcdDirectory.databasePath(path))",
+                .error, "\(path) is not a data directory of etcd: there is no \(EtcdDataDirectory.databasePath(path))",
                 advice: "Specify the directory that etcd uses as --data-dir.")
         }
     }

@@ -20,8 +20,8 @@ enum InspectCommand {
         guard style.format == .simple || style.format == .json else { throw CommandOutput.unsupported(style.format) }
         let wal = invocation.path("wal-dir")
         var remains =
-            try CoveyDirectory.exists(path) ? inspectCovey(DataDirectory(path, wal: wal)) : inspectEtcd(DataDirectory(path, wal: wal))
-        if let file = invocation.path("ack-watermark-file") { try remains.remember(file) }
+            try CoveyDataDirectory.exists(path) ? inspectCovey(DataDirectory(path, wal: wal)) : inspectEtcd(DataDirectory(path, wal: wal))
+        if let file = invocation.path("ack-watermark-file") { try remains.readAckWatermark(file) }
         if style.format == .json { return invocation.console.line(remains.json.text()) }
         for line in remains.lines { invocation.console.line(line) }
     }
@@ -30,18 +30,18 @@ enum InspectCommand {
 
     private static func inspectCovey(_ data: DataDirectory) throws(ToolError) -> OfflineMemberState {
         let log = try log(data)
-        let store = try CoveyDirectory.open(data.store)
+        let store = try CoveyDataDirectory.open(data.store)
         let view = store.view()
         var membership = Membership()
         do { try membership.restore(view) } catch { throw ToolError(.error, "\(data.store): \(error)") }
         var remains = OfflineMemberState(
-            log, engine: "covey", applied: StateMachine.appliedIndex(in: view), revision: StoredRevision.newest(in: view), membership)
+            log, engine: "covey", applied: StateMachine.appliedIndex(in: view), revision: LatestRevisionSearch.newest(in: view), membership)
         let peers = try watermarkLines(data.peerWatermarksFile)
         for line in peers where line.count == 5 {
             if line[0] == remains.member.rawValue {
                 remains.lastLeaderTerm = line[1]
             } else {
-                remains.acknowledged.append(OfflineMemberState.Acknowledged(MemberID(line[0]), line[1...]))
+                remains.acknowledged.append(OfflineMemberState.AckWatermark(MemberID(line[0]), line[1...]))
             }
         }
         remains.isDamaged = try GoFileErrors.entryExists(data.damageFile) || !store.damage.isEmpty
@@ -51,7 +51,7 @@ enum InspectCommand {
     }
 
     private static func inspectEtcd(_ data: DataDirectory) throws(ToolError) -> OfflineMemberState {
-        let path = EtcdDirectory.databasePath(data.root)
+        let path = EtcdDataDirectory.databasePath(data.root)
         guard try GoFileErrors.entryExists(path) else {
             throw ToolError(.error, "\(data.root) is not a data directory of Covey or etcd", advice: "Specify the server's --data-dir.")
         }
@@ -68,12 +68,12 @@ enum InspectCommand {
     }
 
     private static func facts(_ data: DataDirectory) throws(ToolError) -> BoltImageMetadata {
-        let directory = try EtcdDirectory(data.root, wal: data.wal)
+        let directory = try EtcdDataDirectory(data.root, wal: data.wal)
         var facts = directory.facts
         do throws(BoltDamage) {
             let image = try directory.database.image()
             if let bucket = try image.bucket(StoreTable.key.bucketName) {
-                try image.forEach(bucket) { key, value in facts.note(.key, key, value) }
+                try image.forEach(bucket) { key, value in facts.collect(.key, key, value) }
             }
         } catch { throw ToolError(.error, "\(directory.database.path): \(error)") }
         return facts
@@ -82,12 +82,12 @@ enum InspectCommand {
     private static let attempts = 5
 
     /// Reads the member's WAL, retrying on errors, because a running server may be appending to it and removing old segments.
-    private static func log(_ data: DataDirectory) throws(ToolError) -> StoredLog {
+    private static func log(_ data: DataDirectory) throws(ToolError) -> ReadOnlyWAL {
         for _ in 1..<attempts {
-            if let log = try? StoredLog(wal: data.wal, snap: data.snap) { return log }  // the last attempt reports the error
+            if let log = try? ReadOnlyWAL(wal: data.wal, snap: data.snap) { return log }  // the last attempt reports the error
             usleep(100_000)
         }
-        return try StoredLog(wal: data.wal, snap: data.snap)
+        return try ReadOnlyWAL(wal: data.wal, snap: data.snap)
     }
 }
 
@@ -96,7 +96,7 @@ private func watermarkLines(_ path: String) throws(ToolError) -> [[UInt64]] {
 }
 
 extension OfflineMemberState {
-    fileprivate init(_ log: StoredLog, engine: String, applied: LogIndex, revision: Int64?, _ membership: Membership) {
+    fileprivate init(_ log: ReadOnlyWAL, engine: String, applied: LogIndex, revision: Int64?, _ membership: Membership) {
         let last = log.recovered.entries.last
         self.init(
             engine: engine, member: log.identity.member, cluster: log.identity.cluster, term: log.state.term, vote: log.state.vote,
@@ -109,12 +109,12 @@ extension OfflineMemberState {
 
     /// Reads the member's ack watermark. It is stored outside the data directory, so that restoring an older copy of the data does not roll
     /// it back.
-    fileprivate mutating func remember(_ file: String) throws(ToolError) {
+    fileprivate mutating func readAckWatermark(_ file: String) throws(ToolError) {
         guard let line = try watermarkLines(file).first, line.count == 6, line[0] == cluster.rawValue, line[1] == member.rawValue
         else {
             return
         }
-        let own = Acknowledged(member, line[2...])
+        let own = AckWatermark(member, line[2...])
         guard own.end > end || own.term > term else { return }
         acknowledged.append(own)
         isFenced = true
@@ -137,7 +137,7 @@ extension OfflineMemberState {
             "log: ends at \(end), committed up to entry \(max(commit, applied)) at least",
             "store: applied up to entry \(applied)"
                 + (revision.map { ", revision \($0)" } ?? ", revision unknown while etcd is running")
-                + ", last written \(LogTime.text(UInt64(changed) * 1_000_000_000).prefix(19))Z",
+                + ", last written \(LogTimestampFormatter.text(UInt64(changed) * 1_000_000_000).prefix(19))Z",
         ]
         all += members.map { "\($0.isLearner ? "learner" : "voter") \($0.id) \($0.name) \($0.peerURLs.joined(separator: ","))" }
         all += acknowledged.filter { $0.end > end }.map { "member \($0.member) had acknowledged \($0.end), which is not in this log" }
@@ -147,7 +147,7 @@ extension OfflineMemberState {
     }
 }
 
-extension OfflineMemberState.Acknowledged {
+extension OfflineMemberState.AckWatermark {
     /// `numbers` are in their stored order: term, vote, entry index, entry term.
     fileprivate init(_ member: MemberID, _ numbers: ArraySlice<UInt64>) {
         let numbers = Array(numbers)

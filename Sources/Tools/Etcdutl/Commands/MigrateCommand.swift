@@ -16,17 +16,17 @@ enum MigrateCommand {
     static func run(_ invocation: UtilInvocation) throws(ToolError) {
         let directory = invocation.values.text("data-dir")
         let target = try target(invocation.values.text("target-version"))
-        if try CoveyDirectory.exists(directory) { return try compare(directory, target, invocation.console) }
-        let database = try BoltFile(EtcdDirectory.databasePath(directory), call: "stat")
+        if try CoveyDataDirectory.exists(directory) { return try compare(directory, target, invocation.console) }
+        let database = try BoltFile(EtcdDataDirectory.databasePath(directory), call: "stat")
         guard invocation.lock(database) else {
             throw ToolError(.error, "a running etcd is using \(database.path)", advice: "Stop that member first.")
         }
-        let source = try EtcdDirectory(directory, wal: nil)
+        let source = try EtcdDataDirectory(directory, wal: nil)
         let current = try version(of: source)
         if current == target {
             return invocation.console.info("storage version up-to-date", [("storage-version", target.short)])
         }
-        let newest = (invocation.release.level ?? .newest).version
+        let newest = (invocation.release.version ?? .newest).version
         var refusal: ToolError?
         if let unknown = [current, target].first(where: { $0 > newest }) {
             refusal = ToolError(.error, "cannot create migration plan: version \"\(unknown)\" is not supported")
@@ -55,23 +55,23 @@ enum MigrateCommand {
     private static func target(_ text: String) throws(ToolError) -> ClusterVersion {
         let parts = text.split(separator: ".", omittingEmptySubsequences: false).map(String.init)
         guard parts.count == 2 else {
-            throw .arguments("wrong target version format, expected \"X.Y\", got \(GoText.quote(text))")
+            throw .arguments("wrong target version format, expected \"X.Y\", got \(GoStrconv.quote(text))")
         }
         var numbers: [Int] = []
         for part in parts {
-            do { numbers.append(Int(clamping: try GoText.parseInt(part))) } catch {
+            do { numbers.append(Int(clamping: try GoStrconv.parseInt(part))) } catch {
                 throw .arguments("failed to parse target version: \(NumberArguments.errorMessage("ParseInt", part, error))")
             }
         }
         let target = ClusterVersion(numbers[0], numbers[1])
         guard target >= CompatibilityVersion.v3_5.version else {
-            throw .arguments("target version \(GoText.quote(target.short)) not supported. Minimal \"\(CompatibilityVersion.v3_5)\"")
+            throw .arguments("target version \(GoStrconv.quote(target.short)) not supported. Minimal \"\(CompatibilityVersion.v3_5)\"")
         }
         return target
     }
 
     private static func compare(_ directory: String, _ target: ClusterVersion, _ console: UtilConsole) throws(ToolError) {
-        let stored = ClusterVersion.stored(in: try CoveyDirectory(directory).store().view()) ?? CompatibilityVersion.v3_5.version
+        let stored = ClusterVersion.stored(in: try CoveyDataDirectory(directory).store().view()) ?? CompatibilityVersion.v3_5.version
         guard target == stored else {
             throw ToolError(
                 .error, "the storage version of \(directory) is \(stored.short) and cannot be set: it follows the cluster version",
@@ -81,10 +81,11 @@ enum MigrateCommand {
     }
 
     /// The database's storage version. One without it counts as 3.5 if it records a term; etcd 3.4 does not, and this then throws.
-    private static func version(of source: EtcdDirectory) throws(ToolError) -> ClusterVersion {
+    private static func version(of source: EtcdDataDirectory) throws(ToolError) -> ClusterVersion {
         if let text = source.facts.storageVersion {
             guard let version = ClusterVersion(text) else {
-                throw ToolError(.error, "the storage version of \(source.database.path) is \(GoText.quote(text)), which is not a version")
+                throw ToolError(
+                    .error, "the storage version of \(source.database.path) is \(GoStrconv.quote(text)), which is not a version")
             }
             return version.release
         }
@@ -98,7 +99,7 @@ enum MigrateCommand {
 
     /// The lowest etcd version that can read the entries since the last snapshot; nil if any can. Only `downgradeVersionTest` entries,
     /// which etcd's tests write, require a version.
-    private static func leastVersion(in log: StoredLog) throws(ToolError) -> ClusterVersion? {
+    private static func leastVersion(in log: ReadOnlyWAL) throws(ToolError) -> ClusterVersion? {
         var least: ClusterVersion?
         for entry in log.recovered.entries where entry.kind == 0 {
             guard let data = entry.data, !data.isEmpty else { continue }

@@ -1,6 +1,6 @@
 // snapshot restore: turns a snapshot file into the data directory of a member of a new cluster. All members restore from the same
 // file with the same flags, so that they compute the same ids and begin with the same log. The data of an old member can take the
-// place of the file: see `SurvivorRestore`.
+// place of the file: see `RestoreFromDataDirectory`.
 //
 // The store gets the keys, leases, users and alarms of the snapshot, and the members of the new cluster. The log contains the first
 // entries of a new cluster and marks them as covered by a snapshot, so that a member that falls behind receives the whole state.
@@ -25,14 +25,14 @@ enum RestoreCommand {
         // With --for-etcd, restore to a temporary Covey data directory, and then export that in etcd's format.
         let ours = target + ".ours"
         // Remove the temporary directory of an interrupted attempt. This fails if another process holds its lock.
-        if try CoveyDirectory.exists(ours) { try remove(ours) }
+        if try CoveyDataDirectory.exists(ours) { try remove(ours) }
         try restore(invocation, to: ours, wal: nil)
-        try ExportCommand.exportDirectory(try CoveyDirectory(ours), to: target, wal: invocation.path("wal-dir"), invocation.console)
+        try ExportCommand.exportDirectory(try CoveyDataDirectory(ours), to: target, wal: invocation.path("wal-dir"), invocation.console)
         try remove(ours)
     }
 
     private static func remove(_ directory: String) throws(ToolError) {
-        _ = try CoveyDirectory(unexamined: directory)
+        _ = try CoveyDataDirectory(unexamined: directory)
         try DataDirectoryBuilder.onDisk { () throws(SystemError) in try FileSystem.removeTree(directory) }
     }
 
@@ -47,7 +47,7 @@ enum RestoreCommand {
             advertised = try URLList.parse(values.text("initial-advertise-peer-urls"))
             cluster = try InitialCluster.parse(values.text("initial-cluster"))
         } catch { throw ToolError(.error, error.description) }
-        try AdvertisedURLs.check(advertised, against: cluster, name: name)
+        try AdvertisedPeerURLCheck.check(advertised, against: cluster, name: name)
         let founders = InitialMembers(
             token: values.text("initial-cluster-token"),
             members: cluster.members.map { ($0.name, $0.urls.map(\.description)) })
@@ -62,7 +62,7 @@ enum RestoreCommand {
         let founding = NewClusterRecords(founders: founders, bump: bump)
         // Restoring from a data directory is Covey's extension. Under the name etcdutl, only files are accepted.
         if !invocation.console.isEtcdutl, try GoFileErrors.isDirectory(path) {
-            try SurvivorRestore.fill(site, path, wal: invocation.path("source-wal-dir"), founding, invocation.console)
+            try RestoreFromDataDirectory.fill(site, path, wal: invocation.path("source-wal-dir"), founding, invocation.console)
         } else {
             let file = try BoltFile(path)
             try check(file, skipsHash: values.bool("skip-hash-check"), invocation.console)
@@ -112,12 +112,12 @@ enum RestoreCommand {
     ) throws(ToolError) {
         var facts = BoltImageMetadata()
         var tooFar = false
-        var check = RecordCheck()
-        do throws(ImageLoadError) {
-            try ImageLoad.load(
+        var check = StoreRecordValidator()
+        do throws(BoltImageImportError) {
+            try BoltImageImporter.load(
                 file.path, into: site.data.store, leavingOut: [.members, .membersRemoved],
                 check: { table, key, value in
-                    facts.note(table, key, value)
+                    facts.collect(table, key, value)
                     return check.problem(table, key, value)
                 },
                 adding: { load throws(StoreError) in
@@ -134,7 +134,7 @@ enum RestoreCommand {
                     for record in records { try load.put(record.table, record.key, record.value, append: record.isLast) }
                 })
         } catch { throw ToolError(.error, "\(error)") }
-        if tooFar { throw founding.tooFar }
+        if tooFar { throw founding.bumpTooLargeError }
     }
 
     /// The cluster version to write if the snapshot's is newer than Covey supports; otherwise nil. Lowering it is safe, because the rest of
@@ -150,13 +150,13 @@ enum RestoreCommand {
         _ site: DataDirectoryBuilder, _ own: MemberRecord, _ founders: InitialMembers, _ index: LogIndex
     ) throws(ToolError) {
         let entries = founders.entries.enumerated().map {
-            LogEntry(term: 1, index: LogIndex($0.offset + 1), kind: 1, data: $0.element)
+            WALEntry(term: 1, index: LogIndex($0.offset + 1), kind: 1, data: $0.element)
         }
         let confState = founders.confState.encoded()
         let segment = WALEncoder.firstSegment(
-            LogIdentity(member: own.id, cluster: founders.cluster), entries,
-            LogState(term: 1, vote: founders.members[0].id, commit: index),
-            snapshot: LogSnapshot(index: index, term: 1, confState: confState))
+            WALMemberIdentity(member: own.id, cluster: founders.cluster), entries,
+            WALHardState(term: 1, vote: founders.members[0].id, commit: index),
+            snapshot: WALSnapshotRecord(index: index, term: 1, confState: confState))
         var anonymous: [MemberRecord] = []
         for var member in founders.members {
             // Leave the name empty, because each member publishes its own name when it starts.

@@ -16,8 +16,8 @@ enum SnapshotStatusCommand {
         let digest: BoltFile.Digest
         do throws(BoltDamage) {
             let image = try file.image()
-            if invocation.release.level == nil { style.form = .of(try level(of: image)) }
-            status = try read(image, countsKeys: style.form.showsStorage)
+            if invocation.release.version == nil { style.conventions = .of(try level(of: image)) }
+            status = try read(image, countsKeys: style.conventions.showsStorage)
             digest = try file.digest()
         } catch {
             throw ToolError(.error, "invalid database", advice: "\(path): \(error)")
@@ -35,9 +35,9 @@ enum SnapshotStatusCommand {
     private static func level(of image: BoltImage) throws(BoltDamage) -> CompatibilityVersion {
         var facts = BoltImageMetadata()
         if let bucket = try image.bucket(StoreTable.meta.bucketName) {
-            try image.forEach(bucket) { key, value in facts.note(.meta, key, value) }
+            try image.forEach(bucket) { key, value in facts.collect(.meta, key, value) }
         }
-        return EmulatedRelease.level(of: [facts.storageVersion ?? ""])
+        return EmulatedRelease.version(of: [facts.storageVersion ?? ""])
     }
 
     /// Computes the snapshot's status. With `countsKeys` it counts distinct existing keys, which requires holding all of them in memory.

@@ -29,7 +29,7 @@ struct UtilConsole: Sendable {
     }
 
     private func log(_ level: String, _ message: String, _ fields: [(String, String)], _ json: [(String, String)]) {
-        let time = LogTime.text(Clock.wall())
+        let time = LogTimestampFormatter.text(Clock.wall())
         let shown = time.prefix(19) + time.dropFirst(23)
         let texts = fields.map { "\(UtilConsole.quoted($0.0)): \(UtilConsole.quoted($0.1))" }
         let all = texts + json.map { "\(UtilConsole.quoted($0.0)): \($0.1)" }

@@ -24,7 +24,7 @@ struct UtilInvocation {
         guard let format = OutputFormat(rawValue: values.text("write-out")) else {
             throw ToolError(.badFeature, "unsupported output format")
         }
-        return OutputStyle(format, level: release.shownLevel)
+        return OutputStyle(format, level: release.reportedVersion)
     }
 
     /// Locks the database against etcd, waiting up to --timeout (0 waits forever). Returns false if etcd still has it open.

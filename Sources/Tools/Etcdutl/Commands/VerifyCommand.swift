@@ -14,9 +14,9 @@ enum VerifyCommand {
     static func run(_ invocation: UtilInvocation) throws(ToolError) {
         let path = try invocation.singleArgument("verify requires exactly one argument: a snapshot file or a data directory")
         let console = invocation.console
-        if try CoveyDirectory.exists(path) {
+        if try CoveyDataDirectory.exists(path) {
             try verifyCoveyDirectory(path, wal: invocation.path("wal-dir"), console)
-        } else if try GoFileErrors.exists(EtcdDirectory.databasePath(path)) {
+        } else if try GoFileErrors.exists(EtcdDataDirectory.databasePath(path)) {
             try verifyEtcdDirectory(path, wal: invocation.path("wal-dir"), console)
         } else if try GoFileErrors.isDirectory(path) {
             throw ToolError(
@@ -50,14 +50,14 @@ enum VerifyCommand {
             var facts = BoltImageMetadata()
             var records = 0
             var keyRecords = 0
-            var check = RecordCheck()
+            var check = StoreRecordValidator()
             for table in StoreTable.allCases {
                 guard let bucket = try image.bucket(table.bucketName) else {
                     throw BoltDamage("it has no bucket \(table.bucketName), so it is not an etcd database")
                 }
                 try image.forEach(bucket) { key, value throws(BoltDamage) in
                     if let wrong = check.problem(table, key, value) { throw BoltDamage(wrong) }
-                    facts.note(table, key, value)
+                    facts.collect(table, key, value)
                     records += 1
                     if table == .key { keyRecords += 1 }
                 }
@@ -71,7 +71,7 @@ enum VerifyCommand {
     // MARK: directories
 
     private static func verifyCoveyDirectory(_ path: String, wal: String?, _ console: UtilConsole) throws(ToolError) {
-        let directory = try CoveyDirectory(unexamined: path, wal: wal)
+        let directory = try CoveyDataDirectory(unexamined: path, wal: wal)
         let log = try directory.log()
         try verify(log, console)
         let findings = try directory.requireIntactStore()
@@ -84,7 +84,7 @@ enum VerifyCommand {
         let view = store.view()
         var records = 0
         var wrong: String?
-        var check = RecordCheck()
+        var check = StoreRecordValidator()
         for table in StoreTable.allCases {
             view.scan(table, from: [], to: nil) { key, value in
                 wrong = check.problem(table, key, value)
@@ -100,11 +100,11 @@ enum VerifyCommand {
             "\(store.path): \(records) records are valid; revision \(state.kv.currentRevision), \(state.kv.keyCount) keys, "
                 + "\(state.membership.members.count) members, entry \(applied)")
         state.kv.releaseView()
-        try checkFit(applied, log, store.path, [log.snap.imagePath(log.snapshotIndex), directory.data.receivedStore])
+        try checkStoreMatchesLog(applied, log, store.path, [log.snap.imagePath(log.snapshotIndex), directory.data.receivedStore])
     }
 
     private static func verifyEtcdDirectory(_ path: String, wal: String?, _ console: UtilConsole) throws(ToolError) {
-        let directory = try EtcdDirectory(path, wal: wal)
+        let directory = try EtcdDataDirectory(path, wal: wal)
         try verify(directory.log, console)
         try verifyImage(directory.database, console)
         let membership = try LogReplay.membership(directory.log, at: directory.consistentIndex)
@@ -112,7 +112,7 @@ enum VerifyCommand {
             "\(path): the database is at entry \(directory.consistentIndex) with \(membership.members.count) members")
     }
 
-    private static func verify(_ log: StoredLog, _ console: UtilConsole) throws(ToolError) {
+    private static func verify(_ log: ReadOnlyWAL, _ console: UtilConsole) throws(ToolError) {
         if let damage = log.broken.first { throw ToolError(.error, "\(damage)") }
         let (segments, records, isTorn) = try log.checkAll()
         console.line(
@@ -122,8 +122,8 @@ enum VerifyCommand {
         if let snapshot = log.snapshot { console.line("\(log.snap.path)/\(snapshot.name): is valid") }
     }
 
-    private static func checkFit(
-        _ applied: LogIndex, _ log: StoredLog, _ store: String, _ received: [String]
+    private static func checkStoreMatchesLog(
+        _ applied: LogIndex, _ log: ReadOnlyWAL, _ store: String, _ received: [String]
     ) throws(ToolError) {
         guard applied <= log.lastIndex else {
             throw ToolError(

@@ -12,7 +12,7 @@ struct BoltImageMetadata {
     /// The storage version; nil in databases of etcd before 3.6.
     var storageVersion: String?
 
-    mutating func note(_ table: StoreTable, _ key: RawSpan, _ value: RawSpan) {
+    mutating func collect(_ table: StoreTable, _ key: RawSpan, _ value: RawSpan) {
         switch table {
         case .key: if let decoded = RevisionKey.decode(key) { revision = max(revision, decoded.revision.main) }
         case .meta:

@@ -9,26 +9,26 @@ import Primitives
 
 enum DatabaseRewrite {
     /// What to do with the storage version in the table `meta`.
-    enum StorageVersion {
-        case asItIs
+    enum StorageVersionChange {
+        case unchanged
         /// Sets the storage version. Nil removes it, as etcd before 3.6 expects.
         case changed(to: String?)
     }
 
     private static let versionKey = Bytes("storageVersion".utf8)
 
-    static func run(_ file: BoltFile, _ version: StorageVersion = .asItIs) throws(ToolError) {
+    static func run(_ file: BoltFile, _ version: StorageVersionChange = .unchanged) throws(ToolError) {
         do {
             let image = try file.image()
             try image.check()
             let buckets = try image.buckets().map { (String(decoding: $0.name, as: UTF8.self), $0.bucket) }
-            var plan = BoltPlan(pageBytes: image.meta.pageBytes)
+            var plan = BoltLayoutPlanner(pageBytes: image.meta.pageBytes)
             for (name, bucket) in buckets {
                 plan.open(name)
                 try forEach(image, name, bucket, version) { plan.add(keyBytes: $0.byteCount, valueBytes: $1.byteCount) }
             }
             var writer = BoltImageWriter(plan.finish(), transaction: image.meta.transaction + 1)
-            var target = try NewFile(file.path, temporaryPath: file.path + ".defrag")
+            var target = try AtomicFileWriter(file.path, temporaryPath: file.path + ".defrag")
             for (name, bucket) in buckets {
                 writer.open(name)
                 var failure: SystemError?
@@ -51,7 +51,7 @@ enum DatabaseRewrite {
 
     /// Visits the pairs of a bucket in key order, applying the change of storage version if it is the `meta` bucket.
     private static func forEach(
-        _ image: BoltImage, _ name: String, _ bucket: BoltBucket, _ version: StorageVersion, _ body: (RawSpan, RawSpan) -> Void
+        _ image: BoltImage, _ name: String, _ bucket: BoltBucket, _ version: StorageVersionChange, _ body: (RawSpan, RawSpan) -> Void
     ) throws(BoltDamage) {
         guard case .changed(let new) = version, name == StoreTable.meta.bucketName else {
             return try image.forEach(bucket) { key, value in body(key, value) }

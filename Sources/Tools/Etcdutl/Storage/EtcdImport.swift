@@ -13,21 +13,21 @@ import StateMachine
 import WAL
 
 struct EtcdImport {
-    let source: EtcdDirectory
+    let source: EtcdDataDirectory
     /// The cluster membership as of the database's consistent index.
     private let membership: Membership
 
     /// Reads and checks the whole directory. The database stays locked as long as this value exists.
     init(_ path: String, wal: String?) throws(ToolError) {
-        source = try EtcdDirectory(path, wal: wal)
+        source = try EtcdDataDirectory(path, wal: wal)
         membership = try LogReplay.membership(source.log, at: source.consistentIndex)
         try EtcdImport.checkKeys(source.log)
     }
 
     /// Refuses a log with v2 keys, which Covey does not store and would silently lose. The snapshot was checked when it was read.
-    private static func checkKeys(_ log: StoredLog) throws(ToolError) {
+    private static func checkKeys(_ log: ReadOnlyWAL) throws(ToolError) {
         for entry in log.recovered.entries where entry.kind == 0 {
-            guard let data = entry.data, let key = LegacyEntry.keyOfClient(in: data.rawSpan) else { continue }
+            guard let data = entry.data, let key = V2RequestEntry.changedV2Key(in: data.rawSpan) else { continue }
             throw ToolError(
                 .error,
                 "detected disallowed v2 WAL for stage --v2-deprecation=write-only: entry \(entry.index) changes the key \(key) of the "
@@ -51,9 +51,9 @@ struct EtcdImport {
     /// Copies the database, taking the membership from the log.
     func fillStore(_ path: String) throws(ToolError) {
         let facts = source.facts
-        var check = RecordCheck()
-        do throws(ImageLoadError) {
-            try ImageLoad.load(
+        var check = StoreRecordValidator()
+        do throws(BoltImageImportError) {
+            try BoltImageImporter.load(
                 source.database.path, into: path, leavingOut: [.members, .membersRemoved],
                 check: { table, key, value in check.problem(table, key, value) },
                 adding: { load throws(StoreError) in

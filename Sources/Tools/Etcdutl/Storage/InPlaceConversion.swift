@@ -23,7 +23,7 @@ final class InPlaceConversion {
     }
 
     private let data: DataDirectory
-    private let way: Direction
+    private let direction: Direction
     private let lock: DirectoryLock
     /// Whether the new files may still be deleted, because nothing depends on them yet.
     private var canRollBack = true
@@ -31,7 +31,7 @@ final class InPlaceConversion {
     /// `lock` is the directory's lock. It excludes other Covey servers and tools for as long as this object exists.
     init(_ data: DataDirectory, _ way: Direction, lock: DirectoryLock) throws(ToolError) {
         self.data = data
-        self.way = way
+        self.direction = way
         self.lock = lock
         try InPlaceConversion.recover(data)
         try DataDirectoryBuilder.onDisk { () throws(SystemError) in
@@ -44,22 +44,22 @@ final class InPlaceConversion {
     deinit {
         guard canRollBack else { return }
         // The original error was already reported. Anything that cannot be deleted now is deleted by the next attempt.
-        try? InPlaceConversion.rollBack(data, way)
-        if way == .fromEtcd { FileSystem.removeBestEffort(data.lockFile) }
+        try? InPlaceConversion.rollBack(data, direction)
+        if direction == .fromEtcd { FileSystem.removeBestEffort(data.lockFile) }
     }
 
     /// Saves a copy of the old directory. Immutable files are hard-linked, which takes no time and no space.
     func saveOriginal() throws(ToolError) {
-        let kept = InPlaceConversion.part(data, way)
+        let kept = InPlaceConversion.part(data, direction)
         let wal = kept + "/wal"
         try InPlaceConversion.hardLinkFiles(data.snap.path, kept + "/snap") { !$0.hasPrefix("tmp") && !$0.hasSuffix(".tmp") }
         try DataDirectoryBuilder.onDisk { () throws(SystemError) in _ = try FileSystem.makeDirectory(wal) }
-        for name in try InPlaceConversion.names(data.wal) where SegmentName(name) != nil {
+        for name in try InPlaceConversion.names(data.wal) where WALSegmentName(name) != nil {
             // A killed server may have left this segment unsynced. Sync it now, because the new store will depend on its entries.
             try GoFileErrors.sync(data.wal + "/" + name)
             try GoFileErrors.copy(data.wal + "/" + name, to: wal + "/" + name)
         }
-        if way == .toEtcd {
+        if direction == .toEtcd {
             try InPlaceConversion.hardLinkFiles(data.store, kept + "/store") { $0 == "data.mdb" }
             for file in [data.formatFile, data.peerWatermarksFile] where try GoFileErrors.entryExists(file) {
                 try GoFileErrors.copy(file, to: kept + file.dropFirst(data.member.count))
@@ -77,7 +77,7 @@ final class InPlaceConversion {
         // From here on, `deinit` must not roll back: only the marker file covey.json shows whether the switch has happened.
         canRollBack = false
         try DataDirectoryBuilder.onDisk { () throws(SystemError) in
-            switch way {
+            switch direction {
             case .fromEtcd: try data.claim()
             case .toEtcd:
                 try FileSystem.remove(data.formatFile)
@@ -85,8 +85,8 @@ final class InPlaceConversion {
             }
         }
         try InPlaceConversion.hitFailpoint(.snapshotMarked)
-        let kept = try InPlaceConversion.cleanUp(data, way)
-        if way == .toEtcd { try DataDirectoryBuilder.onDisk { () throws(SystemError) in try FileSystem.remove(data.lockFile) } }
+        let kept = try InPlaceConversion.cleanUp(data, direction)
+        if direction == .toEtcd { try DataDirectoryBuilder.onDisk { () throws(SystemError) in try FileSystem.remove(data.lockFile) } }
         return kept
     }
 
@@ -121,7 +121,7 @@ final class InPlaceConversion {
         }
         try DataDirectoryBuilder.onDisk { () throws(SystemError) in
             switch way {
-            case .fromEtcd: try FileSystem.remove(EtcdDirectory.databasePath(data.root))
+            case .fromEtcd: try FileSystem.remove(EtcdDataDirectory.databasePath(data.root))
             case .toEtcd:
                 for name in try FileSystem.names(in: data.member) where !etcdsNames.contains(name) {
                     try FileSystem.removeTree(data.member + "/" + name)
@@ -142,8 +142,8 @@ final class InPlaceConversion {
                     try FileSystem.removeTree(data.member + "/" + name)
                 }
             case .toEtcd:
-                try FileSystem.remove(EtcdDirectory.databasePath(data.root))
-                try FileSystem.remove(EtcdDirectory.databasePath(data.root) + ".part")
+                try FileSystem.remove(EtcdDataDirectory.databasePath(data.root))
+                try FileSystem.remove(EtcdDataDirectory.databasePath(data.root) + ".part")
             }
             try FileSystem.removeTree(part(data, way))
             try FileSystem.syncDirectory(data.root)

@@ -9,22 +9,22 @@ import StateMachine
 import WAL
 
 enum InPlaceImport {
-    enum Outcome { case done, wasOurs, isEmpty }
+    enum Outcome { case done, alreadyConverted, isEmpty }
 
     /// Converts the directory if it is etcd's. `objection` is called before anything is changed, and may veto that by returning a reason.
     static func run(
-        _ data: DataDirectory, objection: (LogIdentity, Membership) -> String?, report: (String, [(String, String)]) -> Void
+        _ data: DataDirectory, objection: (WALMemberIdentity, Membership) -> String?, report: (String, [(String, String)]) -> Void
     ) throws(ToolError) -> Outcome {
         let isOurs = try GoFileErrors.entryExists(data.formatFile)
-        let hasDatabase = try GoFileErrors.entryExists(EtcdDirectory.databasePath(data.root))
+        let hasDatabase = try GoFileErrors.entryExists(EtcdDataDirectory.databasePath(data.root))
         if isOurs || !hasDatabase {
             try recover(data)
-            return try GoFileErrors.entryExists(data.formatFile) ? .wasOurs : .isEmpty
+            return try GoFileErrors.entryExists(data.formatFile) ? .alreadyConverted : .isEmpty
         }
         let began = Clock.monotonic()
         let lock = try DataDirectoryBuilder.onDirectory { () throws(DataDirectoryError) in try DirectoryLock(data.lockFile) }
         // Check again under the lock, because its previous holder may have completed the import.
-        guard try !GoFileErrors.entryExists(data.formatFile) else { return .wasOurs }
+        guard try !GoFileErrors.entryExists(data.formatFile) else { return .alreadyConverted }
         let site = try InPlaceConversion(data, .fromEtcd, lock: lock)
         let old = try EtcdImport(data.root, wal: data.wal)
         let log = old.source.log
@@ -58,11 +58,11 @@ enum InPlaceImport {
     }
 
     /// Throws unless the disk has space for the new store, estimated as the size of etcd's database, and for a copy of the WAL.
-    private static func checkFreeSpace(_ data: DataDirectory, _ source: EtcdDirectory) throws(ToolError) {
+    private static func checkFreeSpace(_ data: DataDirectory, _ source: EtcdDataDirectory) throws(ToolError) {
         guard let free = DiskSpace.freeBytes(data.root) else { return }
         var neededBytes = source.database.fileBytes
         try DataDirectoryBuilder.onDisk { () throws(SystemError) in
-            for name in try FileSystem.names(in: data.wal) where SegmentName(name) != nil {
+            for name in try FileSystem.names(in: data.wal) where WALSegmentName(name) != nil {
                 neededBytes += try FileSystem.size(data.wal + "/" + name)
             }
         }

@@ -13,7 +13,7 @@ enum LogReplay {
     private static let entriesPerBatch = 1000
 
     /// Applies the log's entries up to `limit` that the store lacks, and syncs the store. Returns the number of entries.
-    static func apply(_ log: StoredLog, upTo limit: LogIndex, to path: String) throws(ToolError) -> Int {
+    static func apply(_ log: ReadOnlyWAL, upTo limit: LogIndex, to path: String) throws(ToolError) -> Int {
         let store: LMDBStore
         do throws(StoreError) { store = try LMDBStore.open(path) } catch { throw ToolError(.error, "\(error)") }
         let applied = StateMachine.appliedIndex(in: store.view())
@@ -34,10 +34,10 @@ enum LogReplay {
     }
 
     /// Computes the cluster membership as of `index`, by replaying the membership entries after the WAL's snapshot.
-    static func membership(_ log: StoredLog, at index: LogIndex) throws(ToolError) -> Membership {
+    static func membership(_ log: ReadOnlyWAL, at index: LogIndex) throws(ToolError) -> Membership {
         let state = try machine(InMemoryStore(), log.identity)
         if let snapshot = log.snapshot {
-            do throws(SnapshotDocumentError) {
+            do throws(SnapshotMembershipError) {
                 try state.adopt(snapshotDocument: snapshot.data ?? [], index: snapshot.index, term: snapshot.term)
             } catch { throw ToolError(.error, "\(log.snap.path)/\(snapshot.name): \(error)") }
         }
@@ -45,15 +45,15 @@ enum LogReplay {
         return state.membership
     }
 
-    static func machine(_ store: any OrderedStore, _ identity: LogIdentity) throws(ToolError) -> StateMachine {
+    static func machine(_ store: any OrderedStore, _ identity: WALMemberIdentity) throws(ToolError) -> StateMachine {
         let settings = StateMachine.Settings(member: identity.member, cluster: identity.cluster)
-        do throws(RestoreError) {
+        do throws(StoreLoadError) {
             return try StateMachine(store, settings: settings, hasher: Bcrypt())
         } catch { throw ToolError(.error, "\(error)") }
     }
 
     /// Whether an entry may change the members, their attributes or the cluster version, as a ConfChange, a v3 request or a v2 request.
-    private static func concernsMembers(_ entry: LogEntry) -> Bool {
+    private static func concernsMembers(_ entry: WALEntry) -> Bool {
         if entry.kind != 0 { return true }
         let data = entry.data ?? []
         guard !data.isEmpty else { return false }
@@ -63,7 +63,7 @@ enum LogReplay {
 
     private static let membershipKinds: ClosedRange<UInt32> = 1300...1302
 
-    private static func apply(_ entry: LogEntry, _ state: StateMachine) throws(ToolError) {
+    private static func apply(_ entry: WALEntry, _ state: StateMachine) throws(ToolError) {
         let data = entry.data ?? []
         switch entry.kind {
         case 0:

@@ -19,7 +19,9 @@ struct NewClusterRecords {
     /// The highest revision allowed after the bump. Half of the key index's revision range is left for later writes.
     private static let revisionMax = RevisionKey.mainMax / 2
 
-    var tooFar: ToolError { ToolError(.error, "--bump-revision=\(bump) would exceed the greatest revision, \(Self.revisionMax)") }
+    var bumpTooLargeError: ToolError {
+        ToolError(.error, "--bump-revision=\(bump) would exceed the greatest revision, \(Self.revisionMax)")
+    }
 
     /// The records to write, given the store's current `revision`. Nil if the bump would exceed `revisionMax`.
     func records(after revision: Int64) -> [Record]? {
@@ -42,7 +44,7 @@ struct NewClusterRecords {
 }
 
 /// Finds the highest revision of a store without reading all of them.
-enum StoredRevision {
+enum LatestRevisionSearch {
     static func newest(in view: any StoreView) -> Int64 {
         // Binary search. Invariant: a record exists at or after revision `low` (unless `low` is 0), and none at or after `high`.
         var (low, high): (Int64, Int64) = (0, .max)

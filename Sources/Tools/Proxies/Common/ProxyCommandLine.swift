@@ -14,7 +14,7 @@ enum ProxyCommandLine {
         var root = Command(program, "", "", commands: [Command(name, "", "\(name) related command", commands: [start])])
         root.runnable = false
         let isStrict = program != "etcd"
-        let usage = CobraUsage(root: root)
+        let usage = CobraHelpFormatter(root: root)
         do throws(CommandLineFailure) {
             switch try CommandLineParser(root, prefixMatching: false, isStrict: isStrict).parse(words) {
             case .help(let path, let command):
@@ -25,7 +25,7 @@ enum ProxyCommandLine {
                 return 0
             case .run(let parsed):
                 guard let stray = parsed.arguments.first else { return serve(parsed.values, words) }
-                ProcessControl.printError("Error: \(GoText.quote(stray)) is not a flag of \(parsed.name)")
+                ProcessControl.printError("Error: \(GoStrconv.quote(stray)) is not a flag of \(parsed.name)")
                 return 1
             }
         } catch {

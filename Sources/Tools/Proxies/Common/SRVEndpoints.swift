@@ -4,7 +4,7 @@ import CLI
 import Linux
 
 enum SRVEndpoints {
-    struct NotFound: Error, CustomStringConvertible { var description: String }
+    struct NotFoundError: Error, CustomStringConvertible { var description: String }
 
     struct Endpoint {
         var isSecure: Bool
@@ -22,24 +22,24 @@ enum SRVEndpoints {
     ]
 
     /// Looks up the endpoints; nil if --discovery-srv is not set.
-    static func find(_ values: OptionValues) throws(NotFound) -> [Endpoint]? {
+    static func find(_ values: OptionValues) throws(NotFoundError) -> [Endpoint]? {
         let domain = values.text("discovery-srv")
         guard !domain.isEmpty else { return nil }
         let suffix = values.text("discovery-srv-name").isEmpty ? "" : "-" + values.text("discovery-srv-name")
-        let takesCleartext = values.bool("insecure-discovery")
+        let acceptsCleartext = values.bool("insecure-discovery")
         var found: [Endpoint] = []
-        for (service, isSecure) in [("etcd-client-ssl", true), ("etcd-client", false)] where isSecure || takesCleartext {
-            guard let response = try? ServiceLookup.query("_\(service)\(suffix)._tcp.\(domain)", type: ServiceLookup.serviceType)
+        for (service, isSecure) in [("etcd-client-ssl", true), ("etcd-client", false)] where isSecure || acceptsCleartext {
+            guard let response = try? DNSQuery.query("_\(service)\(suffix)._tcp.\(domain)", type: DNSQuery.srvRecordType)
             else { continue }
-            found += ServiceResponse.records(response).map {
+            found += SRVResponse.records(response).map {
                 Endpoint(
                     isSecure: isSecure, address: HostPort.join($0.host, "\($0.port)"), priority: $0.priority, weight: $0.weight)
             }
         }
         if found.isEmpty {
-            throw NotFound(
+            throw NotFoundError(
                 description: "no SRV records for etcd clients found in \(domain)"
-                    + (takesCleartext ? "" : "; records for non-TLS endpoints are used only with --insecure-discovery"))
+                    + (acceptsCleartext ? "" : "; records for non-TLS endpoints are used only with --insecure-discovery"))
         }
         return found
     }

@@ -30,7 +30,7 @@ final class GRPCProxy {
     }
 
     /// Registers a forwarding handler for every etcd method. If `members` is given, it serves MemberList instead of the cluster.
-    func register(_ router: GRPCRouter, members: ((_ call: Call) -> Void)?) {
+    func register(_ router: GRPCRouter, members: ((_ call: ServerCall) -> Void)?) {
         for method in RPC.all where !method.path.hasPrefix("/covey.") {
             if namespace != nil, !ProxyNamespace.allowedMethods.contains(method.path) {
                 router.unary(method.path) { [unowned self] context, _ in server.finish(context.call, ProxyNamespace.refusal(method.path)) }
@@ -40,13 +40,13 @@ final class GRPCProxy {
                 router.stream(method.path) { [unowned self] context in ProxiedStream(self, context, method) }
             } else {
                 router.unary(method.path) { [unowned self] context, message in
-                    pass(context, message, method)
+                    forward(context, message, method)
                 }
             }
         }
     }
 
-    private func pass(_ context: CallContext, _ message: RawSpan, _ method: MethodDescriptor) {
+    private func forward(_ context: CallContext, _ message: RawSpan, _ method: MethodDescriptor) {
         do throws(WireError) {
             let rewritten = try namespace?.request(method.path, message)
             var request = request(context, method)
@@ -130,21 +130,21 @@ final class GRPCProxy {
     /// Whether the request is idempotent, and so may be retried. A malformed one is not; the member reports the decoding error.
     private static func isSafe(_ method: MethodDescriptor, _ message: RawSpan) -> Bool {
         switch method.path {
-        case RPC.KV.txn.path: (try? TxnRequest(decoding: message)).map { RetryRules.isSafe(method, $0) } ?? false
-        case RPC.Maintenance.alarm.path: (try? AlarmRequest(decoding: message)).map { RetryRules.isSafe(method, $0) } ?? false
-        default: RetryRules.isSafe(method, RangeRequest())
+        case RPC.KV.txn.path: (try? TxnRequest(decoding: message)).map { RetryPolicy.isSafe(method, $0) } ?? false
+        case RPC.Maintenance.alarm.path: (try? AlarmRequest(decoding: message)).map { RetryPolicy.isSafe(method, $0) } ?? false
+        default: RetryPolicy.isSafe(method, RangeRequest())
         }
     }
 }
 
-private final class SingleResponseSink: CallSink {
+private final class SingleResponseSink: CallResponseSink {
     private let done: (Result<[UInt8], GRPCStatus>) -> Void
     private var response: [UInt8]?
 
     init(_ done: @escaping (Result<[UInt8], GRPCStatus>) -> Void) { self.done = done }
 
     func message(_ bytes: RawSpan, of call: PendingCall) { response = [UInt8](bytes) }
-    func sendQueue(_ bytes: Int) {}
+    func sendQueueChanged(_ bytes: Int) {}
 
     func ended(_ result: CallResult) {
         guard result.status.isOK else { return done(.failure(result.status)) }

@@ -85,14 +85,14 @@ enum GRPCProxyCommand {
             let loop = try EventLoop()
             var ended: Int32?
             let running = try RunningProxy(settings, loop, logger)
-            let signals = try SignalWatch(loop) { signal in
+            let signals = try SignalHandler(loop) { signal in
                 ended = signal
                 running.stop { loop.stop() }
             }
             try running.start()
             loop.run()
             withExtendedLifetime(signals) {}
-            if let ended, getpid() != 1 { ProcessControl.endBy(ended) }
+            if let ended, getpid() != 1 { ProcessControl.terminateWithSignal(ended) }
             return 0
         } catch {
             ProcessControl.printError("\(error)")

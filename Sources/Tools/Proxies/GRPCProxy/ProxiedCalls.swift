@@ -7,9 +7,9 @@ import Primitives
 import Protobuf
 import Transport
 
-final class ProxiedUnaryCall: CallSink, CallObserver {
+final class ProxiedUnaryCall: CallResponseSink, CallCancellationObserver {
     private let proxy: GRPCProxy
-    private let call: Call
+    private let call: ServerCall
     private let method: MethodDescriptor
     private let isSafe: Bool
     private var request: CallRequest
@@ -18,7 +18,7 @@ final class ProxiedUnaryCall: CallSink, CallObserver {
     private var response: [UInt8]?
     private var isOver = false
 
-    init(_ proxy: GRPCProxy, _ call: Call, _ method: MethodDescriptor, _ request: CallRequest, isSafe: Bool) {
+    init(_ proxy: GRPCProxy, _ call: ServerCall, _ method: MethodDescriptor, _ request: CallRequest, isSafe: Bool) {
         self.proxy = proxy
         self.call = call
         self.method = method
@@ -42,16 +42,16 @@ final class ProxiedUnaryCall: CallSink, CallObserver {
     // MARK: From the member
 
     func message(_ bytes: RawSpan, of call: PendingCall) { response = [UInt8](bytes) }
-    func sendQueue(_ bytes: Int) {}
+    func sendQueueChanged(_ bytes: Int) {}
 
     func ended(_ result: CallResult) {
         guard !isOver else { return }
         if result.status.isOK, let response { return reply(response) }
         let endpoints = proxy.pool.endpointCount
-        let decision = RetryRules.decide(result, isSafe: isSafe, hasCredentials: false, endpoints: endpoints)
-        if decision == .retry, attempt < RetryRules.attemptsMax {
+        let decision = RetryPolicy.decide(result, isSafe: isSafe, hasCredentials: false, endpoints: endpoints)
+        if decision == .retry, attempt < RetryPolicy.attemptsMax {
             request.avoiding = result.link
-            let pause = RetryRules.backoff(beforeAttempt: attempt + 1, endpoints: endpoints)
+            let pause = RetryPolicy.backoff(beforeAttempt: attempt + 1, endpoints: endpoints)
             proxy.pool.loop.schedule(after: pause.nanoseconds) { [self] in submit() }
             return
         }
@@ -73,18 +73,18 @@ final class ProxiedUnaryCall: CallSink, CallObserver {
 
     // MARK: From the client
 
-    func cancelled(_ call: Call) {
+    func cancelled(_ call: ServerCall) {
         isOver = true
         proxy.pool.cancel(id)
     }
 }
 
-final class ProxiedStream: StreamHandler, CallSink {
+final class ProxiedStream: StreamHandler, CallResponseSink {
     /// The most bytes buffered for a client that sends faster than its member reads.
     private static let waitingBytesMax = 8 << 20
 
     private let proxy: GRPCProxy
-    private let call: Call
+    private let call: ServerCall
     private let method: MethodDescriptor
     private let id: UInt64
     private var isOver = false
@@ -138,7 +138,7 @@ final class ProxiedStream: StreamHandler, CallSink {
         } catch { end(GRPCStatus(.internal, "grpc: failed to unmarshal the received message: \(error)")) }
     }
 
-    func sendQueue(_ bytes: Int) {}
+    func sendQueueChanged(_ bytes: Int) {}
 
     func ended(_ result: CallResult) {
         guard !isOver else { return }

@@ -34,8 +34,8 @@ final class ProxyHTTPEndpoints {
     }
 
     /// Serves one HTTP request. `server` is the server that received it: the main one, or the one for --metrics-addr.
-    func serve(_ request: HTTPRequest, _ call: Call, on server: HTTPServer) {
-        func respond(_ response: PlainResponse) {
+    func serve(_ request: HTTPRequest, _ call: ServerCall, on server: HTTPServer) {
+        func respond(_ response: PlainHTTPResponse) {
             let body = request.method == "HEAD" ? [] : Array(response.body.utf8)
             server.respond(call, status: response.status, headers: response.headers, body: body)
         }
@@ -83,24 +83,24 @@ final class ProxyHTTPEndpoints {
         proxy.pool.call(id)?.send(GRPCProxy.framed(create))
     }
 
-    private static func health(_ reason: String?) -> PlainResponse {
+    private static func health(_ reason: String?) -> PlainHTTPResponse {
         let body = JSONValue.object([
             .init("health", .string(reason == nil ? "true" : "false")), .init("reason", .string(reason ?? "")),
         ])
-        var response = PlainResponse.json(body.text())
+        var response = PlainHTTPResponse.json(body.text())
         if reason != nil { response.status = 503 }
         return response
     }
 
     // MARK: Metrics
 
-    private static func metrics(_ text: String) -> PlainResponse {
-        PlainResponse(200, [("Content-Type", "text/plain; version=0.0.4; charset=utf-8")], text)
+    private static func metrics(_ text: String) -> PlainHTTPResponse {
+        PlainHTTPResponse(200, [("Content-Type", "text/plain; version=0.0.4; charset=utf-8")], text)
     }
 
     /// Relays /metrics from the first member that responds.
-    private func relay(_ response: @escaping (PlainResponse) -> Void) {
-        PeerFetch.start(PeerRequest(urls, "/metrics"), http) { result in
+    private func relay(_ response: @escaping (PlainHTTPResponse) -> Void) {
+        PeerHTTPClient.start(PeerRequest(urls, "/metrics"), http) { result in
             guard case .success(let page) = result, page.status == 200 else { return response(.text(500, "Internal server error")) }
             response(Self.metrics(String(decoding: page.body, as: UTF8.self)))
         }
@@ -108,13 +108,13 @@ final class ProxyHTTPEndpoints {
 }
 
 /// Calls `done` once: with true at the first message, or with false if the call ends without one.
-private final class FirstMessageSink: CallSink {
+private final class FirstMessageSink: CallResponseSink {
     private var done: ((Bool) -> Void)?
 
     init(_ done: @escaping (Bool) -> Void) { self.done = done }
 
     func message(_ bytes: RawSpan, of call: PendingCall) { complete(true) }
-    func sendQueue(_ bytes: Int) {}
+    func sendQueueChanged(_ bytes: Int) {}
     func ended(_ result: CallResult) { complete(false) }
 
     private func complete(_ came: Bool) {

@@ -10,7 +10,7 @@ import TLS
 import Transport
 
 struct ProxySettings {
-    struct Refusal: Error, CustomStringConvertible {
+    struct ConfigurationError: Error, CustomStringConvertible {
         var description: String
 
         init(_ description: String) { self.description = description }
@@ -50,14 +50,14 @@ struct ProxySettings {
         syncInterval = UInt64(max(0, values.duration("endpoints-auto-sync-interval")))
         (resolverPrefix, resolverTTL) = (values.text("resolver-prefix"), values.integer("resolver-ttl"))
         if !resolverPrefix.isEmpty || resolverTTL != 0 {
-            guard resolverTTL >= 1 else { throw Refusal("invalid resolver-ttl \(resolverTTL)") }
-            guard !resolverPrefix.isEmpty else { throw Refusal("invalid resolver-prefix \"\"") }
-            guard !advertised.isEmpty else { throw Refusal("invalid advertise-client-url \"\"") }
+            guard resolverTTL >= 1 else { throw ConfigurationError("invalid resolver-ttl \(resolverTTL)") }
+            guard !resolverPrefix.isEmpty else { throw ConfigurationError("invalid resolver-prefix \"\"") }
+            guard !advertised.isEmpty else { throw ConfigurationError("invalid advertise-client-url \"\"") }
         }
         let metrics = values.text("metrics-addr")
         if !metrics.isEmpty {
             guard let url = ListenURL(metrics) else {
-                throw Refusal("--metrics-addr \(metrics) is not a URL; write http://HOST:PORT or https://HOST:PORT")
+                throw ConfigurationError("--metrics-addr \(metrics) is not a URL; write http://HOST:PORT or https://HOST:PORT")
             }
             metricsURL = url
         }
@@ -72,10 +72,10 @@ struct ProxySettings {
     private static func cluster(_ values: OptionValues) throws -> ClientConfiguration {
         let found = try SRVEndpoints.find(values)
         let endpoints = found?.map { ($0.isSecure ? "https://" : "http://") + $0.address } ?? values.list("endpoints")
-        guard !endpoints.isEmpty else { throw Refusal("no endpoints found; set --endpoints to the members' addresses") }
+        guard !endpoints.isEmpty else { throw ConfigurationError("no endpoints found; set --endpoints to the members' addresses") }
         let (certificate, key, ca) = (values.text("cert"), values.text("key"), values.text("cacert"))
         guard certificate.isEmpty == key.isEmpty else {
-            throw Refusal("--cert and --key must both be given; the proxy presents this certificate to members")
+            throw ConfigurationError("--cert and --key must both be given; the proxy presents this certificate to members")
         }
         var configuration = ClientConfiguration(endpoints: endpoints)
         let skipsVerification = values.bool("insecure-skip-tls-verify")
@@ -88,7 +88,8 @@ struct ProxySettings {
             // With a common name, members would authenticate every client of the proxy as that user.
             let name = try Certificate.load(certificate).first?.commonName ?? ""
             guard name.isEmpty else {
-                throw Refusal("cert has non empty Common Name (\(name)): \(certificate); every client would be authenticated as that user")
+                throw ConfigurationError(
+                    "cert has non empty Common Name (\(name)): \(certificate); every client would be authenticated as that user")
             }
         }
         configuration.sendBytesMax = Int(clamping: values.integer("max-send-bytes"))
@@ -102,7 +103,7 @@ struct ProxySettings {
     // MARK: Connection to itself
 
     /// The client configuration with which the proxy calls itself for /proxy/health; nil without an advertised address.
-    var itself: ClientConfiguration? {
+    var selfClientConfiguration: ClientConfiguration? {
         guard !advertised.isEmpty else { return nil }
         var configuration = cluster
         let scheme = tls == nil ? "http://" : "https://"
@@ -122,12 +123,12 @@ struct ProxySettings {
     private static func tls(_ values: OptionValues) throws -> TLSConfiguration? {
         var (certificate, key) = (values.text("cert-file"), values.text("key-file"))
         guard certificate.isEmpty == key.isEmpty else {
-            throw Refusal("--cert-file and --key-file must both be given; the proxy presents this certificate to clients")
+            throw ConfigurationError("--cert-file and --key-file must both be given; the proxy presents this certificate to clients")
         }
         if certificate.isEmpty {
             guard values.bool("auto-tls") else { return nil }
             let host = HostPort.split(values.text("listen-addr"))?.host ?? ""
-            let files = try SelfSignedFiles.ensure(
+            let files = try SelfSignedCertificateFiles.ensure(
                 in: values.text("data-dir") + "/fixtures/proxy", hosts: [host], years: UInt(values.unsigned("self-signed-cert-validity")),
                 isPeer: false, now: Int64(Clock.wall() / 1_000_000_000))
             (certificate, key) = (files.certificate, files.key)

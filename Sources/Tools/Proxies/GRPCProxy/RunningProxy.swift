@@ -17,9 +17,9 @@ final class RunningProxy {
     private let logger: Logger
     private let tls: TLSContext?
     private let proxy: GRPCProxy
-    private let pages: ProxyHTTPEndpoints
-    private let members: ProxyMembers
-    private let follower: EndpointSync
+    private let httpEndpoints: ProxyHTTPEndpoints
+    private let members: ProxyMemberList
+    private let endpointSync: EndpointSync
     /// Serves only health and metrics.
     private let metricsServer: HTTPServer
     private var pools: [ConnectionPool]
@@ -40,42 +40,45 @@ final class RunningProxy {
         proxy = GRPCProxy(server, pool, namespace: ProxyNamespace(settings.namespace))
         pools = [pool]
         var own: GRPCProxy?
-        if let configuration = settings.itself {
+        if let configuration = settings.selfClientConfiguration {
             let toItself = ConnectionPool(loop: loop, configuration, tls: try configuration.tlsContext(["h2"]))
             own = GRPCProxy(server, toItself, namespace: nil)
             pools.append(toItself)
         }
-        members = ProxyMembers(
+        members = ProxyMemberList(
             proxy, advertised: settings.advertised, name: Self.hostName, prefix: settings.resolverPrefix, ttl: settings.resolverTTL,
             logger)
         http = HTTP1Client(loop: loop, tls: try settings.cluster.tlsContext(["http/1.1"]), resolver: DNSResolver(loop))
         proxy.register(router, members: settings.advertised.isEmpty ? nil : { [members] in members.respond($0) })
-        pages = ProxyHTTPEndpoints(proxy, own: own, http, settings.cluster.urls(settings.cluster.endpoints), ProxyMetrics(server))
-        follower = EndpointSync(proxy, every: settings.syncInterval, from: settings.cluster.endpoints, logger) { [pages] endpoints in
-            pages.urls = settings.cluster.urls(endpoints)
+        httpEndpoints = ProxyHTTPEndpoints(proxy, own: own, http, settings.cluster.urls(settings.cluster.endpoints), ProxyMetrics(server))
+        endpointSync = EndpointSync(proxy, every: settings.syncInterval, from: settings.cluster.endpoints, logger) {
+            [httpEndpoints] endpoints in
+            httpEndpoints.urls = settings.cluster.urls(endpoints)
         }
         let metricsRouter = GRPCRouter()
         metricsServer = HTTPServer(loop: loop, router: metricsRouter, limits: HTTPServer.Limits())
-        router.http = { [pages, unowned server] request, call, _ in pages.serve(request, call, on: server) }
-        metricsRouter.http = { [pages, unowned metricsServer] request, call, _ in pages.serve(request, call, on: metricsServer) }
+        router.http = { [httpEndpoints, unowned server] request, call, _ in httpEndpoints.serve(request, call, on: server) }
+        metricsRouter.http = { [httpEndpoints, unowned metricsServer] request, call, _ in
+            httpEndpoints.serve(request, call, on: metricsServer)
+        }
     }
 
     func start() throws {
-        DescriptorLimit.raise()
+        FileDescriptorLimit.raise()
         guard let (host, port) = HostPort.split(settings.listenAddress) else {
-            throw ProxySettings.Refusal("failed to validate listen address: \(settings.listenAddress)")
+            throw ProxySettings.ConfigurationError("failed to validate listen address: \(settings.listenAddress)")
         }
         guard let address = try SocketAddress.resolve(host: host, port: port, passive: true).first else {
-            throw ProxySettings.Refusal("--listen-addr: \(host) has no address")
+            throw ProxySettings.ConfigurationError("--listen-addr: \(host) has no address")
         }
-        if let reason = SelfForwardingCheck.refusal(settings.cluster.endpoints, listeningAt: address) {
-            throw ProxySettings.Refusal(reason)
+        if let reason = SelfForwardingCheck.loopError(settings.cluster.endpoints, listeningAt: address) {
+            throw ProxySettings.ConfigurationError(reason)
         }
         try listen(address, isSecure: tls != nil) { [proxy] descriptor, tls in proxy.server.add(descriptor, tls: tls) }
         logger.info("listening for gRPC proxy client requests", ["address": .text(settings.listenAddress)])
         if let url = settings.metricsURL {
             if url.isSecure && tls == nil {
-                throw ProxySettings.Refusal("an https --metrics-addr needs --cert-file and --key-file, or --auto-tls")
+                throw ProxySettings.ConfigurationError("an https --metrics-addr needs --cert-file and --key-file, or --auto-tls")
             }
             logger.info("gRPC proxy listening for metrics", ["address": .text("\(url.host):\(url.port)")])
             for address in try url.addresses() {
@@ -86,7 +89,7 @@ final class RunningProxy {
             logger.info("gRPC proxy server metrics URL serving")
         }
         members.register()
-        follower.start()
+        endpointSync.start()
         do { try SystemdNotifier().ready(status: "gRPC proxy to \(settings.cluster.endpoints.joined(separator: ", "))") } catch {
             logger.error("failed to notify systemd for readiness", ["error": .error(error)])
         }
@@ -99,7 +102,7 @@ final class RunningProxy {
         listeners.append(
             try Listener(
                 address, loop: loop,
-                makeRoom: { [proxy, metricsServer] in HTTPServer.evictConnections(in: [proxy.server, metricsServer], for: $0) },
+                freeDescriptor: { [proxy, metricsServer] in HTTPServer.evictConnections(in: [proxy.server, metricsServer], for: $0) },
                 report: { [logger] in logger.warn("\($0)") }
             ) { [tls] descriptor in
                 accepted(descriptor, isSecure ? tls?.makeServerSession() : nil)

@@ -33,7 +33,7 @@ final class PendingConnect: EventHandler {
 
 final class ProxiedConnection {
     /// One of the two sockets, and the bytes that wait to be written to it.
-    private final class Side: EventHandler {
+    private final class SocketEnd: EventHandler {
         let descriptor: Int32
         var registration: EventLoop.Registration?
         var waiting: [UInt8] = []
@@ -50,7 +50,7 @@ final class ProxiedConnection {
 
     private static let chunkBytes = 65536
     private let loop: EventLoop
-    private let sides: (Side, Side)
+    private let sides: (SocketEnd, SocketEnd)
 
     static func start(_ loop: EventLoop, _ client: Int32, _ member: Int32) throws(SystemError) {
         let it = ProxiedConnection(loop, client, member)
@@ -65,7 +65,7 @@ final class ProxiedConnection {
 
     private init(_ loop: EventLoop, _ client: Int32, _ member: Int32) {
         self.loop = loop
-        sides = (Side(client), Side(member))
+        sides = (SocketEnd(client), SocketEnd(member))
     }
 
     private func move() {
@@ -75,13 +75,13 @@ final class ProxiedConnection {
         watch(sides.1, feeds: sides.0)
     }
 
-    private func watch(_ side: Side, feeds target: Side) {
+    private func watch(_ side: SocketEnd, feeds target: SocketEnd) {
         guard let registration = side.registration else { return }
         loop.change(registration, readable: !side.hasEnded && target.waiting.isEmpty, writable: !side.waiting.isEmpty)
     }
 
     /// Copies available bytes from one side to the other. Returns false if the connection is broken.
-    private func pass(from source: Side, to target: Side) -> Bool {
+    private func pass(from source: SocketEnd, to target: SocketEnd) -> Bool {
         // Moves only a few chunks at a time, so that one busy connection does not hold up the others.
         for _ in 0..<4 {
             guard flush(target) else { return false }
@@ -98,7 +98,7 @@ final class ProxiedConnection {
     }
 
     /// Reads from `source` into the buffer of `target`. Returns whether any bytes arrived; nil if the connection is broken.
-    private func fill(_ target: Side, from source: Side) -> Bool? {
+    private func fill(_ target: SocketEnd, from source: SocketEnd) -> Bool? {
         var got = 0
         target.waiting = unsafe [UInt8](unsafeUninitializedCapacity: Self.chunkBytes) { buffer, count in
             got = unsafe recv(source.descriptor, buffer.baseAddress, buffer.count, 0)
@@ -113,7 +113,7 @@ final class ProxiedConnection {
         return errno == EAGAIN || errno == EINTR ? false : nil
     }
 
-    private func flush(_ target: Side) -> Bool {
+    private func flush(_ target: SocketEnd) -> Bool {
         while target.written < target.waiting.count {
             let sent = unsafe target.waiting.withUnsafeBytes { bytes in
                 unsafe send(

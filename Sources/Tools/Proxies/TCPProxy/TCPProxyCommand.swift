@@ -30,25 +30,27 @@ enum TCPProxyCommand {
         let logger = (try? LogSettings().open()) ?? .silent
         logger.info("Running: ", ["args": .texts(words)])
         do {
-            DescriptorLimit.raise()
+            FileDescriptorLimit.raise()
             let loop = try EventLoop()
             var ended: Int32?
-            let signals = try SignalWatch(loop) { signal in
+            let signals = try SignalHandler(loop) { signal in
                 ended = signal
                 loop.stop()
             }
             let targets = try targets(values)
-            guard !targets.isEmpty else { throw Refusal(description: "no endpoints found") }
+            guard !targets.isEmpty else { throw ConfigurationError(description: "no endpoints found") }
             let proxy = TCPProxy(
                 loop, targets, retryDelay: UInt64(max(0, values.duration("retry-delay"))),
                 report: { logger.warn("\($0)", ["address": .text($1), "error": .text($2)]) })
             guard let (host, port) = HostPort.split(values.text("listen-addr")) else {
-                throw Refusal(description: "failed to validate listen address: \(values.text("listen-addr"))")
+                throw ConfigurationError(description: "failed to validate listen address: \(values.text("listen-addr"))")
             }
             guard let address = try SocketAddress.resolve(host: host, port: port, passive: true).first else {
-                throw Refusal(description: "--listen-addr: \(host) has no address")
+                throw ConfigurationError(description: "--listen-addr: \(host) has no address")
             }
-            if let reason = SelfForwardingCheck.refusal(targets.map(\.name), listeningAt: address) { throw Refusal(description: reason) }
+            if let reason = SelfForwardingCheck.loopError(targets.map(\.name), listeningAt: address) {
+                throw ConfigurationError(description: reason)
+            }
             let listener = try Listener(address, loop: loop, report: { logger.warn("\($0)") }) { proxy.accepted($0) }
             if !values.text("discovery-srv").isEmpty, !values.text("trusted-ca-file").isEmpty {
                 logger.warn(
@@ -64,7 +66,7 @@ enum TCPProxyCommand {
             loop.run()
             listener.stop()
             withExtendedLifetime(signals) {}
-            if let ended, getpid() != 1 { ProcessControl.endBy(ended) }
+            if let ended, getpid() != 1 { ProcessControl.terminateWithSignal(ended) }
             return 0
         } catch {
             ProcessControl.printError("\(error)")
@@ -72,9 +74,9 @@ enum TCPProxyCommand {
         }
     }
 
-    private struct Refusal: Error, CustomStringConvertible { var description: String }
+    private struct ConfigurationError: Error, CustomStringConvertible { var description: String }
 
-    private static func targets(_ values: OptionValues) throws(SRVEndpoints.NotFound) -> [TCPProxy.Target] {
+    private static func targets(_ values: OptionValues) throws(SRVEndpoints.NotFoundError) -> [TCPProxy.Target] {
         if let found = try SRVEndpoints.find(values) {
             return found.map { TCPProxy.Target(name: $0.address, priority: $0.priority, weight: $0.weight) }
         }

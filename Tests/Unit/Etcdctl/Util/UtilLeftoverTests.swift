@@ -22,13 +22,13 @@ private let segment = "member/wal/0000000000000000-0000000000000000.wal"
     private func append(_ key: String, to directory: String, after: (term: UInt64, index: UInt64)) throws {
         let file = directory + "/" + segment
         var bytes = workshop.read(file)
-        var replay = WALReplay(from: LogSnapshot())
+        var replay = WALReplay(from: WALSnapshotRecord())
         try replay.read(bytes, file: file, isLast: true)
         var encoder = WALEncoder(continuing: try #require(replay.checksum))
         let request = InternalRaftRequest(
             kind: .put(PutRequest(key: Bytes(key.utf8), value: Bytes("last".utf8))), header: RequestHeader(id: 4711))
         var record: Bytes = []
-        encoder.append(LogEntry(term: after.term, index: after.index + 1, data: request.encoded()), to: &record)
+        encoder.append(WALEntry(term: after.term, index: after.index + 1, data: request.encoded()), to: &record)
         bytes.replaceSubrange(replay.validEnd..<min(bytes.count, replay.validEnd + record.count), with: record)
         workshop.write(file, bytes)
     }

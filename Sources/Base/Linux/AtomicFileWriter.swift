@@ -1,0 +1,34 @@
+// Streams data into a temporary file, then syncs and renames it, so that the final path never holds partial contents.
+
+import Glibc
+
+package struct AtomicFileWriter: ~Copyable {
+    package let path: String
+    package let temporaryPath: String
+    private var file: DiskFile
+    private var length = 0
+    private var isRenamed = false
+
+    /// `temporaryPath` must be in the same directory as `path`. An existing file there is overwritten.
+    package init(_ path: String, temporaryPath: String, mode: UInt32 = 0o600) throws(SystemError) {
+        file = try DiskFile(opening: temporaryPath, O_WRONLY | O_CREAT | O_TRUNC, mode: mode)
+        self.path = path
+        self.temporaryPath = temporaryPath
+    }
+
+    deinit { if !isRenamed { FileSystem.removeBestEffort(temporaryPath) } }
+
+    package mutating func append(_ bytes: [UInt8]) throws(SystemError) {
+        try file.write(bytes, bytes.indices, at: length)
+        length += bytes.count
+    }
+
+    /// Syncs the file, gives it its final name, and syncs the directory.
+    package mutating func finish() throws(SystemError) {
+        try file.sync()
+        try file.close()
+        guard unsafe rename(temporaryPath, path) == 0 else { throw SystemError("rename", path) }
+        isRenamed = true
+        try FileSystem.syncParent(of: path)
+    }
+}

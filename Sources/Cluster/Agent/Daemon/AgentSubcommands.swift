@@ -1,0 +1,105 @@
+// `covey agent` and its sub-commands.
+
+import CLI
+import Host
+import Linux
+import Operations
+import Planner
+
+package enum AgentSubcommands {
+    /// `refusal`: why the server would refuse a configuration file.
+    package static func all(refusal: @escaping @Sendable ([UInt8]) -> String?) -> [Subcommand] {
+        [
+            Subcommand(
+                Command(
+                    "agent", "", "run the per-host daemon that manages members and executes operations",
+                    description: "To give a host its agent's identity, run `covey enroll` on the operator's machine.",
+                    options: [
+                        root,
+                        Option(
+                            "supervisor", .text,
+                            "What supervises the members: systemd or processes. Default: systemd if the host runs it.",
+                            choices: ["systemd", "processes"]),
+                        Option(
+                            "metrics", .text,
+                            "HOST:PORT to serve /metrics on. Default: the host's address and port \(HostMetrics.port); or off."),
+                        Option(
+                            "status-page", .text,
+                            "HOST:PORT to serve the status page on, or off. Remote access needs an operator certificate. "
+                                + "Default: 127.0.0.1:\(HostMetrics.browserPort)."),
+                        Option(
+                            "inventory", .text,
+                            "Inventory file to reconcile automatically once all hosts have the same one, or off. Default: "
+                                + "\(InventoryWatcher.defaultPath)."),
+                        Option("soak", .duration, default: "30s", "How long to wait after restarting each member."),
+                    ]),
+                actions: [join, release], supportsJSON: false
+            ) { typed in
+                let values = typed.values
+                return AgentDaemon.run(
+                    .init(
+                        root: values.text("root"), supervisor: values.text("supervisor"), metrics: values.text("metrics"),
+                        page: values.text("status-page"), inventory: values.text("inventory"), soak: .nanoseconds(values.duration("soak")),
+                        refusal: refusal))
+            },
+            backups,
+        ]
+    }
+
+    private static let backups = Subcommand(
+        Command(
+            BackupWorker.subcommandName, "CLUSTER", "take a cluster's backups on this host (started by the agent)",
+            options: [root, Option("parent", .integer(bits: 32), default: "0", "Exit when this process exits (PID).")], hidden: true),
+        supportsJSON: false
+    ) { typed in
+        BackupWorker(directories: AgentPaths(root: typed.values.text("root")), cluster: typed.arguments.first ?? "").run(
+            parent: Int32(clamping: typed.values.integer("parent")))
+    }
+
+    private static let root = Option("root", .text, "Root directory to prefix all paths with (for tests).")
+
+    private static let join = Subcommand(
+        Command(
+            "join", "", "enroll this host's agent, using the command that `covey enroll --token` printed",
+            options: [
+                Option("server", .text, "ADDRESS:PORT of the operator's machine.", required: true),
+                Option("host", .text, "The name of this host in the inventory.", required: true),
+                Option("token", .text, "The one-time token; - reads it from standard input.", required: true),
+                Option("ca-pin", .text, "Fingerprint of the agent CA: sha256:...", required: true),
+                Option("release", .text, "For a host enrolled with another CA: the token that `covey agent release` printed."),
+                root,
+            ])
+    ) { typed in
+        let values = typed.values
+        var token = values.text("token")
+        if token == "-" {
+            // Without input there is no token, and the operator's machine will say so.
+            token = String(decoding: (try? TerminalInput.read()) ?? [], as: UTF8.self)
+            token = String(token.prefix { !$0.isWhitespace })
+        }
+        return TokenJoinCommand(
+            directories: AgentPaths(root: values.text("root")), server: values.text("server"), host: values.text("host"),
+            token: token, pin: values.text("ca-pin"), release: values.text("release")
+        ).run()
+    }
+
+    private static let release = Subcommand(
+        Command(
+            "release", "", "print a one-time token that lets this host be enrolled with another CA",
+            description: """
+                An enrolled host accepts a new enrollment only from the same CA, so that a cluster cannot be taken over by mistake.
+                Use this command if that CA has been lost.
+                """,
+            options: [root])
+    ) { typed in TrustAnchorPin(AgentPaths(root: typed.values.text("root"))).release() }
+
+    /// What `covey enroll` and `covey adopt` run on a host over ssh: no command for people. Nil for other words.
+    package static func runInternalCommand(_ words: [String]) -> Int32? {
+        let root = ChildProcess.environment.first { $0.hasPrefix("COVEY_AGENT_ROOT=") }?.dropFirst(17) ?? ""
+        if words.starts(with: ["agent", "adopt"]) {
+            return HostAdoptionSubcommand(directories: AgentPaths(root: String(root))).run(words.last ?? "")
+        }
+        guard words.starts(with: ["agent", "join", "request"]) || words.starts(with: ["agent", "join", "install"]) else { return nil }
+        return JoinCommand(directories: AgentPaths(root: String(root))).run(words[2])
+    }
+}

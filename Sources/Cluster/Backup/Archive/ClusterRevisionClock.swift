@@ -1,0 +1,26 @@
+// Maps the cluster's revisions to timestamps, for the change recorders of all targets.
+
+import BackupModel
+import Linux
+
+package final class ClusterRevisionClock: Sendable {
+    private let clock = Mutex(RevisionClock())
+
+    package init() {}
+
+    static var now: BackupTimestamp { BackupTimestamp(nanoseconds: Int64(Clock.wall())) }
+
+    func record(_ revision: Int64) {
+        let now = Self.now
+        clock.withLock { $0.record(revision, at: now) }
+    }
+
+    /// Returns a time at which `revision` is known to have existed, and the last revision that maps to the same time.
+    func moment(of revision: Int64) -> (moment: BackupTimestamp, through: Int64) {
+        let now = Self.now
+        return clock.withLock { ($0.moment(of: revision, now: now), $0.through(revision)) }
+    }
+
+    /// Returns the latest time at which `revision` is known to have been the newest one, or nil if there is no such observation.
+    func end(of revision: Int64, now: BackupTimestamp) -> BackupTimestamp? { clock.withLock { $0.end(of: revision, now: now) } }
+}

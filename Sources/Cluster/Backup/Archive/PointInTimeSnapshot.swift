@@ -1,0 +1,95 @@
+// Applies later changes to a snapshot file, producing the snapshot that a member would have returned at the later revision. Every tool that
+// restores snapshots accepts it, and its HashKV equals the cluster's.
+//
+// A database is written in file order with its size in front. The input is therefore read twice, in the memory of a few pages.
+
+import BackupModel
+import Crypto
+import Digest
+import Formats
+import Linux
+import Primitives
+import Protobuf
+
+enum PointInTimeSnapshot {
+    private typealias Pair = (_ key: RawSpan, _ value: RawSpan) throws(ArchiveError) -> Void
+
+    static func write(_ base: DatabaseFile, _ changes: ReplayedChanges, to path: String) throws(ArchiveError) -> BackupManifest.StoredFile {
+        var plan = BoltLayoutPlanner()
+        try visit(base, changes, open: { plan.open($0) }) { key, value in plan.add(keyBytes: key.byteCount, valueBytes: value.byteCount) }
+        var writer = BoltImageWriter(plan.finish())
+        let file = try HashingFileWriter(path)
+        let digest = SHA256Digest()
+        func flush(atLeast count: Int) throws(ArchiveError) {
+            guard writer.output.count >= count else { return }
+            digest.update(writer.output)
+            try file.append(writer.output)
+            writer.output.removeAll(keepingCapacity: true)
+        }
+        try visit(base, changes, open: { writer.open($0) }) { (key, value) throws(ArchiveError) in
+            writer.add(key, value)
+            try flush(atLeast: 1 << 20)
+        }
+        writer.finish()
+        try flush(atLeast: 0)
+        try file.append(digest.finish())
+        return try file.finish()
+    }
+
+    /// Visits all pairs of the new database in order.
+    private static func visit(
+        _ base: DatabaseFile, _ changes: ReplayedChanges, open: (String) -> Void, _ body: Pair
+    ) throws(ArchiveError) {
+        let image = try base.image()
+        var buckets: [(name: String, bucket: BoltBucket?)] = []
+        do throws(BoltDamage) { buckets = try image.buckets().map { (String(decoding: $0.name, as: UTF8.self), $0.bucket) } } catch {
+            throw .database(path: base.path, error)
+        }
+        guard buckets.contains(where: { $0.name == "key" }) else {
+            throw .database(path: base.path, BoltDamage("not an etcd database: the key bucket is missing"))
+        }
+        if !buckets.contains(where: { $0.name == "lease" }) { buckets.append(("lease", nil)) }
+        for (name, bucket) in buckets.sorted(by: { $0.name.utf8.lexicographicallyPrecedes($1.name.utf8) }) {
+            open(name)
+            let added = name == "lease" ? leases(changes) : []
+            try merge(image, bucket, added, base.path, body)
+            if name == "key" { try changes.pairs.forEach(body) }
+        }
+    }
+
+    /// Visits the pairs of a bucket together with the added ones. If both have a key, the bucket's pair is used.
+    private static func merge(
+        _ image: BoltImage, _ bucket: BoltBucket?, _ added: [(key: [UInt8], value: [UInt8])], _ path: String, _ body: Pair
+    ) throws(ArchiveError) {
+        var next = 0
+        // `image.forEach` can only throw `BoltDamage`, so an error from `body` is saved here.
+        var failure: ArchiveError?
+        func give(_ key: RawSpan, _ value: RawSpan) {
+            if failure != nil { return }
+            do throws(ArchiveError) { try body(key, value) } catch { failure = error }
+        }
+        if let bucket {
+            do throws(BoltDamage) {
+                try image.forEach(bucket) { (key, value) throws(BoltDamage) in
+                    while next < added.count {
+                        let pair = added[next]
+                        let order = pair.key.rawSpan.compare(key)
+                        if order > 0 { break }
+                        if order < 0 { give(pair.key.rawSpan, pair.value.rawSpan) }
+                        next += 1
+                    }
+                    give(key, value)
+                }
+            } catch { throw .database(path: path, error) }
+        }
+        for pair in added[next...] { give(pair.key.rawSpan, pair.value.rawSpan) }
+        if let failure { throw failure }
+    }
+
+    private static func leases(_ changes: ReplayedChanges) -> [(key: [UInt8], value: [UInt8])] {
+        changes.leases.sorted { $0.key < $1.key }.map { id, seconds in
+            let key = (0..<8).map { UInt8(truncatingIfNeeded: id >> Int64(56 - 8 * $0)) }
+            return (key, LeasePB.Lease(id: id, ttl: seconds).encoded())
+        }
+    }
+}

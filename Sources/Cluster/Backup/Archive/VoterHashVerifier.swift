@@ -1,0 +1,88 @@
+// Collects the members' KV hash and key count at a revision. A backup is correct if the members agree with each other and with a member
+// restored from the backup.
+
+import BackupModel
+import CoveyClient
+import Primitives
+import Protobuf
+
+package struct VoterHashVerifier: Equatable, Sendable {
+    package var revision: Int64
+    /// The compaction revision. The hash depends on it, so only members with the same one can be compared.
+    package var compactRevision: Int64
+    package var hash: UInt32
+    package var keys: Int64
+    /// The endpoints that returned this hash.
+    package var endpoints: [String]
+
+    package enum Failure: Error, Equatable, Sendable, CustomStringConvertible {
+        /// The revision was already compacted; retry with a newer snapshot.
+        case compacted
+        case differ([String])
+        case unavailable(String)
+
+        package var description: String {
+            switch self {
+            case .compacted: "the members have compacted that revision in the meantime"
+            case .differ(let words): "the members' data hashes differ: \(words.joined(separator: ", ")); see: covey doctor"
+            case .unavailable(let why): "cannot get a hash from the members: \(why)"
+            }
+        }
+    }
+
+    /// How a member restored from the backup differs from the cluster; nil if it matches.
+    package func difference(_ outcome: TestRestore.Outcome) -> String? {
+        guard outcome.compactRevision == compactRevision else {
+            return "the test restore is compacted at revision \(outcome.compactRevision), the cluster at \(compactRevision)"
+        }
+        guard outcome.hash == hash else {
+            return "the test restore has the hash \(String(outcome.hash, radix: 16)), the cluster \(String(hash, radix: 16))"
+        }
+        return outcome.keys == keys ? nil : "the test restore has \(outcome.keys) keys, the cluster \(keys)"
+    }
+
+    /// Queries all reachable members, and retries if one of them compacted in between.
+    package static func collect(_ client: Client, _ endpoints: [String], revision: Int64) async throws(Failure) -> VoterHashVerifier {
+        var last = ""
+        for _ in 0..<5 {
+            var hashes: [(endpoint: String, response: HashKVResponse)] = []
+            for endpoint in endpoints {
+                do throws(ClientError) {
+                    let options = CallOptions(deadline: .after(.seconds(120)), endpoint: endpoint)
+                    hashes.append((endpoint, try await client.maintenance.hashKV(HashKVRequest(revision: revision), options)))
+                } catch {
+                    if error.message.contains("has been compacted") { throw .compacted }
+                    last = "\(error)"
+                }
+            }
+            guard let first = hashes.first else { throw .unavailable(last) }
+            // During a compaction the members are at different revisions for a moment.
+            guard hashes.allSatisfy({ $0.response.compactRevision == first.response.compactRevision }) else {
+                try? await Task.sleep(nanoseconds: 1_000_000_000)
+                continue
+            }
+            guard hashes.allSatisfy({ $0.response.hash == first.response.hash }) else {
+                throw .differ(hashes.map { "\($0.endpoint) has \(String($0.response.hash, radix: 16))" })
+            }
+            let keys = try await count(client, revision)
+            return VoterHashVerifier(
+                revision: revision, compactRevision: max(0, first.response.compactRevision), hash: first.response.hash, keys: keys,
+                endpoints: hashes.map(\.endpoint))
+        }
+        throw .unavailable("the members have compacted up to different revisions")
+    }
+
+    private static func count(_ client: Client, _ revision: Int64) async throws(Failure) -> Int64 {
+        do throws(ClientError) { return try await counted(client, revision) } catch {
+            if error.message.contains("has been compacted") { throw .compacted }
+            throw .unavailable("\(error)")
+        }
+    }
+
+    /// The number of keys that existed at a revision.
+    static func counted(_ client: Client, _ revision: Int64) async throws(ClientError) -> Int64 {
+        var request = RangeRequest(key: [0], rangeEnd: [0])
+        (request.revision, request.countOnly) = (revision, true)
+        return try await client.kv.range(request).count
+    }
+}

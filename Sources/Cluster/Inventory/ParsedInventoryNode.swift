@@ -1,0 +1,56 @@
+// A parsed file before validation: a plain tree in which every value has its source position. The YAML or JSON parser builds it.
+
+package struct ParsedInventoryNode: Sendable, Equatable {
+    package indirect enum Content: Sendable, Equatable {
+        /// `plain`: the value has no quotes, so it may also mean a number, a boolean or null.
+        case scalar(String, plain: Bool)
+        case sequence([ParsedInventoryNode])
+        case mapping([Entry])
+    }
+
+    package struct Entry: Sendable, Equatable {
+        package var key: ParsedInventoryNode
+        package var value: ParsedInventoryNode
+
+        package init(_ key: ParsedInventoryNode, _ value: ParsedInventoryNode) {
+            self.key = key
+            self.value = value
+        }
+    }
+
+    package var content: Content
+    package var place: SourcePosition
+
+    package init(_ content: Content, at place: SourcePosition) {
+        self.content = content
+        self.place = place
+    }
+
+    /// Whether the value is null: left empty, or written as `~` or `null`.
+    var isNull: Bool {
+        guard case .scalar(let text, plain: true) = content else { return false }
+        return ["", "~", "null", "Null", "NULL"].contains(text)
+    }
+
+    /// The kind of value, for messages.
+    var kind: String {
+        switch content {
+        case .scalar(let text, _): "\"\(text)\""
+        case .sequence: "a list"
+        case .mapping: "a group of keys"
+        }
+    }
+}
+
+/// A line and column in a file, counted from 1.
+package struct SourcePosition: Sendable, Equatable, Comparable {
+    package var line: Int
+    package var column: Int
+
+    package init(line: Int, column: Int) {
+        self.line = line
+        self.column = column
+    }
+
+    package static func < (a: SourcePosition, b: SourcePosition) -> Bool { (a.line, a.column) < (b.line, b.column) }
+}

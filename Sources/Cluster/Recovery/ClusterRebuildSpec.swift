@@ -1,0 +1,93 @@
+// Specifies how a cluster is rebuilt from one copy of its data: a surviving member's, or a backup. One host starts a new incarnation of the
+// cluster with that data, and the others join it empty. The specification is recorded with the operation so that it can be resumed after a
+// crash.
+
+import JSON
+import Primitives
+
+package struct ClusterRebuildSpec: Sendable, Equatable {
+    /// The backup from which the data comes, if it is not a member's.
+    package struct Backup: Sendable, Equatable {
+        package var path: String
+        package var sha256: String
+        package var bytes: UInt64
+
+        package init(path: String, sha256: String, bytes: UInt64) {
+            self.path = path
+            self.sha256 = sha256
+            self.bytes = bytes
+        }
+    }
+
+    /// The host that starts the new incarnation.
+    package var host: String
+    package var peerURL: String
+    /// The token of the new incarnation.
+    package var token: String
+    package var member: MemberID
+    package var cluster: ClusterID
+    /// The token of the incarnation that ends; empty when there was none.
+    package var ended: String
+    /// Nil to use the data of the host's own member.
+    package var backup: Backup?
+    /// The amount by which the restored revision is raised; see `RevisionBump`.
+    package var bump: Int64
+    /// Voters that are off and will stay off, according to the operator.
+    package var lost: [String]
+    /// The hosts whose API servers are stopped first, and started at the end.
+    package var apiServers: [String] = []
+
+    package init(
+        host: String, peerURL: String, token: String, member: MemberID, cluster: ClusterID, ended: String, backup: Backup? = nil,
+        bump: Int64, lost: [String] = []
+    ) {
+        self.host = host
+        self.peerURL = peerURL
+        self.token = token
+        self.member = member
+        self.cluster = cluster
+        self.ended = ended
+        self.backup = backup
+        self.bump = bump
+        self.lost = lost
+    }
+
+    package var json: JSONValue {
+        var members: [JSONValue.Member] = [
+            .init("host", .string(host)), .init("peerURL", .string(peerURL)), .init("token", .string(token)),
+            .init("member", .string("\(member)")), .init("cluster", .string("\(cluster)")), .init("ended", .string(ended)),
+            .init("bumpRevision", .number(bump)), .init("lost", .array(lost.map { .string($0) })),
+        ]
+        if !apiServers.isEmpty { members.append(.init("apiServers", .array(apiServers.map { .string($0) }))) }
+        if let backup {
+            members.append(
+                .init(
+                    "backup",
+                    .object([
+                        .init("path", .string(backup.path)), .init("sha256", .string(backup.sha256)), .init("bytes", .number(backup.bytes)),
+                    ])))
+        }
+        return .object(members)
+    }
+
+    /// Nil if the JSON is not such a specification.
+    package init?(_ json: JSONValue) {
+        guard let host = json["host"]?.string, let peerURL = json["peerURL"]?.string, let token = json["token"]?.string, !token.isEmpty,
+            let member = json["member"]?.string.flatMap({ UInt64($0, radix: 16) }),
+            let cluster = json["cluster"]?.string.flatMap({ UInt64($0, radix: 16) }), let ended = json["ended"]?.string,
+            let bump = json["bumpRevision"]?.int64, bump >= 0, let lost = json["lost"]?.array
+        else { return nil }
+        if let given = json["backup"] {
+            guard let path = given["path"]?.string, let sha256 = given["sha256"]?.string, sha256.utf8.count == 64,
+                Hexadecimal.decode(sha256) != nil, let bytes = given["bytes"]?.uint64
+            else { return nil }
+            backup = Backup(path: path, sha256: sha256, bytes: bytes)
+        } else {
+            backup = nil
+        }
+        (self.host, self.peerURL, self.token, self.ended) = (host, peerURL, token, ended)
+        (self.member, self.cluster) = (MemberID(member), ClusterID(cluster))
+        (self.bump, self.lost) = (bump, lost.compactMap(\.string))
+        apiServers = json["apiServers"]?.array?.compactMap(\.string) ?? []
+    }
+}

@@ -1,0 +1,49 @@
+// Changes.Read returns everything stored since a revision, for the backup process. The scan thread reads the store, so a thousand changes
+// cost the main thread no more than one watch event.
+
+import GRPC
+import LMDB
+import Linux
+import MVCC
+import Primitives
+import Protobuf
+import Replica
+import StateMachine
+
+final class ChangeFeedService {
+    private let member: ReplicaServer
+    private let scans: Worker
+
+    init(member: ReplicaServer, scans: Worker) {
+        self.member = member
+        self.scans = scans
+    }
+
+    private var state: StateMachine { member.state }
+
+    /// The size limit of a response. It may be exceeded by one revision, because revisions are never split.
+    private static let changesBytesMax = 1 << 20
+
+    func register(in methods: MethodTable) {
+        methods.add(RPC.Changes.read.path, for: .administrator, CoveyPB.ChangesRequest.self) {
+            [unowned self] (_, request, reply) throws(GRPCStatus) in
+            let (store, current) = (member.store, state.kv.currentRevision)
+            // Fast path: there are no new changes. This is the common case, because an up-to-date client polls.
+            if request.firstRevision > current {
+                return member.respond(
+                    reply, with: CoveyPB.ChangesResponse(lastRevision: request.firstRevision - 1, currentRevision: current))
+            }
+            scans.run(member.loop, { Self.changes(request, store, current) }) { [weak self] body in
+                self?.member.respond(reply, .success(body))
+            }
+        }
+    }
+
+    private static func changes(_ request: CoveyPB.ChangesRequest, _ store: LMDBStore, _ current: Int64) -> Bytes {
+        let found = ChangeHistoryChunk(from: request.firstRevision, store.view(), bytesMax: changesBytesMax)
+        return CoveyPB.ChangesResponse(
+            lastRevision: found.last, more: found.isMore, compactRevision: found.compacted, currentRevision: current,
+            records: found.records
+        ).encoded()
+    }
+}

@@ -1,0 +1,103 @@
+// Opens the data directory of an etcd member for reading. It checks that the database is intact, and that database, snapshot and
+// log belong together.
+
+import CLI
+import Compatibility
+import EtcdToolSupport
+import Formats
+import Linux
+import MVCC
+import Primitives
+import StateMachine
+import WAL
+
+struct EtcdDataDirectory {
+    let path: String
+    let log: ReadOnlyWAL
+    /// The member's bbolt database. It stays locked against etcd as long as this value exists.
+    let database: BoltFile
+    let facts: BoltImageMetadata
+
+    /// The index of the last log entry applied to the database.
+    var consistentIndex: LogIndex { facts.consistentIndex ?? 0 }
+
+    static func databasePath(_ directory: String) -> String { DataDirectory(directory).snap.path + "/db" }
+
+    init(_ path: String, wal: String?) throws(ToolError) {
+        self.path = path
+        let data = DataDirectory(path, wal: wal)
+        if try GoFileErrors.entryExists(data.formatFile) {
+            throw ToolError(.error, "\(path) is already a data directory of Covey")
+        }
+        let current = try EtcdDataDirectory.locked(EtcdDataDirectory.databasePath(path), in: path)
+        log = try ReadOnlyWAL(wal: data.wal, snap: data.snap)
+        let (database, facts) = try EtcdDataDirectory.choose(current, log)
+        self.database = database
+        self.facts = facts
+        try checkConsistency()
+    }
+
+    private static func locked(_ path: String, in directory: String) throws(ToolError) -> BoltFile {
+        guard try GoFileErrors.entryExists(path) else {
+            throw ToolError(
+                .error, "\(directory) is not a data directory of etcd: there is no \(path)",
+                advice: "Specify the directory that etcd uses as --data-dir.")
+        }
+        let file = try BoltFile(path)
+        guard file.lock() else {
+            throw ToolError(.error, "a running etcd is using \(path)", advice: "Stop that member first.")
+        }
+        return file
+    }
+
+    /// Chooses the database to read. If the member received a snapshot but stopped before applying it, a newer database lies beside the
+    /// current one.
+    private static func choose(_ current: BoltFile, _ log: ReadOnlyWAL) throws(ToolError) -> (BoltFile, BoltImageMetadata) {
+        let facts = try checked(current)
+        guard log.snapshotIndex > facts.consistentIndex ?? 0 else { return (current, facts) }
+        let path = log.snap.imagePath(log.snapshotIndex)
+        guard try GoFileErrors.entryExists(path) else {
+            throw ToolError(
+                .error,
+                "\(current.path) is at entry \(facts.consistentIndex ?? 0), before the snapshot at "
+                    + "\(log.snapshotIndex): it was replaced or rolled back",
+                advice: "Use another member's data directory, or restore a snapshot.")
+        }
+        let received = try locked(path, in: path)
+        var newFacts = try checked(received)
+        newFacts.consistentIndex = max(newFacts.consistentIndex ?? 0, log.snapshotIndex)
+        return (received, newFacts)
+    }
+
+    /// Validates the database's pages and key order, and returns its metadata.
+    private static func checked(_ file: BoltFile) throws(ToolError) -> BoltImageMetadata {
+        var facts = BoltImageMetadata()
+        do throws(BoltDamage) {
+            let image = try file.image()
+            try image.check()
+            for table in [StoreTable.meta, .cluster] {
+                guard let bucket = try image.bucket(table.bucketName) else {
+                    throw BoltDamage("it has no bucket \(table.bucketName)")
+                }
+                try image.forEach(bucket) { key, value in facts.collect(table, key, value) }
+            }
+        } catch { throw ToolError(.error, "\(file.path): \(error)") }
+        return facts
+    }
+
+    private func checkConsistency() throws(ToolError) {
+        guard consistentIndex <= log.lastIndex else {
+            throw ToolError(
+                .error,
+                "\(database.path) has applied entry \(consistentIndex), but the log in \(log.wal) ends at \(log.lastIndex): "
+                    + "part of the log is lost", advice: "Use another member's data directory, or restore a snapshot of this member.")
+        }
+        guard let text = facts.clusterVersion, let version = ClusterVersion(text),
+            version.release > CompatibilityVersion.newest.version
+        else { return }
+        throw ToolError(
+            .error,
+            "the cluster of \(path) runs at \(version), but this server supports at most \(CompatibilityVersion.newest): "
+                + "it cannot join such a cluster", advice: "Save a snapshot and restore it into a new cluster.")
+    }
+}
