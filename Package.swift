@@ -308,6 +308,15 @@ let package = Package(
     ]
 )
 
+// Code outside the request path is optimized for size, which also compiles faster (docs/adr/0029-build-time.md).
+let optimizedForSize = [
+    "CLI", "Inventory", "Planner", "Recovery", "BackupModel", "BackupTargets", "Certificates", "AgentAPI", "Operations", "Host", "Agent",
+    "Console", "EtcdToolSupport", "Etcdctl", "CoveyCLI",
+]
+for target in package.targets where optimizedForSize.contains(target.name) {
+    target.swiftSettings?.append(.unsafeFlags(["-Osize"], .when(configuration: .release)))
+}
+
 // Builds only some test targets: TESTS='RaftTests LintTests' swift test
 if let wanted = Context.environment["TESTS"]?.split(separator: " ").map(String.init) {
     package.targets.removeAll { $0.type == .test && !wanted.contains($0.name) }
