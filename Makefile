@@ -20,7 +20,7 @@ RELEASE := swift build -c release --static-swift-stdlib -Xswiftc -enforce-exclus
 PYTEST := .deps/venv/bin/pytest
 export SWIFT_BACKTRACE ?= enable=no
 
-.PHONY: help deps build release up check test bench simulate attack fuzz soak sanitize drill transcripts units lint format proto package image kubernetes docs reference clean
+.PHONY: help deps build release tools up check test bench simulate attack fuzz soak sanitize drill transcripts units lint format proto package image kubernetes docs reference clean
 
 help:
 	@grep -E '^[a-z]+:.*## ' $(MAKEFILE_LIST) | sed -E 's/:.*## /\t/' | expand -t 12
@@ -57,6 +57,10 @@ release: .deps/libraries ## build the release binary: .build/release/covey
 	$(RELEASE) --product covey
 	@Units/package/hardened .build/release/covey
 
+tools: .deps/libraries ## build the simulator and the generator of random requests
+	$(RELEASE) --product covey-sim
+	$(RELEASE) --product covey-fuzz
+
 up: release ## build, and run a cluster on this machine
 	@Tests/up.sh
 
@@ -71,15 +75,13 @@ bench: deps ## benchmark Covey and etcd in the same run: make bench CASE='put ra
 	$(RELEASE) --product covey-bench
 	.build/release/covey-bench --write docs/PERFORMANCE.md $(CASE)
 
-simulate: deps ## simulate clusters with faults: make simulate SEEDS=1..20000
-	$(RELEASE) --product covey-sim
+simulate: tools ## simulate clusters with faults: make simulate SEEDS=1..20000
 	.build/release/covey-sim --seeds $(or $(SEEDS),1..20000)
 
 attack: deps release ## attack Covey and etcd as a hostile client would: make attack ONLY=random_bytes
 	$(PYTEST) -sv Tests/Adversary --compare-etcd --seed=$(or $(SEED),random) $(if $(ONLY),-k '$(ONLY)')
 
-fuzz: deps release ## fuzz the decoders and a whole cluster: make fuzz SECONDS=60 TARGET=cluster
-	$(RELEASE) --product covey-fuzz
+fuzz: deps release tools ## fuzz the decoders and a whole cluster: make fuzz SECONDS=60 TARGET=cluster
 	Tests/Fuzz/run.sh $(or $(TARGET),all) $(or $(SECONDS),60)
 
 soak: deps release ## run clusters under faults, also mixed with etcd: make soak SECONDS=1800 SEED=1

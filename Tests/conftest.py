@@ -26,7 +26,7 @@ OPTIONS = {
     "--covey": dict(
         metavar="BINARY", default=os.environ.get("TEST_PROGRAM", ROOT + "/.build/release/covey"),
         help="the binary under test (default: $TEST_PROGRAM, or the release build)"),
-    "--fuzzer": dict(metavar="BINARY", default=ROOT + "/.build/debug/covey-fuzz", help="the generator of random requests"),
+    "--fuzzer": dict(metavar="BINARY", default=ROOT + "/.build/release/covey-fuzz", help="the generator of random requests"),
     "--etcd34": dict(metavar="BINARY", default="/usr/bin/etcd", help="etcd 3.4"),
     "--etcd35": dict(metavar="DIRECTORY", default=ROOT + "/.deps/etcd-3.5.1", help="etcd, etcdctl and etcdutl 3.5.1"),
     "--etcd36": dict(metavar="BINARY", help="etcd 3.6; adds the tests that need it"),

@@ -1,5 +1,5 @@
 #!/usr/bin/env bash
-# `make test`: runs all tests, the quick ones first. A build failure ends the run; any other failing part does not. What this machine
+# `make test`: runs all tests. A build failure ends the run; any other failing part does not. What this machine
 # cannot run (without root, for example) is skipped and listed at the end. With CI=true a skip is a failure. THOROUGH=true adds the
 # long tests.
 set -euo pipefail
@@ -119,10 +119,6 @@ required_part() {
     [ "${results[-1]}" = ok ] || finish
 }
 
-check_generated_messages() {
-    swift build --product protogen && Sources/Base/Protobuf/Protos/generate.sh --check
-}
-
 drills() {
     make --no-print-directory package || return
     if thorough; then Tests/Lab/drill; else Tests/Lab/drill --brief; fi
@@ -149,59 +145,55 @@ python_tests() {
     COLUMNS=200 at_priority "$1" .deps/venv/bin/pytest -v --durations=5 -n "$2" -m "$3"
 }
 
-# Tests that kill servers and cut networks. They depend on election timeouts, so they must get CPU time when they need it. Most of
-# them wait most of the time, so three can share two cores.
-fault_lane() {
-    local code=0
-    swift_tests 0 '^OperationsTests\.' || code=$?
-    python_tests 0 3 'not background and not serial' || code=$?
-    python_tests 0 1 'serial' || code=$?
-    return "$code"
-}
-
-# Tests that compare responses or test a single server. They run at a lower priority.
-background_lane() {
-    local code=0
-    swift_tests 5 '^(ClientTests|RaftTransportTests|EtcdctlTests)\.' || code=$?
-    python_tests 5 2 'background and not serial' || code=$?
-    return "$code"
-}
-
-integration_tests() {
+# in_two_lanes FOREGROUND BACKGROUND: runs two functions concurrently. The output of the second one follows that of the first.
+in_two_lanes() {
     local code=0 lane
-    in_background "$logs/lane" background_lane
+    in_background "$logs/lane" "$2"
     lane=$!
-    fault_lane || code=$?
+    "$1" || code=$?
     wait "$lane" || code=$?
     cat "$logs/lane"
     return "$code"
 }
 
-# The simulator needs only CPU time, so it runs at the lowest priority while the other parts wait for their servers.
-seeds=$(thorough && echo 2000 || echo 500)
-simulator=
-start_simulation() {
-    make --no-print-directory simulate SEEDS=1..20 || return
-    in_background "$logs/simulation" nice -n 19 .build/release/covey-sim --seeds "${SEEDS:-21..$seeds}"
-    simulator=$!
-}
-finish_simulation() {
+# Tests that kill servers and cut networks depend on election timeouts, so they must get CPU time when they need it. Most of them wait
+# most of the time, so three can share two cores. Tests that compare responses or test a single server run at a lower priority.
+python_fault_tests() {
     local code=0
-    [ -n "$simulator" ] || { echo "FAILED: not started, because the first seeds failed"; return 1; }
-    wait "$simulator" || code=$?
-    cat "$logs/simulation"
+    python_tests 0 3 'not background and not serial' || code=$?
+    python_tests 0 1 'serial' || code=$?
+    return "$code"
+}
+python_background_tests() { python_tests 5 2 'background and not serial'; }
+swift_fault_tests() { swift_tests 0 '^OperationsTests\.'; }
+swift_background_tests() { swift_tests 5 '^(ClientTests|RaftTransportTests|EtcdctlTests)\.'; }
+
+# The debug build and the simulator need only CPU time, so they run at the lowest priority while other parts wait for their servers.
+declare -A idle_jobs
+# start_when_idle NAME COMMAND...
+start_when_idle() {
+    in_background "$logs/$1" nice -n 19 "${@:2}"
+    idle_jobs[$1]=$!
+}
+# wait_for NAME
+wait_for() {
+    local code=0
+    wait "${idle_jobs[$1]}" || code=$?
+    cat "$logs/$1"
     return "$code"
 }
 
 part "formatting" make --no-print-directory lint
-required_part "generated messages match their .proto files" check_generated_messages
-required_part "debug build, warnings are errors" swift build --build-tests
-required_part "release build" make --no-print-directory release
+required_part "release build" make --no-print-directory release tools
 part "documents and their links" make --no-print-directory docs
-part "simulation, first seeds" start_simulation
+start_when_idle build swift build --build-tests
+part "integration tests in Python" in_two_lanes python_fault_tests python_background_tests
+required_part "debug build, warnings are errors" wait_for build
+part "generated messages match their .proto files" Sources/Base/Protobuf/Protos/generate.sh --check
 part "unit tests" swift test --skip-build --parallel --skip "$external"
-part "integration tests" integration_tests
+start_when_idle simulation .build/release/covey-sim --seeds "${SEEDS:-1..$(thorough && echo 2000 || echo 500)}"
+part "integration tests in Swift" in_two_lanes swift_fault_tests swift_background_tests
 part "drills: the package on systemd hosts" drills
-part "simulation, remaining seeds" finish_simulation
+part "simulation" wait_for simulation
 
 finish

@@ -37,7 +37,7 @@ class Environment:
 
     @property
     def fuzzer(self):
-        return installed(self._fuzzer, "swift build --product covey-fuzz")
+        return installed(self._fuzzer, "make tools")
 
     def flags(self, kind):
         """Flags that make a kind of server log and elect like the others."""
