@@ -24,7 +24,7 @@ struct BenchCertificates {
             try FileSystem.write(issuer.certificate.pem, to: ca, mode: 0o600)
             for (name, file, keyFile) in [("server", certificate, key), ("client", clientCertificate, clientKey)] {
                 let secret = try PrivateKey.generate()
-                let profile = CertificateProfile(commonName: name, hosts: ["127.0.0.1"], now: now, validitySeconds: 86_400)
+                let profile = CertificateTemplate(commonName: name, hosts: ["127.0.0.1"], now: now, validitySeconds: 86_400)
                 try FileSystem.write(issuer.issue(profile, for: secret).pem, to: file, mode: 0o600)
                 try FileSystem.write(secret.pem, to: keyFile, mode: 0o600)
             }

@@ -174,7 +174,7 @@ private func fuzzRecords(_ bytes: [UInt8]) {
         record.appendField(1, number: kind)
         record.appendField(2, number: UInt64(chain.value))
         if kind != WALRecordKind.crc.rawValue { record.appendField(3, bytes: data) }
-        segment.appendLittleEndian(WALFrame.lengthWord(recordBytes: record.count))
+        segment.appendLittleEndian(WALLengthField.lengthWord(recordBytes: record.count))
         segment += record
         while segment.count % 8 != 0 { segment.append(0) }
     }

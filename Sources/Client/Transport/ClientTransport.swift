@@ -60,7 +60,7 @@ final class ClientTransport: Sendable {
         return await withTaskCancellationHandler {
             await withCheckedContinuation { continuation in
                 let posted = bridge.post { [pool] in
-                    let sink = UnaryResponseSink(continuation)
+                    let sink = UnaryResponseCollector(continuation)
                     if cancelled.isSet { return sink.ended(CallResult(status: EtcdError.contextCanceled, isLocal: true)) }
                     pool.value.submit(id, request, sink)
                 }
@@ -112,7 +112,7 @@ final class CancelFlag: Sendable {
 }
 
 /// Collects the single response of a unary call.
-private final class UnaryResponseSink: CallResponseSink {
+private final class UnaryResponseCollector: CallResponseSink {
     private let continuation: CheckedContinuation<(CallResult, [UInt8]), Never>
     private var response: [UInt8]?
     private var tooMany = false

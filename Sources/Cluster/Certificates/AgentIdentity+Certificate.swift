@@ -5,8 +5,8 @@ import Inventory
 import Planner
 
 extension AgentIdentity {
-    package static func profile(_ host: Inventory.Host, _ cluster: String, now: Int64) -> CertificateProfile {
-        var profile = CertificateProfile(
+    package static func profile(_ host: Inventory.Host, _ cluster: String, now: Int64) -> CertificateTemplate {
+        var profile = CertificateTemplate(
             commonName: commonName(host.name), organizations: [cluster], hosts: [host.address, host.name], now: now,
             validitySeconds: lifetime)
         profile.units = [Certificate.hostUnit]

@@ -93,7 +93,7 @@ package struct CAStore: Sendable {
         guard let next else { throw .library(what: path(".next", "crt"), reason: "does not exist: no new CA was created") }
         let old = try CertificateAuthority(certificate: current, key: try PrivateKey.load(path("", "key"), mustBePrivate: true))
         if isBridged && role != .peer {
-            var profile = CertificateProfile(
+            var profile = CertificateTemplate(
                 commonName: next.commonName, organizations: next.organizations, usages: [], isCA: true, now: now, validitySeconds: 0)
             profile.notAfter = min(current.notAfter, next.notAfter)
             let key = try PrivateKey.load(path(".next", "key"), mustBePrivate: true)

@@ -14,7 +14,7 @@ package enum CertificateKind: String, Sendable, CaseIterable {
 
     /// The authority that signs the certificate, which everybody who is shown it must trust.
     package var ca: CARole { self == .peer ? .peer : .client }
-    package var usages: [CertificateProfile.ExtendedKeyUsage] { self == .client ? [.client] : [.server, .client] }
+    package var usages: [CertificateTemplate.ExtendedKeyUsage] { self == .client ? [.client] : [.server, .client] }
 
     package func names(_ host: Inventory.Host, _ inventory: Inventory) -> [String] {
         // Of a member somebody else has set up: it serves with them already, and only that others reach it there is certain.
@@ -33,8 +33,8 @@ package enum CertificateKind: String, Sendable, CaseIterable {
         return names.filter { seen.insert($0).inserted }
     }
 
-    package func profile(_ host: Inventory.Host, _ inventory: Inventory, now: Int64) -> CertificateProfile {
-        var profile = CertificateProfile(
+    package func profile(_ host: Inventory.Host, _ inventory: Inventory, now: Int64) -> CertificateTemplate {
+        var profile = CertificateTemplate(
             commonName: self == .client ? "covey-health" : host.name, organizations: [inventory.name],
             hosts: names(host, inventory), usages: usages, now: now,
             validitySeconds: inventory.leafLifetime / GoDuration.second)

@@ -146,7 +146,7 @@ package struct ClusterCAs {
                 continue
             }
             let key = try PrivateKey.generate()
-            let profile = CertificateProfile(
+            let profile = CertificateTemplate(
                 commonName: name, organizations: [inventory.name], usages: [.client], now: now, validitySeconds: seconds
             )
             let leaf = try ca.issue(profile, for: key)
@@ -230,7 +230,7 @@ package struct ClusterCAs {
         // The name tells which authority it is, because one may replace another.
         let isOwn = CARole(rawValue: role.rawValue)?.settings(inventory).files == nil
         let name = isOwn ? root.certificate.commonName : "\(inventory.name) \(role.rawValue) CA"
-        var profile = CertificateProfile(
+        var profile = CertificateTemplate(
             commonName: CARotation.issuing(name, by: host.name), organizations: [inventory.name], usages: [],
             isCA: true, now: now, validitySeconds: 0)
         profile.pathLength = 0

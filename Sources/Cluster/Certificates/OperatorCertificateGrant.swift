@@ -92,7 +92,7 @@ package struct OperatorCertificateGrant: Equatable {
             guard asked.commonName == Self.commonName(request.name) else {
                 throw .malformedRequest(reason: "the CSR is for \"\(asked.commonName)\", not for \(request.name)")
             }
-            let profile = CertificateProfile(
+            let profile = CertificateTemplate(
                 commonName: commonName, organizations: [cluster], usages: [.client], now: caSet.now, validitySeconds: seconds)
             let leaf = try ca.issue(profile, for: asked)
             try caSet.recordIssued(leaf, role, Self.owner(request.name))

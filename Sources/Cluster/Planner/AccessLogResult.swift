@@ -67,7 +67,7 @@ package struct AccessLogResult: Sendable, Equatable {
 }
 
 /// Combines the key's current state with the results from all access logs.
-package struct LastChangeReport: Sendable {
+package struct KeyLastChangeReport: Sendable {
     /// A key as it is now.
     package struct CurrentValue: Sendable {
         package var revision: Int64

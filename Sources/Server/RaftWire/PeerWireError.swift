@@ -25,7 +25,7 @@ package enum PeerWireError: Error, Equatable, CustomStringConvertible {
         case .entryOrder: "entries are not consecutive"
         case .snapshotMissing: "snapshot message without a snapshot"
         case .frameType(let type): "frame of unknown type \(type)"
-        case .notAnAppend: "non-append message in an append stream"
+        case .notAnAppend: "a message other than MsgApp on the MsgApp stream"
         case .tooLarge(let size, let limit): "announced size \(size) exceeds the limit of \(limit)"
         }
     }

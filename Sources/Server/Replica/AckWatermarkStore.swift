@@ -23,11 +23,11 @@ import WAL
 final class AckWatermarkStore {
 
     private unowned let member: ReplicaServer
-    private let ownFile: UnsyncedRecordFile?
+    private let ownFile: UnsyncedNumberFile?
     private var recorded: AckWatermark?
     /// Whether the next new entry triggers a write of the watermark file. Reset at every heartbeat.
     private var recordsNextEntry = true
-    private let peersFile: UnsyncedRecordFile
+    private let peersFile: UnsyncedNumberFile
     private var watermarks: [MemberID: AckWatermark]
     private var isPeersFileStale = false
     private var lastSent: AckWatermark?
@@ -45,8 +45,8 @@ final class AckWatermarkStore {
     init(_ member: ReplicaServer, fencedAfter: Term?, peers: [MemberID: AckWatermark]) {
         self.member = member
         self.fencedAfter = fencedAfter
-        ownFile = member.settings.ackWatermarkFile.isEmpty ? nil : UnsyncedRecordFile(member.settings.ackWatermarkFile)
-        peersFile = UnsyncedRecordFile(member.directory.peerWatermarksFile)
+        ownFile = member.settings.ackWatermarkFile.isEmpty ? nil : UnsyncedNumberFile(member.settings.ackWatermarkFile)
+        peersFile = UnsyncedNumberFile(member.directory.peerWatermarksFile)
         watermarks = peers
     }
 
@@ -60,7 +60,7 @@ final class AckWatermarkStore {
 
     /// An unreadable file stops the start, because it may hold the only evidence that data was rolled back.
     private static func lines(of path: String) throws(BootError) -> [[UInt64]] {
-        do throws(SystemError) { return try UnsyncedRecordFile(path).read() } catch { throw .disk(error) }
+        do throws(SystemError) { return try UnsyncedNumberFile(path).read() } catch { throw .disk(error) }
     }
 
     /// The watermark that a restarting member recorded earlier; nil if there is no file or it belongs to another member.

@@ -37,7 +37,7 @@ extension LockedDataDirectory {
     /// Creates a marker file that makes the next start examine the store, in case damage crashes this process before it can be recorded.
     package func setCrashMarker() throws(BootError) {
         // The file need not survive a loss of power, so it is not synced.
-        try onDisk { () throws(SystemError) in try UnsyncedRecordFile(directory.startupMarkerFile).write([[1]]) }
+        try onDisk { () throws(SystemError) in try UnsyncedNumberFile(directory.startupMarkerFile).write([[1]]) }
     }
 
     package func clearCrashMarker() throws(BootError) {

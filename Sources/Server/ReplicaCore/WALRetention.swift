@@ -41,9 +41,10 @@ package struct WALRetention {
         self.indexes = indexes
     }
 
+    /// Whether a new .snap file is due.
     /// - Parameters:
-    ///   - bytes: the size of the WAL after the file from which this member started.
-    ///   - needed: an entry that must be covered soon, however few entries there were since the last file; 0 for none.
+    ///   - bytes: the size of the WAL after the .snap file that this member loaded at startup.
+    ///   - needed: a log index that a .snap file must include soon, even before the usual interval is reached; 0 for none.
     package func isDue(at index: LogIndex, bytes: Int = 0, needed: LogIndex = 0) -> Bool {
         guard case .idle = stage, index > lastIndex else { return false }
         return index > lastIndex + interval || bytes - bytesBefore > bytesMost || needed > lastIndex && index >= needed

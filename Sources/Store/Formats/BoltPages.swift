@@ -140,7 +140,7 @@ struct BoltPage {
             throw BoltDamage(page: id, "element \(i) points outside the page")
         }
         guard keyEnd > keyStart, keyEnd - keyStart <= BoltFormat.keyBytesMax else {
-            throw BoltDamage(page: id, "element \(i) has a key of \(keyEnd - keyStart) bytes")
+            throw BoltDamage(page: id, "element \(i) has a key of \(keyEnd - keyStart) bytes; allowed are 1 to \(BoltFormat.keyBytesMax)")
         }
         return (flags == BoltFormat.bucketFlag, keyStart..<keyEnd, keyEnd..<valueEnd)
     }

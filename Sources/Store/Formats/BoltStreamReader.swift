@@ -76,7 +76,9 @@ package struct BoltStreamReader {
             throw BoltDamage(page: nextPage, "the file ends here, but should have \(meta.map { "\($0.highWater)" } ?? "2") pages")
         }
         try closeTrees()
-        for tree in trees where !buckets.contains(tree.bucket) { throw BoltDamage("the root does not list bucket \(tree.bucket)") }
+        for tree in trees where !buckets.contains(tree.bucket) {
+            throw BoltDamage("bucket \"\(tree.bucket)\" is missing from the root bucket")
+        }
     }
 
     /// The size of the page at offset `at` in `pending`, including its overflow pages; nil until all of it has arrived.

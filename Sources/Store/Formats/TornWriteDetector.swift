@@ -16,12 +16,12 @@ import Primitives
 package enum TornWriteDetector {
     /// Parses the record at `offset`; nil if it is malformed. Does not verify its checksum.
     static func record(in bytes: Bytes, at offset: Int) -> WALRecord? {
-        guard offset + WALFrame.wordBytes <= bytes.count else { return nil }
+        guard offset + WALLengthField.wordBytes <= bytes.count else { return nil }
         let word = bytes.rawSpan.littleEndian64(at: offset)
-        let (recordBytes, padding) = WALFrame.parse(word)
-        let start = offset + WALFrame.wordBytes
+        let (recordBytes, padding) = WALLengthField.parse(word)
+        let start = offset + WALLengthField.wordBytes
         guard recordBytes >= 4, recordBytes + padding <= bytes.count - start else { return nil }
-        guard WALFrame.lengthWord(recordBytes: recordBytes) == word else { return nil }
+        guard WALLengthField.lengthWord(recordBytes: recordBytes) == word else { return nil }
         var fields = ProtobufFieldIterator(bytes.rawSpan.extracting(start..<(start + recordBytes)))
         var kind: WALRecordKind?
         var checksum: UInt32?
@@ -68,9 +68,9 @@ package enum TornWriteDetector {
 
     /// Whether only the length field at offset `frame` is damaged: the record after it has a valid checksum, but a different length.
     static func hasWrongLength(_ bytes: Bytes, at frame: Int, continuing checksum: UInt32) -> Bool {
-        let offset = frame + WALFrame.wordBytes
+        let offset = frame + WALLengthField.wordBytes
         guard offset < bytes.count else { return false }
-        let stated = WALFrame.parse(bytes.rawSpan.littleEndian64(at: frame)).recordBytes
+        let stated = WALLengthField.parse(bytes.rawSpan.littleEndian64(at: frame)).recordBytes
         var fields = ProtobufFieldIterator(bytes.rawSpan.extracting(offset..<bytes.count))
         guard case (1, .number(let kind))? = fields.next(), kind != WALRecordKind.crc.rawValue,
             case (2, .number(let expected))? = fields.next(), case (3, .bytes(let data))? = fields.next(), data.upperBound != stated

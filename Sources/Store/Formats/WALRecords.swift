@@ -189,7 +189,7 @@ package struct WALEncoder: Sendable {
         var recordBytes = 3 + varintBytes(UInt64(checksum))
         if hasData { recordBytes += 1 + varintBytes(UInt64(dataBytes)) + dataBytes }
         let padding = (8 - recordBytes % 8) % 8
-        buffer.appendLittleEndian(WALFrame.lengthWord(recordBytes: recordBytes))
+        buffer.appendLittleEndian(WALLengthField.lengthWord(recordBytes: recordBytes))
         buffer.appendField(1, number: kind.rawValue)
         buffer.appendField(2, number: UInt64(checksum))
         if hasData {
@@ -207,7 +207,7 @@ package struct WALEncoder: Sendable {
 }
 
 /// Encodes and decodes the 8-byte length field that precedes each WAL record.
-package enum WALFrame {
+package enum WALLengthField {
     package static let wordBytes = 8
 
     package static func lengthWord(recordBytes: Int) -> UInt64 {

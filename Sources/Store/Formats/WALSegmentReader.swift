@@ -29,7 +29,7 @@ package struct WALRecord: Equatable, Sendable {
     /// Where the data is in the segment; empty for a checksum record.
     package var data: Range<Int>
 
-    package var end: Int { offset + WALFrame.wordBytes + recordBytes + padding }
+    package var end: Int { offset + WALLengthField.wordBytes + recordBytes + padding }
 
     /// Returns this record with its offsets shifted by `start`.
     func moved(by start: Int) -> WALRecord {
@@ -113,15 +113,15 @@ package struct WALSegmentReader: Sendable {
         if end != nil || wanted != nil { return nil }
         let left = count - validEnd
         if left == 0 || zeroEnd > validEnd { return try finish() }
-        guard ensureWindow(validEnd..<validEnd + min(left, WALFrame.wordBytes)) else { return nil }
-        guard left >= WALFrame.wordBytes else {
+        guard ensureWindow(validEnd..<validEnd + min(left, WALLengthField.wordBytes)) else { return nil }
+        guard left >= WALLengthField.wordBytes else {
             if isZero(validEnd..<count) { return try finish() }
-            return try torn(.truncated(needed: WALFrame.wordBytes, have: left), claimedEnd: count)
+            return try torn(.truncated(needed: WALLengthField.wordBytes, have: left), claimedEnd: count)
         }
         let word = window.rawSpan.littleEndian64(at: validEnd - windowStart)
         if word == 0 { return try finish() }
-        let (recordBytes, padding) = WALFrame.parse(word)
-        let needed = WALFrame.wordBytes + recordBytes + padding
+        let (recordBytes, padding) = WALLengthField.parse(word)
+        let needed = WALLengthField.wordBytes + recordBytes + padding
         if needed > left { return try torn(.truncated(needed: needed, have: left), claimedEnd: count) }
 
         guard ensureWindow(validEnd..<validEnd + needed) else { return nil }
@@ -177,7 +177,7 @@ package struct WALSegmentReader: Sendable {
     private mutating func tornIfUnwritten(
         _ kind: LogDamage.Kind, _ recordBytes: Int, _ frameBytes: Int
     ) throws(LogDamage) -> WALRecord? {
-        var start = validEnd + WALFrame.wordBytes
+        var start = validEnd + WALLengthField.wordBytes
         let stop = start + recordBytes
         while start < stop {
             let chunkEnd = min(stop, (start / WALSegmentReader.sectorBytes + 1) * WALSegmentReader.sectorBytes)

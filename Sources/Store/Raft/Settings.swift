@@ -57,7 +57,7 @@ package struct InjectedBugs: OptionSet, Sendable {
     package static let heartbeatsOvercommit = InjectedBugs(rawValue: 1 << 10)
     /// A member whose disk was restored from an old copy ignores its ack watermark.
     package static let trustsOldCopies = InjectedBugs(rawValue: 1 << 11)
-    /// A leader uses the token of a read as heartbeat context, as etcd does up to 3.6. That is safe only while no token is repeated.
+    /// A leader uses a ReadIndex request's token as the heartbeat context, as etcd does up to 3.6. That is unsafe if a token repeats.
     package static let confirmsReadsByToken = InjectedBugs(rawValue: 1 << 12)
     /// A member retries a read with the same token.
     package static let repeatsReadTokens = InjectedBugs(rawValue: 1 << 13)

@@ -136,7 +136,7 @@ private func bucket(_ name: String, _ path: String) throws -> [[UInt8]: [UInt8]]
             writer.add(LeaseRecord(id: 49, grantedSeconds: 300))
             let name = ChangeSegmentName(
                 timeline, revisions, complete: BackupTimestamp(seconds: start.seconds + revisions.upperBound), isEncrypted: encrypted)
-            let packed = try CompressingWriter(target, "\(name)", to: encrypted ? [owner.recipient] : [])
+            let packed = try PackedFileWriter(target, "\(name)", to: encrypted ? [owner.recipient] : [])
             try packed.append(writer.finish())
             _ = try packed.finish()
         }

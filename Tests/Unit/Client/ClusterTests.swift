@@ -21,7 +21,7 @@ private func certificates(_ directory: String) throws {
     try write(ca.certificate.pem, to: directory + "/ca.pem")
     for name in ["server", "client"] {
         let key = try PrivateKey.generate(.p256)
-        let profile = CertificateProfile(commonName: name, hosts: ["127.0.0.1", "localhost"], now: now, validitySeconds: 86400)
+        let profile = CertificateTemplate(commonName: name, hosts: ["127.0.0.1", "localhost"], now: now, validitySeconds: 86400)
         try write(key.pem, to: "\(directory)/\(name).key")
         try write(try ca.issue(profile, for: key).pem, to: "\(directory)/\(name).pem")
     }

@@ -38,7 +38,7 @@ import Testing
         #expect(store.names == .init(current: "main client CA G2", former: "main client CA"))
         #expect(try store.previousOperatorSerials() == ["a1", "b2"])
         let leaf = try ca(.client).issue(
-            CertificateProfile(commonName: "kv1", hosts: ["10.0.0.1"], now: now, validitySeconds: 600), for: .generate())
+            CertificateTemplate(commonName: "kv1", hosts: ["10.0.0.1"], now: now, validitySeconds: 600), for: .generate())
         let bridge = try Certificate.chain(pem: store.crossCertificate)
         func problem(_ chain: [Certificate], _ trusted: [Certificate]) -> String? {
             CertificateChainVerifier.verificationError(chain, trusted: trusted, usages: [.server, .client], at: now)

@@ -52,7 +52,7 @@ import Testing
 
     @Test func `a CA with path length 0 cannot have intermediate CAs`() throws {
         let key = try PrivateKey.generate()
-        var profile = CertificateProfile(commonName: "Corp CA", usages: [], isCA: true, now: now, validitySeconds: Self.year)
+        var profile = CertificateTemplate(commonName: "Corp CA", usages: [], isCA: true, now: now, validitySeconds: Self.year)
         profile.pathLength = 0
         try write(try CertificateAuthority(certificate: try Certificate.selfSigned(profile, key), key: key))
         let caSet = try given()
@@ -73,7 +73,7 @@ import Testing
         try FileSystem.write(try PrivateKey.generate().pem, to: base + "/corp.key", mode: 0o600)
         #expect(throws: PKIError.self) { try given() }
         let key = try PrivateKey.generate()
-        let leaf = try corp.issue(CertificateProfile(commonName: "x", now: now, validitySeconds: Self.year), for: key)
+        let leaf = try corp.issue(CertificateTemplate(commonName: "x", now: now, validitySeconds: Self.year), for: key)
         try FileSystem.write(leaf.pem, to: base + "/corp.crt", mode: 0o644)
         try FileSystem.write(key.pem, to: base + "/corp.key", mode: 0o600)
         #expect(throws: PKIError.self) { try given() }

@@ -33,11 +33,11 @@ private struct CorporateCA {
     /// Writes a certificate to a host, as an external tool would.
     func put(
         _ kind: CertificateKind, _ host: Inventory.Host, _ inventory: Inventory, in directory: String, days: Int64 = 90,
-        change: (inout CertificateProfile) -> Void = { _ in }
+        change: (inout CertificateTemplate) -> Void = { _ in }
     ) throws {
         try FileSystem.makeDirectories(directory)
         let key = try PrivateKey.generate()
-        var profile = CertificateProfile(
+        var profile = CertificateTemplate(
             commonName: "svc", hosts: kind.names(host, inventory), usages: kind.usages, now: now, validitySeconds: days * Self.day)
         change(&profile)
         try FileSystem.write(try ca.issue(profile, for: key).pem, to: "\(directory)/\(kind.rawValue).crt", mode: 0o644)
@@ -69,7 +69,7 @@ private struct CorporateCA {
             time: { time.now })
     }
 
-    private func put(_ kind: CertificateKind, days: Int64 = 90, change: (inout CertificateProfile) -> Void = { _ in }) throws {
+    private func put(_ kind: CertificateKind, days: Int64 = 90, change: (inout CertificateTemplate) -> Void = { _ in }) throws {
         try corp.put(kind, inventory.hosts[1], inventory, in: directory, days: days, change: change)
     }
 

@@ -27,7 +27,7 @@ import Testing
             key: try PrivateKey.load("\(fleet.directory)/state/main/pki/\(role)-ca.key"))
         let old = try #require(try Certificate.load("\(directory)/\(name).crt").first)
         let begin = old.notBefore - days * Self.day
-        var profile = CertificateProfile(
+        var profile = CertificateTemplate(
             commonName: old.commonName, organizations: old.organizations,
             hosts: old.dnsNames + old.ipAddresses.map(IPAddressText.format), usages: name == "client" ? [.client] : [.server, .client],
             now: begin, validitySeconds: 30 * Self.day)
@@ -103,7 +103,7 @@ import Testing
             key: try PrivateKey.load("\(fleet.directory)/state/main/pki/agent-ca.key"))
         guard ofHolder else { return root }
         let key = try PrivateKey.generate()
-        var profile = CertificateProfile(
+        var profile = CertificateTemplate(
             commonName: "main agent CA of n2", usages: [], isCA: true, now: root.certificate.notBefore + 300,
             validitySeconds: 30 * Self.day)
         profile.pathLength = 0
@@ -114,7 +114,7 @@ import Testing
     private func ageIdentity(_ fleet: FleetTests.Fleet, _ host: String, days: Int64) throws {
         let directory = "\(fleet.directory)/\(host)/etc/covey/agent"
         let old = try #require(try Certificate.load("\(directory)/agent.crt").first)
-        var profile = CertificateProfile(
+        var profile = CertificateTemplate(
             commonName: old.commonName, organizations: old.organizations,
             hosts: old.dnsNames + old.ipAddresses.map(IPAddressText.format), now: old.notBefore + 300 - days * Self.day, validitySeconds: 0)
         profile.notAfter = old.notAfter - days * Self.day
@@ -134,7 +134,7 @@ import Testing
             do {
                 let key = try PrivateKey.generate()
                 let now = holder.certificate.notBefore + 600
-                let leaf = try holder.issue(CertificateProfile(commonName: name, now: now, validitySeconds: Self.day), for: key)
+                let leaf = try holder.issue(CertificateTemplate(commonName: name, now: now, validitySeconds: Self.day), for: key)
                 try FileSystem.write(key.pem, to: files + ".key", mode: 0o600)
                 try FileSystem.write(leaf.pem + holder.certificate.pem, to: files + ".crt", mode: 0o644)
             } catch { throw OperationError(text: "\(error)") }

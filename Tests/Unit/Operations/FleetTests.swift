@@ -108,7 +108,7 @@ import Testing
                 certificate: Certificate.load(pki + "/client-ca.crt")[0],
                 key: PrivateKey.load(pki + "/client-ca.key", mustBePrivate: true))
             let key = try PrivateKey.generate()
-            let profile = CertificateProfile(
+            let profile = CertificateTemplate(
                 commonName: "root", organizations: ["main"], usages: [.client], now: Int64(time(nil)) - 40 * 86_400,
                 validitySeconds: 30 * 86_400)
             try FileSystem.write(key.pem, to: client + "/client.key", mode: 0o600)

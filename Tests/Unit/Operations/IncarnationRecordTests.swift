@@ -31,7 +31,7 @@ import Testing
     /// `by`: the issuing CA. The default is the root CA.
     private func notice(_ name: String, by issuer: CertificateAuthority? = nil) throws -> Ledger.PreviousIncarnation {
         let key = try PrivateKey.generate()
-        let profile = CertificateProfile(
+        let profile = CertificateTemplate(
             commonName: name, organizations: ["main"], usages: [.client], now: now, validitySeconds: 86_400)
         let leaf = try (issuer ?? ca).issue(profile, for: key)
         try FileSystem.write(key.pem, to: directory + "/own.key", mode: 0o600)

@@ -140,7 +140,7 @@ import Testing
                 certificate: Certificate.load(path + ".crt")[0], key: PrivateKey.load(path + ".key", mustBePrivate: true))
             let root = try #require(caSet.localCA(role)).certificate
             func problem(_ organizations: [String], _ units: [String]) throws -> (String?, Certificate) {
-                var profile = CertificateProfile(
+                var profile = CertificateTemplate(
                     commonName: "root", organizations: organizations, usages: [.client], now: start, validitySeconds: 100)
                 profile.units = units
                 let leaf = try held.issue(profile, for: try PrivateKey.generate())

@@ -169,7 +169,7 @@ import Testing
         for name in seen.keys { seen[name]?.ledger = byHand }
         #expect(
             text(decide("kv1", three, seen))
-                == "settled: in effect, but the membership has since been changed manually: without kv3, with kv4")
+                == "settled: in effect, but the membership has since been changed manually: kv3 is not a member, kv4 is an extra member")
     }
 
     @Test func `a paused or operator-locked cluster is not reconciled`() throws {

@@ -24,7 +24,7 @@ private struct Certificates {
     func issue(_ name: String, hosts: [String]) throws {
         let key = try PrivateKey.generate(.p256)
         let certificate = try ca.issue(
-            CertificateProfile(commonName: name, hosts: hosts, usages: [.server, .client], now: now, validitySeconds: 86400),
+            CertificateTemplate(commonName: name, hosts: hosts, usages: [.server, .client], now: now, validitySeconds: 86400),
             for: key)
         try FileSystem.write(key.pem, to: "\(directory)/\(name).key", mode: 0o600)
         try FileSystem.write(certificate.pem, to: "\(directory)/\(name).pem", mode: 0o600)

@@ -98,8 +98,8 @@ import WAL
 
     @Test func `an unreadable ack watermark file is an error, a damaged one is empty`() throws {
         try FileSystem.write([1], to: place("damaged"), mode: 0o600)
-        #expect(try UnsyncedRecordFile(place("damaged")).read().isEmpty)
-        #expect(try UnsyncedRecordFile(place("missing")).read().isEmpty)
-        #expect(throws: SystemError.self) { try UnsyncedRecordFile(place.path).read() }
+        #expect(try UnsyncedNumberFile(place("damaged")).read().isEmpty)
+        #expect(try UnsyncedNumberFile(place("missing")).read().isEmpty)
+        #expect(throws: SystemError.self) { try UnsyncedNumberFile(place.path).read() }
     }
 }

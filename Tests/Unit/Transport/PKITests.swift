@@ -17,7 +17,7 @@ struct PKITests {
         #expect(try PrivateKey.publicKey(pem: key.publicPEM).matches(key))
         #expect(!(try PrivateKey.generate(kind)).matches(key))
         let certificate = try Certificate.selfSigned(
-            CertificateProfile(commonName: "x", now: 1_700_000_000, validitySeconds: 60), key)
+            CertificateTemplate(commonName: "x", now: 1_700_000_000, validitySeconds: 60), key)
         #expect(certificate.belongs(to: key))
         #expect(try PrivateKey.publicKey(pem: certificate.pem).matches(key))
     }
@@ -26,7 +26,7 @@ struct PKITests {
         let ca = try CertificateAuthority.create(name: "Root Ä", organizations: ["Org"], now: 1_700_000_000, validitySeconds: 1000)
         let key = try PrivateKey.generate()
         let certificate = try ca.issue(
-            CertificateProfile(
+            CertificateTemplate(
                 commonName: "m1", organizations: ["etcd", "x, y"], hosts: ["m1.local", "*.example.org", "10.0.0.1", "fd00::1"],
                 now: 1_700_000_000, validitySeconds: 500), for: key)
         #expect(certificate.commonName == "m1")
@@ -41,7 +41,7 @@ struct PKITests {
         #expect(try Certificate(der: certificate.der).fingerprint == certificate.fingerprint)
         #expect(try Certificate.chain(pem: certificate.pem + ca.certificate.pem).map(\.commonName) == ["m1", "Root Ä"])
         #expect(throws: PKIError.self) {
-            try ca.issue(CertificateProfile(hosts: ["a,IP:1.2.3.4"], now: 0, validitySeconds: 1), for: key)
+            try ca.issue(CertificateTemplate(hosts: ["a,IP:1.2.3.4"], now: 0, validitySeconds: 1), for: key)
         }
         #expect(throws: PKIError.self) { try CertificateAuthority(certificate: ca.certificate, key: key) }
     }
@@ -54,7 +54,7 @@ struct PKITests {
         #expect(request.publicKey.matches(key))
         let ca = try CertificateAuthority.create(name: "ca", now: 1_700_000_000, validitySeconds: 1000)
         #expect(
-            try ca.issue(CertificateProfile(commonName: "node-7", now: 1_700_000_000, validitySeconds: 10), for: request).belongs(to: key))
+            try ca.issue(CertificateTemplate(commonName: "node-7", now: 1_700_000_000, validitySeconds: 10), for: request).belongs(to: key))
         #expect(throws: PKIError.self) { try CertificateSigningRequest(pem: Array("rubbish".utf8)) }
     }
 

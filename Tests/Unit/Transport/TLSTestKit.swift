@@ -47,11 +47,11 @@ final class CertificateDirectory {
     @discardableResult
     func issue(
         _ ca: CertificateAuthority, _ name: String, hosts: [String] = ["127.0.0.1", "localhost"],
-        usages: [CertificateProfile.ExtendedKeyUsage] = [.server, .client], kind: PrivateKey.Kind = .p256, validity: Int64 = year,
+        usages: [CertificateTemplate.ExtendedKeyUsage] = [.server, .client], kind: PrivateKey.Kind = .p256, validity: Int64 = year,
         notBefore: Int64? = nil
     ) throws -> Certificate {
         let key = try PrivateKey.generate(kind)
-        var profile = CertificateProfile(commonName: name, hosts: hosts, usages: usages, now: now, validitySeconds: validity)
+        var profile = CertificateTemplate(commonName: name, hosts: hosts, usages: usages, now: now, validitySeconds: validity)
         if let notBefore { profile.notBefore = notBefore }
         let certificate = try ca.issue(profile, for: key)
         try write("\(name).key", key.pem)

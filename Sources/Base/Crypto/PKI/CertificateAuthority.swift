@@ -2,14 +2,14 @@
 //
 //     let ca = try CertificateAuthority.create(name: "prod-eu", validitySeconds: 10 * year, now: now)
 //     let key = try PrivateKey.generate()
-//     let leaf = try ca.issue(CertificateProfile(commonName: "m1", hosts: ["10.0.0.1", "m1.local"], ...), for: key)
+//     let leaf = try ca.issue(CertificateTemplate(commonName: "m1", hosts: ["10.0.0.1", "m1.local"], ...), for: key)
 
 import COpenSSL
 import Linux
 import Primitives
 
 /// The content of a new certificate.
-package struct CertificateProfile: Sendable, Equatable {
+package struct CertificateTemplate: Sendable, Equatable {
     package enum ExtendedKeyUsage: String, Sendable { case server = "serverAuth", client = "clientAuth" }
 
     package var commonName = ""
@@ -65,19 +65,19 @@ package struct CertificateAuthority: Sendable {
         name: String, organizations: [String] = [], kind: PrivateKey.Kind = .p256, now: Int64, validitySeconds: Int64
     ) throws(PKIError) -> CertificateAuthority {
         let key = try PrivateKey.generate(kind)
-        let profile = CertificateProfile(
+        let profile = CertificateTemplate(
             commonName: name, organizations: organizations, usages: [], isCA: true, now: now,
             validitySeconds: validitySeconds)
         return try CertificateAuthority(certificate: Certificate.selfSigned(profile, key), key: key)
     }
 
-    package func issue(_ profile: CertificateProfile, for key: PrivateKey) throws(PKIError) -> Certificate {
+    package func issue(_ profile: CertificateTemplate, for key: PrivateKey) throws(PKIError) -> Certificate {
         try CertificateBuilder.build(profile, subjectKey: key, issuer: certificate, issuerKey: self.key)
     }
 
     /// Issues a certificate for the key in a verified signing request. All other contents come from `profile`, because the names in the
     /// request are not trusted.
-    package func issue(_ profile: CertificateProfile, for request: CertificateSigningRequest) throws(PKIError) -> Certificate {
+    package func issue(_ profile: CertificateTemplate, for request: CertificateSigningRequest) throws(PKIError) -> Certificate {
         try issue(profile, for: request.publicKey)
     }
 
@@ -90,14 +90,14 @@ package struct CertificateAuthority: Sendable {
 }
 
 extension Certificate {
-    package static func selfSigned(_ profile: CertificateProfile, _ key: PrivateKey) throws(PKIError) -> Certificate {
+    package static func selfSigned(_ profile: CertificateTemplate, _ key: PrivateKey) throws(PKIError) -> Certificate {
         try CertificateBuilder.build(profile, subjectKey: key, issuer: nil, issuerKey: key)
     }
 }
 
 enum CertificateBuilder {
     static func build(
-        _ profile: CertificateProfile, subjectKey: PrivateKey, issuer: Certificate?, issuerKey: PrivateKey
+        _ profile: CertificateTemplate, subjectKey: PrivateKey, issuer: Certificate?, issuerKey: PrivateKey
     ) throws(PKIError) -> Certificate {
         ERR_clear_error()
         guard let pointer = unsafe X509_new() else { throw failure("certificate") }
@@ -153,7 +153,7 @@ enum CertificateBuilder {
     }
 
     private static func extensions(
-        _ profile: CertificateProfile, hasIssuer: Bool
+        _ profile: CertificateTemplate, hasIssuer: Bool
     ) throws(PKIError) -> [(Int32, String)] {
         var all: [(Int32, String)] = [
             (NID_basic_constraints, basicConstraints(profile)),
@@ -186,12 +186,12 @@ enum CertificateBuilder {
         return "DER:" + Hexadecimal.encode(wrapped(0x30, wrapped(0xa0, subtree)))
     }
 
-    private static func basicConstraints(_ profile: CertificateProfile) -> String {
+    private static func basicConstraints(_ profile: CertificateTemplate) -> String {
         guard profile.isCA else { return "critical,CA:FALSE" }
         return "critical,CA:TRUE" + (profile.pathLength.map { ",pathlen:\($0)" } ?? "")
     }
 
-    private static func keyUsage(_ profile: CertificateProfile) -> String {
+    private static func keyUsage(_ profile: CertificateTemplate) -> String {
         profile.isCA
             ? profile.usages.isEmpty
                 ? "critical,keyCertSign,cRLSign" : "critical,digitalSignature,keyEncipherment,keyCertSign,cRLSign"

@@ -6,7 +6,7 @@ import Primitives
 package enum CertificateChainVerifier {
     /// `chain` is the leaf followed by its intermediates. Returns the first verification error; nil if the chain is valid.
     package static func verificationError(
-        _ chain: [Certificate], trusted: [Certificate], usages: [CertificateProfile.ExtendedKeyUsage], at time: Int64
+        _ chain: [Certificate], trusted: [Certificate], usages: [CertificateTemplate.ExtendedKeyUsage], at time: Int64
     ) -> String? {
         guard let leaf = chain.first else { return "there is no certificate" }
         for usage in usages {

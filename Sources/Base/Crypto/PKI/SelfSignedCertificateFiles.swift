@@ -23,7 +23,7 @@ package struct SelfSignedCertificateFiles: Equatable, Sendable {
         try PKIFileSystem.makeDirectories(directory)
         let key = try PrivateKey.generate(.p521)
         // Members also present this certificate when they connect to peers, so it must be valid for both roles.
-        var profile = CertificateProfile(
+        var profile = CertificateTemplate(
             organizations: ["etcd"], hosts: unique(hosts), usages: isPeer ? [.server, .client] : [.server], now: now,
             validitySeconds: Int64(clamping: years) &* yearSeconds)
         profile.notBefore = now

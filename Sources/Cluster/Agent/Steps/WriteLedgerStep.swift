@@ -37,7 +37,7 @@ struct WriteLedgerStep: SynchronousStep {
         }
         let known = current?.members ?? []
         for member in known where member.wasStarted && !wanted.members.contains(where: { $0.peerURL == member.peerURL }) {
-            throw host.denied("an agent may not remove \(member.name)")
+            throw host.denied("only an operator may remove member \(member.name)")
         }
         for member in wanted.members where current != nil || wanted.state == .pending {
             let isNamed = file.inventory.voters.contains { $0.name == member.name && $0.peerURL == member.peerURL }

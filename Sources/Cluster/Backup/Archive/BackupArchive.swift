@@ -129,7 +129,7 @@ package final class BackupArchive {
         _ manifest: BackupManifest, with identities: [AgeIdentity], to path: String, _ progress: Progress
     ) throws(ArchiveError) -> BackupManifest.StoredFile {
         if manifest.isEncrypted && identities.isEmpty { throw .needsKey(name: manifest.name.short, recipients: manifest.recipients) }
-        let reader = DecompressingReader(target, manifest.snapshotName, with: identities)
+        let reader = PackedFileReader(target, manifest.snapshotName, with: identities)
         let file = try HashingFileWriter(path)
         var done: Int64 = 0
         while let chunk = try reader.next() {
@@ -152,7 +152,7 @@ package final class BackupArchive {
 
     private func add(_ segment: ChangeSegmentName, with identities: [AgeIdentity], _ changes: ReplayedChanges) throws(ArchiveError) {
         if segment.isEncrypted && identities.isEmpty { throw .needsKey(name: "\(segment)", recipients: ["the cluster's recipients"]) }
-        let packed = DecompressingReader(target, "\(segment)", with: identities)
+        let packed = PackedFileReader(target, "\(segment)", with: identities)
         var reader = ChangeSegmentReader(segment)
         changes.beginSegment()
         while let chunk = try packed.next() {
@@ -180,7 +180,7 @@ package final class BackupArchive {
     package func operatorFiles(of manifest: BackupManifest, with identities: [AgeIdentity]) throws(ArchiveError) -> [OperatorBundleFile] {
         guard let stored = manifest.operatorBundle else { return [] }
         if manifest.isEncrypted && identities.isEmpty { throw .needsKey(name: manifest.name.short, recipients: manifest.recipients) }
-        let reader = DecompressingReader(target, manifest.operatorName, with: identities)
+        let reader = PackedFileReader(target, manifest.operatorName, with: identities)
         var bytes: [UInt8] = []
         while let chunk = try reader.next() {
             bytes += chunk

@@ -285,7 +285,7 @@ package final class ChangeRecorder: Sendable {
         let end = settings.clock.end(of: revisions.upperBound, now: now) ?? progress.moment ?? BackupTimestamp(seconds: 0)
         let name = ChangeSegmentName(settings.timeline, revisions, complete: end, isEncrypted: !recipients.isEmpty)
         try await target.run { target throws(ArchiveError) in
-            let writer = try CompressingWriter(target, "\(name)", to: recipients, level: 1)
+            let writer = try PackedFileWriter(target, "\(name)", to: recipients, level: 1)
             do throws(ArchiveError) {
                 try writer.append(bytes)
                 _ = try writer.finish()

@@ -56,9 +56,9 @@ package struct FullBackup: Sendable {
     }
 
     private func send(
-        _ name: String, _ target: any BackupTarget, _ fill: (CompressingWriter) throws(ArchiveError) -> Void
+        _ name: String, _ target: any BackupTarget, _ fill: (PackedFileWriter) throws(ArchiveError) -> Void
     ) throws(ArchiveError) -> BackupManifest.StoredFile {
-        let writer = try CompressingWriter(target, name, to: allRecipients)
+        let writer = try PackedFileWriter(target, name, to: allRecipients)
         do throws(ArchiveError) {
             try fill(writer)
             return try writer.finish()
@@ -70,7 +70,7 @@ package struct FullBackup: Sendable {
 
     /// Reads the backup from the target and decrypts it. Throws if anything differs from the manifest.
     package func readBack(_ manifest: BackupManifest, from target: any BackupTarget) throws(ArchiveError) {
-        let reader = DecompressingReader(target, manifest.snapshotName, with: [ownKey])
+        let reader = PackedFileReader(target, manifest.snapshotName, with: [ownKey])
         let digest = SHA256Digest()
         var limiter = ByteRateLimiter(bytesPerSecond: rateBytesMax)
         var bytes: Int64 = 0

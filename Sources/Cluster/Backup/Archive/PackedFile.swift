@@ -8,7 +8,7 @@ import Primitives
 import Zstandard
 
 /// Writes a file into a target.
-package final class CompressingWriter {
+package final class PackedFileWriter {
     private let upload: any TargetUpload
     private let compressor: ZstandardCompressor
     private let encryptor: AgeEncryptor?
@@ -68,7 +68,7 @@ package final class CompressingWriter {
 }
 
 /// Reads a file back from a target.
-package final class DecompressingReader {
+package final class PackedFileReader {
     private let target: any BackupTarget
     private let name: String
     private let decryptor: AgeDecryptor?

@@ -118,7 +118,7 @@ package final class S3Target: BackupTarget {
         return id
     }
 
-    /// Returns the store's identifier of the part.
+    /// Uploads one part and returns its ETag.
     fileprivate func put(_ name: String, part: Int, of id: String, _ bytes: [UInt8]) throws(TargetError) -> String {
         var request = S3Request("PUT", path(name))
         request.query = [("partNumber", "\(part)"), ("uploadId", id)]

@@ -110,7 +110,7 @@ package struct IntermediateIssuer: HostedClusterComponent {
     /// Returns the certificate, followed by that of the issuing authority. `name`: the name that the request must have; `owner`:
     /// the host.
     func issue(
-        _ role: IntermediateCAKind, _ pem: [UInt8], of name: String, _ profile: CertificateProfile, owner: String
+        _ role: IntermediateCAKind, _ pem: [UInt8], of name: String, _ profile: CertificateTemplate, owner: String
     ) throws(GRPCStatus) -> [UInt8] {
         let now = now
         do throws(PKIError) {

@@ -22,7 +22,7 @@ package struct CanaryMonitor: Sendable {
         package var isHealthy: Bool
         /// How often its server has exited since the canary was started.
         package var exits: UInt32
-        /// The calls since its server started, and those that failed through its own fault.
+        /// The calls served since the member started, and how many of them failed with a server-side error.
         package var calls: UInt64
         package var failures: UInt64
         /// How long the test requests took, in nanoseconds.

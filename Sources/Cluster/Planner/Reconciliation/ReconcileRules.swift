@@ -217,7 +217,7 @@ package struct ReconcileRules: Sendable {
             return .needsOperator(
                 "generation \(inventory.generation) of \(path) \(than): set a generation above \(inEffect), or fetch the newer file")
         }
-        let byHand = joining.map { "without \($0)" } + leaving.map { "with \($0)" }
+        let byHand = joining.map { "\($0) is not a member" } + leaving.map { "\($0) is an extra member" }
         if open == nil && isInEffect && (!leaving.isEmpty || !joining.isEmpty) {
             return .settled(
                 "in effect, but the membership has since been changed manually: \(byHand.joined(separator: ", "))")

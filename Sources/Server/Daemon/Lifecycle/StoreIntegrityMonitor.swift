@@ -49,7 +49,7 @@ final class StoreIntegrityMonitor {
         repairing = try StoreRepair(
             directory, transport: transport, log: { [weak self] in self?.log(.warn, $0, $1) },
             done: { [weak self] outcome in
-                // Deferred to the next loop iteration, because the transport may be the caller.
+                // Deferred to the next loop iteration, because this may run inside a callback of the transport.
                 self?.loop.schedule(after: 0) { [weak self] in
                     if let self { done(ended(outcome, directory)) }
                 }

@@ -28,7 +28,7 @@ package struct StoreBatch: Sendable {
         case put(StoreTable, key: Range<Int>, value: Range<Int>, append: Bool)
         case delete(StoreTable, key: Range<Int>)
         case clear(StoreTable)
-        /// Records a deletion whose tombstone a compaction removes, so that the saved index stays usable (see `recordCompactedTombstone`).
+        /// Remembers a deletion whose tombstone is being compacted. The key index saved on disk still has the key, so startup replays it.
         case compactedTombstone(Range<Int>)
     }
 

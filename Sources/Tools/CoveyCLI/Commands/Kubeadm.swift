@@ -88,8 +88,8 @@ extension Subcommand {
         """
     }
 
-    private static func profile(now: Int64) -> CertificateProfile {
-        CertificateProfile(
+    private static func profile(now: Int64) -> CertificateTemplate {
+        CertificateTemplate(
             commonName: "kube-apiserver-etcd-client", organizations: ["system:masters"], usages: [.client], now: now,
             validitySeconds: 365 * 86_400)
     }

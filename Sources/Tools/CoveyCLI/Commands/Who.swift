@@ -66,9 +66,9 @@ private struct WhoChangedCommand: Sendable {
         }
     }
 
-    private func lookUp(_ agents: AgentClient?) async -> LastChangeReport {
+    private func lookUp(_ agents: AgentClient?) async -> KeyLastChangeReport {
         var readFailure: String?
-        var current: LastChangeReport.CurrentValue?
+        var current: KeyLastChangeReport.CurrentValue?
         do throws(ClientError) {
             var configuration = ClientConfiguration(endpoints: observer.file.inventory.voters.map(\.clientURL), timeout: .seconds(5))
             configuration.tls = observer.credentials.tls
@@ -80,7 +80,7 @@ private struct WhoChangedCommand: Sendable {
         let findings = await hosts.concurrentMap { host in
             if let agents { await queryAgent(agents, payload, host) } else { await runBlocking { readLocalLog(payload, host) } }
         }
-        return LastChangeReport(
+        return KeyLastChangeReport(
             name: String(decoding: key, as: UTF8.self), current: current, readFailure: readFailure,
             findings: zip(hosts, findings).map { (host: $0, finding: $1) })
     }

@@ -89,7 +89,7 @@ final class EnrollmentServer {
     private static func context(_ caSet: ClusterCAs) throws -> TLSContext {
         let directory = caSet.directory.root + "/enrollment"
         let key = try PrivateKey.generate()
-        let profile = CertificateProfile(
+        let profile = CertificateTemplate(
             commonName: EnrollmentTokens.serverName, hosts: [EnrollmentTokens.serverName], usages: [.server], now: caSet.now,
             validitySeconds: 86_400)
         try FileSystem.makeDirectories(directory)

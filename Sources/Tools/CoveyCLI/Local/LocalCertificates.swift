@@ -66,9 +66,9 @@ struct LocalCertificates {
             newCA: newCA)
     }
 
-    private func profile(_ name: String, _ hosts: [String]) -> CertificateProfile {
+    private func profile(_ name: String, _ hosts: [String]) -> CertificateTemplate {
         var seen: Set<String> = []
-        return CertificateProfile(
+        return CertificateTemplate(
             commonName: name, organizations: [inventory.name], hosts: hosts.filter { seen.insert($0).inserted },
             usages: [.server, .client], now: now, validitySeconds: inventory.leafLifetime / Self.second)
     }
@@ -123,7 +123,7 @@ struct LocalCertificates {
 
     private mutating func leaf(
         _ what: String, _ ca: CertificateAuthority, _ path: String, _ keyPath: String,
-        _ profile: CertificateProfile,
+        _ profile: CertificateTemplate,
         newCA: Bool
     ) throws(PKIError) {
         guard let reason = reissueReason(path, keyPath, profile, newCA) else { return }
@@ -138,7 +138,7 @@ struct LocalCertificates {
     }
 
     /// Why the pair must be made; nil when the one on disk is good, empty when there is none.
-    private func reissueReason(_ path: String, _ keyPath: String, _ profile: CertificateProfile, _ newCA: Bool) -> String? {
+    private func reissueReason(_ path: String, _ keyPath: String, _ profile: CertificateTemplate, _ newCA: Bool) -> String? {
         guard FileSystem.mayExist(path), FileSystem.mayExist(keyPath) else { return "" }
         // A new pair solves any problem with the files.
         guard let certificate = try? Certificate.load(path).first, let key = try? PrivateKey.load(keyPath),

@@ -92,7 +92,7 @@ enum InspectCommand {
 }
 
 private func watermarkLines(_ path: String) throws(ToolError) -> [[UInt64]] {
-    do throws(SystemError) { return try UnsyncedRecordFile(path).read() } catch { throw ToolError(.error, GoFileErrors.describe(error)) }
+    do throws(SystemError) { return try UnsyncedNumberFile(path).read() } catch { throw ToolError(.error, GoFileErrors.describe(error)) }
 }
 
 extension OfflineMemberState {

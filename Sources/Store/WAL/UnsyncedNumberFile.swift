@@ -8,7 +8,7 @@ import Glibc
 import Linux
 import Primitives
 
-package final class UnsyncedRecordFile {
+package final class UnsyncedNumberFile {
     package let path: String
     private var file: DiskFile?
 
