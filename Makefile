@@ -16,7 +16,9 @@ TEST_PACKAGES := protobuf-compiler etcd-server etcd-client nghttp2-client curl p
 # `Units/package/hardened` checks that.
 HARDENED := --disable-local-rpath -Xswiftc -no-toolchain-stdlib-rpath -Xlinker -z -Xlinker relro -Xlinker -z -Xlinker now \
 	-Xcc -fstack-protector-strong
-RELEASE := swift build -c release --static-swift-stdlib -Xswiftc -enforce-exclusivity=unchecked $(HARDENED)
+# Debug information costs a seventh of the build, and packages are stripped. To debug or profile by line: make release DEBUG_INFO=dwarf
+DEBUG_INFO ?= none
+RELEASE := swift build -c release --static-swift-stdlib -debug-info-format $(DEBUG_INFO) -Xswiftc -enforce-exclusivity=unchecked $(HARDENED)
 PYTEST := .deps/venv/bin/pytest
 export SWIFT_BACKTRACE ?= enable=no
 
