@@ -112,11 +112,11 @@ units: ## regenerate the files in Units
 	swift build --product covey
 	.build/debug/covey render --units --output-dir Units
 
-drill: package ## run drills on real systemd hosts (root): make drill ONLY='disk power', or ALL=1 with the long ones
-	Tests/Lab/drill $(if $(ALL),--all) $(ONLY)
+drill: package ## run drills on real systemd hosts (root): make drill ONLY='disk or power', ALL=1 adds the long ones
+	$(PYTEST) -sv Tests/Lab --maxfail=3 -m 'default$(if $(ALL), or long)' --seed=$(or $(SEED),random) $(if $(ONLY),-k '$(ONLY)')
 
 transcripts: package ## regenerate docs/transcripts from a drill on real hosts
-	Tests/Lab/drill --transcripts docs/transcripts
+	$(PYTEST) -xv Tests/Lab -k transcripts --transcripts=docs/transcripts
 
 # Only files that have changed since the last successful run are checked.
 lint: ## check the formatting of the Swift source

@@ -11,7 +11,7 @@ import tempfile
 
 import pytest
 
-from harness import ROOT, cleanup
+from harness import ROOT, cleanup, lab
 from harness.cluster import Scenario, Tally
 from harness.environment import Environment, require_root, unshare_network
 from harness.server import compile_protos
@@ -47,6 +47,9 @@ OPTIONS = {
     "--endpoint": dict(metavar="HOST:PORT", help="attack this running server without TLS; attacks write to it"),
     "--pid": dict(type=int, help="the process of --endpoint, to measure its memory and CPU time"),
     "--keep-data": dict(action="store_true", help="keep the data and logs of every test"),
+    "--package": dict(metavar="FILE", help="the Debian package that drills install (default: the one from `make package`)"),
+    "--keep-lab": dict(action="store_true", help="leave the systemd hosts of drills running for inspection"),
+    "--transcripts": dict(metavar="DIRECTORY", help="adds the drills that record what an operator sees, and writes their pages there"),
 }
 
 
@@ -87,7 +90,7 @@ def pytest_collection_modifyitems(config, items):
     """Deselects opt-in tests. A skip would mean that a test should have run, and fails in CI."""
     def is_wanted(item):
         return (
-            all(name in config.option.markexpr for name in ("soak", "manual") if item.get_closest_marker(name))
+            all(name in config.option.markexpr for name in ("soak", "manual", "long") if item.get_closest_marker(name))
             and all(config.getoption(kind) for kind in OPTIONAL_SERVERS if kind in needs(item)))
     config.hook.pytest_deselected(items=[item for item in items if not is_wanted(item)])
     items[:] = filter(is_wanted, items)
@@ -196,6 +199,8 @@ def pytest_runtest_makereport(item, call):
 
 
 def pytest_terminal_summary(terminalreporter, config):
+    for lab_id in lab.kept:
+        terminalreporter.write_line("a lab is still running: LAB_ID=%s Tests/Lab/lab status" % lab_id)
     total = Tally()
     for report in terminalreporter.getreports("passed") + terminalreporter.getreports("failed"):
         if hasattr(report, "tally"):

@@ -121,7 +121,7 @@ required_part() {
 
 drills() {
     make --no-print-directory package || return
-    if thorough; then Tests/Lab/drill; else Tests/Lab/drill --brief; fi
+    COLUMNS=200 .deps/venv/bin/pytest -sv Tests/Lab --maxfail=3 --seed=random -m "$(thorough && echo default || echo brief)"
 }
 
 # Servers sync every write, and integration tests learn little from waiting for a shared disk, so their data is kept in memory if

@@ -2,123 +2,29 @@
 up and replaces a member."""
 
 import re
-import subprocess
 from concurrent.futures import ThreadPoolExecutor
 
+import pytest
+
+from drills.adoption import ETCD, ETCD_DATA
+from drills.backups import enable_backups
+from drills.cluster import NAME, UNIT
+from drills.migration import migrate
+from drills.suites import ADOPTED, runs_on, under_load
+from harness.checks import expect
 from systemdlab.processes import until
 
-from .suites import ADOPTED, expect
-from .backups import enable_backups
-from .certificates import CA
-from .cluster import NAME, UNIT
-from .fleet import check_exit_code
-from .migration import migrate
-from .upstream import BINARIES, Upstream
-
-drill = ADOPTED.drill
-
-ETCD = "etcd.service"
-PLACE = "/etc/etcd"
-DATA = "/var/lib/etcd/default"
-# The unit of Debian's package.
-SERVICE = """[Unit]
-Description=etcd - highly-available key value store
-After=network.target
-
-[Service]
-Environment=DAEMON_ARGS=
-Environment=ETCD_NAME=%H
-Environment=ETCD_DATA_DIR=/var/lib/etcd/default
-EnvironmentFile=-/etc/default/%p
-Type=notify
-User=etcd
-ExecStart=/usr/bin/etcd $DAEMON_ARGS
-Restart=on-abnormal
-LimitNOFILE=65536
-
-[Install]
-WantedBy=multi-user.target
-"""
+pytestmark = runs_on(ADOPTED)
 
 
-class Adopted(Upstream):
-    """A cluster whose inventory `covey adopt` writes."""
-
-    engine = "/usr/bin/etcd"
-    data = DATA
-    # The inventory that `covey adopt` wrote, with the lab's adjustments.
-    found = None
-
-    def __init__(self, lab, hosts, package, binary):
-        super().__init__(lab, hosts, package, binary)
-        self.clients, self.peers = CA(self.directory, "client"), CA(self.directory, "peer")
-        self.client_ca = self.clients.certificate
-        self.operator_certificate, self.operator_key = self.clients.issue("operator", "root")
-
-    def write_inventory(self):
-        if self.found is None:
-            return self.inventory.unlink(missing_ok=True)
-        head, hosts = self.found.split("  hosts:\n")
-        lines = {line.split(":")[0].strip(): line for line in hosts.splitlines()}
-        text = head + "".join(f"  {line}\n" for line in self.settings) + "  hosts:\n"
-        for host in self.all_hosts:
-            line = lines.get(host.name, f"    {host.name}: {{address: {host.address}}}")
-            text += (line if host in self.hosts else line[:-1] + ", role: spare}") + "\n"
-        self.inventory.write_text(text)
-
-    def adopt(self, *args, status=0):
-        """Runs outside the lab's namespaces, like `enroll`, because the remote shell enters the hosts from there."""
-        done = subprocess.run(
-            [
-                self.binary, "adopt", self.endpoints[0], f"--cacert={self.client_ca}", f"--cert={self.operator_certificate}",
-                f"--key={self.operator_key}", "--remote-shell", self.remote_shell(self.all_hosts), *args,
-            ], cwd=self.directory, stdout=subprocess.PIPE, stderr=subprocess.STDOUT, text=True, timeout=300)
-        return check_exit_code(("adopt", *args), done.returncode, status, done.stdout)
-
-    def processes(self):
-        """Returns each member's pid and start time."""
-        return {host.name: (host.property(ETCD, "MainPID"), host.property(ETCD, "ExecMainStartTimestampMonotonic")) for host in self.hosts}
-
-    def variables(self, host):
-        names = ",".join(f"{one.name}=https://{one.address}:2380" for one in self.hosts)
-        return "\n".join([
-            f"ETCD_LISTEN_CLIENT_URLS=https://127.0.0.1:2379,https://{host.address}:2379",
-            f"ETCD_ADVERTISE_CLIENT_URLS=https://{host.address}:2379", f"ETCD_LISTEN_PEER_URLS=https://{host.address}:2380",
-            f"ETCD_INITIAL_ADVERTISE_PEER_URLS=https://{host.address}:2380", f"ETCD_INITIAL_CLUSTER={names}",
-            "ETCD_INITIAL_CLUSTER_STATE=new", "ETCD_INITIAL_CLUSTER_TOKEN=somebody", "ETCD_LISTEN_METRICS_URLS=http://127.0.0.1:2381",
-            f"ETCD_CERT_FILE={PLACE}/server.crt", f"ETCD_KEY_FILE={PLACE}/server.key", "ETCD_CLIENT_CERT_AUTH=true",
-            f"ETCD_TRUSTED_CA_FILE={PLACE}/clients.crt", f"ETCD_PEER_CERT_FILE={PLACE}/peer.crt", f"ETCD_PEER_KEY_FILE={PLACE}/peer.key",
-            "ETCD_PEER_CLIENT_CERT_AUTH=true", f"ETCD_PEER_TRUSTED_CA_FILE={PLACE}/peers.crt", "ETCD_QUOTA_BACKEND_BYTES=268435456", ""])
+@pytest.fixture
+def adopted(cluster):
+    if cluster.found is None:
+        adopt_and_check(cluster)
 
 
-@drill(loaded=False)
-def a_cluster_of_etcd_serves(stage):
-    """Sets up etcd manually, following the package's documentation."""
-    fleet = stage.cluster
-    for host in fleet.all_hosts:
-        # Imitates the installation of the package.
-        host.run(["useradd", "--system", "--home-dir", "/var/lib/etcd", "--shell", "/usr/sbin/nologin", "etcd"])
-        host.run(["install", "-d", "-m", "0700", "-o", "etcd", "-g", "etcd", "/var/lib/etcd"])
-        host.put(BINARIES["3.5"], fleet.engine, mode=0o755)
-    for host in fleet.hosts:
-        names = [f"DNS:{host.name}", f"IP:{host.address}", "IP:127.0.0.1"]
-        for kind, ca in (("server", fleet.clients), ("peer", fleet.peers)):
-            certificate, key = ca.issue(f"{host.name}-{kind}", host.name, names)
-            host.put(certificate, f"{PLACE}/{kind}.crt", mode=0o644)
-            host.put(key, f"{PLACE}/{kind}.key", mode=0o640, owner="root:etcd")
-        host.put(fleet.clients.certificate, f"{PLACE}/clients.crt", mode=0o644)
-        host.put(fleet.peers.certificate, f"{PLACE}/peers.crt", mode=0o644)
-        host.run(["tee", "/etc/default/etcd"], input=fleet.variables(host))
-        host.run(["tee", f"/lib/systemd/system/{ETCD}"], input=SERVICE)
-        host.run(["systemctl", "daemon-reload"])
-        host.run(["systemctl", "enable", ETCD])
-        host.run(["systemctl", "start", "--no-block", ETCD])
-    fleet.wait_healthy()
-
-
-@drill()
-def the_cluster_is_adopted_without_a_restart(stage):
-    fleet = stage.cluster
+def adopt_and_check(fleet):
+    """Adopts the cluster, and checks that no member restarts. Returns the duration of each step."""
     with ThreadPoolExecutor() as pool:
         list(pool.map(lambda host: host.put(fleet.package, "/var/tmp/covey.deb"), fleet.all_hosts))
         list(pool.map(lambda host: host.run(["dpkg", "--install", "/var/tmp/covey.deb"]), fleet.all_hosts))
@@ -142,29 +48,38 @@ def the_cluster_is_adopted_without_a_restart(stage):
     return ", ".join(f"{name} {time}" for name, time in re.findall(r"\] \d/3 (\w+)  .*  ([\d.]+ s)", done))
 
 
-@drill()
-def the_cluster_is_migrated_to_covey_and_back(stage):
-    fleet = stage.cluster
-    there = migrate(stage, "covey")
+def test_an_unmanaged_etcd_cluster_serves(testbed):
+    testbed.cluster.bootstrap()
+
+
+@under_load
+def test_the_cluster_is_adopted_without_a_restart(testbed):
+    print(adopt_and_check(testbed.cluster))
+
+
+@under_load
+def test_the_cluster_is_migrated_to_covey_and_back(testbed, adopted):
+    fleet = testbed.cluster
+    there = migrate(testbed, "covey")
     for host in fleet.hosts:
         states = host.property(UNIT, "ActiveState"), host.property(ETCD, "ActiveState")
         expect(states == ("active", "inactive"), f"{host.name}: {UNIT} and {ETCD} are {states}")
         # Starting the old unit by mistake must be harmless.
         host.run(["systemctl", "start", ETCD], check=False)
         expect(host.property(ETCD, "ActiveState") == "inactive", f"{host.name}: {ETCD} was started on Covey's data")
-    stage.writer.wait_for_more(500, seconds=120)
-    back = migrate(stage, "etcd")
+    testbed.writer.wait_for_more(500, seconds=120)
+    back = migrate(testbed, "etcd")
     for host in fleet.hosts:
         states = host.property(UNIT, "ActiveState"), host.property(ETCD, "ActiveState")
         expect(states == ("inactive", "active"), f"{host.name}: {UNIT} and {ETCD} are {states}")
-        expect(host.text("stat", "-c", "%U", f"{DATA}/member") == "etcd", f"{host.name}: the data is not owned by the etcd user again")
-    return f"{there}; {back}; {NAME} runs under {ETCD} again"
+        expect(host.text("stat", "-c", "%U", f"{ETCD_DATA}/member") == "etcd", f"{host.name}: the data is not owned by the etcd user again")
+    print(f"{there}; {back}; {NAME} runs under {ETCD} again")
 
 
-@drill()
-def the_cluster_is_backed_up_and_a_member_is_replaced(stage):
+@under_load
+def test_the_cluster_is_backed_up_and_a_member_is_replaced(testbed, adopted):
     """The new member runs etcd under Covey's unit, with externally issued certificates."""
-    fleet = stage.cluster
+    fleet = testbed.cluster
     backup_host = enable_backups(fleet)
     old, new = fleet.followers()[0], fleet.host("h4")
     names = [f"DNS:{new.name}", f"IP:{new.address}", "DNS:localhost", "IP:127.0.0.1", "IP:::1"]
@@ -178,4 +93,4 @@ def the_cluster_is_backed_up_and_a_member_is_replaced(stage):
     old.run(["systemctl", "start", ETCD], check=False)
     expect(old.property(ETCD, "ActiveState") == "inactive", f"{old.name}: the replaced member could be started again")
     expect(new.property(UNIT, "ActiveState") == "active", f"{new.name}: {UNIT} does not run")
-    return f"{backup_host.name} takes verified backups; {new.name} replaced {old.name}"
+    print(f"{backup_host.name} takes verified backups; {new.name} replaced {old.name}")

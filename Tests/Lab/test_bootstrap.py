@@ -2,61 +2,41 @@
 
 import re
 import time
-from concurrent.futures import ThreadPoolExecutor
 
-from systemdlab.processes import LabError, until
+import pytest
 
-from .suites import FLEET, UPSTREAM, expect
-from .cluster import NAME, UNIT
-from .fleet import AGENT, CRASHES, Command
-
-drill = FLEET.drill
-
-
-def every_suite(function):
-    for suite in (FLEET, *UPSTREAM.values()):
-        suite.drill(loaded=False)(function)
-    return function
+from drills.cluster import NAME, UNIT
+from drills.fleet import AGENT, Command
+from drills.suites import FLEET, UPSTREAM, runs_on
+from harness.checks import expect
+from systemdlab.processes import LabError
 
 
-@every_suite
-def the_package_is_installed_on_all_hosts(stage):
-    with ThreadPoolExecutor() as pool:
-        list(pool.map(lambda host: install(stage.cluster, host), stage.cluster.all_hosts))
+@runs_on(FLEET, *UPSTREAM, brief=FLEET)
+def test_the_package_is_installed_on_all_hosts(testbed):
+    testbed.cluster.install()
 
 
-def install(fleet, host):
-    host.put(fleet.package, "/var/tmp/covey.deb")
-    host.run(["mkdir", "-p", f"/etc/systemd/system/{AGENT}.d"])
-    host.run(["tee", f"/etc/systemd/system/{AGENT}.d/90-drill.conf"], input=CRASHES)
-    host.run(["dpkg", "--install", "/var/tmp/covey.deb"])
-    host.run(["systemctl", "daemon-reload"])
-
-
-def wipe(host):
-    """Returns a host to its freshly installed state."""
-    host.run(["dpkg", "--purge", "covey"])
-    host.run(["sh", "-c", """
-        rm -rf /etc/covey /var/lib/covey-*
-        find /var/lib/covey -mindepth 1 -delete
-        find /etc/systemd/system -name 'covey*' -prune -exec rm -rf {} +
-        systemctl daemon-reload; systemctl reset-failed"""])
-
-
-@every_suite
-def agents_are_enrolled(stage):
+@runs_on(FLEET, *UPSTREAM, brief=FLEET)
+@pytest.mark.usefixtures("installed")
+def test_agents_are_enrolled(testbed):
     """Enrolls all hosts except h5, which joins with a token."""
-    fleet = stage.cluster
+    fleet = testbed.cluster
     hosts = [host for host in fleet.all_hosts if host.name != "h5"]
     fleet.enroll(*hosts)
     for host in hosts:
         expect(host.text("stat", "-c", "%a", "/etc/covey/agent/agent.key") == "600", f"{host.name}: the agent's key does not have mode 600")
-    return f"{len(hosts)} agents run"
+    print(f"{len(hosts)} agents run")
 
 
-@drill(loaded=False)
-def a_host_joins_with_a_token(stage):
-    fleet, host = stage.cluster, stage.cluster.host("h5")
+@runs_on(FLEET)
+@pytest.mark.brief
+@pytest.mark.usefixtures("installed")
+def test_a_host_joins_with_a_token(testbed):
+    fleet, host = testbed.cluster, testbed.cluster.host("h5")
+    # The token server needs the CAs that the first enrollment creates.
+    if not fleet.enrolled:
+        fleet.enroll(fleet.host("h1"))
     enrollment = Command(fleet, ["enroll", "--token", host.name])
     line = enrollment.wait_for(r"(?m)^covey agent join .*$")[0]
     args = line.split()
@@ -77,13 +57,16 @@ def a_host_joins_with_a_token(stage):
     host.run(fresh)
     again.end()
     fleet.wait_for_agent(host)
-    return used.stderr.strip()
+    fleet.enrolled.add(host)
+    print(used.stderr.strip())
 
 
-@drill(loaded=False)
-def an_unsafe_bootstrap_is_refused(stage):
+@runs_on(FLEET)
+@pytest.mark.brief
+@pytest.mark.usefixtures("enrolled")
+def test_an_unsafe_bootstrap_is_refused(testbed):
     """Drills 3 and 13: an inventory with a duplicate address, and a host with unknown member data."""
-    fleet = stage.cluster
+    fleet = testbed.cluster
     right = fleet.inventory.read_text()
     fleet.inventory.write_text(right.replace(fleet.host("h2").address, fleet.host("h3").address))
     output = fleet.operate("validate", status=2)
@@ -105,11 +88,12 @@ def an_unsafe_bootstrap_is_refused(stage):
     dirty_host.run(["rmdir", f"/var/lib/covey/{NAME}/member"])
 
 
-@drill(loaded=False, brief=False)
-def a_bootstrap_that_lost_a_host_is_aborted(stage):
+@runs_on(FLEET)
+@pytest.mark.usefixtures("enrolled")
+def test_a_bootstrap_that_lost_a_host_is_aborted(testbed):
     """Drill 2: h3 loses power before its member starts. The bootstrap is rolled back, also on h3 once it returns, and the next attempt
     creates a different cluster."""
-    fleet, lost = stage.cluster, stage.cluster.host("h3")
+    fleet, lost = testbed.cluster, testbed.cluster.host("h3")
     others = fleet.others(lost)
     # If the agent restarted at once, the command would retry the step and continue.
     stay = f"/etc/systemd/system/{AGENT}.d/95-drill.conf"
@@ -118,10 +102,10 @@ def a_bootstrap_that_lost_a_host_is_aborted(stage):
     fleet.crash_agent_at(lost, "unmask+enable+start/intent")
     output = fleet.operate("apply", status=4)
     expect("covey op resume" in output and "covey op abort" in output, f"apply does not explain how to continue:\n{output}")
-    stage.tokens = {fleet.ledger(others[0])["token"]}
+    testbed.tokens = {fleet.ledger(others[0])["token"]}
     # Two of three members run and have a leader. A client admitted now would write data that is about to be quarantined.
     leader = fleet.leader(others)
-    expect("rejected" in try_ordinary_client(stage, leader), f"{leader.name} accepts clients during the bootstrap")
+    expect("rejected" in try_ordinary_client(testbed, leader), f"{leader.name} accepts clients during the bootstrap")
     lost.power_loss(lose_unsynced=True, silent=False)
     fleet.operate("op", "abort")
     ledger = f"/var/lib/covey-agent/{NAME}/ledger.json"
@@ -133,29 +117,30 @@ def a_bootstrap_that_lost_a_host_is_aborted(stage):
     lost.run(["rm", stay])
     lost.run(["systemctl", "daemon-reload"])
     fleet.wait_for_agent(lost)
-    expect(fleet.ledger(lost)["token"] in stage.tokens, f"{lost.name} has no ledger of the aborted bootstrap, so the drill tests nothing")
+    expect(fleet.ledger(lost)["token"] in testbed.tokens, f"{lost.name} has no ledger of the aborted bootstrap, so the drill tests nothing")
     fleet.clear_quarantine()
 
 
-def try_ordinary_client(stage, host):
+def try_ordinary_client(testbed, host):
     """Connects as an ordinary client with a valid certificate. Returns "served", or "rejected" if the journal shows the rejection."""
-    fleet = stage.cluster
+    fleet = testbed.cluster
     place, since = fleet.directory / "kubernetes", time.time()
     fleet.operate("kubeadm", "--output-dir", place, "--skip-check")
     names = [f"--cacert={place}/ca.crt", f"--cert={place}/apiserver-etcd-client.crt", f"--key={place}/apiserver-etcd-client.key"]
     args = [fleet.binary, "ctl", f"--endpoints=https://{host.address}:2379", "--dial-timeout=2s", "--command-timeout=3s", *names]
     try:
-        stage.lab.operator([*args, "get", "--consistency=s", "first"], timeout=30)
+        testbed.lab.operator([*args, "get", "--consistency=s", "first"], timeout=30)
         return "served"
     except LabError as error:
         journal = host.text("journalctl", "--no-pager", "-o", "cat", f"--since=@{since:.3f}", f"--unit={UNIT}")
         return "rejected" if "rejected connection on client endpoint" in journal else f"not rejected: {error}"
 
 
-@drill(loaded=False, brief=False)
-def a_bootstrap_is_resumed_after_an_agent_was_killed(stage):
+@runs_on(FLEET)
+@pytest.mark.usefixtures("enrolled")
+def test_a_bootstrap_is_resumed_after_an_agent_was_killed(testbed):
     """Drill 1: an agent is killed while the ledger is pending. Resuming yields one cluster, with the original token."""
-    fleet, victim = stage.cluster, stage.cluster.host("h2")
+    fleet, victim = testbed.cluster, testbed.cluster.host("h2")
     fleet.crash_agent_at(victim, "certificates/intent")
     output = fleet.operate("apply", status=4)
     expect("covey op resume" in output, f"apply does not explain how to continue:\n{output}")
@@ -164,40 +149,37 @@ def a_bootstrap_is_resumed_after_an_agent_was_killed(stage):
     expect(begun["state"] == "pending", f"killed too late: {begun['state']}")
     fleet.wait_for_agent(victim)
     fleet.operate("apply", status=5)
-    # On a busy machine the agent may miss its timeout of a few seconds. The resume is then refused and changes nothing.
-    until(lambda: "unreachable" not in fleet.operate("op", "resume", status=(0, 3, 4)), 60, f"the agent on {victim.name} is unreachable")
+    fleet.operate("op", "resume")
     fleet.wait_healthy()
     ledgers = [fleet.ledger(host) for host in fleet.hosts]
     expect({one["token"] for one in ledgers} == {begun["token"]}, "the bootstrap was resumed with a different token")
-    expect(begun["token"] not in stage.tokens, "the token of the aborted bootstrap is used again")
+    expect(begun["token"] not in testbed.tokens, "the token of the aborted bootstrap is used again")
     ids = {status["header"]["cluster_id"] for status in fleet.statuses().values()}
     expect(len(ids) == 1 and {one["state"] for one in ledgers} == {"active"}, f"clusters {ids}")
     expect("Nothing to do" in fleet.operate("apply"), "a second apply is not a no-op")
-    stage.tokens.add(begun["token"])
+    testbed.tokens.add(begun["token"])
     fleet.operate("decommission", "--cluster", "--confirm", NAME)
     for host in fleet.hosts:
         expect(host.property(UNIT, "ActiveState") == "inactive", f"{host.name}: a member of the decommissioned cluster is running")
         expect("retired" in host.text("ls", "/var/lib/covey/quarantine"), f"{host.name}: the data is not quarantined")
     fleet.clear_quarantine()
-    return "the cluster was then decommissioned, and its data quarantined"
+    print("the cluster was then decommissioned, and its data quarantined")
 
 
-@every_suite
-def one_apply_creates_a_cluster(stage):
-    fleet = stage.cluster
-    fleet.operate("preflight")
-    output = fleet.operate("apply")
+@runs_on(FLEET, *UPSTREAM, brief=FLEET)
+def test_one_apply_creates_a_cluster(testbed):
+    fleet = testbed.cluster
+    output = fleet.bootstrap()
     first = re.search(r"first write acknowledged by a quorum ([0-9.]+) s", output)
     expect(first, f"apply does not report when the first write was acknowledged:\n{output}")
-    fleet.wait_healthy()
     for host in fleet.hosts:
         text = host.text("cat", f"/etc/covey/{NAME}/server.yaml")
         expect(
             re.search(r'initial-cluster-state: "?existing', text), f"{host.name} would bootstrap a new cluster at its next start:\n{text}")
         expect(host.text("systemctl", "is-enabled", UNIT) == "enabled", f"{UNIT} on {host.name} is not enabled")
     expect("Nothing to do" in fleet.operate("apply"), "a second apply is not a no-op")
-    output = try_ordinary_client(stage, fleet.leader())
+    output = try_ordinary_client(testbed, fleet.leader())
     expect(output == "served", f"a client is not served: {output}")
-    expect(fleet.ledger(fleet.host("h1"))["token"] not in getattr(stage, "tokens", ()), "the token of an earlier cluster is used again")
+    expect(fleet.ledger(fleet.host("h1"))["token"] not in testbed.tokens, "the token of an earlier cluster is used again")
     fleet.wait_status_healthy()
-    return f"first write acknowledged by a quorum after {first[1]} s"
+    print(f"first write acknowledged by a quorum after {first[1]} s")

@@ -3,93 +3,18 @@
 import subprocess
 import time
 
-from systemdlab.processes import run, until
+import pytest
 
-from .suites import FLEET, expect
-from .cluster import NAME, UNIT
-from .members import longest_gap_summary
+from drills.cluster import UNIT
+from drills.expiry import age, expire
+from drills.gaps import longest_gap_summary
+from drills.suites import FLEET, runs_on, under_load
+from harness.checks import expect
+from systemdlab.processes import until
 
-drill = FLEET.drill
+pytestmark = [runs_on(FLEET), under_load]
 
-DAY = 86_400
-DIRECTORY = f"/etc/covey/{NAME}"
 RENEWED = "b1f4d6a07c3e4f52a9c81e0d35f7a202"
-
-SETTINGS = """[ca]
-default_ca = a
-[a]
-database = {place}/index
-new_certs_dir = {place}
-certificate = {state}/pki/{role}-ca.crt
-private_key = {state}/pki/{role}-ca.key
-default_md = sha256
-policy = p
-rand_serial = yes
-unique_subject = no
-[p]
-organizationName = optional
-commonName = supplied
-[leaf]
-basicConstraints = critical,CA:FALSE
-keyUsage = critical,digitalSignature
-extendedKeyUsage = {usages}
-authorityKeyIdentifier = keyid
-{names}
-"""
-
-
-def utc(seconds):
-    return time.strftime("%Y%m%d%H%M%SZ", time.gmtime(seconds))
-
-
-def age(fleet, host, begin, end):
-    """Replaces the host's three certificates with ones valid from `begin` to `end` days from now. Returns the server certificate's
-    serial number."""
-    generation = f"tls-{int(time.time())}-drill"
-    place = fleet.directory / generation
-    place.mkdir(exist_ok=True)
-    (place / "index").touch()
-    (place / "index.attr").write_text("unique_subject = no\n")
-    both = [f"IP:{host.address}", f"DNS:{host.name}"]
-    host.run(["cp", "-a", f"{DIRECTORY}/{host.text('readlink', f'{DIRECTORY}/tls')}", f"{DIRECTORY}/{generation}"])
-    for kind, role, common, names in (
-        ("server", "client", host.name, both + ["DNS:localhost", "IP:127.0.0.1", "IP:::1"]),
-        ("peer", "peer", host.name, both),
-        ("client", "client", "covey-health", []),
-    ):
-        settings = SETTINGS.format(
-            place=place, state=fleet.state, role=role, usages="clientAuth" if kind == "client" else "serverAuth,clientAuth",
-            names=f"subjectAltName = {','.join(names)}" if names else "")
-        (place / "settings").write_text(settings)
-        key, request, certificate = (place / f"{host.name}-{kind}.{end_of}" for end_of in ("key", "csr", "crt"))
-        run(
-            [
-                "openssl", "req", "-new", "-newkey", "ec", "-pkeyopt", "ec_paramgen_curve:P-256", "-nodes", "-subj",
-                f"/O={NAME}/CN={common}", "-keyout", key, "-out", request,
-            ])
-        now = time.time()
-        run(
-            [
-                "openssl", "ca", "-batch", "-notext", "-config", place / "settings", "-extensions", "leaf", "-in", request, "-out",
-                certificate, "-startdate", utc(now + begin * DAY), "-enddate", utc(now + end * DAY),
-            ])
-        host.put(key, f"{DIRECTORY}/{generation}/{kind}.key", mode=0o600, owner="covey:covey")
-        host.put(certificate, f"{DIRECTORY}/{generation}/{kind}.crt", mode=0o644, owner="covey:covey")
-    host.run(["ln", "-sfn", generation, f"{DIRECTORY}/tls.drill"])
-    host.run(["mv", "-T", f"{DIRECTORY}/tls.drill", f"{DIRECTORY}/tls"])
-    return run(["openssl", "x509", "-noout", "-serial", "-in", place / f"{host.name}-server.crt"]).strip()
-
-
-def expire(fleet, *hosts):
-    """Installs expired certificates and restarts the members, because existing connections outlive their certificates."""
-    for host in hosts:
-        age(fleet, host, -30, -1)
-    before = {host.name: host.property(UNIT, "MainPID") for host in hosts}
-    for host in hosts:
-        host.run(["systemctl", "restart", "--no-block", UNIT])
-    # Wait for the new processes. A member that is still shutting down would appear healthy after the repair and then exit.
-    for host in hosts:
-        until(lambda host=host: host.property(UNIT, "MainPID") not in ("0", before[host.name]), 60, f"{host.name} does not start again")
 
 
 def shown(fleet, host):
@@ -98,10 +23,10 @@ def shown(fleet, host):
     return subprocess.run(fleet.lab.entering(args), stdout=subprocess.PIPE, text=True).stdout.strip()
 
 
-@drill(brief=True)
-def expired_certificates_of_one_member_are_repaired(stage):
+@pytest.mark.brief
+def test_expired_certificates_of_one_member_are_repaired(testbed):
     """Drill 31, first part."""
-    fleet, begun = stage.cluster, time.monotonic()
+    fleet, begun = testbed.cluster, time.monotonic()
     host = fleet.followers()[0]
     expire(fleet, host)
     until(lambda: fleet.statuses()[host.name] is None, 30, "an expired certificate is accepted")
@@ -118,13 +43,12 @@ def expired_certificates_of_one_member_are_repaired(stage):
     expect(took < 120, f"the repair took {took:.0f} s")
     fleet.wait_healthy()
     fleet.operate("certs", "verify")
-    return f"repaired in {took:.1f} s; {longest_gap_summary(stage, begun)}"
+    print(f"repaired in {took:.1f} s; {longest_gap_summary(testbed, begun)}")
 
 
-@drill()
-def expired_certificates_of_all_members_are_repaired(stage):
+def test_expired_certificates_of_all_members_are_repaired(testbed):
     """Drill 31, second part: there is no quorum and no valid member certificate, but the agents are reachable."""
-    fleet, begun = stage.cluster, time.monotonic()
+    fleet, begun = testbed.cluster, time.monotonic()
     expire(fleet, *fleet.hosts)
     until(lambda: not any(fleet.statuses().values()), 30, "an expired certificate is accepted")
     output = fleet.operate("status", status=(13, 14))
@@ -136,13 +60,13 @@ def expired_certificates_of_all_members_are_repaired(stage):
     expect(took < 360, f"the repair took {took:.0f} s")
     healthy = fleet.wait_healthy()
     fleet.operate("certs", "verify")
-    return f"three repaired in {took:.1f} s, healthy {healthy:.1f} s later; {longest_gap_summary(stage, begun)}"
+    print(f"three repaired in {took:.1f} s, healthy {healthy:.1f} s later; {longest_gap_summary(testbed, begun)}")
 
 
-def renew_automatically(stage, *hosts):
+def renew_automatically(testbed, *hosts):
     """Installs certificates that are five days overdue for renewal, which the agent detects within seconds. Returns the time until each
     host renewed."""
-    fleet = stage.cluster
+    fleet = testbed.cluster
     fleet.settings = ["tls: {peerCA: {key: {issuers: [%s]}}, clientCA: {key: {issuers: [%s]}}}" % ((hosts[0].name,) * 2)]
     fleet.write_inventory()
     fleet.operate("apply")
@@ -170,15 +94,14 @@ def renew_automatically(stage, *hosts):
     return took
 
 
-@drill()
-def certificates_renew_automatically(stage):
-    took = renew_automatically(stage, stage.cluster.followers()[0])
-    return f"after {took[0]:.1f} s, without a restart"
+def test_certificates_renew_automatically(testbed):
+    took = renew_automatically(testbed, testbed.cluster.followers()[0])
+    print(f"after {took[0]:.1f} s, without a restart")
 
 
-@drill(always=False)
-def certificates_renew_automatically_one_host_at_a_time(stage):
+@pytest.mark.long
+def test_certificates_renew_automatically_one_host_at_a_time(testbed):
     """3.8: two hosts never renew within the same minute."""
-    took = renew_automatically(stage, *stage.cluster.hosts)
+    took = renew_automatically(testbed, *testbed.cluster.hosts)
     expect(all(later - earlier > 50 for earlier, later in zip(took, took[1:])), f"hosts renewed {took} s after renewal was due")
-    return "after " + ", ".join(f"{one:.0f} s" for one in took)
+    print("after " + ", ".join(f"{one:.0f} s" for one in took))

@@ -2,14 +2,16 @@
 
 import time
 
+import pytest
+
+from drills import invariants
+from drills.cluster import UNIT
+from drills.gaps import longest_gap_summary
+from drills.suites import FLEET, runs_on, under_load
+from harness.checks import expect
 from systemdlab.processes import LabError, until
 
-from . import invariants
-from .suites import FLEET, expect
-from .cluster import UNIT
-from .members import longest_gap_summary
-
-drill = FLEET.drill
+pytestmark = [runs_on(FLEET), under_load]
 
 # The agent steps of a replacement, in order: on the spare, then on a host that keeps its member.
 SPARE_STEPS = ["keys", "certificates", "ledger", "render", "unmask+enable+start"]
@@ -22,9 +24,9 @@ EVERY += [("kept", f"{step}/{when}") for step in KEPT_STEPS for when in ("intent
 SOME = [("spare", "certificates/acted"), ("spare", "unmask+enable+start/intent"), ("kept", "ledger/acted")]
 
 
-def replace_while_an_agent_dies(stage, who, point):
+def replace_while_an_agent_dies(testbed, who, point):
     """Replaces a dead member and kills an agent at one step. Returns how the operation continued."""
-    fleet = stage.cluster
+    fleet = testbed.cluster
     dead = fleet.followers()[0]
     kept, spare = fleet.others(dead), fleet.spare
     # Connections are refused at once, which is faster than timing out. Another drill covers the timeouts.
@@ -44,33 +46,31 @@ def replace_while_an_agent_dies(stage, who, point):
     return how
 
 
-def killed_at(stage, points):
+def killed_at(testbed, points):
     begun, ways = time.monotonic(), []
     for who, point in points:
         try:
-            ways.append(replace_while_an_agent_dies(stage, who, point))
+            ways.append(replace_while_an_agent_dies(testbed, who, point))
         except Exception as error:
             raise LabError(f"agent of the {who} killed at {point}: {error}") from error
     resumed = ways.count("resumed")
-    return f"{len(points)} kills, {resumed} resumed, the others continued automatically; {longest_gap_summary(stage, begun)}"
+    return f"{len(points)} kills, {resumed} resumed, the others continued automatically; {longest_gap_summary(testbed, begun)}"
 
 
-@drill()
-def an_agent_is_killed_at_some_steps_of_a_replacement(stage):
+def test_an_agent_is_killed_at_some_steps_of_a_replacement(testbed):
     """Three cases of drill 6. Each uses the host that returned in the previous case as its spare, which tests that as well."""
-    return killed_at(stage, SOME)
+    print(killed_at(testbed, SOME))
 
 
-@drill(always=False)
-def an_agent_is_killed_at_every_step_of_a_replacement(stage):
+@pytest.mark.long
+def test_an_agent_is_killed_at_every_step_of_a_replacement(testbed):
     """Drill 6."""
-    return killed_at(stage, EVERY)
+    print(killed_at(testbed, EVERY))
 
 
-@drill()
-def the_quorum_is_lost_in_the_middle_of_a_replacement(stage):
+def test_the_quorum_is_lost_in_the_middle_of_a_replacement(testbed):
     """Drill 8: the operation stops, names the member that restores the quorum, and can be resumed once that member is back."""
-    fleet, begun = stage.cluster, time.monotonic()
+    fleet, begun = testbed.cluster, time.monotonic()
     dead, lost = fleet.followers()
     left, spare = fleet.others(dead, lost)[0], fleet.spare
     dead.power_loss(lose_unsynced=True, silent=False)
@@ -97,13 +97,12 @@ def the_quorum_is_lost_in_the_middle_of_a_replacement(stage):
     expect(len(changes) == 3, f"expected one removal, one addition and one promotion: {changes}")
     dead.boot()
     fleet.set_members(left, lost, spare)
-    return longest_gap_summary(stage, begun)
+    print(longest_gap_summary(testbed, begun))
 
 
-@drill()
-def an_agent_is_killed_while_its_member_restarts(stage):
+def test_an_agent_is_killed_while_its_member_restarts(testbed):
     """Drill 22: the member is back within seconds, regardless of its agent."""
-    fleet, begun = stage.cluster, time.monotonic()
+    fleet, begun = testbed.cluster, time.monotonic()
     host = fleet.followers()[0]
     before = {one.name: one.property(UNIT, "MainPID") for one in fleet.hosts}
     fleet.crash_agent_at(host, "restart/acted")
@@ -118,4 +117,4 @@ def an_agent_is_killed_while_its_member_restarts(stage):
         fleet.operate("op", "resume", "--soak", "1s")
     for one in fleet.hosts:
         expect(one.property(UNIT, "MainPID") != before[one.name], f"the member of {one.name} was not restarted")
-    return f"serves again after {back:.1f} s; {'resumed' if 'STOPPED' in output else 'continued automatically'}; {longest_gap_summary(stage, begun)}"
+    print(f"serves again after {back:.1f} s; {'resumed' if 'STOPPED' in output else 'continued automatically'}; {longest_gap_summary(testbed, begun)}")

@@ -5,34 +5,31 @@ import subprocess
 import time
 from types import SimpleNamespace
 
+from drills import invariants
+from drills.cluster import CONFIG, NAME, UNIT
+from drills.damage import HOST_PROBLEM, crash_repeatedly
+from drills.fleet import AGENT
+from drills.gaps import longest_gap_summary
+from drills.suites import FLEET, runs_on, under_load
+from harness.checks import expect
 from systemdlab.processes import until
 
-from . import invariants
-from .suites import FLEET, expect
-from .cluster import NAME, UNIT
-from .fleet import AGENT
-from .members import longest_gap_summary
-
-drill = FLEET.drill
-
-DIRECTORY = f"/etc/covey/{NAME}"
-HOST_PROBLEM = "7d3c0b5a2f8e4c0f9a5d1e6b4c2f7a17"
+pytestmark = [runs_on(FLEET), under_load]
 
 
-@drill()
-def manual_changes_are_reported_and_repaired(stage):
+def test_manual_changes_are_reported_and_repaired(testbed):
     """An edited file, a masked unit and a missing certificate are repaired. Only the stopped member is restarted."""
-    fleet, begun = stage.cluster, time.monotonic()
+    fleet, begun = testbed.cluster, time.monotonic()
     leader = fleet.leader()
     edited, masked = fleet.followers()
     pids = {host.name: host.property(UNIT, "MainPID") for host in (leader, edited)}
-    edited.run(["sed", "-i", "s/^snapshot-count: .*/snapshot-count: 7/", f"{DIRECTORY}/server.yaml"])
-    masked.run(["mkdir", "-p", f"{DIRECTORY}/server.d"])
-    masked.run(["tee", f"{DIRECTORY}/server.d/site.yaml"], input="max-request-bytes: 2097152\n")
-    leader.run(["sh", "-c", f"mv {DIRECTORY}/tls/client.crt /var/tmp/client.crt"])
+    edited.run(["sed", "-i", "s/^snapshot-count: .*/snapshot-count: 7/", f"{CONFIG}/server.yaml"])
+    masked.run(["mkdir", "-p", f"{CONFIG}/server.d"])
+    masked.run(["tee", f"{CONFIG}/server.d/site.yaml"], input="max-request-bytes: 2097152\n")
+    leader.run(["sh", "-c", f"mv {CONFIG}/tls/client.crt /var/tmp/client.crt"])
     masked.run(["systemctl", "mask", "--now", UNIT])
     output = fleet.operate("status", status=12)
-    for args in (f"{edited.name}: {DIRECTORY}/server.yaml differs in: snapshot-count", f"{masked.name}: the server unit is masked"):
+    for args in (f"{edited.name}: {CONFIG}/server.yaml differs in: snapshot-count", f"{masked.name}: the server unit is masked"):
         expect(args in output, f"status does not contain {args!r}:\n{output}")
     output = fleet.operate("apply", "--dry-run", "--detailed-exitcode", status=10)
     for args in ("- snapshot-count: 7", f"{leader.name}  certificate client: is missing", f"repair {masked.name}: enable and start"):
@@ -42,19 +39,18 @@ def manual_changes_are_reported_and_repaired(stage):
     for host, pid in pids.items():
         expect(fleet.host(host).property(UNIT, "MainPID") == pid, f"the member of {host} was restarted unnecessarily")
     # Per-host overrides in server.d are preserved.
-    expect("max-request-bytes: 2097152" in masked.text("cat", f"{DIRECTORY}/server.yaml"), "the host's local override is not in effect")
+    expect("max-request-bytes: 2097152" in masked.text("cat", f"{CONFIG}/server.yaml"), "the host's local override is not in effect")
     expect(f"{masked.name} has local overrides" in fleet.operate("status"), "status does not show the host's local override")
-    masked.run(["rm", f"{DIRECTORY}/server.d/site.yaml"])
+    masked.run(["rm", f"{CONFIG}/server.d/site.yaml"])
     fleet.operate("apply", "--soak", "0s")
-    expect("snapshot-count: 7" not in edited.text("cat", f"{DIRECTORY}/server.yaml"), "the manual edit was not reverted")
-    return longest_gap_summary(stage, begun)
+    expect("snapshot-count: 7" not in edited.text("cat", f"{CONFIG}/server.yaml"), "the manual edit was not reverted")
+    print(longest_gap_summary(testbed, begun))
 
 
-@drill()
-def a_fresh_checkout_takes_nothing_over(stage):
+def test_a_fresh_checkout_takes_nothing_over(testbed):
     """A colleague has only the inventory. The hosts must keep their CA, and the members their certificates."""
-    fleet = stage.cluster
-    shown = {host.name: host.text("sha256sum", "/etc/covey/agent/ca.crt", f"{DIRECTORY}/tls/peer.crt") for host in fleet.hosts}
+    fleet = testbed.cluster
+    shown = {host.name: host.text("sha256sum", "/etc/covey/agent/ca.crt", f"{CONFIG}/tls/peer.crt") for host in fleet.hosts}
     # Like every `enroll`, this runs outside the lab's namespaces.
     args = ["env", "-C", fleet.directory, fleet.binary, "enroll", "--state-dir", "colleague", "--remote-shell", fleet.remote_shell(fleet.all_hosts)]
     done = subprocess.run(args, stdout=subprocess.PIPE, stderr=subprocess.STDOUT, text=True, timeout=120)
@@ -64,15 +60,14 @@ def a_fresh_checkout_takes_nothing_over(stage):
     output = fleet.operate("certs", "renew", fleet.hosts[0].name, "--state-dir", "colleague", status=(1, 3))
     expect("covey operator request" in output, f"the output does not explain how to get access:\n{output}")
     for host in fleet.hosts:
-        now = host.text("sha256sum", "/etc/covey/agent/ca.crt", f"{DIRECTORY}/tls/peer.crt")
+        now = host.text("sha256sum", "/etc/covey/agent/ca.crt", f"{CONFIG}/tls/peer.crt")
         expect(now == shown[host.name], f"{host.name} has a different CA or certificate")
     expect("Nothing to do" in fleet.operate("apply"), "apply is not a no-op")
 
 
-@drill()
-def status_is_unknown_when_no_host_is_reachable(stage):
+def test_status_is_unknown_when_no_host_is_reachable(testbed):
     """Five unreachable hosts cost a single timeout, and none is reported as lost."""
-    fleet, operator = stage.cluster, SimpleNamespace(address="10.73.0.1")
+    fleet, operator = testbed.cluster, SimpleNamespace(address="10.73.0.1")
     for host in fleet.all_hosts:
         host.partition([operator])
     begun = time.monotonic()
@@ -85,13 +80,12 @@ def status_is_unknown_when_no_host_is_reachable(stage):
     expect("UNKNOWN" in output and "NO-QUORUM" not in output, f"status must be UNKNOWN when no host is reachable:\n{output}")
     fleet.wait_healthy()
     wait_until_resolved(fleet)
-    return f"reported after {took:.1f} s"
+    print(f"reported after {took:.1f} s")
 
 
-@drill()
-def members_without_agents_are_not_reported_healthy(stage):
+def test_members_without_agents_are_not_reported_healthy(testbed):
     """The members serve, but their disks and files are not monitored."""
-    fleet = stage.cluster
+    fleet = testbed.cluster
     for host in fleet.hosts:
         host.run(["systemctl", "stop", AGENT])
     try:
@@ -105,10 +99,9 @@ def members_without_agents_are_not_reported_healthy(stage):
     wait_until_resolved(fleet)
 
 
-@drill()
-def all_commands_follow_the_same_conventions(stage):
+def test_all_commands_follow_the_same_conventions(testbed):
     """Help, JSON output, usage errors and exit codes are consistent across commands."""
-    fleet = stage.cluster
+    fleet = testbed.cluster
     expect(fleet.operate("help", "apply") == fleet.operate("apply", "--help"), "help apply and apply --help differ")
     for args, code in (
         (["version"], 0), (["status"], 0), (["apply"], 0), (["operator", "request", "alice"], 2), (["restart", "nobody"], 2),
@@ -130,10 +123,9 @@ def all_commands_follow_the_same_conventions(stage):
         fleet.inventory.write_text(right)
 
 
-@drill()
-def missing_data_of_a_running_member_is_reported(stage):
+def test_missing_data_of_a_running_member_is_reported(testbed):
     """The member notices nothing, because its files are still open. Its agent detects the loss, and the other agents at their next poll."""
-    fleet = stage.cluster
+    fleet = testbed.cluster
     host, since = fleet.followers()[0], time.time()
     other = fleet.others(host)[0]
     host.run(["mv", f"/var/lib/covey/{NAME}/member", f"/var/lib/covey/{NAME}/member.away"])
@@ -153,13 +145,12 @@ def missing_data_of_a_running_member_is_reported(stage):
     finally:
         host.run(["mv", f"/var/lib/covey/{NAME}/member.away", f"/var/lib/covey/{NAME}/member"])
     wait_until_resolved(fleet, host, other)
-    return f"shown by systemctl after {took:.1f} s"
+    print(f"shown by systemctl after {took:.1f} s")
 
 
-@drill()
-def a_full_disk_and_a_crash_loop_are_reported(stage):
+def test_a_full_disk_and_a_crash_loop_are_reported(testbed):
     """Only the agent can report these: a member runs for a while on a full disk, and a crashing one reports nothing between starts."""
-    fleet = stage.cluster
+    fleet = testbed.cluster
     host = fleet.followers()[0]
     other = fleet.others(host)[0]
     begun = time.monotonic()
@@ -179,16 +170,7 @@ def a_full_disk_and_a_crash_loop_are_reported(stage):
     host.run(["systemctl", "restart", UNIT])
     fleet.wait_healthy()
     wait_until_resolved(fleet, host, other)
-    return f"full disk reported after {full:.1f} s, crash loop {crash_loop:.1f} s after the third crash"
-
-
-def crash_repeatedly(host):
-    """Kills the server three times, and waits for systemd to restart it each time."""
-    for _ in range(3):
-        until(lambda: host.property(UNIT, "MainPID") != "0", 30, f"the server of {host.name} is not restarted", pause=0.1)
-        host.run(["systemctl", "kill", "--signal=KILL", UNIT])
-        until(lambda: host.property(UNIT, "MainPID") == "0", 30, f"the server of {host.name} does not exit", pause=0.1)
-    until(lambda: host.property(UNIT, "ActiveState") == "active", 30, f"the server of {host.name} does not come back")
+    print(f"full disk reported after {full:.1f} s, crash loop {crash_loop:.1f} s after the third crash")
 
 
 def expect_in_status(fleet, args):
@@ -200,5 +182,5 @@ def expect_in_status(fleet, args):
 def wait_until_resolved(fleet, *hosts):
     """Waits until `covey status` is healthy for the operator and on `hosts`, which report the result of their agent's last poll."""
     fleet.wait_status_healthy()
-    status = ["covey", "status", f"{DIRECTORY}/cluster.yaml"]
+    status = ["covey", "status", f"{CONFIG}/cluster.yaml"]
     until(lambda: all(one.run(status, check=False).returncode == 0 for one in hosts), 30, "status on the hosts still reports the problem")

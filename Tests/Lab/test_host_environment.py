@@ -8,14 +8,16 @@ import subprocess
 import time
 import urllib.request
 
+import pytest
+
+from drills.cluster import UNIT
+from drills.fleet import AGENT, check_exit_code
+from drills.gaps import longest_gap_summary
+from drills.suites import FLEET, runs_on, under_load
+from harness.checks import expect
 from systemdlab.processes import LabError, run, until
 
-from .suites import FLEET, expect
-from .cluster import UNIT
-from .fleet import AGENT, check_exit_code
-from .members import longest_gap_summary
-
-drill = FLEET.drill
+pytestmark = [runs_on(FLEET), under_load]
 
 # All hosts share the kernel's clock, so a preloaded library shifts the time for one agent.
 CLOCK = """#define _GNU_SOURCE
@@ -61,10 +63,9 @@ def expect_members(fleet, members):
     expect(members == {line.split()[0] for line in listing.splitlines()[1:]}, f"the membership changed:\n{listing}")
 
 
-@drill()
-def clock_skew_is_reported(stage):
+def test_clock_skew_is_reported(testbed):
     """For a fast and a slow clock, preflight and doctor report the host and the offset, and the CLOCK safety check refuses the host."""
-    fleet, begun = stage.cluster, time.monotonic()
+    fleet, begun = testbed.cluster, time.monotonic()
     wrong, old = fleet.spare, fleet.followers()[0]
     members = {host.name for host in fleet.hosts}
     for seconds in (180, -180):
@@ -76,14 +77,13 @@ def clock_skew_is_reported(stage):
                 expect(reported, f"{verb} does not say that {wrong.name} is {seconds} s off:\n{output}")
         expect("CLOCK" in output and "nothing was changed" in output, f"the refusal does not name the safety check:\n{output}")
         expect_members(fleet, members)
-    return f"{found[0]}; {longest_gap_summary(stage, begun)}"
+    print(f"{found[0]}; {longest_gap_summary(testbed, begun)}")
 
 
-@drill()
-def wrong_name_resolution_is_reported(stage):
+def test_wrong_name_resolution_is_reported(testbed):
     """A name resolves to an outdated address on one host and not at all on another. Preflight reports both, and the CERT safety check
     refuses to add the named host."""
-    fleet, begun = stage.cluster, time.monotonic()
+    fleet, begun = testbed.cluster, time.monotonic()
     named, (wrong, blind, right) = fleet.spare, fleet.hosts
     old = fleet.followers()[0]
     name, kept = f"{named.name}.lab.internal", fleet.inventory.read_text()
@@ -127,7 +127,7 @@ def wrong_name_resolution_is_reported(stage):
             host.run(["tee", "/etc/hosts"], input=text)
         enroll(kept)
     expect_members(fleet, members)
-    return f"{lines[0]}; {longest_gap_summary(stage, begun)}"
+    print(f"{lines[0]}; {longest_gap_summary(testbed, begun)}")
 
 
 def wait_for_fresh_poll(fleet, hosts):
@@ -144,10 +144,10 @@ def wait_for_fresh_poll(fleet, hosts):
                 pause=0.5)
 
 
-@drill(always=False)
-def a_change_waits_after_an_unplanned_election(stage):
+@pytest.mark.long
+def test_a_change_waits_after_an_unplanned_election(testbed):
     """The QUORUM safety check with a 30 s quiet time: a change waits after the leader was killed, but not after a planned transfer."""
-    fleet, begun = stage.cluster, time.monotonic()
+    fleet, begun = testbed.cluster, time.monotonic()
     fleet.settings = ["policy: {quietTime: 30s}"]
     fleet.write_inventory()
     try:
@@ -167,4 +167,4 @@ def a_change_waits_after_an_unplanned_election(stage):
     finally:
         fleet.settings = []
     fleet.set_members(*fleet.others(old), new)
-    return f"{waited[0]}; {longest_gap_summary(stage, begun)}"
+    print(f"{waited[0]}; {longest_gap_summary(testbed, begun)}")

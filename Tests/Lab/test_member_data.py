@@ -2,69 +2,25 @@
 
 import time
 
+from drills import invariants
+from drills.cluster import DATA, NAME, UNIT
+from drills.damage import FOREIGN, LOST, give_back_data, give_data_of, return_to_old_copy
+from drills.fleet import wipe
+from drills.suites import FLEET, runs_on, under_load
+from harness.checks import expect
 from systemdlab.processes import until
 
-from . import bootstrap, invariants
-from .suites import FLEET, expect
-from .cluster import NAME, UNIT
-
-drill = FLEET.drill
-DATA = f"/var/lib/covey/{NAME}"
-FOREIGN = "3b0d5f5f7c0d4d3f9f2c8a54e1b7c6d2"
-LOST = "e4c1d1b9f0a8475f8f2d6b3a7c5e9d10"
+pytestmark = [runs_on(FLEET), under_load]
 
 
-def expect_settled(stage):
-    stage.cluster.wait_healthy()
-    expect("Nothing to do" in stage.cluster.operate("apply"), "apply is not a no-op")
+def expect_settled(testbed):
+    testbed.cluster.wait_healthy()
+    expect("Nothing to do" in testbed.cluster.operate("apply"), "apply is not a no-op")
 
 
-def give_data_of(fleet, owner, victim):
-    """Starts `victim` on a copy of the data of `owner`. Only one member is stopped at a time, so the cluster keeps its quorum."""
-    archive, there = fleet.directory / "member.tar", "/var/tmp/member.tar"
-    owner.run(["systemctl", "stop", UNIT])
-    owner.run(["tar", "-C", DATA, "-Scf", there, "member"])
-    owner.run(["systemctl", "start", UNIT])
-    owner.get(there, archive)
-    fleet.wait_healthy()
-    victim.run(["systemctl", "stop", UNIT])
-    victim.run(["mv", f"{DATA}/member", f"{DATA}/own"])
-    victim.put(archive, there)
-    victim.run(["tar", "-C", DATA, "-xf", there])
-    owner.run(["rm", there])
-    victim.run(["rm", there])
-    archive.unlink()
-    victim.run(["systemctl", "start", "--no-block", UNIT])
-    until(lambda: victim.property(UNIT, "ActiveState") == "failed", 30, f"{victim.name} does not refuse the data of {owner.name}")
-
-
-def give_back_data(victim):
-    victim.run(["rm", "-rf", f"{DATA}/member"])
-    victim.run(["mv", f"{DATA}/own", f"{DATA}/member"])
-    victim.run(["systemctl", "start", UNIT])
-
-
-def return_to_old_copy(stage, old):
-    """Restarts a member on an older copy of its data, as after a file-level restore. Returns the time of the restart."""
-    fleet = stage.cluster
-    old.run(["systemctl", "stop", UNIT])
-    old.run(["cp", "-a", f"{DATA}/member", f"{DATA}/copy"])
-    old.run(["systemctl", "start", UNIT])
-    fleet.wait_healthy()
-    stage.writer.wait_for_more()
-    old.run(["systemctl", "kill", "-s", "KILL", UNIT])
-    old.run(["systemctl", "stop", UNIT])
-    old.run(["rm", "-rf", f"{DATA}/member"])
-    old.run(["mv", f"{DATA}/copy", f"{DATA}/member"])
-    since = time.monotonic()
-    old.run(["systemctl", "start", "--no-block", UNIT])
-    return since
-
-
-@drill()
-def a_member_does_not_start_on_the_data_of_another(stage):
+def test_a_member_does_not_start_on_the_data_of_another(testbed):
     """The member refuses to start, and systemd does not keep restarting it."""
-    fleet, begun = stage.cluster, time.time()
+    fleet, begun = testbed.cluster, time.time()
     victim, owner = fleet.followers()
     give_data_of(fleet, owner, victim)
     expect(victim.property(UNIT, "ExecMainStatus") == "78", f"exit {victim.property(UNIT, 'ExecMainStatus')}")
@@ -74,25 +30,23 @@ def a_member_does_not_start_on_the_data_of_another(stage):
         f"the error does not name both hosts: {output}")
     invariants.expect_journal_documented(victim, f"MESSAGE_ID={FOREIGN}")
     give_back_data(victim)
-    expect_settled(stage)
-    return output[0]["COVEY_ERROR"].split(". ")[0]
+    expect_settled(testbed)
+    print(output[0]["COVEY_ERROR"].split(". ")[0])
 
 
-@drill()
-def an_old_copy_of_the_data_does_not_vote(stage):
-    fleet, begun = stage.cluster, time.time()
+def test_an_old_copy_of_the_data_does_not_vote(testbed):
+    fleet, begun = testbed.cluster, time.time()
     old = fleet.followers()[0]
-    since = return_to_old_copy(stage, old)
+    since = return_to_old_copy(testbed, old)
     until(lambda: fleet.journal_entries(old, begun, LOST), 30, f"{old.name} does not notice that its data is old")
-    expect_settled(stage)
-    stage.writer.wait_for_more()
-    return f"without an acknowledged write at most {stage.writer.longest_gap(since, time.monotonic()):.2f} s"
+    expect_settled(testbed)
+    testbed.writer.wait_for_more()
+    print(f"without an acknowledged write at most {testbed.writer.longest_gap(since, time.monotonic()):.2f} s")
 
 
-@drill()
-def records_of_an_agent_are_deleted(stage):
+def test_records_of_an_agent_are_deleted(testbed):
     """The records are recreated. The member is not restarted, and doctor does not advise moving its data."""
-    fleet = stage.cluster
+    fleet = testbed.cluster
     host = fleet.followers()[0]
     process = host.property(UNIT, "MainPID")
     host.run(["systemctl", "stop", "covey-agent.service"])
@@ -102,19 +56,18 @@ def records_of_an_agent_are_deleted(stage):
     fleet.wait_for_agent(host)
     output = fleet.operate("doctor", status=(0, 1))
     expect("away" not in output and f"mv {DATA}" not in output, f"doctor advises to move live data:\n{output}")
-    expect_settled(stage)
+    expect_settled(testbed)
     expect(host.property(UNIT, "MainPID") == process, f"{host.name}: the member was restarted")
 
 
-@drill()
-def a_host_is_reinstalled(stage):
+def test_a_host_is_reinstalled(testbed):
     """A host is reinstalled with the same name and address and an empty disk. `apply` refuses and names the command to run. The host's
     audit log starts over."""
-    fleet = stage.cluster
+    fleet = testbed.cluster
     host = fleet.followers()[0]
     fleet.operate("audit", "--verify")
-    bootstrap.wipe(host)
-    bootstrap.install(fleet, host)
+    wipe(host)
+    fleet.install_on(host)
     fleet.enroll(host)
     output = fleet.operate("apply", status=3)
     expect(f"covey member rebuild {host.name}" in output, f"apply does not suggest member rebuild:\n{output}")
@@ -124,14 +77,13 @@ def a_host_is_reinstalled(stage):
     took = time.monotonic() - since
     output = fleet.operate("audit", "--verify")
     expect("the host was enrolled again" in output, f"audit --verify does not report the missing records:\n{output}")
-    expect_settled(stage)
-    return f"{took:.1f} s"
+    expect_settled(testbed)
+    print(f"{took:.1f} s")
 
 
-@drill()
-def no_member_is_removed_while_a_remaining_one_is_partitioned(stage):
+def test_no_member_is_removed_while_a_remaining_one_is_partitioned(testbed):
     """A remaining member is reachable by the operator but not by its peers. Only the members' own peer connectivity reveals this."""
-    fleet, new = stage.cluster, stage.cluster.spare
+    fleet, new = testbed.cluster, testbed.cluster.spare
     cut, old = fleet.followers()
     command = fleet.begin("member", "replace", old.name, new.name, "--catch-up-timeout", "10s")
     command.wait_for(r"\[ok \] \d+/\d+ prepare ")
@@ -143,5 +95,5 @@ def no_member_is_removed_while_a_remaining_one_is_partitioned(stage):
     fleet.wait_healthy()
     if "covey op abort" in output:
         fleet.operate("op", "abort")
-    expect_settled(stage)
-    return output.strip().splitlines()[-1][:200]
+    expect_settled(testbed)
+    print(output.strip().splitlines()[-1][:200])

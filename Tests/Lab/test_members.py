@@ -4,27 +4,17 @@ import json
 import re
 import time
 
+import pytest
+
+from drills import gaps, invariants
+from drills.cluster import NAME, UNIT
+from drills.fleet import MEMBERS_CHANGED
+from drills.gaps import LEADER_ELECTED, longest_gap_summary
+from drills.suites import FLEET, UPSTREAM, runs_on, under_load
+from harness.checks import expect
 from systemdlab.processes import LabError, until
 
-from . import gaps, invariants
-from .suites import FLEET, UPSTREAM, expect
-from .cluster import NAME, UNIT
-from .fleet import MEMBERS_CHANGED
-from .gaps import LEADER_ELECTED
-
-drill = FLEET.drill
-
-
-def on_upstream(function):
-    for suite in UPSTREAM.values():
-        suite.drill()(function)
-    return function
-
-
-def longest_gap_summary(stage, since):
-    now = time.monotonic()
-    stage.writer.wait_for_more()
-    return f"without an acknowledged write at most {stage.writer.longest_gap(since, now):.2f} s"
+pytestmark = under_load
 
 
 def expect_quarantined(host):
@@ -32,10 +22,10 @@ def expect_quarantined(host):
     expect(NAME in host.text("ls", "/var/lib/covey/quarantine"), f"{host.name}: the replaced member's data is not quarantined")
 
 
-@drill()
-def host_names_and_order_do_not_change_the_membership(stage):
+@runs_on(FLEET)
+def test_host_names_and_order_do_not_change_the_membership(testbed):
     """Drill 15: reordering or renaming hosts is not a membership change; only addresses matter."""
-    fleet = stage.cluster
+    fleet = testbed.cluster
     fleet.all_hosts.reverse()
     fleet.write_inventory()
     output = fleet.operate("apply")
@@ -47,7 +37,7 @@ def host_names_and_order_do_not_change_the_membership(stage):
     output = fleet.operate("apply", "--dry-run", status=range(4))
     fleet.inventory.write_text(right)
     expect(not re.search(r"(?m)^ *\d+ +(?:add|remove) ", output), f"renaming the hosts changes the membership:\n{output}")
-    return output.strip().splitlines()[-1]
+    print(output.strip().splitlines()[-1])
 
 
 def expect_transfer_before_removal(witness, number, since):
@@ -62,12 +52,12 @@ def expect_transfer_before_removal(witness, number, since):
     raise LabError(f"{witness.name} has not seen that {number:x} was removed")
 
 
-@drill(brief=True)
-def all_members_are_replaced_one_by_one(stage):
+@runs_on(FLEET)
+def test_all_members_are_replaced_one_by_one(testbed):
     """Replaces each member with the current spare. A leader first transfers leadership to a remaining member (drill 17)."""
-    fleet = stage.cluster
-    alone = gaps.quiet(stage.writer)
-    gap_report, begun, term = gaps.GapReport(stage.writer), time.monotonic(), raft_term(fleet)
+    fleet = testbed.cluster
+    alone = gaps.quiet(testbed.writer)
+    gap_report, begun, term = gaps.GapReport(testbed.writer), time.monotonic(), raft_term(fleet)
     for old in list(fleet.hosts):
         new, at, led = fleet.spare, time.monotonic(), fleet.leader().name == old.name
         number = int(fleet.gateway(old).post("/v3/maintenance/status", {})["header"]["member_id"])
@@ -76,47 +66,46 @@ def all_members_are_replaced_one_by_one(stage):
         command.end()
         if led:
             expect_transfer_before_removal(kept, number, started)
-        stage.writer.wait_for_more()
+        testbed.writer.wait_for_more()
         gap_report.add(at, gaps.moments(fleet, command, kept, started))
         expect_quarantined(old)
         fleet.set_members(*fleet.others(old), new)
         expect("Nothing to do" in fleet.operate("apply"), "a second apply is not a no-op")
     took, terms = time.monotonic() - begun, raft_term(fleet) - term
-    usual = f"usually one each {stage.writer.usual(begun) * 1000:.0f} ms"
-    return f"{took:.1f} s, {gap_report}; {alone}; {usual}; {terms + 1} terms"
+    usual = f"usually one each {testbed.writer.usual(begun) * 1000:.0f} ms"
+    print(f"{took:.1f} s, {gap_report}; {alone}; {usual}; {terms + 1} terms")
 
 
-@on_upstream
-def a_live_member_is_replaced(stage):
-    fleet, since = stage.cluster, time.monotonic()
+@runs_on(*UPSTREAM)
+def test_a_live_member_is_replaced(testbed):
+    fleet, since = testbed.cluster, time.monotonic()
     old, new = fleet.leader(), fleet.spare
     fleet.operate("member", "replace", old.name, new.name)
-    gap = longest_gap_summary(stage, since)
+    gap = longest_gap_summary(testbed, since)
     expect_quarantined(old)
     fleet.set_members(*fleet.others(old), new)
-    return gap
+    print(gap)
 
 
-@on_upstream
-@drill()
-def all_members_restart_one_by_one(stage):
-    fleet = stage.cluster
+@runs_on(FLEET, *UPSTREAM)
+def test_all_members_restart_one_by_one(testbed):
+    fleet = testbed.cluster
     leader = fleet.leader()
     before = {host.name: host.property(UNIT, "MainPID") for host in fleet.hosts}
     begun = time.monotonic()
     output = fleet.operate("restart", "--soak", "1s")
-    gap = longest_gap_summary(stage, begun)
+    gap = longest_gap_summary(testbed, begun)
     for host in fleet.hosts:
         expect(host.property(UNIT, "MainPID") != before[host.name], f"the member of {host.name} was not restarted")
     order = re.findall(r"\] \d/\d restart (h\d)", output)
     expect(order and order[-1] == leader.name, f"the leader {leader.name} was not last: {order}")
-    return gap
+    print(gap)
 
 
-@drill()
-def a_broken_member_is_restarted_first(stage):
+@runs_on(FLEET)
+def test_a_broken_member_is_restarted_first(testbed):
     """Drill 18: no second member is stopped while one is down."""
-    fleet = stage.cluster
+    fleet = testbed.cluster
     broken, begun = fleet.followers()[0], time.monotonic()
     broken.run(["systemctl", "stop", UNIT])
     output = fleet.operate("restart", "--soak", "1s")
@@ -128,32 +117,30 @@ def a_broken_member_is_restarted_first(stage):
         stopped = int(host.property(UNIT, "InactiveEnterTimestampMonotonic"))
         expect(stopped > served, f"{host.name} was stopped while {broken.name} was down")
     fleet.wait_healthy()
-    return longest_gap_summary(stage, begun)
+    print(longest_gap_summary(testbed, begun))
 
 
-@on_upstream
-@drill(brief=True)
-def a_dead_member_is_replaced(stage):
+@runs_on(FLEET, *UPSTREAM, brief=FLEET)
+def test_a_dead_member_is_replaced(testbed):
     """Drill 5: a host loses power and drops all packets. When it returns, it is no longer a member."""
-    fleet, begun = stage.cluster, time.monotonic()
+    fleet, begun = testbed.cluster, time.monotonic()
     dead, spare = fleet.leader(), fleet.spare
     dead.power_loss(lose_unsynced=True)
     output = fleet.operate("member", "replace", dead.name, spare.name, status=3)
     expect("FENCE" in output and f"--attest-dead {dead.name}" in output, f"the refusal does not suggest --attest-dead:\n{output}")
     invariants.expect_unhealthy(fleet.others(dead)[0], "AT-RISK")
     fleet.operate("member", "replace", dead.name, spare.name, "--attest-dead", dead.name)
-    took, gap = time.monotonic() - begun, longest_gap_summary(stage, begun)
+    took, gap = time.monotonic() - begun, longest_gap_summary(testbed, begun)
     dead.boot()
     fleet.set_members(*fleet.others(dead), spare)
     until(lambda: dead.property(UNIT, "ActiveState") in ("inactive", "failed"), 30, "the member that was declared dead serves again")
-    return f"{took:.1f} s, {gap}; the host that came back is not a member"
+    print(f"{took:.1f} s, {gap}; the host that came back is not a member")
 
 
-@on_upstream
-@drill(brief=True)
-def all_hosts_of_the_fleet_reboot(stage):
+@runs_on(FLEET, *UPSTREAM, brief=FLEET)
+def test_all_hosts_of_the_fleet_reboot(testbed):
     """Drill 4."""
-    fleet = stage.cluster
+    fleet = testbed.cluster
     leaders = [(host, host.reboot()) for host in fleet.hosts]
     begun = time.monotonic()
     for host, leader in leaders:
@@ -165,12 +152,12 @@ def all_hosts_of_the_fleet_reboot(stage):
         text = host.text("cat", f"/etc/covey/{NAME}/server.yaml")
         expect(
             re.search(r'initial-cluster-state: "?existing', text), f"{host.name} would bootstrap a new cluster at its next start:\n{text}")
-    return f"healthy without intervention after {healthy:.1f} s"
+    print(f"healthy without intervention after {healthy:.1f} s")
 
 
-def scaled(stage, *counts):
+def scaled(testbed, *counts):
     """Drill 16: scales to each of `counts`, with one membership change at a time and no unnecessary elections."""
-    fleet, lines = stage.cluster, []
+    fleet, lines = testbed.cluster, []
     for count in counts:
         begun, names = time.monotonic(), {host.name for host in fleet.hosts}
         term = raft_term(fleet)
@@ -195,7 +182,7 @@ def scaled(stage, *counts):
         terms = raft_term(fleet) - term
         expect(terms <= len(steps), f"{terms} elections for {len(steps)} changes")
         fleet.clear_quarantine()
-        stage.writer.wait_for_more()
+        testbed.writer.wait_for_more()
         lines.append(f"{count} after {time.monotonic() - begun:.1f} s")
     return ", ".join(lines)
 
@@ -204,17 +191,18 @@ def raft_term(fleet):
     return max(int(status["raftTerm"]) for status in fleet.statuses().values() if status)
 
 
-@drill()
-def the_cluster_scales_up_and_down(stage):
+@runs_on(FLEET)
+def test_the_cluster_scales_up_and_down(testbed):
     begun = time.monotonic()
-    return f"{scaled(stage, 5, 3, 1, 3)}; {longest_gap_summary(stage, begun)}"
+    print(f"{scaled(testbed, 5, 3, 1, 3)}; {longest_gap_summary(testbed, begun)}")
 
 
-@drill(always=False)
-def the_cluster_scales_up_and_down_five_times(stage):
+@runs_on(FLEET)
+@pytest.mark.long
+def test_the_cluster_scales_up_and_down_five_times(testbed):
     begun = time.monotonic()
-    scaled(stage, 1)
+    scaled(testbed, 1)
     for _ in range(5):
-        scaled(stage, 3, 5, 3, 1)
-    scaled(stage, 3)
-    return f"{time.monotonic() - begun:.0f} s, {longest_gap_summary(stage, begun)}"
+        scaled(testbed, 3, 5, 3, 1)
+    scaled(testbed, 3)
+    print(f"{time.monotonic() - begun:.0f} s, {longest_gap_summary(testbed, begun)}")

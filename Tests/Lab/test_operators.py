@@ -1,28 +1,19 @@
 """Unplanned operator actions: Ctrl-C, concurrent operations, changes while a member is down, and removing the package."""
 
-import os
 import random
 import re
-import signal
 import time
 
-from systemdlab.processes import find_descendant, until
+import pytest
 
-from .suites import FLEET, expect
-from .cluster import NAME, UNIT
-from .fleet import AGENT
-from .members import longest_gap_summary
+from drills.cluster import NAME, UNIT
+from drills.fleet import AGENT, interrupt
+from drills.gaps import longest_gap_summary
+from drills.suites import FLEET, runs_on, under_load
+from harness.checks import expect
+from systemdlab.processes import until
 
-drill = FLEET.drill
-
-
-def interrupt(command):
-    """Sends Ctrl-C to the command. Returns false if it had already exited."""
-    pid = until(lambda: find_descendant(command.process.pid) or command.process.poll() is not None, 10, "the command does not start")
-    if pid is True:
-        return False
-    os.kill(pid, signal.SIGINT)
-    return True
+pytestmark = [runs_on(FLEET), under_load]
 
 
 # Points at which to interrupt a replacement: a pattern in its output, or a predicate on the new host's entry in the member list.
@@ -37,11 +28,6 @@ MOMENTS = {
 }
 
 
-def drill_seed():
-    """Returns a random seed, or DRILL_SEED to reproduce a run."""
-    return int(os.environ.get("DRILL_SEED") or random.randrange(1 << 32))
-
-
 def wait_for_moment(fleet, command, moment, new, kept):
     """Waits for an interruption point. Also returns when the command exits, because a short-lived state can be missed."""
     if isinstance(moment, str):
@@ -50,9 +36,9 @@ def wait_for_moment(fleet, command, moment, new, kept):
         lambda: moment(fleet.listed(new, kept)) or command.process.poll() is not None, 60, f"{new.name} does not join", pause=0.01)
 
 
-def interrupted(stage, moments, seed):
+def interrupted(testbed, moments, seed):
     """Checks that an interrupted replacement stops between two steps, explains how to continue, and repeats no step."""
-    fleet, begun, ways = stage.cluster, time.monotonic(), []
+    fleet, begun, ways = testbed.cluster, time.monotonic(), []
     for name in moments:
         old, new, since = fleet.followers()[0], fleet.spare, time.time()
         kept = fleet.others(old)
@@ -78,20 +64,18 @@ def interrupted(stage, moments, seed):
         expect(len(changes) == 3, f"{context}: expected one addition, one promotion and one removal: {changes}")
         fleet.set_members(*kept, new)
         fleet.clear_quarantine()
-    return f"seed {seed}: {', '.join(ways)}; {longest_gap_summary(stage, begun)}"
+    return f"seed {seed}: {', '.join(ways)}; {longest_gap_summary(testbed, begun)}"
 
 
-@drill()
-def an_operator_presses_ctrl_c(stage):
+def test_an_operator_presses_ctrl_c(testbed, options):
     """Interrupts at a random point, and prints the seed."""
-    seed = drill_seed()
-    return interrupted(stage, [random.Random(seed).choice(list(MOMENTS))], seed)
+    seed = options.seed
+    print(interrupted(testbed, [random.Random(seed).choice(list(MOMENTS))], seed))
 
 
-@drill()
-def a_change_resumes_with_its_original_inventory(stage):
+def test_a_change_resumes_with_its_original_inventory(testbed):
     """The inventory may be edited or outdated when an operation is resumed. Here it lacks the new host."""
-    fleet, begun = stage.cluster, time.monotonic()
+    fleet, begun = testbed.cluster, time.monotonic()
     old, new = fleet.followers()[0], fleet.spare
     kept, right = fleet.others(old), fleet.inventory.read_text()
     command = fleet.begin("member", "replace", old.name, new.name)
@@ -108,20 +92,19 @@ def a_change_resumes_with_its_original_inventory(stage):
     expect(fleet.listed(new, kept) == {"learner": False}, f"{new.name} is not a voter")
     expect(str(256 << 20) in new.text("cat", f"/etc/covey/{NAME}/server.yaml"), f"{new.name} has settings that were written later")
     fleet.set_members(*kept, new)
-    return longest_gap_summary(stage, begun)
+    print(longest_gap_summary(testbed, begun))
 
 
-@drill(always=False)
-def a_change_is_interrupted_at_every_point(stage):
+@pytest.mark.long
+def test_a_change_is_interrupted_at_every_point(testbed, options):
     """Interrupts at every point, in random order."""
-    seed = drill_seed()
-    return interrupted(stage, random.Random(seed).sample(list(MOMENTS), len(MOMENTS)), seed)
+    seed = options.seed
+    print(interrupted(testbed, random.Random(seed).sample(list(MOMENTS), len(MOMENTS)), seed))
 
 
-@drill()
-def two_operators_at_once(stage):
+def test_two_operators_at_once(testbed):
     """Two replacements compete for the spare. One succeeds, the other is notified who holds the lock, and only one change happens."""
-    fleet, begun, since = stage.cluster, time.monotonic(), time.time()
+    fleet, begun, since = testbed.cluster, time.monotonic(), time.time()
     first, second = fleet.followers()
     spare = fleet.spare
     commands = [(old, fleet.begin("member", "replace", old.name, spare.name)) for old in (first, second)]
@@ -138,13 +121,13 @@ def two_operators_at_once(stage):
     changes = fleet.member_changes(fleet.others(first, second)[0], since)
     expect(len(changes) == 3, f"expected one addition, one promotion and one removal: {changes}")
     fleet.set_members(*fleet.others(winners[0]), spare)
-    return f"exit codes {sorted(codes.values())}; {longest_gap_summary(stage, begun)}"
+    print(f"exit codes {sorted(codes.values())}; {longest_gap_summary(testbed, begun)}")
 
 
-@drill(always=False)
-def changes_are_refused_while_a_member_is_down(stage):
+@pytest.mark.long
+def test_changes_are_refused_while_a_member_is_down(testbed):
     """The refusal names the member that is down, and nothing is changed."""
-    fleet, begun = stage.cluster, time.monotonic()
+    fleet, begun = testbed.cluster, time.monotonic()
     down = fleet.followers()[0]
     members = {host.name for host in fleet.hosts}
     down.power_loss(lose_unsynced=True, silent=False)
@@ -157,14 +140,14 @@ def changes_are_refused_while_a_member_is_down(stage):
     fleet.wait_healthy()
     listing = fleet.operate("member", "ls")
     expect(members == {line.split()[0] for line in listing.splitlines()[1:]}, f"the membership changed:\n{listing}")
-    return longest_gap_summary(stage, begun)
+    print(longest_gap_summary(testbed, begun))
 
 
-@drill(always=False)
-def a_setting_is_changed(stage):
+@pytest.mark.long
+def test_a_setting_is_changed(testbed):
     """`apply` restarts the affected members one by one, the leader last. An agent is killed between writing the unit file and the
     daemon-reload; its member must still start with the new settings."""
-    fleet, begun = stage.cluster, time.monotonic()
+    fleet, begun = testbed.cluster, time.monotonic()
     # Within the limit that the machine allows its containers.
     files, victim = 12345, fleet.followers()[0]
     right = fleet.inventory.read_text()
@@ -193,13 +176,12 @@ def a_setting_is_changed(stage):
     until(lambda: victim.property(UNIT, "NeedDaemonReload") == "no", 30, f"systemd on {victim.name} does not read the unit's file")
     if "STOPPED" in started.end((0, 4)):
         fleet.operate("op", "resume", "--soak", "1s")
-    return f"{how}; {longest_gap_summary(stage, begun)}"
+    print(f"{how}; {longest_gap_summary(testbed, begun)}")
 
 
-@drill()
-def the_package_is_removed_and_reinstalled(stage):
+def test_the_package_is_removed_and_reinstalled(testbed):
     """Removing the package from one host puts the cluster at risk. Reinstalling it is enough to recover."""
-    fleet, begun = stage.cluster, time.monotonic()
+    fleet, begun = testbed.cluster, time.monotonic()
     host = fleet.followers()[0]
     host.run(["dpkg", "--remove", "covey"])
     until(lambda: fleet.statuses()[host.name] is None, 30, f"the member of {host.name} keeps running without its package")
@@ -209,4 +191,4 @@ def the_package_is_removed_and_reinstalled(stage):
     fleet.wait_for_agent(host)
     expect(host.text("systemctl", "is-enabled", AGENT) == "enabled", f"{AGENT} would not start with {host.name}")
     took = fleet.wait_healthy()
-    return f"healthy {took:.1f} s after the reinstallation; {longest_gap_summary(stage, begun)}"
+    print(f"healthy {took:.1f} s after the reinstallation; {longest_gap_summary(testbed, begun)}")

@@ -1,37 +1,34 @@
 """Disaster recovery: first a majority of the disks is lost, then everything since the last backup. These drills run late in their suite,
 because they create a new cluster."""
 
+import functools
 import subprocess
 import time
 
+import pytest
+
+from drills import invariants
+from drills.cluster import DATA, NAME, UNIT
+from drills.recovery import expect_settled, stored, write
+from drills.suites import FLEET, runs_on
+from harness.checks import expect
 from systemdlab.processes import until
 
-from . import invariants
-from .suites import FLEET, expect
-from .cluster import NAME, UNIT
-
-drill = FLEET.drill
-DATA = f"/var/lib/covey/{NAME}"
+pytestmark = runs_on(FLEET)
 SUCCEEDED = "6f0c2f4f1d5b4f0e9a7c3b8d2e1f4a61"
 
 
-def write(fleet, name, count=200):
-    """Writes `count` keys under the prefix `name`. Returns {key: acknowledged revision}."""
-    client = fleet.gateway(fleet.leader())
-    return {b"%s/%03d" % (name, i): int(client.put(b"%s/%03d" % (name, i), b"x")["header"]["revision"]) for i in range(count)}
-
-
-def stored(fleet, name):
-    return fleet.gateway(fleet.hosts[0], timeout=10).all_keys(name + b"/")
-
-
-def expect_settled(fleet):
-    fleet.wait_healthy()
-    expect("Nothing to do" in fleet.operate("apply"), "apply is not a no-op")
-    open_ones = [line for line in fleet.operate("op", "ls").splitlines() if " open " in line]
-    expect(not open_ones, f"an operation is still open: {open_ones}")
-    fleet.operate("audit", "--verify")
-    invariants.expect_no_failed_units(fleet)
+@functools.cache
+def snapshot_between_writes(fleet):
+    """Returns a snapshot, and the keys written before and after it. It is taken once per cluster, so the restore also covers a snapshot
+    from before an earlier recovery."""
+    snapshot = fleet.directory / "before.db"
+    before = write(fleet, b"before")
+    args = fleet.ctl_args("snapshot", "save", snapshot)
+    # A snapshot needs a single endpoint.
+    args[2] = f"--endpoints=https://{fleet.leader().address}:2379"
+    fleet.lab.operator(args)
+    return snapshot, before, write(fleet, b"after")
 
 
 def watch_from(fleet, revision):
@@ -41,19 +38,13 @@ def watch_from(fleet, revision):
     return done.stdout + done.stderr
 
 
-@drill(loaded=False, brief=False)
-def two_of_three_disks_are_lost(stage):
+@pytest.mark.usefixtures("cluster")
+def test_two_of_three_disks_are_lost(testbed):
     """Drill 37. One host loses its data. The other returns only after the recovery."""
-    fleet = stage.cluster
+    fleet = testbed.cluster
     expect_settled(fleet)
-    backup = fleet.directory / "before.db"
-    before = write(fleet, b"before")
+    _, before, after = snapshot_between_writes(fleet)
     leader = fleet.leader()
-    args = fleet.ctl_args("snapshot", "save", backup)
-    # A snapshot needs a single endpoint.
-    args[2] = f"--endpoints=https://{leader.address}:2379"
-    fleet.lab.operator(args)
-    after = write(fleet, b"after")
     bare, offline = fleet.followers()
     begun = time.monotonic()
     bare.run(["systemctl", "kill", "-s", "KILL", UNIT])
@@ -83,21 +74,21 @@ def two_of_three_disks_are_lost(stage):
     fleet.hosts = sorted([*fleet.hosts, offline], key=lambda host: host.name)
     fleet.operate("apply")
     expect_settled(fleet)
-    stage.backup, stage.written = backup, (before, after)
     # The cluster has a new ID from here on.
-    stage.cluster_ids = set()
-    return f"{leader.name} had all writes; serving again after {took:.1f} s"
+    testbed.cluster_ids = set()
+    print(f"{leader.name} had all writes; serving again after {took:.1f} s")
 
 
-@drill(loaded=False, brief=False)
-def the_cluster_is_restored_from_a_snapshot(stage):
+@pytest.mark.usefixtures("cluster")
+def test_the_cluster_is_restored_from_a_snapshot(testbed):
     """Drill 35."""
-    fleet, (before, after) = stage.cluster, stage.written
+    fleet = testbed.cluster
+    snapshot, before, _ = snapshot_between_writes(fleet)
     # The disks are small, and earlier drills have left quarantined data.
     fleet.clear_quarantine()
     revision = int(fleet.gateway(fleet.leader()).post("/v3/maintenance/status", {})["header"]["revision"])
     begun = time.monotonic()
-    output = fleet.operate("restore", stage.backup, "--confirm", NAME)
+    output = fleet.operate("restore", snapshot, "--confirm", NAME)
     took = time.monotonic() - begun
     expect("LOST: everything since then" in output, f"the expected data loss is not reported:\n{output}")
     expect(stored(fleet, b"before").keys() == before.keys(), "keys from the backup are missing")
@@ -106,5 +97,5 @@ def the_cluster_is_restored_from_a_snapshot(stage):
     expect(now > revision, f"the revision went from {revision} to {now}")
     expect_settled(fleet)
     # The cluster has a new ID from here on.
-    stage.cluster_ids = set()
-    return f"serves again after {took:.1f} s"
+    testbed.cluster_ids = set()
+    print(f"serves again after {took:.1f} s")

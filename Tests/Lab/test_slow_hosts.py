@@ -5,31 +5,32 @@ import json
 import re
 import time
 
+import pytest
+
+from drills.cluster import NAME, UNIT
+from drills.fleet import AGENT
+from drills.gaps import longest_gap_summary
+from drills.suites import FLEET, runs_on, under_load
+from harness.checks import expect
 from systemdlab.processes import until
 
-from .suites import FLEET, expect
-from .cluster import NAME, UNIT
-from .fleet import AGENT
-from .members import longest_gap_summary
-
-drill = FLEET.drill
+pytestmark = [runs_on(FLEET), under_load]
 
 MEGABYTE = 1 << 20
 SLOW = "1f864de6b6274e5f9f1701904ddad520"
 MOVED = "7d3c0b5a2f8e4c0f9a5d1e6b4c2f7a16"
 
 
-@drill()
-def the_learner_is_cut_off_while_it_is_promoted(stage):
+def test_the_learner_is_cut_off_while_it_is_promoted(testbed):
     """Drill 9: the outcome of the promotion is unknown for a while. The member list settles it, and only one promotion happens."""
-    fleet = stage.cluster
-    return around_the_promotion(stage, lambda old, new: new.partition(fleet.hosts), lambda new: new.heal(), 4)
+    fleet = testbed.cluster
+    print(around_the_promotion(testbed, lambda old, new: new.partition(fleet.hosts), lambda new: new.heal(), 4))
 
 
-@drill(always=False)
-def responses_to_the_operator_are_lost_while_a_learner_is_promoted(stage):
+@pytest.mark.long
+def test_responses_to_the_operator_are_lost_while_a_learner_is_promoted(testbed):
     """Drill 9, one-way partition: requests arrive, but responses are lost."""
-    fleet, lines = stage.cluster, []
+    fleet, lines = testbed.cluster, []
     for _ in range(3):
         members = list(fleet.hosts)
 
@@ -41,12 +42,12 @@ def responses_to_the_operator_are_lost_while_a_learner_is_promoted(stage):
             for host in members:
                 host.heal()
 
-        lines.append(around_the_promotion(stage, mute, heal, 13))
-    return "; ".join(lines)
+        lines.append(around_the_promotion(testbed, mute, heal, 13))
+    print("; ".join(lines))
 
 
-def around_the_promotion(stage, fault, heal, seconds):
-    fleet, begun, since = stage.cluster, time.monotonic(), time.time()
+def around_the_promotion(testbed, fault, heal, seconds):
+    fleet, begun, since = testbed.cluster, time.monotonic(), time.time()
     old, new = fleet.followers()[0], fleet.spare
     kept = fleet.others(old)
     command = fleet.begin("member", "replace", old.name, new.name)
@@ -64,13 +65,12 @@ def around_the_promotion(stage, fault, heal, seconds):
     expect(len(changes) == 3, f"expected one addition, one promotion and one removal: {changes}")
     fleet.set_members(*kept, new)
     when = "before" if struck["learner"] else "after"
-    return f"fault injected {when} the promotion, {'resumed' if 'STOPPED' in output else 'continued automatically'}; {longest_gap_summary(stage, begun)}"
+    return f"fault injected {when} the promotion, {'resumed' if 'STOPPED' in output else 'continued automatically'}; {longest_gap_summary(testbed, begun)}"
 
 
-@drill()
-def a_slow_learner_is_not_promoted(stage):
+def test_a_slow_learner_is_not_promoted(testbed):
     """Drill 10: at 1 MiB/s the learner cannot catch up within the timeout, so the addition is rolled back."""
-    fleet, begun = stage.cluster, time.monotonic()
+    fleet, begun = testbed.cluster, time.monotonic()
     for number in range(64):
         until(lambda: put(fleet, b"large/%02d" % number, bytes([48 + number]) * (MEGABYTE // 4)), 60, "large values are not accepted")
     old, new = fleet.followers()[0], fleet.spare
@@ -97,13 +97,12 @@ def a_slow_learner_is_not_promoted(stage):
     fleet.operate("member", "replace", old.name, new.name)
     fleet.set_members(*fleet.others(old), new)
     fleet.control("del", "--prefix", "large/")
-    return longest_gap_summary(stage, begun)
+    print(longest_gap_summary(testbed, begun))
 
 
-@drill()
-def a_spare_without_free_space_fails_early(stage):
+def test_a_spare_without_free_space_fails_early(testbed):
     """The DISK safety check refuses the spare. With an override, the operation fails early and can be aborted."""
-    fleet, begun = stage.cluster, time.monotonic()
+    fleet, begun = testbed.cluster, time.monotonic()
     old, new = fleet.followers()[0], fleet.spare
     members = {host.name for host in fleet.hosts}
     args = ("member", "replace", old.name, new.name)
@@ -121,15 +120,14 @@ def a_spare_without_free_space_fails_early(stage):
     expect(fleet.listed(new, fleet.hosts) is None, f"{new.name} is still a member")
     listing = fleet.operate("member", "ls")
     expect(members == {line.split()[0] for line in listing.splitlines()[1:]}, f"the membership changed:\n{listing}")
-    return f"failed after {took:.1f} s; {longest_gap_summary(stage, begun)}"
+    print(f"failed after {took:.1f} s; {longest_gap_summary(testbed, begun)}")
 
 
-@drill()
-def a_disk_that_syncs_slowly_is_reported(stage):
+def test_a_disk_that_syncs_slowly_is_reported(testbed):
     """Drill 27: strace delays each sync by 80 ms. Preflight fails, doctor and the member's warning name the disk, and status shows it,
     also on other hosts. Leadership is moved manually, because the applied inventory has a lax limit. Another drill covers the automatic
     transfer."""
-    fleet = stage.cluster
+    fleet = testbed.cluster
     slow = fleet.leader()
     begun, since = time.monotonic(), time.time()
     right = fleet.inventory.read_text()
@@ -154,17 +152,17 @@ def a_disk_that_syncs_slowly_is_reported(stage):
             f"status does not say that the disk of {slow.name} is slow", pause=1)
         other = fleet.others(slow)[0]
         until(lambda: seen_on(other, slow) >= 80, 60, f"status on {other.name} does not show how slow the disk of {slow.name} is", pause=1)
-        before = rate(stage)
+        before = rate(testbed)
         # Name the target: on a busy machine leadership may have moved already, and must not move back.
         fleet.operate("member", "move-leader", "--to", fleet.others(slow)[0].name)
-        after = rate(stage)
+        after = rate(testbed)
     finally:
         fleet.inventory.write_text(right)
         slow.normal_sync(UNIT)
         slow.normal_sync(AGENT)
     # The speed-up depends on the machine, so it is not checked.
     expect(fleet.leader().name != slow.name, f"{slow.name} still leads")
-    return f"{lines[0]}; {before:.0f} writes a second before the leader moved, {after:.0f} after; {longest_gap_summary(stage, begun)}"
+    print(f"{lines[0]}; {before:.0f} writes a second before the leader moved, {after:.0f} after; {longest_gap_summary(testbed, begun)}")
 
 
 def seen_on(host, slow):
@@ -177,10 +175,10 @@ def seen_on(host, slow):
     return int(shown[1]) if shown else -1
 
 
-@drill(always=False)
-def leadership_moves_away_from_a_slow_disk(stage):
+@pytest.mark.long
+def test_leadership_moves_away_from_a_slow_disk(testbed):
     """Drill 27, automatic: the agent transfers leadership by policy, and the journal records why."""
-    fleet, begun, since = stage.cluster, time.monotonic(), time.time()
+    fleet, begun, since = testbed.cluster, time.monotonic(), time.time()
     slow, right = fleet.leader(), fleet.inventory.read_text()
     # The check fails at 250 ms, so that the machine's own disk passes.
     fleet.inventory.write_text(right.replace("maxFsyncP99: 1s", "maxFsyncP99: 100ms"))
@@ -200,7 +198,7 @@ def leadership_moves_away_from_a_slow_disk(stage):
         slow.normal_sync(UNIT)
         fleet.inventory.write_text(right)
         fleet.operate("apply")
-    return f"after {took:.0f} s: {entry['MESSAGE']}; {longest_gap_summary(stage, begun)}"
+    print(f"after {took:.0f} s: {entry['MESSAGE']}; {longest_gap_summary(testbed, begun)}")
 
 
 def put(fleet, key, value):
@@ -211,7 +209,7 @@ def put(fleet, key, value):
         return None
 
 
-def rate(stage, writes=30):
+def rate(testbed, writes=30):
     begun = time.monotonic()
-    stage.writer.wait_for_more(writes)
+    testbed.writer.wait_for_more(writes)
     return writes / (time.monotonic() - begun)

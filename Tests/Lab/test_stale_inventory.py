@@ -1,15 +1,15 @@
 """Two operators share one inventory. This runs last in its suite, because hosts that have seen a generation require one from then on."""
 
-from .suites import FLEET, expect
-from .cluster import NAME
+from drills.cluster import NAME
+from drills.suites import FLEET, runs_on, under_load
+from harness.checks import expect
 
-drill = FLEET.drill
+pytestmark = [runs_on(FLEET), under_load]
 
 
-@drill()
-def an_old_checkout_undoes_nothing(stage):
+def test_an_old_checkout_undoes_nothing(testbed):
     """After a colleague has changed the cluster, any change based on an outdated inventory is refused."""
-    fleet = stage.cluster
+    fleet = testbed.cluster
     old = fleet.inventory.read_text()
     new = numbered(old.replace("quietTime: 2s", "quietTime: 3s"), 2)
     fleet.inventory.write_text(new)

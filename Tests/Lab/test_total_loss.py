@@ -9,36 +9,34 @@ import time
 from base64 import b64encode
 from concurrent.futures import ThreadPoolExecutor
 
+from drills import backups, targets
+from drills.cluster import NAME
+from drills.fleet import wipe
+from drills.recovery import expect_settled, stored, write
+from drills.suites import TOTAL_LOSS, runs_on
+from harness.checks import expect
 from systemdlab.processes import LabError, until
 
-from . import backups, bootstrap, targets
-from .suites import TOTAL_LOSS, expect
-from .cluster import NAME
-from .recovery import expect_settled, stored, write
-
-drill = TOTAL_LOSS.drill
+pytestmark = runs_on(TOTAL_LOSS)
 MEGABYTES = int(os.environ.get("MEGABYTES", 100))
 VALUE_BYTES = 1000
 
 
-@drill(loaded=False)
-def the_cluster_is_restored_from_a_directory(stage):
-    return restore_after_total_loss(stage, targets.DirectoryTarget(stage.cluster))
+def test_the_cluster_is_restored_from_a_directory(testbed):
+    print(restore_after_total_loss(testbed, targets.DirectoryTarget(testbed.cluster)))
 
 
-@drill(loaded=False)
-def the_cluster_is_restored_from_a_bucket(stage):
-    return restore_after_total_loss(stage, targets.Bucket(stage.cluster))
+def test_the_cluster_is_restored_from_a_bucket(testbed):
+    print(restore_after_total_loss(testbed, targets.Bucket(testbed.cluster)))
 
 
-@drill(loaded=False)
-def the_cluster_is_restored_over_sftp(stage):
-    return restore_after_total_loss(stage, targets.SFTPTarget(stage.cluster))
+def test_the_cluster_is_restored_over_sftp(testbed):
+    print(restore_after_total_loss(testbed, targets.SFTPTarget(testbed.cluster)))
 
 
-def restore_after_total_loss(stage, target):
-    fleet = stage.cluster
-    new_cluster(stage)
+def restore_after_total_loss(testbed, target):
+    fleet = testbed.cluster
+    new_cluster(testbed)
     count = fill(fleet)
     backup_host = backups.enable_backups(fleet, target)
     # From now on, every backup includes the CAs.
@@ -48,7 +46,7 @@ def restore_after_total_loss(stage, target):
     until(sent, 30, "the last changes do not reach the target")
     target.survive(backup_host)
     ca = (fleet.state / "pki/client-ca.crt").read_bytes()
-    bare_hosts(stage)
+    bare_hosts(testbed)
 
     home = fleet.directory / "home"
     home.mkdir()
@@ -85,29 +83,29 @@ def restore(fleet, home, place):
     return done.returncode, done.stdout
 
 
-def new_cluster(stage):
+def new_cluster(testbed):
     """Creates a cluster with new CAs, discarding any earlier one."""
-    fleet = stage.cluster
-    bare_hosts(stage)
+    fleet = testbed.cluster
+    bare_hosts(testbed)
     fleet.enroll(*fleet.all_hosts)
     fleet.operate("apply")
-    stage.cluster_ids = set()
+    testbed.cluster_ids = set()
 
 
-def bare_hosts(stage):
+def bare_hosts(testbed):
     """Resets the hosts to a fresh package installation, and leaves the operator only the inventory."""
-    fleet = stage.cluster
+    fleet = testbed.cluster
     with ThreadPoolExecutor() as pool:
         list(pool.map(destroy, fleet.all_hosts))
     for place in (fleet.directory / ".covey", fleet.directory / "home"):
         shutil.rmtree(place, ignore_errors=True)
     fleet.settings = []
     fleet.write_inventory()
-    bootstrap.the_package_is_installed_on_all_hosts(stage)
+    fleet.install()
 
 
 def destroy(host):
-    bootstrap.wipe(host)
+    wipe(host)
     host.run(["rm", "-rf", targets.DIRECTORY])
 
 

@@ -8,17 +8,16 @@ import ssl
 import subprocess
 import time
 
+import pytest
+
+from drills.cluster import NAME, UNIT
+from drills.fleet import interrupt
+from drills.gaps import longest_gap_summary
+from drills.suites import FLEET, runs_on, under_load
+from harness.checks import expect
 from systemdlab.processes import run, until
 
-from .suites import FLEET, expect
-from .cluster import NAME, UNIT
-from .members import longest_gap_summary
-from .operators import interrupt
-
-drill = FLEET.drill
-
-# Each of these takes two minutes or more, so they run only when selected by name or with --all.
-LONG = dict(always=False)
+pytestmark = [runs_on(FLEET), under_load, pytest.mark.long]
 
 
 def pids(fleet):
@@ -53,10 +52,9 @@ class OldClient:
             connection.close()
 
 
-@drill(**LONG)
-def ca_rotation_needs_no_restart(stage):
+def test_ca_rotation_needs_no_restart(testbed):
     """Drill 32: an agent is killed during the rotation. The rotation lists the clients that still use the old CA and waits for them."""
-    fleet, begun, before = stage.cluster, time.monotonic(), pids(stage.cluster)
+    fleet, begun, before = testbed.cluster, time.monotonic(), pids(testbed.cluster)
     victim, old = fleet.followers()[0], OldClient(fleet)
     fleet.crash_agent_at(victim, "trust/switched")
     _, how = fleet.run_to_completion("certs", "rotate-ca", "peer")
@@ -69,9 +67,9 @@ def ca_rotation_needs_no_restart(stage):
     expect(re.search(r"root +10\.73\.0\.1 +now", output), f"the clients that still use the old CA are not listed:\n{output}")
     expect("G2" in issuer(fleet, victim), f"{victim.name} presents a certificate from {issuer(fleet, victim)}")
     expect(old.is_served(victim), "a client with an old certificate is refused before the old CA is removed")
-    stage.writer.reconnect.set()
-    stage.watcher.stop()
-    stage.writer.wait_for_more(50)
+    testbed.writer.reconnect.set()
+    testbed.watcher.stop()
+    testbed.writer.wait_for_more(50)
     # Members notice a closed connection with a short delay.
     end = f"{NAME} client CA G2 has replaced {NAME} client CA"
     until(lambda: end in fleet.operate(*exchange, status=(0, 4)), 30, "the old client CA is not removed")
@@ -81,7 +79,7 @@ def ca_rotation_needs_no_restart(stage):
         expect(f"{NAME} {role} CA G2" in output and not re.search(rf"{NAME} {role} CA  ", output), f"a CA other than G2 remains:\n{output}")
     fleet.operate("certs", "verify")
     expect(pids(fleet) == before, "the rotation restarted a member")
-    return f"three CAs rotated in {time.monotonic() - begun:.1f} s, the first {how}; {longest_gap_summary(stage, begun)}"
+    print(f"three CAs rotated in {time.monotonic() - begun:.1f} s, the first {how}; {longest_gap_summary(testbed, begun)}")
 
 
 class Releases:
@@ -134,10 +132,9 @@ class Releases:
 UPGRADE = ("upgrade", "--canary", "2s", "--soak", "1s")
 
 
-@drill(**LONG)
-def a_failing_release_is_rolled_back(stage):
+def test_a_failing_release_is_rolled_back(testbed):
     """Drills 19 and 21."""
-    fleet, begun = stage.cluster, time.monotonic()
+    fleet, begun = testbed.cluster, time.monotonic()
     releases, first = Releases(fleet), pids(fleet)
     releases.script("strict", "echo there is no setting quota; exit 1", "exit 1")
     output = fleet.operate(*UPGRADE, status=3)
@@ -152,13 +149,12 @@ def a_failing_release_is_rolled_back(stage):
     hook_log = [(hook, f"restart {touched[0]}") for hook in ("beforeStep", "onFailure")]
     expect(releases.steps() == hook_log, f"hooks did not run for {hook_log}")
     releases.none()
-    return f"{time.monotonic() - begun:.1f} s; {longest_gap_summary(stage, begun)}"
+    print(f"{time.monotonic() - begun:.1f} s; {longest_gap_summary(testbed, begun)}")
 
 
-@drill(**LONG)
-def a_slow_release_is_rolled_back(stage):
+def test_a_slow_release_is_rolled_back(testbed):
     """Drill 21, latency: the new release adds 20 ms to each WAL sync. The slowdown must last five minutes to cause a rollback."""
-    fleet, begun = stage.cluster, time.monotonic()
+    fleet, begun = testbed.cluster, time.monotonic()
     releases, first = Releases(fleet), pids(fleet)
     releases.script("slow", "exit 0", 'export COVEY_FAILPOINTS=log.sync=delay:20@1+; exec /usr/bin/covey "$@"')
     output = fleet.operate("upgrade", "--canary", "20m", status=1, timeout=600)
@@ -166,14 +162,13 @@ def a_slow_release_is_rolled_back(stage):
     expect(len(touched) == 1 and f"{touched[0]} runs its previous release again" in output, f"{touched} were restarted:\n{output}")
     expect("1.5 times the latency of the other members" in output, f"the output does not give the reason:\n{output}")
     releases.none()
-    return f"{time.monotonic() - begun:.1f} s; {longest_gap_summary(stage, begun)}"
+    print(f"{time.monotonic() - begun:.1f} s; {longest_gap_summary(testbed, begun)}")
 
 
-@drill(**LONG)
-def members_are_upgraded_and_rolled_back(stage):
+def test_members_are_upgraded_and_rolled_back(testbed):
     """Drills 22 and 23: an upgrade is interrupted during the canary phase, resumed while an agent is killed, and finalized. A second
     upgrade is then reverted with `covey rollback`."""
-    fleet, begun = stage.cluster, time.monotonic()
+    fleet, begun = testbed.cluster, time.monotonic()
     releases, first = Releases(fleet), pids(fleet)
     releases.next()
     command = fleet.begin(*UPGRADE)
@@ -193,7 +188,7 @@ def members_are_upgraded_and_rolled_back(stage):
     expect(passed == set(first), f"only {passed} passed the canary check:\n{output}")
     expect(all(pid != first[name] for name, pid in pids(fleet).items()), "not all members were restarted")
     expect("Nothing to do" in fleet.operate("apply"), "apply is not a no-op after the upgrade")
-    there, since = longest_gap_summary(stage, begun), time.monotonic()
+    there, since = longest_gap_summary(testbed, begun), time.monotonic()
     output = fleet.operate("finalize")
     expect("rollback target" in output, f"finalize does not list the rollback target that it removes:\n{output}")
     fleet.operate("rollback", status=3)
@@ -203,7 +198,7 @@ def members_are_upgraded_and_rolled_back(stage):
     output = fleet.operate(*UPGRADE)
     order = re.findall(r"\] \d/\d restart (h\d)", output)
     expect(len(order) == 3 and order[-1] == leader, f"the leader {leader} was not last: {order}")
-    upgraded, since = longest_gap_summary(stage, since), time.monotonic()
+    upgraded, since = longest_gap_summary(testbed, since), time.monotonic()
     fleet.operate("rollback", "--soak", "0s")
     fleet.operate("rollback", status=3)
-    return f"{time.monotonic() - begun:.1f} s, {how}; {there}; uninterrupted: {upgraded}; back: {longest_gap_summary(stage, since)}"
+    print(f"{time.monotonic() - begun:.1f} s, {how}; {there}; uninterrupted: {upgraded}; back: {longest_gap_summary(testbed, since)}")

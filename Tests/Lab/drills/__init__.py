@@ -1,1 +1,1 @@
-"""Tests on real hosts, called drills. `Tests/Lab/drill` runs them."""
+"""Shared code of the drills. The fixtures that build on it are in Tests/Lab/conftest.py."""

@@ -3,9 +3,11 @@
 import base64
 import http.client
 import json
+import secrets
 import ssl
 import tempfile
 import time
+from concurrent.futures import ThreadPoolExecutor
 from pathlib import Path
 
 from systemdlab.processes import run, until
@@ -14,12 +16,19 @@ from .certificates import CA
 
 NAME = "main"
 UNIT = f"covey-server@{NAME}.service"
+CONFIG = f"/etc/covey/{NAME}"
+DATA = f"/var/lib/covey/{NAME}"
 
 
 class Cluster:
+    """Members without agents. The fixtures call `install` and `bootstrap` unless an earlier drill has."""
+
+    is_installed = is_bootstrapped = False
+
     def __init__(self, lab, hosts, package, binary):
         self.lab, self.hosts, self.package, self.binary = lab, hosts, Path(package), Path(binary)
-        self.directory = Path(tempfile.mkdtemp(prefix="covey-drill-"))
+        self.all_hosts = hosts
+        self.directory = Path(tempfile.mkdtemp(prefix=f"covey-{lab.id}-"))
         self.inventory = self.directory / "cluster.yaml"
         lines = [f"metadata: {{name: {NAME}}}", "spec:", "  hosts:"] + [f"    {host.name}: {host.address}" for host in hosts]
         self.inventory.write_text("\n".join(lines) + "\n")
@@ -29,6 +38,48 @@ class Cluster:
         return [f"https://{host.address}:2379" for host in self.hosts]
 
     # Set up
+
+    def install(self):
+        with ThreadPoolExecutor() as pool:
+            list(pool.map(self.install_on, self.all_hosts))
+        self.is_installed = True
+
+    def install_on(self, host):
+        host.put(self.package, "/var/tmp/covey.deb")
+        host.run(["dpkg", "--install", "/var/tmp/covey.deb"])
+
+    def bootstrap(self):
+        """Creates the cluster. Returns the seconds from the start of the members to the first acknowledged write."""
+        if not self.is_installed:
+            self.install()
+        self.issue_certificates()
+        for host in self.hosts:
+            # The default watchdog timeout of a minute is too long for a drill.
+            short_watchdog = "[Service]\nWatchdogSec=4\nTimeoutAbortSec=2\n"
+            host.run(["mkdir", "-p", f"/etc/systemd/system/{UNIT}.d"])
+            host.run(["tee", f"/etc/systemd/system/{UNIT}.d/90-drill.conf"], input=short_watchdog)
+        self.render(token=secrets.token_hex(16))
+        begun = time.monotonic()
+        for host in self.hosts:
+            # A member reports readiness only once there is a quorum, so start all of them before waiting for any.
+            host.run(["systemctl", "enable", "--now", "--no-block", UNIT])
+        until(self._put_first_key, 60, "no write is acknowledged", pause=0.02)
+        first = time.monotonic() - begun
+        self.wait_healthy()
+        # The configuration that can bootstrap a cluster is used only once.
+        self.render()
+        for host in self.hosts:
+            until(lambda: host.property(UNIT, "ActiveState") == "active", 30, f"{UNIT} on {host.name} does not become active")
+        self.is_bootstrapped = True
+        return first
+
+    def _put_first_key(self):
+        for host in self.hosts:
+            try:
+                return self.gateway(host).put(b"first", b"write")
+            except (OSError, ValueError):
+                continue
+        return None
 
     def issue_certificates(self):
         clients, peers = CA(self.directory, "client"), CA(self.directory, "peer")
@@ -56,10 +107,6 @@ class Cluster:
                 if file.is_file():
                     host.put(file, "/" + str(file.relative_to(place / host.name)), mode=0o644)
             host.run(["systemctl", "daemon-reload"])
-
-    def each(self, *args):
-        for host in self.hosts:
-            host.run(args)
 
     # Queries
 

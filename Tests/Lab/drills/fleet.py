@@ -3,15 +3,17 @@ because its remote shell enters the hosts from there."""
 
 import http.client
 import json
+import os
 import re
+import signal
 import subprocess
 import threading
 import time
 
-from systemdlab.processes import LabError, run, until
+from harness.checks import expect
+from systemdlab.processes import LabError, find_descendant, run, until
 
-from .suites import expect
-from .cluster import NAME, UNIT, Cluster
+from .cluster import DATA, NAME, UNIT, Cluster
 
 AGENT = "covey-agent.service"
 # Sets a point at which the agent kills itself once. systemd reads the file at each start and removes it when the agent exits.
@@ -26,11 +28,11 @@ class Fleet(Cluster):
     # Extra lines for the inventory's `spec`, and the path of an upstream etcd binary if Covey's server is not used.
     settings = ()
     engine = None
-    data = f"/var/lib/covey/{NAME}"
+    data = DATA
 
     def __init__(self, lab, hosts, package, binary):
         super().__init__(lab, hosts[:3], package, binary)
-        self.all_hosts = hosts
+        self.all_hosts, self.enrolled = hosts, set()
         self.write_inventory()
         self.state = self.directory / f".covey/{NAME}"
         directory = self.state / "client"
@@ -48,6 +50,30 @@ class Fleet(Cluster):
             role = "" if host.name in members else ", role: spare"
             lines.append(f"    {host.name}: {{address: {host.address}{role}}}")
         self.inventory.write_text("\n".join(lines) + "\n")
+
+    # Set up
+
+    def install_on(self, host):
+        host.run(["mkdir", "-p", f"/etc/systemd/system/{AGENT}.d"])
+        host.run(["tee", f"/etc/systemd/system/{AGENT}.d/90-drill.conf"], input=CRASHES)
+        super().install_on(host)
+        host.run(["systemctl", "daemon-reload"])
+
+    def enroll_remaining(self):
+        if not self.is_installed:
+            self.install()
+        if remaining := [host for host in self.all_hosts if host not in self.enrolled]:
+            self.enroll(*remaining)
+
+    def bootstrap(self):
+        """Creates the cluster. Returns the output of `covey apply`."""
+        self.enroll_remaining()
+        self.operate("preflight")
+        output = self.operate("apply")
+        self.wait_healthy()
+        self.wait_status_healthy()
+        self.is_bootstrapped = True
+        return output
 
     # Commands
 
@@ -78,6 +104,7 @@ class Fleet(Cluster):
         run(["env", "-C", self.directory, self.binary, "enroll", *names, "--remote-shell", self.remote_shell(hosts)])
         for host in hosts:
             self.wait_for_agent(host)
+        self.enrolled.update(hosts)
 
     def run_to_completion(self, *args):
         """Runs an operation during which an agent crashes, and resumes or repeats it if needed. Returns the output and what happened."""
@@ -203,3 +230,22 @@ class Command:
             raise LabError(f"covey {' '.join(self.args)} does not exit:\n{self.output}") from None
         self.reader.join(5)
         return check_exit_code(self.args, code, status, self.output)
+
+
+def interrupt(command):
+    """Sends Ctrl-C to the command. Returns false if it had already exited."""
+    pid = until(lambda: find_descendant(command.process.pid) or command.process.poll() is not None, 10, "the command does not start")
+    if pid is True:
+        return False
+    os.kill(pid, signal.SIGINT)
+    return True
+
+
+def wipe(host):
+    """Returns a host to its freshly installed state."""
+    host.run(["dpkg", "--purge", "covey"])
+    host.run(["sh", "-c", """
+        rm -rf /etc/covey /var/lib/covey-*
+        find /var/lib/covey -mindepth 1 -delete
+        find /etc/systemd/system -name 'covey*' -prune -exec rm -rf {} +
+        systemctl daemon-reload; systemctl reset-failed"""])

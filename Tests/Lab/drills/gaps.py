@@ -80,3 +80,9 @@ def quiet(writer, writes=500):
     writer.wait_for_more(writes, seconds=120)
     now = time.monotonic()
     return f"baseline {sum(ended - began for began, ended in writer.gaps(begun, now)):.2f} of {now - begun:.1f} s"
+
+
+def longest_gap_summary(testbed, since):
+    now = time.monotonic()
+    testbed.writer.wait_for_more()
+    return f"without an acknowledged write at most {testbed.writer.longest_gap(since, now):.2f} s"

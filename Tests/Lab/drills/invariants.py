@@ -6,10 +6,10 @@ unit has failed, and the journal explains its own messages.
 import json
 from concurrent.futures import ThreadPoolExecutor
 
+from harness.checks import expect
 from systemdlab.processes import LabError, until
 
 from . import load
-from .suites import expect
 from .cluster import NAME, UNIT
 
 AGENT = "covey-agent.service"
@@ -17,16 +17,16 @@ HEALTH = f"covey-health@{NAME}.service"
 RECORDS = f"/var/lib/covey-agent/{NAME}"
 
 
-def check_all(stage):
+def check_all(testbed):
     """Checks the invariants after a drill. To save time, writes from earlier drills are not compared again until the end."""
-    cluster = stage.cluster
+    cluster = testbed.cluster
     cluster.wait_healthy()
-    if stage.writer is not None:
-        load.compare(cluster, stage.writer, since=stage.verified)
-        stage.verified = max(stage.writer.acknowledged, default=stage.verified)
+    if testbed.writer is not None:
+        load.compare(cluster, testbed.writer, since=testbed.verified)
+        testbed.verified = max(testbed.writer.acknowledged, default=testbed.verified)
     ids = {status["header"]["cluster_id"] for status in cluster.statuses().values()}
-    stage.cluster_ids |= ids
-    expect(len(stage.cluster_ids) == 1, f"more than one cluster ID was seen: {sorted(stage.cluster_ids)}")
+    testbed.cluster_ids |= ids
+    expect(len(testbed.cluster_ids) == 1, f"more than one cluster ID was seen: {sorted(testbed.cluster_ids)}")
     for host in cluster.with_agents():
         verify_agent_journal(host)
     if cluster.with_agents():

@@ -41,7 +41,7 @@ class Writer(threading.Thread):
 
     def _write(self):
         # The membership changes, so include every host that may get a member.
-        hosts = getattr(self.cluster, "all_hosts", self.cluster.hosts)
+        hosts = self.cluster.all_hosts
         clients = [self.cluster.gateway(host, timeout=1.0) for host in hosts]
         current = 0
         while not self.ending.wait(self.pause):

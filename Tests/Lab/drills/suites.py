@@ -1,76 +1,57 @@
-"""Groups drills into suites. The drills of a suite share hosts and run in source order. A module uses its suite's decorator:
+"""A suite is one lab with one kind of cluster. Its drills share that cluster, because creating one takes longer than most drills."""
 
-    drill = suites.FLEET.drill
+from dataclasses import dataclass, field
 
-    @drill()
-    def a_member_is_replaced(stage): ...
+import pytest
 
-A drill receives the stage (cluster, writer, watcher) and returns a summary to print. It fails by raising an exception.
-"""
-
-from typing import Callable, NamedTuple
-
-from systemdlab.processes import LabError
+from .adoption import Adopted
+from .cluster import Cluster
+from .fleet import Fleet
+from .upstream import Upstream
 
 
-class Drill(NamedTuple):
-    name: str
-    function: Callable
-    # Runs while the writer and the watcher are active.
-    loaded: bool
-    # Part of the default set. Other drills run only when selected by name or with --all.
-    always: bool
-    # Part of the small set that --brief runs.
-    brief: bool
-
-
+@dataclass(eq=False)
 class Suite:
-    def __init__(self, name, hosts, always=True, brief=False, **lab):
-        """`lab`: additional keyword arguments for `Lab`."""
-        self.name, self.hosts, self.always, self.brief, self.lab = name, hosts, always, brief, lab
-        self.drills = []
-
-    def drill(self, loaded=True, always=True, brief=None):
-        """`brief` defaults to the suite's setting for drills under load, and to true for the others."""
-        def add(function):
-            is_brief = (self.brief or not loaded) if brief is None else brief
-            self.drills.append(Drill(function.__name__.replace("_", " "), function, loaded, always, is_brief))
-            return function
-
-        return add
-
-    def chosen(self, args, size):
-        """Returns the drills whose names contain one of `args`, preceded by the set-up: the leading drills that run without load."""
-        first = next((number for number, drill in enumerate(self.drills) if drill.loaded), 0)
-        setup, rest = self.drills[:first], self.drills[first:]
-        if args:
-            rest = [one for one in rest if any(word in f"{self.name}: {one.name}" for word in args)]
-        elif size != "all":
-            is_wanted = lambda one: one.brief if size == "brief" else one.always
-            rest = [one for one in rest if is_wanted(one) and self.always]
-            setup = [one for one in setup if is_wanted(one)]
-        return setup + rest if rest else []
-
-
-class MissingPrerequisite(Exception):
-    """The machine lacks a prerequisite of a drill. The message names it and how to install it."""
-
-
-def expect(condition, message):
-    if not condition:
-        raise LabError(message)
+    name: str
+    hosts: int
+    cluster_class: type = Fleet
+    # The pytest option that locates the members' etcd binary, if they run etcd.
+    etcd: str | None = None
+    # All drills of the suite belong to the long set.
+    is_long: bool = False
+    # Keyword arguments for `Lab`.
+    lab: dict = field(default_factory=dict)
 
 
 # Members that are set up manually with systemctl.
-HOSTS = Suite("hosts", 3, brief=True)
+MANUAL = Suite("manual", 3, Cluster)
 # Members that agents manage.
 FLEET = Suite("fleet", 5)
 # Agent-managed members that run upstream etcd.
-UPSTREAM = {
-    "3.4": Suite("etcd-3.4", 4),
-    "3.5": Suite("etcd-3.5", 4, always=False),
-}
+ETCD34 = Suite("etcd-3.4", 4, Upstream, etcd="etcd34")
+ETCD35 = Suite("etcd-3.5", 4, Upstream, etcd="etcd35", is_long=True)
+UPSTREAM = (ETCD34, ETCD35)
+# Clusters that the commands in a document create. The disks are sparse files, large enough for the default quota.
+README = Suite("readme", 4, lab=dict(data_megabytes=16384))
+TUTORIAL = Suite("tutorial", 4, lab=README.lab)
 # An existing etcd cluster that agents adopt.
-ADOPTED = Suite("adopted", 4, always=False)
+ADOPTED = Suite("adopted", 4, Adopted, etcd="etcd35", is_long=True)
 # Everything but a backup is lost. Each drill creates its own cluster. The hosts need ssh for the SFTP target.
-TOTAL_LOSS = Suite("total-loss", 3, always=False, data_megabytes=1024, packages=("openssh-client",))
+TOTAL_LOSS = Suite("total-loss", 3, is_long=True, lab=dict(data_megabytes=1024, packages=("openssh-client",)))
+# Writes docs/transcripts.
+TRANSCRIPTS = Suite("transcripts", 4)
+
+SUITES = [MANUAL, FLEET, *UPSTREAM, README, TUTORIAL, ADOPTED, TOTAL_LOSS, TRANSCRIPTS]
+
+under_load = pytest.mark.usefixtures("load")
+
+
+def runs_on(*suites, brief=None):
+    """Returns a marker that runs a drill once in each suite. The run in the suite `brief` also belongs to the brief set."""
+    def parameter(suite):
+        marks = [pytest.mark.xdist_group(suite.name)]
+        marks += [pytest.mark.long] if suite.is_long else []
+        marks += [pytest.mark.brief] if suite is brief else []
+        return pytest.param(suite, id=suite.name, marks=marks)
+
+    return pytest.mark.parametrize("suite", [parameter(suite) for suite in suites])

@@ -7,9 +7,10 @@ import os
 import shutil
 import subprocess
 
+import pytest
+
 from systemdlab.processes import run, until
 
-from .suites import MissingPrerequisite
 from .certificates import CA
 
 DIRECTORY = "/srv/backup"
@@ -56,9 +57,9 @@ class Bucket:
     def __init__(self, fleet):
         binary = os.environ.get(SERVER, "")
         if not binary:
-            raise MissingPrerequisite(f"a bucket needs a server: install SeaweedFS, and set the path of its binary: {SERVER}=/PATH/weed")
+            pytest.skip(f"a bucket needs a server: install SeaweedFS, and set the path of its binary: {SERVER}=/PATH/weed")
         if not shutil.which(binary):
-            raise MissingPrerequisite(f"{SERVER}={binary} is not an executable")
+            pytest.skip(f"{SERVER}={binary} is not an executable")
         self.fleet, self.place = fleet, fleet.directory / "store"
         address = fleet.lab.operator_address
         self.endpoint = f"https://{address}:8443"
@@ -112,7 +113,7 @@ class SFTPTarget:
     def __init__(self, fleet):
         binary = shutil.which("sshd", path="/usr/sbin:/sbin:" + os.environ.get("PATH", ""))
         if not binary:
-            raise MissingPrerequisite("this drill needs sshd: apt-get install openssh-server")
+            pytest.skip("this drill needs sshd: apt-get install openssh-server")
         self.fleet, self.place = fleet, fleet.directory / "sftp"
         self.address = fleet.lab.operator_address
         (self.place / "backup").mkdir(parents=True)

@@ -1,5 +1,6 @@
 """Controls a lab from outside: starts it, stops it, and runs commands in its network."""
 
+import ctypes
 import json
 import os
 import shutil
@@ -127,13 +128,15 @@ class Lab:
 
     def join_network(self):
         """Moves only the calling thread into the lab's network namespace."""
-        import ctypes
-
         descriptor = os.open(f"/proc/{self.holder}/ns/net", os.O_RDONLY)
         try:
-            clone_new_net = 0x40000000
-            library = ctypes.CDLL(None, use_errno=True)
-            if library.setns(descriptor, clone_new_net) != 0:
-                raise LabError(f"cannot enter the lab's network: {os.strerror(ctypes.get_errno())}")
+            self.set_network(descriptor)
         finally:
             os.close(descriptor)
+
+    @staticmethod
+    def set_network(descriptor):
+        """Moves the calling thread into the network namespace of a file descriptor."""
+        clone_new_net = 0x40000000
+        if ctypes.CDLL(None, use_errno=True).setns(descriptor, clone_new_net) != 0:
+            raise LabError(f"cannot change the network namespace: {os.strerror(ctypes.get_errno())}")

@@ -16,9 +16,9 @@ def defer(function, *args, **options):
     _deferred.callback(function, *args, **options)
 
 
-def adopt_orphans():
+def adopt_orphans(enabled=True):
     """Makes this process the parent of its orphaned descendants, so that `run` finds them too."""
-    if ctypes.CDLL(None, use_errno=True).prctl(PR_SET_CHILD_SUBREAPER, 1, 0, 0, 0) != 0:
+    if ctypes.CDLL(None, use_errno=True).prctl(PR_SET_CHILD_SUBREAPER, int(enabled), 0, 0, 0) != 0:
         raise OSError(ctypes.get_errno(), "prctl(PR_SET_CHILD_SUBREAPER)")
 
 
