@@ -11,7 +11,7 @@ import time
 from harness.checks import Failure, expect
 from harness.cluster import until
 
-BINARIES = os.environ["KUBERNETES"]
+BINARIES = os.environ.get("KUBERNETES", "")
 # The API server compacts revisions older than this interval, starting with its second run. Progress notifications are frequent enough
 # for its watches to resume on another member after a compaction.
 COMPACTION, PROGRESS = "20s", "1s"

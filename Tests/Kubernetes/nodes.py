@@ -1,11 +1,8 @@
 """Hosts with systemd, containerd and a kubelet, on which kubeadm creates control planes."""
 
 import os
-import sys
 
-sys.path.insert(0, os.path.join(os.path.dirname(os.path.abspath(__file__)), "../Lab"))
-
-from systemdlab.lab import Lab  # noqa: E402
+from systemdlab.lab import Lab
 
 PACKAGES = [
     "containerd", "runc", "containernetworking-plugins", "conntrack", "iptables", "ebtables", "ethtool", "socat", "kmod"]

@@ -1,39 +1,35 @@
-#!/usr/bin/env python3
 """Uses kubeadm to create control planes on systemd hosts, where kubelets run Covey's image, and changes them while clients create
-objects. It needs root and the prerequisites of Tests/Lab.
+objects. It needs root, the prerequisites of Tests/Lab, and `make image package`.
 
-    .deps/venv/bin/python Tests/Kubernetes/kubelets.py --binaries DIRECTORY [--next DIRECTORY] [--etcd DIRECTORY] [--keep] [NAME...]
+    KUBERNETES=DIRECTORY .deps/venv/bin/pytest -sv Tests/Kubernetes/test_kubelets.py [--keep-lab]
 
---binaries contains kube-apiserver, kube-controller-manager, kube-scheduler, kubeadm, kubelet and kubectl of one release; --next those of
-the release to upgrade to; --etcd contains etcd, etcdctl and etcdutl of the release that kubeadm uses. COVEY_BUILD replaces .build as the
-directory with the image (`make image`), the package and the binary. The scenarios are `made` and, with --etcd, `moved` and `adopted`.
+KUBERNETES contains kube-apiserver, kube-controller-manager, kube-scheduler, kubeadm, kubelet and kubectl of one release. KUBERNETES_NEXT
+contains those of a later release, and adds an upgrade. KUBERNETES_ETCD contains etcd, etcdctl and etcdutl of the release that kubeadm uses;
+the migration and the adoption need it. COVEY_BUILD replaces .build as the directory with the image, the package and the binary.
 """
 
-import argparse
 import base64
 import json
 import os
-import shutil
 import ssl
 import subprocess
-import sys
 import tempfile
 import threading
-import time
 
-HERE = os.path.dirname(os.path.abspath(__file__))
-ROOT = os.path.join(HERE, "../..")
-sys.path.insert(0, os.path.join(HERE, "../Support"))
-sys.dont_write_bytecode = True
-# Some sibling modules read this variable on import.
-os.environ.setdefault("KUBERNETES", "/nonexistent")
+import pytest
 
-import nodes  # noqa: E402
-import packing  # noqa: E402
-from harness.checks import expect  # noqa: E402
-from harness.cluster import until  # noqa: E402
-from controlplane import API  # noqa: E402
-from users import Users  # noqa: E402
+import nodes
+import packing
+from controlplane import API
+from harness import ROOT
+from harness.checks import expect
+from harness.cluster import until
+from harness.lab import booted
+from systemdlab import requirements
+from users import Users
+
+BUILD = os.path.abspath(os.environ.get("COVEY_BUILD", os.path.join(ROOT, ".build")))
+needs_etcd = pytest.mark.skipif("KUBERNETES_ETCD" not in os.environ, reason="needs KUBERNETES_ETCD=DIRECTORY")
 
 MANIFEST, ADMIN, TOKEN = "/etc/kubernetes/manifests/etcd.yaml", "/etc/kubernetes/admin.conf", "abcdef.0123456789abcdef"
 ETCD_PKI = "/etc/kubernetes/pki/etcd"
@@ -120,7 +116,7 @@ class ControlPlane:
         self.hosts, self.directory, self.release = lab.hosts(), directory, release
         self.first, self.key = self.hosts[0], self.hosts[0].text("kubeadm", "certs", "certificate-key")
 
-    def make(self, etcd):
+    def create(self, etcd):
         """Runs `kubeadm init` on the first host, and joins the others."""
         self.kubeadm(self.first, ["init", "--upload-certs"], INIT, release=self.release, etcd=etcd)
         for host in self.hosts[1:]:
@@ -202,17 +198,17 @@ class ControlPlane:
         return "image: %s\n" % container["image"] in text and all("- %s\n" % word in text for word in container["command"])
 
 
-def made(stage):
+def test_kubeadm_manages_covey_members(plane, images):
     """With Covey from the beginning: init, join, a reboot, an upgrade, a reset and another join."""
-    plane = stage.control_plane(stage.image_for_kubeadm)
+    plane.create(images.image_for_kubeadm)
     users = plane.users()
     users.wait_for_progress()
     host = plane.hosts[1]
     host.wait_rebooted(host.reboot())
     plane.settle()
     users.wait_for_progress()
-    if stage.next:
-        upgrade(plane, stage)
+    if images.next:
+        upgrade(plane, images)
         users.wait_for_progress()
     ids, last = set(plane.members()), plane.hosts[-1]
     last.run(["kubeadm", "reset", "--force"], timeout=600)
@@ -224,12 +220,12 @@ def made(stage):
     expect(len(plane.members()) == len(ids), "the host has not come back as a member")
     output = users.end()
     plane.is_same_everywhere()
-    return "%s; %s" % (output, plane.probes())
+    print("%s; %s" % (output, plane.probes()))
 
 
-def upgrade(plane, stage):
+def upgrade(plane, images):
     """Follows kubeadm's upgrade guide, without draining: there are no workloads."""
-    release = packing.release(stage.next)
+    release = packing.release(images.next)
     for host in plane.hosts:
         nodes.use(host, "next")
         what = ["apply", release, "--yes"] if host is plane.first else ["node"]
@@ -238,29 +234,30 @@ def upgrade(plane, stage):
         version = ["get", "node", host.name, "--output=jsonpath={.status.nodeInfo.kubeletVersion}"]
         until("the new kubelet of %s is known" % host.name, lambda: plane.kubectl(*version, check=False) == release, 600, 1)
         plane.settle()
-        expect("image: " + stage.image in host.text("cat", MANIFEST), "the upgrade replaced the etcd image of %s" % host.name)
+        expect("image: " + images.image in host.text("cat", MANIFEST), "the upgrade replaced the etcd image of %s" % host.name)
 
 
-def moved(stage):
+@needs_etcd
+def test_migration_from_etcd_and_back(plane, images):
     """Migrates a control plane from etcd to Covey node by node, and back."""
-    plane = stage.control_plane("")
+    plane.create("")
     before, users = plane.members(), plane.users()
     theirs = next(line.split(": ")[1] for line in plane.first.text("cat", MANIFEST).splitlines() if " image: " in line)
     flag = "    - --import-etcd-data\n"
     for host in plane.hosts:
         users.wait_for_progress()
-        plane.change(host, ("image: " + theirs, "image: " + stage.image), ("    - etcd\n", "    - etcd\n" + flag))
+        plane.change(host, ("image: " + theirs, "image: " + images.image), ("    - etcd\n", "    - etcd\n" + flag))
     ours = plane.members()
     expect(ours.keys() == before.keys() and not set(ours.values()) & set(before.values()), "%s became %s" % (before, ours))
     plane.is_same_everywhere()
     for host in plane.hosts:
         users.wait_for_progress()
-        plane.change(host, ("image: " + stage.image, "image: " + theirs), (flag, ""), ("  containers:\n", GIVE_BACK % stage.image))
+        plane.change(host, ("image: " + images.image, "image: " + theirs), (flag, ""), ("  containers:\n", GIVE_BACK % images.image))
     users.wait_for_progress()
     output = users.end()
     expect(plane.members() == before, "%s came back as %s" % (before, plane.members()))
     plane.is_same_everywhere()
-    return "etcd %s, Covey as %s, and back; %s; %s" % (*set(before.values()), *set(ours.values()), output, plane.probes())
+    print("etcd %s, Covey as %s, and back; %s; %s" % (*set(before.values()), *set(ours.values()), output, plane.probes()))
 
 
 class Operator:
@@ -294,10 +291,11 @@ class Operator:
         return output and self.execute("status")
 
 
-def adopted(stage):
+@needs_etcd
+def test_adoption_of_static_pods(plane, lab):
     """Adopts members that kubelets run. Covey monitors and backs them up, but only the kubelets stop and start them."""
-    plane = stage.control_plane("")
-    operator = Operator(plane, stage.lab, os.environ.get("COVEY_BUILD", os.path.join(ROOT, ".build")))
+    plane.create("")
+    operator = Operator(plane, lab, BUILD)
 
     def processes():
         return {host.name: host.text("pidof", "etcd") for host in plane.hosts}
@@ -326,14 +324,14 @@ def adopted(stage):
     operator.execute("apply")
     until("a backup is verified", lambda: any('"verified"' in one.run(
         ["cat", "/var/lib/covey-backup/main/report.json"], check=False).stdout for one in plane.hosts), 300, 2)
-    return "%d members" % len(before)
 
 
-class Stage:
-    def __init__(self, options):
-        self.binaries, self.next, self.etcd, self.keep = options.binaries, options.next, options.etcd, options.keep
-        self.directory = tempfile.mkdtemp(dir="/dev/shm", prefix="covey-kubelets-")
-        self.image_directory = os.path.join(os.environ.get("COVEY_BUILD", os.path.join(ROOT, ".build")), "image")
+class Images:
+    """The container images and binaries that the hosts need. The Kubernetes images are packed into `directory`."""
+
+    def __init__(self, directory):
+        self.binaries, self.next, self.etcd = map(os.environ.get, ("KUBERNETES", "KUBERNETES_NEXT", "KUBERNETES_ETCD"))
+        self.directory, self.image_directory = directory, os.path.join(BUILD, "image")
         archives = [name for name in os.listdir(self.image_directory) if name.endswith(".oci.tar")]
         expect(len(archives) == 1, "expected exactly one image in %s: make image" % self.image_directory)
         with open(os.path.join(self.image_directory, "oci/index.json")) as file:
@@ -349,46 +347,35 @@ class Stage:
                 packing.pack(self.directories[name], os.path.join(self.directory, name + ".tar"), self.etcd)
                 self.archives.append("/opt/images/%s.tar" % name)
 
-    def control_plane(self, etcd):
-        pause = next(name for name in packing.wanted(self.binaries) if "/pause:" in name)
-        for host in self.lab.up(3):
-            nodes.provision(host, "binaries", pause, self.archives)
-        self.lab.join_network()
-        plane = ControlPlane(self.lab, self.directory, packing.release(self.binaries))
-        plane.make(etcd)
-        return plane
 
-    def play(self, scenario):
-        self.lab, began = nodes.lab("kubelets-%d-%s" % (os.getpid(), scenario.__name__), self.directories), time.monotonic()
-        try:
-            output = scenario(self)
-            print("passed  %s (%d s): %s" % (scenario.__name__, time.monotonic() - began, output), flush=True)
-        finally:
-            if self.keep:
-                print("the lab stays: LAB_ID=%s Tests/Lab/lab status" % self.lab.id)
-            else:
-                self.lab.purge()
+@pytest.fixture(scope="module")
+def images():
+    if "KUBERNETES" not in os.environ:
+        pytest.skip("needs KUBERNETES=DIRECTORY")
+    if reason := requirements.reason_to_skip():
+        pytest.skip("cannot boot systemd hosts: " + reason)
+    with tempfile.TemporaryDirectory(dir="/dev/shm", prefix="covey-kubelets-") as directory:
+        yield Images(directory)
 
 
-def main():
-    parser = argparse.ArgumentParser(description=__doc__, formatter_class=argparse.RawDescriptionHelpFormatter)
-    parser.add_argument("--binaries", required=True)
-    for name in ("next", "etcd"):
-        parser.add_argument("--" + name)
-    parser.add_argument("--keep", action="store_true")
-    parser.add_argument("names", nargs="*")
-    options = parser.parse_args()
-    scenarios = {scenario.__name__: scenario for scenario in [made] + [moved, adopted] * bool(options.etcd)}
-    unknown = set(options.names) - scenarios.keys()
-    if unknown:
-        parser.error("there is no %s; there are: %s" % (" ".join(sorted(unknown)), " ".join(scenarios)))
-    stage = Stage(options)
-    try:
-        for name in options.names or scenarios:
-            stage.play(scenarios[name])
-    finally:
-        shutil.rmtree(stage.directory, ignore_errors=not options.keep)
+@pytest.fixture
+def directory(tmp_path):
+    """Overrides the fixture in Tests/conftest.py, whose teardown would kill a lab that --keep-lab should leave running."""
+    return str(tmp_path)
 
 
-if __name__ == "__main__":
-    main()
+@pytest.fixture
+def lab(request, images, options):
+    """Three hosts with containerd, a kubelet and the images."""
+    lab = nodes.lab("kubelets-%d-%s" % (os.getpid(), request.node.name), images.directories)
+    pause = next(name for name in packing.wanted(images.binaries) if "/pause:" in name)
+    with booted(lab, 3, options.keep_lab) as hosts:
+        for host in hosts:
+            nodes.provision(host, "binaries", pause, images.archives)
+        yield lab
+
+
+@pytest.fixture
+def plane(lab, images, directory):
+    """A control plane that has not been created yet."""
+    return ControlPlane(lab, directory, packing.release(images.binaries))
