@@ -19,7 +19,7 @@ pytestmark = runs_on(ADOPTED)
 
 @pytest.fixture
 def adopted(cluster):
-    if cluster.found is None:
+    if cluster.adopted_inventory is None:
         adopt_and_check(cluster)
 
 
@@ -35,7 +35,7 @@ def adopt_and_check(fleet):
         expect(host.run(["test", "-e", "/etc/covey/agent/agent.key"], check=False).returncode, f"{host.name} was changed without --yes")
     # The lab's disk is slower than a server's, and only one drill needs the default 30 s wait after an election.
     text = fleet.inventory.read_text().replace("quota:", "maxFsyncP99: 1s, quota:")
-    fleet.found = text.replace("  hosts:\n", "  policy: {quietTime: 2s}\n  hosts:\n")
+    fleet.adopted_inventory = text.replace("  hosts:\n", "  policy: {quietTime: 2s}\n  hosts:\n")
     fleet.write_inventory()
     done = fleet.adopt("--yes")
     expect(fleet.processes() == before, f"a member was restarted: {before}, {fleet.processes()}")
@@ -60,7 +60,7 @@ def test_the_cluster_is_adopted_without_a_restart(testbed):
 @under_load
 def test_the_cluster_is_migrated_to_covey_and_back(testbed, adopted):
     fleet = testbed.cluster
-    there = migrate(testbed, "covey")
+    forward = migrate(testbed, "covey")
     for host in fleet.hosts:
         states = host.property(UNIT, "ActiveState"), host.property(ETCD, "ActiveState")
         expect(states == ("active", "inactive"), f"{host.name}: {UNIT} and {ETCD} are {states}")
@@ -73,7 +73,7 @@ def test_the_cluster_is_migrated_to_covey_and_back(testbed, adopted):
         states = host.property(UNIT, "ActiveState"), host.property(ETCD, "ActiveState")
         expect(states == ("inactive", "active"), f"{host.name}: {UNIT} and {ETCD} are {states}")
         expect(host.text("stat", "-c", "%U", f"{ETCD_DATA}/member") == "etcd", f"{host.name}: the data is not owned by the etcd user again")
-    print(f"{there}; {back}; {NAME} runs under {ETCD} again")
+    print(f"{forward}; {back}; {NAME} runs under {ETCD} again")
 
 
 @under_load

@@ -17,28 +17,30 @@ def backup_command(host, *args, check=True):
     return host.run(["covey", "backup", *args, "--target", DIRECTORY], check=check)
 
 
+def restored(host, *point_in_time):
+    return backup_command(host, "get", "--key", "important", *point_in_time, "-i", "/run/backup.key", check=False).stdout
+
+
 def test_a_mistake_is_undone_from_a_backup(testbed):
     """Restores a value from a backup that was verified under load, plus the change log up to the second before the mistake."""
     fleet = testbed.cluster
     try:
-        begun = time.monotonic()
+        started_at = time.monotonic()
         host = enable_backups(fleet)
         expect(host.name != fleet.leader().name, "the leader's host takes the backups")
-        took = time.monotonic() - begun
+        took = time.monotonic() - started_at
         expect("the last verified backup was taken at" in fleet.operate("status"), "status does not report the last verified backup")
 
         gateway = fleet.gateway(fleet.hosts[0])
-        gateway.put(b"precious", b"what nobody has twice")
+        gateway.put(b"important", b"irreplaceable value")
         # The hosts share this machine's clock. Backup timestamps have a resolution of a second or better.
         time.sleep(1.2)
         before = time.strftime("%Y-%m-%dT%H:%M:%SZ", time.gmtime())
         time.sleep(1.2)
-        gateway.put(b"precious", b"oops")
-        moment = lambda: backup_command(host, "get", "--key", "precious", "--at", before, "-i", "/run/backup.key", check=False).stdout
-        until(lambda: "what nobody has twice" in moment(), 20, "the value from before the mistake cannot be restored")
+        gateway.put(b"important", b"oops")
+        until(lambda: "irreplaceable value" in restored(host, "--at", before), 20, "the value from before the mistake cannot be restored")
         last = str(revision(gateway))
-        newest = lambda: backup_command(host, "get", "--key", "precious", "--revision", last, "-i", "/run/backup.key", check=False).stdout
-        until(lambda: "oops" in newest(), 20, "the last change is not in the backup")
+        until(lambda: "oops" in restored(host, "--revision", last), 20, "the last change is not in the backup")
 
         # A missing share is reported at once, and the first backup after its return succeeds.
         host.run(["mv", DIRECTORY, DIRECTORY + ".away"])

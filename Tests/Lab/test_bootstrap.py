@@ -46,7 +46,7 @@ def test_a_host_joins_with_a_token(testbed):
     refused = host.run(wrong, check=False)
     expect(refused.returncode == 3 and "the token was not sent" in refused.stderr, f"a wrong CA pin was accepted: {refused.stderr}")
     host.run(args)
-    enrollment.end()
+    enrollment.finish()
     fleet.wait_for_agent(host)
     expect(host.text("stat", "-c", "%a", "/etc/covey/agent/agent.key") == "600", "the agent's key does not have mode 600")
     # A token works only once, even while another enrollment is waiting for hosts.
@@ -55,7 +55,7 @@ def test_a_host_joins_with_a_token(testbed):
     used = host.run(args, check=False)
     expect(used.returncode == 3, f"a token was used twice: {used.stdout}{used.stderr}")
     host.run(fresh)
-    again.end()
+    again.finish()
     fleet.wait_for_agent(host)
     fleet.enrolled.add(host)
     print(used.stderr.strip())
@@ -67,14 +67,14 @@ def test_a_host_joins_with_a_token(testbed):
 def test_an_unsafe_bootstrap_is_refused(testbed):
     """Drills 3 and 13: an inventory with a duplicate address, and a host with unknown member data."""
     fleet = testbed.cluster
-    right = fleet.inventory.read_text()
-    fleet.inventory.write_text(right.replace(fleet.host("h2").address, fleet.host("h3").address))
+    original = fleet.inventory.read_text()
+    fleet.inventory.write_text(original.replace(fleet.host("h2").address, fleet.host("h3").address))
     output = fleet.operate("validate", status=2)
     expect(
         fleet.host("h3").address in output and "cluster.yaml:" in output,
         f"validate does not name the address and its position in the file:\n{output}")
     fleet.operate("apply", status=2)
-    fleet.inventory.write_text(right)
+    fleet.inventory.write_text(original)
     dirty_host = fleet.host("h1")
     dirty_host.run(["mkdir", "-p", f"/var/lib/covey/{NAME}/member"])
     output = fleet.operate("apply", status=3)
@@ -82,8 +82,8 @@ def test_an_unsafe_bootstrap_is_refused(testbed):
     for host in fleet.hosts:
         expect(host.run(["test", "-e", f"/etc/covey/{NAME}/server.yaml"], check=False).returncode, f"{host.name} was changed")
     for host in fleet.all_hosts:
-        for place in (f"/etc/covey/{NAME}/tls", f"/var/lib/covey-agent/{NAME}/ledger.json"):
-            expect(host.run(["test", "-e", place], check=False).returncode, f"{host.name} has {place}: something was changed")
+        for path in (f"/etc/covey/{NAME}/tls", f"/var/lib/covey-agent/{NAME}/ledger.json"):
+            expect(host.run(["test", "-e", path], check=False).returncode, f"{host.name} has {path}: something was changed")
     expect(" open " not in fleet.operate("op", "ls"), "an operation is open")
     dirty_host.run(["rmdir", f"/var/lib/covey/{NAME}/member"])
 
@@ -96,8 +96,8 @@ def test_a_bootstrap_that_lost_a_host_is_aborted(testbed):
     fleet, lost = testbed.cluster, testbed.cluster.host("h3")
     others = fleet.others(lost)
     # If the agent restarted at once, the command would retry the step and continue.
-    stay = f"/etc/systemd/system/{AGENT}.d/95-drill.conf"
-    lost.run(["tee", stay], input="[Service]\nRestartSec=600\n")
+    no_restart = f"/etc/systemd/system/{AGENT}.d/95-drill.conf"
+    lost.run(["tee", no_restart], input="[Service]\nRestartSec=600\n")
     lost.run(["systemctl", "daemon-reload"])
     fleet.crash_agent_at(lost, "unmask+enable+start/intent")
     output = fleet.operate("apply", status=4)
@@ -114,7 +114,7 @@ def test_a_bootstrap_that_lost_a_host_is_aborted(testbed):
         expect(host.property(UNIT, "ActiveState") == "inactive", f"{host.name}: a member of the aborted bootstrap is running")
         expect("aborted" in host.text("ls", "/var/lib/covey/quarantine"), f"{host.name}: its data is not quarantined")
     lost.boot()
-    lost.run(["rm", stay])
+    lost.run(["rm", no_restart])
     lost.run(["systemctl", "daemon-reload"])
     fleet.wait_for_agent(lost)
     expect(fleet.ledger(lost)["token"] in testbed.tokens, f"{lost.name} has no ledger of the aborted bootstrap, so the drill tests nothing")
@@ -124,10 +124,10 @@ def test_a_bootstrap_that_lost_a_host_is_aborted(testbed):
 def try_ordinary_client(testbed, host):
     """Connects as an ordinary client with a valid certificate. Returns "served", or "rejected" if the journal shows the rejection."""
     fleet = testbed.cluster
-    place, since = fleet.directory / "kubernetes", time.time()
-    fleet.operate("kubeadm", "--output-dir", place, "--skip-check")
-    names = [f"--cacert={place}/ca.crt", f"--cert={place}/apiserver-etcd-client.crt", f"--key={place}/apiserver-etcd-client.key"]
-    args = [fleet.binary, "ctl", f"--endpoints=https://{host.address}:2379", "--dial-timeout=2s", "--command-timeout=3s", *names]
+    path, since = fleet.directory / "kubernetes", time.time()
+    fleet.operate("kubeadm", "--output-dir", path, "--skip-check")
+    flags = [f"--cacert={path}/ca.crt", f"--cert={path}/apiserver-etcd-client.crt", f"--key={path}/apiserver-etcd-client.key"]
+    args = [fleet.binary, "ctl", f"--endpoints=https://{host.address}:2379", "--dial-timeout=2s", "--command-timeout=3s", *flags]
     try:
         testbed.lab.operator([*args, "get", "--consistency=s", "first"], timeout=30)
         return "served"
@@ -144,20 +144,20 @@ def test_a_bootstrap_is_resumed_after_an_agent_was_killed(testbed):
     fleet.crash_agent_at(victim, "certificates/intent")
     output = fleet.operate("apply", status=4)
     expect("covey op resume" in output, f"apply does not explain how to continue:\n{output}")
-    begun = fleet.ledger(victim)
+    first_ledger = fleet.ledger(victim)
     fleet.wait_for_crash(victim)
-    expect(begun["state"] == "pending", f"killed too late: {begun['state']}")
+    expect(first_ledger["state"] == "pending", f"killed too late: {first_ledger['state']}")
     fleet.wait_for_agent(victim)
     fleet.operate("apply", status=5)
     fleet.operate("op", "resume")
     fleet.wait_healthy()
     ledgers = [fleet.ledger(host) for host in fleet.hosts]
-    expect({one["token"] for one in ledgers} == {begun["token"]}, "the bootstrap was resumed with a different token")
-    expect(begun["token"] not in testbed.tokens, "the token of the aborted bootstrap is used again")
+    expect({one["token"] for one in ledgers} == {first_ledger["token"]}, "the bootstrap was resumed with a different token")
+    expect(first_ledger["token"] not in testbed.tokens, "the token of the aborted bootstrap is used again")
     ids = {status["header"]["cluster_id"] for status in fleet.statuses().values()}
     expect(len(ids) == 1 and {one["state"] for one in ledgers} == {"active"}, f"clusters {ids}")
     expect("Nothing to do" in fleet.operate("apply"), "a second apply is not a no-op")
-    testbed.tokens.add(begun["token"])
+    testbed.tokens.add(first_ledger["token"])
     fleet.operate("decommission", "--cluster", "--confirm", NAME)
     for host in fleet.hosts:
         expect(host.property(UNIT, "ActiveState") == "inactive", f"{host.name}: a member of the decommissioned cluster is running")

@@ -6,7 +6,7 @@ import time
 import pytest
 
 from drills.cluster import UNIT
-from drills.expiry import age, expire
+from drills.expiry import install_backdated_certificates, expire
 from drills.gaps import longest_gap_summary
 from drills.suites import FLEET, runs_on, under_load
 from harness.checks import expect
@@ -17,16 +17,16 @@ pytestmark = [runs_on(FLEET), under_load]
 RENEWED = "b1f4d6a07c3e4f52a9c81e0d35f7a202"
 
 
-def shown(fleet, host):
+def served_serial(fleet, host):
     """Returns the serial number of the certificate on the host's client port."""
     args = ["sh", "-c", f"openssl s_client -connect {host.address}:2379 </dev/null 2>/dev/null | openssl x509 -noout -serial"]
-    return subprocess.run(fleet.lab.entering(args), stdout=subprocess.PIPE, text=True).stdout.strip()
+    return subprocess.run(fleet.lab.wrap_command(args), stdout=subprocess.PIPE, text=True).stdout.strip()
 
 
 @pytest.mark.brief
 def test_expired_certificates_of_one_member_are_repaired(testbed):
     """Drill 31, first part."""
-    fleet, begun = testbed.cluster, time.monotonic()
+    fleet, started_at = testbed.cluster, time.monotonic()
     host = fleet.followers()[0]
     expire(fleet, host)
     until(lambda: fleet.statuses()[host.name] is None, 30, "an expired certificate is accepted")
@@ -43,12 +43,12 @@ def test_expired_certificates_of_one_member_are_repaired(testbed):
     expect(took < 120, f"the repair took {took:.0f} s")
     fleet.wait_healthy()
     fleet.operate("certs", "verify")
-    print(f"repaired in {took:.1f} s; {longest_gap_summary(testbed, begun)}")
+    print(f"repaired in {took:.1f} s; {longest_gap_summary(testbed, started_at)}")
 
 
 def test_expired_certificates_of_all_members_are_repaired(testbed):
     """Drill 31, second part: there is no quorum and no valid member certificate, but the agents are reachable."""
-    fleet, begun = testbed.cluster, time.monotonic()
+    fleet, started_at = testbed.cluster, time.monotonic()
     expire(fleet, *fleet.hosts)
     until(lambda: not any(fleet.statuses().values()), 30, "an expired certificate is accepted")
     output = fleet.operate("status", status=(13, 14))
@@ -60,7 +60,7 @@ def test_expired_certificates_of_all_members_are_repaired(testbed):
     expect(took < 360, f"the repair took {took:.0f} s")
     healthy = fleet.wait_healthy()
     fleet.operate("certs", "verify")
-    print(f"three repaired in {took:.1f} s, healthy {healthy:.1f} s later; {longest_gap_summary(testbed, begun)}")
+    print(f"three repaired in {took:.1f} s, healthy {healthy:.1f} s later; {longest_gap_summary(testbed, started_at)}")
 
 
 def renew_automatically(testbed, *hosts):
@@ -72,21 +72,21 @@ def renew_automatically(testbed, *hosts):
     fleet.operate("apply")
     pids = {host.name: host.property(UNIT, "MainPID") for host in hosts}
     since = time.time()
-    old = {host.name: age(fleet, host, -25, 5) for host in hosts}
-    begun, took = time.monotonic(), []
+    old = {host.name: install_backdated_certificates(fleet, host, -25, 5) for host in hosts}
+    started_at, took = time.monotonic(), []
     waiting = list(hosts)
     while waiting:
         done = until(
             # Allow a minute per host, doubled for a busy machine.
-            lambda: next((host for host in waiting if shown(fleet, host) not in ("", old[host.name])), None), 120 * len(hosts),
+            lambda: next((host for host in waiting if served_serial(fleet, host) not in ("", old[host.name])), None), 120 * len(hosts),
             f"the certificates of {[host.name for host in waiting]} are not renewed", pause=0.2)
         waiting.remove(done)
-        took.append(time.monotonic() - begun)
+        took.append(time.monotonic() - started_at)
     for host in hosts:
         def renewal_logged(host=host):
             return host.text("journalctl", "--no-pager", "-o", "cat", f"--since=@{since:.3f}", f"MESSAGE_ID={RENEWED}")
 
-        until(renewal_logged, 20, f"the journal of {host.name} does not say that its certificates were renewed")
+        until(renewal_logged, 20, f"the journal of {host.name} does not report that its certificates were renewed")
         expect(host.property(UNIT, "MainPID") == pids[host.name], f"the member of {host.name} was restarted for its certificates")
     fleet.settings = []
     fleet.write_inventory()
@@ -101,7 +101,7 @@ def test_certificates_renew_automatically(testbed):
 
 @pytest.mark.long
 def test_certificates_renew_automatically_one_host_at_a_time(testbed):
-    """3.8: two hosts never renew within the same minute."""
+    """Two hosts never renew within the same minute."""
     took = renew_automatically(testbed, *testbed.cluster.hosts)
     expect(all(later - earlier > 50 for earlier, later in zip(took, took[1:])), f"hosts renewed {took} s after renewal was due")
     print("after " + ", ".join(f"{one:.0f} s" for one in took))

@@ -16,25 +16,25 @@ pytestmark = [runs_on(FLEET), under_load]
 # The agent steps of a replacement, in order: on the spare, then on a host that keeps its member.
 SPARE_STEPS = ["keys", "certificates", "ledger", "render", "unmask+enable+start"]
 KEPT_STEPS = ["ledger", "render"]
-EVERY = [("spare", f"{step}/{when}") for step in SPARE_STEPS for when in ("intent", "acted")]
+ALL_KILL_POINTS = [("spare", f"{step}/{when}") for step in SPARE_STEPS for when in ("intent", "acted")]
 # The unit file is written, but systemd has not reloaded it.
-EVERY += [("spare", "render/written")]
-EVERY += [("kept", f"{step}/{when}") for step in KEPT_STEPS for when in ("intent", "acted")]
+ALL_KILL_POINTS += [("spare", "render/written")]
+ALL_KILL_POINTS += [("kept", f"{step}/{when}") for step in KEPT_STEPS for when in ("intent", "acted")]
 # One point where the step is retried, one where the operation stops, and one on a host with a member.
-SOME = [("spare", "certificates/acted"), ("spare", "unmask+enable+start/intent"), ("kept", "ledger/acted")]
+SAMPLE_KILL_POINTS = [("spare", "certificates/acted"), ("spare", "unmask+enable+start/intent"), ("kept", "ledger/acted")]
 
 
-def replace_while_an_agent_dies(testbed, who, point):
+def replace_while_an_agent_dies(testbed, role, point):
     """Replaces a dead member and kills an agent at one step. Returns how the operation continued."""
     fleet = testbed.cluster
     dead = fleet.followers()[0]
     kept, spare = fleet.others(dead), fleet.spare
     # Connections are refused at once, which is faster than timing out. Another drill covers the timeouts.
     dead.power_loss(lose_unsynced=True, silent=False)
-    victim = spare if who == "spare" else kept[-1]
+    victim = spare if role == "spare" else kept[-1]
     fleet.crash_agent_at(victim, point)
     since = time.time()
-    _, how = fleet.run_to_completion("member", "replace", dead.name, spare.name, "--attest-dead", dead.name)
+    _, outcome = fleet.run_to_completion("member", "replace", dead.name, spare.name, "--attest-dead", dead.name)
     fleet.wait_for_crash(victim)
     changes = fleet.member_changes(kept[0], since)
     expect(len(changes) == 3, f"killed at {point}: expected one removal, one addition and one promotion: {changes}")
@@ -43,78 +43,79 @@ def replace_while_an_agent_dies(testbed, who, point):
     fleet.wait_healthy()
     until(lambda: dead.property(UNIT, "ActiveState") in ("inactive", "failed"), 30, "the member that was declared dead serves again")
     fleet.clear_quarantine()
-    return how
+    return outcome
 
 
-def killed_at(testbed, points):
-    begun, ways = time.monotonic(), []
-    for who, point in points:
+def replace_with_kills_at(testbed, points):
+    started_at, outcomes = time.monotonic(), []
+    for role, point in points:
         try:
-            ways.append(replace_while_an_agent_dies(testbed, who, point))
+            outcomes.append(replace_while_an_agent_dies(testbed, role, point))
         except Exception as error:
-            raise LabError(f"agent of the {who} killed at {point}: {error}") from error
-    resumed = ways.count("resumed")
-    return f"{len(points)} kills, {resumed} resumed, the others continued automatically; {longest_gap_summary(testbed, begun)}"
+            raise LabError(f"agent of the {role} killed at {point}: {error}") from error
+    resumed = outcomes.count("resumed")
+    return f"{len(points)} kills, {resumed} resumed, the others continued automatically; {longest_gap_summary(testbed, started_at)}"
 
 
 def test_an_agent_is_killed_at_some_steps_of_a_replacement(testbed):
     """Three cases of drill 6. Each uses the host that returned in the previous case as its spare, which tests that as well."""
-    print(killed_at(testbed, SOME))
+    print(replace_with_kills_at(testbed, SAMPLE_KILL_POINTS))
 
 
 @pytest.mark.long
 def test_an_agent_is_killed_at_every_step_of_a_replacement(testbed):
     """Drill 6."""
-    print(killed_at(testbed, EVERY))
+    print(replace_with_kills_at(testbed, ALL_KILL_POINTS))
 
 
 def test_the_quorum_is_lost_in_the_middle_of_a_replacement(testbed):
     """Drill 8: the operation stops, names the member that restores the quorum, and can be resumed once that member is back."""
-    fleet, begun = testbed.cluster, time.monotonic()
+    fleet, started_at = testbed.cluster, time.monotonic()
     dead, lost = fleet.followers()
-    left, spare = fleet.others(dead, lost)[0], fleet.spare
+    survivor, spare = fleet.others(dead, lost)[0], fleet.spare
     dead.power_loss(lose_unsynced=True, silent=False)
     since = time.time()
-    command = fleet.begin("member", "replace", dead.name, spare.name, "--attest-dead", dead.name)
+    command = fleet.start_command("member", "replace", dead.name, spare.name, "--attest-dead", dead.name)
     command.wait_for(rf"\[ok \] \d/\d remove {dead.name}")
     lost.power_loss(lose_unsynced=True, silent=False)
-    output = command.end(4)
+    output = command.finish(4)
     expect(
         "NO-QUORUM" in output and f"start {lost.name}" in output,
-        f"the output does not say that starting {lost.name} restores the quorum:\n{output}")
+        f"the output does not report that starting {lost.name} restores the quorum:\n{output}")
     expect("covey op resume" in output, f"the output does not explain how to continue:\n{output}")
     status = fleet.operate("status", status=13)
     expect("NO-QUORUM" in status and lost.name in status, f"status does not name {lost.name}:\n{status}")
-    invariants.expect_unhealthy(left, "NO-QUORUM")
+    invariants.expect_unhealthy(survivor, "NO-QUORUM")
     refused = fleet.operate("op", "resume", status=3)
     expect(lost.name in refused, f"resume without a quorum does not name {lost.name}:\n{refused}")
     lost.boot()
     fleet.wait_for_agent(lost)
     until(lambda: fleet.statuses()[lost.name], 30, f"the member of {lost.name} does not come back")
-    fleet.leader([lost, left])
+    fleet.leader([lost, survivor])
     fleet.operate("op", "resume")
-    changes = fleet.member_changes(left, since)
+    changes = fleet.member_changes(survivor, since)
     expect(len(changes) == 3, f"expected one removal, one addition and one promotion: {changes}")
     dead.boot()
-    fleet.set_members(left, lost, spare)
-    print(longest_gap_summary(testbed, begun))
+    fleet.set_members(survivor, lost, spare)
+    print(longest_gap_summary(testbed, started_at))
 
 
 def test_an_agent_is_killed_while_its_member_restarts(testbed):
     """Drill 22: the member is back within seconds, regardless of its agent."""
-    fleet, begun = testbed.cluster, time.monotonic()
+    fleet, started_at = testbed.cluster, time.monotonic()
     host = fleet.followers()[0]
     before = {one.name: one.property(UNIT, "MainPID") for one in fleet.hosts}
     fleet.crash_agent_at(host, "restart/acted")
-    command = fleet.begin("restart", "--soak", "1s")
+    command = fleet.start_command("restart", "--soak", "1s")
     fleet.wait_for_crash(host)
     at = time.monotonic()
     until(lambda: fleet.statuses()[host.name], 30, f"the member of {host.name} does not come back")
-    back = time.monotonic() - at
-    output = command.end((0, 4))
+    downtime = time.monotonic() - at
+    output = command.finish((0, 4))
     if "STOPPED" in output:
         fleet.wait_for_agent(host)
         fleet.operate("op", "resume", "--soak", "1s")
     for one in fleet.hosts:
         expect(one.property(UNIT, "MainPID") != before[one.name], f"the member of {one.name} was not restarted")
-    print(f"serves again after {back:.1f} s; {'resumed' if 'STOPPED' in output else 'continued automatically'}; {longest_gap_summary(testbed, begun)}")
+    outcome = "resumed" if "STOPPED" in output else "continued automatically"
+    print(f"serves again after {downtime:.1f} s; {outcome}; {longest_gap_summary(testbed, started_at)}")

@@ -31,7 +31,8 @@ class OperatorShell:
         self.fleet, self.bin = fleet, fleet.directory / "bin"
         self.bin.mkdir()
         (self.bin / "covey").symlink_to(fleet.binary)
-        cases = "".join(f'root@{host.address}) shift; exec {shlex.join(host.entering(["sh", "-c"]))} "$*" ;;\n' for host in fleet.all_hosts)
+        cases = "".join(
+            f'root@{host.address}) shift; exec {shlex.join(host.wrap_command(["sh", "-c"]))} "$*" ;;\n' for host in fleet.all_hosts)
         (self.bin / "ssh").write_text(f'#!/bin/sh\nwhile [ "$1" = -o ]; do shift 2; done\ncase $1 in\n{cases}esac\nexit 255\n')
         (self.bin / "ssh").chmod(0o755)
         self.environment = {name: value for name, value in os.environ.items() if not name.startswith(("ETCD", "COVEY"))}
@@ -102,8 +103,8 @@ def expect_kv2_replaced(fleet):
     h1, h2, h3, h4 = fleet.all_hosts
     fleet.hosts = [h1, h3, h4]
     fleet.wait_healthy()
-    assert fleet.listed(h2, fleet.hosts) is None
-    assert fleet.listed(h4, fleet.hosts) == {"learner": False}
+    assert fleet.find_member(h2, fleet.hosts) is None
+    assert fleet.find_member(h4, fleet.hosts) == {"learner": False}
     assert h2.property(UNIT, "ActiveState") == "inactive"
 
 

@@ -19,7 +19,7 @@ pytestmark = [runs_on(FLEET), under_load]
 
 def test_manual_changes_are_reported_and_repaired(testbed):
     """An edited file, a masked unit and a missing certificate are repaired. Only the stopped member is restarted."""
-    fleet, begun = testbed.cluster, time.monotonic()
+    fleet, started_at = testbed.cluster, time.monotonic()
     leader = fleet.leader()
     edited, masked = fleet.followers()
     pids = {host.name: host.property(UNIT, "MainPID") for host in (leader, edited)}
@@ -29,11 +29,11 @@ def test_manual_changes_are_reported_and_repaired(testbed):
     leader.run(["sh", "-c", f"mv {CONFIG}/tls/client.crt /var/tmp/client.crt"])
     masked.run(["systemctl", "mask", "--now", UNIT])
     output = fleet.operate("status", status=12)
-    for args in (f"{edited.name}: {CONFIG}/server.yaml differs in: snapshot-count", f"{masked.name}: the server unit is masked"):
-        expect(args in output, f"status does not contain {args!r}:\n{output}")
+    for expected in (f"{edited.name}: {CONFIG}/server.yaml differs in: snapshot-count", f"{masked.name}: the server unit is masked"):
+        expect(expected in output, f"status does not contain {expected!r}:\n{output}")
     output = fleet.operate("apply", "--dry-run", "--detailed-exitcode", status=10)
-    for args in ("- snapshot-count: 7", f"{leader.name}  certificate client: is missing", f"repair {masked.name}: enable and start"):
-        expect(args in output, f"the plan does not show {args!r}:\n{output}")
+    for expected in ("- snapshot-count: 7", f"{leader.name}  certificate client: is missing", f"repair {masked.name}: enable and start"):
+        expect(expected in output, f"the plan does not show {expected!r}:\n{output}")
     fleet.operate("apply")
     fleet.wait_healthy()
     for host, pid in pids.items():
@@ -44,15 +44,16 @@ def test_manual_changes_are_reported_and_repaired(testbed):
     masked.run(["rm", f"{CONFIG}/server.d/site.yaml"])
     fleet.operate("apply", "--soak", "0s")
     expect("snapshot-count: 7" not in edited.text("cat", f"{CONFIG}/server.yaml"), "the manual edit was not reverted")
-    print(longest_gap_summary(testbed, begun))
+    print(longest_gap_summary(testbed, started_at))
 
 
-def test_a_fresh_checkout_takes_nothing_over(testbed):
+def test_an_operator_without_the_ca_cannot_take_over_hosts(testbed):
     """A colleague has only the inventory. The hosts must keep their CA, and the members their certificates."""
     fleet = testbed.cluster
-    shown = {host.name: host.text("sha256sum", "/etc/covey/agent/ca.crt", f"{CONFIG}/tls/peer.crt") for host in fleet.hosts}
+    checksums = {host.name: host.text("sha256sum", "/etc/covey/agent/ca.crt", f"{CONFIG}/tls/peer.crt") for host in fleet.hosts}
     # Like every `enroll`, this runs outside the lab's namespaces.
-    args = ["env", "-C", fleet.directory, fleet.binary, "enroll", "--state-dir", "colleague", "--remote-shell", fleet.remote_shell(fleet.all_hosts)]
+    args = ["env", "-C", fleet.directory, fleet.binary, "enroll", "--state-dir", "colleague"]
+    args += ["--remote-shell", fleet.remote_shell(fleet.all_hosts)]
     done = subprocess.run(args, stdout=subprocess.PIPE, stderr=subprocess.STDOUT, text=True, timeout=120)
     expect(
         done.returncode == 3 and "enrolled with" in done.stdout,
@@ -61,7 +62,7 @@ def test_a_fresh_checkout_takes_nothing_over(testbed):
     expect("covey operator request" in output, f"the output does not explain how to get access:\n{output}")
     for host in fleet.hosts:
         now = host.text("sha256sum", "/etc/covey/agent/ca.crt", f"{CONFIG}/tls/peer.crt")
-        expect(now == shown[host.name], f"{host.name} has a different CA or certificate")
+        expect(now == checksums[host.name], f"{host.name} has a different CA or certificate")
     expect("Nothing to do" in fleet.operate("apply"), "apply is not a no-op")
 
 
@@ -70,11 +71,11 @@ def test_status_is_unknown_when_no_host_is_reachable(testbed):
     fleet, operator = testbed.cluster, SimpleNamespace(address="10.73.0.1")
     for host in fleet.all_hosts:
         host.partition([operator])
-    begun = time.monotonic()
+    started_at = time.monotonic()
     try:
         output = fleet.operate("status", status=14)
     finally:
-        took = time.monotonic() - begun
+        took = time.monotonic() - started_at
         for host in fleet.all_hosts:
             host.heal()
     expect("UNKNOWN" in output and "NO-QUORUM" not in output, f"status must be UNKNOWN when no host is reachable:\n{output}")
@@ -113,14 +114,14 @@ def test_all_commands_follow_the_same_conventions(testbed):
         expect(output["schemaVersion"] == 1 and (code == 0 or output["exitCode"] == code and output["problem"]), f"{args}: {output}")
     for args, refusal in ((["apply", "--reason", "x"], "has no effect without"), (["restart", "h1", "h2"], "this command takes only")):
         expect(refusal in fleet.operate(*args, status=2), f"covey {' '.join(args)} is not refused, although an argument has no effect")
-    right = fleet.inventory.read_text()
-    fleet.inventory.write_text(right.replace("quota: 256MiB", "quota: 300MiB"))
+    original = fleet.inventory.read_text()
+    fleet.inventory.write_text(original.replace("quota: 256MiB", "quota: 300MiB"))
     try:
         for options, code in (([], 0), (["--detailed-exitcode"], 10)):
             output = fleet.operate("status", *options, status=code)
             expect("the inventory has changed since it took effect" in output, f"status does not report the changed inventory:\n{output}")
     finally:
-        fleet.inventory.write_text(right)
+        fleet.inventory.write_text(original)
 
 
 def test_missing_data_of_a_running_member_is_reported(testbed):
@@ -130,13 +131,13 @@ def test_missing_data_of_a_running_member_is_reported(testbed):
     other = fleet.others(host)[0]
     host.run(["mv", f"/var/lib/covey/{NAME}/member", f"/var/lib/covey/{NAME}/member.away"])
     try:
-        begun = time.monotonic()
+        started_at = time.monotonic()
         output = fleet.operate("status", status=12)
         expect(
             f"{host.name}: /var/lib/covey/{NAME}/member is missing, but the server is still running" in output,
             f"status does not report the missing data:\n{output}")
         invariants.wait_for_status_text(host, AGENT, "ITS DATA IS GONE")
-        took = time.monotonic() - begun
+        took = time.monotonic() - started_at
         invariants.expect_unhealthy(other, "AT-RISK")
         args = ["journalctl", "--no-pager", "-x", f"--since=@{since:.3f}", f"MESSAGE_ID={HOST_PROBLEM}"]
         until(
@@ -153,12 +154,12 @@ def test_a_full_disk_and_a_crash_loop_are_reported(testbed):
     fleet = testbed.cluster
     host = fleet.followers()[0]
     other = fleet.others(host)[0]
-    begun = time.monotonic()
+    started_at = time.monotonic()
     host.fill_disk()
     try:
         expect_in_status(fleet, f"{host.name}: only 0 MiB free in /var/lib/covey/{NAME}")
         invariants.wait_for_status_text(host, AGENT, "THE DISK WITH ITS DATA IS FULL")
-        full = time.monotonic() - begun
+        full = time.monotonic() - started_at
     finally:
         host.empty_disk()
     crash_repeatedly(host)
@@ -173,10 +174,10 @@ def test_a_full_disk_and_a_crash_loop_are_reported(testbed):
     print(f"full disk reported after {full:.1f} s, crash loop {crash_loop:.1f} s after the third crash")
 
 
-def expect_in_status(fleet, args):
+def expect_in_status(fleet, expected):
     """Checks `covey status` once, without waiting: agents inspect their host on each request."""
     output = fleet.operate("status", status=12)
-    expect(args in output, f"status does not contain {args!r}:\n{output}")
+    expect(expected in output, f"status does not contain {expected!r}:\n{output}")
 
 
 def wait_until_resolved(fleet, *hosts):

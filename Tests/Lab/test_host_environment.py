@@ -20,7 +20,7 @@ from systemdlab.processes import LabError, run, until
 pytestmark = [runs_on(FLEET), under_load]
 
 # All hosts share the kernel's clock, so a preloaded library shifts the time for one agent.
-CLOCK = """#define _GNU_SOURCE
+CLOCK_SHIM = """#define _GNU_SOURCE
 #include <sys/syscall.h>
 #include <time.h>
 #include <unistd.h>
@@ -39,20 +39,20 @@ def skewed_clock(fleet, host, seconds):
     if not compiler:
         raise LabError("a C compiler (cc, clang) is needed to set an agent's clock")
     source, library = fleet.directory / "clock.c", fleet.directory / "clock.so"
-    source.write_text(CLOCK)
+    source.write_text(CLOCK_SHIM)
     run([compiler, "-shared", "-fPIC", "-O1", f"-DSECONDS=({seconds})", "-o", library, source])
     host.put(library, "/usr/lib/drill-clock.so", mode=0o755)
     settings = f"/etc/systemd/system/{AGENT}.d/97-clock.conf"
     host.run(["tee", settings], input="[Service]\nEnvironment=LD_PRELOAD=/usr/lib/drill-clock.so\n")
-    restarted(fleet, host)
+    restart_agent(fleet, host)
     try:
         yield
     finally:
         host.run(["rm", settings, "/usr/lib/drill-clock.so"])
-        restarted(fleet, host)
+        restart_agent(fleet, host)
 
 
-def restarted(fleet, host):
+def restart_agent(fleet, host):
     host.run(["systemctl", "daemon-reload"])
     host.run(["systemctl", "restart", AGENT])
     fleet.wait_for_agent(host)
@@ -65,42 +65,42 @@ def expect_members(fleet, members):
 
 def test_clock_skew_is_reported(testbed):
     """For a fast and a slow clock, preflight and doctor report the host and the offset, and the CLOCK safety check refuses the host."""
-    fleet, begun = testbed.cluster, time.monotonic()
+    fleet, started_at = testbed.cluster, time.monotonic()
     wrong, old = fleet.spare, fleet.followers()[0]
     members = {host.name for host in fleet.hosts}
     for seconds in (180, -180):
         with skewed_clock(fleet, wrong, seconds):
-            for verb, code in (("preflight", 1), ("doctor", 1), (("member", "replace", old.name, wrong.name), 3)):
-                output = fleet.operate(*((verb,) if isinstance(verb, str) else verb), status=code)
+            for subcommand, code in (("preflight", 1), ("doctor", 1), (("member", "replace", old.name, wrong.name), 3)):
+                output = fleet.operate(*((subcommand,) if isinstance(subcommand, str) else subcommand), status=code)
                 found = re.search(rf"the clock of {wrong.name} differs by (-?\d+) ms", output)
                 reported = found and abs(int(found[1]) - seconds * 1000) < 5000
-                expect(reported, f"{verb} does not say that {wrong.name} is {seconds} s off:\n{output}")
+                expect(reported, f"{subcommand} does not report that {wrong.name} is {seconds} s off:\n{output}")
         expect("CLOCK" in output and "nothing was changed" in output, f"the refusal does not name the safety check:\n{output}")
         expect_members(fleet, members)
-    print(f"{found[0]}; {longest_gap_summary(testbed, begun)}")
+    print(f"{found[0]}; {longest_gap_summary(testbed, started_at)}")
 
 
 def test_wrong_name_resolution_is_reported(testbed):
     """A name resolves to an outdated address on one host and not at all on another. Preflight reports both, and the CERT safety check
     refuses to add the named host."""
-    fleet, begun = testbed.cluster, time.monotonic()
-    named, (wrong, blind, right) = fleet.spare, fleet.hosts
+    fleet, started_at = testbed.cluster, time.monotonic()
+    named, (wrong, unresolving, right) = fleet.spare, fleet.hosts
     old = fleet.followers()[0]
-    name, kept = f"{named.name}.lab.internal", fleet.inventory.read_text()
+    name, original = f"{named.name}.lab.internal", fleet.inventory.read_text()
     members = {host.name for host in fleet.hosts}
     line = f"{named.address} {name}\n"
-    lines = {wrong: f"{right.address} {name}\n", blind: ""}
+    lines = {wrong: f"{right.address} {name}\n", unresolving: ""}
     before = {}
     for host in fleet.all_hosts:
         before[host] = host.run(["cat", "/etc/hosts"], check=False).stdout
         host.run(["tee", "/etc/hosts"], input=before[host] + lines.get(host, line))
-    own = fleet.directory / "hosts"
-    own.write_text(f"127.0.0.1 localhost\n{line}")
+    hosts_file = fleet.directory / "hosts"
+    hosts_file.write_text(f"127.0.0.1 localhost\n{line}")
     # The operator's machine must resolve the name too. The bind mount is visible only to this command.
-    seen = ["unshare", "--mount", "sh", "-c", 'mount --bind "$0" /etc/hosts && exec "$@"', own]
+    with_hosts_file = ["unshare", "--mount", "sh", "-c", 'mount --bind "$0" /etc/hosts && exec "$@"', hosts_file]
 
     def operate(*args, status=0):
-        command = fleet.lab.entering([*seen, "env", "-C", fleet.directory, fleet.binary, *args])
+        command = fleet.lab.wrap_command([*with_hosts_file, "env", "-C", fleet.directory, fleet.binary, *args])
         done = subprocess.run(command, stdout=subprocess.PIPE, stderr=subprocess.STDOUT, text=True, timeout=120)
         return check_exit_code(args, done.returncode, status, done.stdout)
 
@@ -109,25 +109,27 @@ def test_wrong_name_resolution_is_reported(testbed):
         fleet.enroll(named)
 
     try:
-        enroll(kept.replace(f"address: {named.address}", f"address: {name}"))
+        enroll(original.replace(f"address: {named.address}", f"address: {name}"))
         output = operate("preflight", status=1)
-        for host, meaning in ((wrong, f"({name} resolves to {right.address} on that host)"), (blind, f"{name} cannot be resolved on that host")):
+        for host, meaning in (
+            (wrong, f"({name} resolves to {right.address} on that host)"), (unresolving, f"{name} cannot be resolved on that host"),
+        ):
             lines = [line for line in output.splitlines() if line.startswith(f"FAIL agents.handshake {host.name}: ")]
             reported = lines and f"{named.name} port 2378" in lines[0] and meaning in lines[0]
             expect(reported, f"preflight does not show how {host.name} resolves the name:\n{output}")
         expect(f"FAIL agents.handshake {right.name}" not in output, f"{right.name} resolves the name correctly but is reported:\n{output}")
         output = operate("member", "replace", old.name, named.name, status=3)
         # The leaving member does not need to reach anyone.
-        reported = [host for host in (wrong, blind) if host != old]
+        reported = [host for host in (wrong, unresolving) if host != old]
         for host in reported:
             expect(f"{host.name} cannot reach {named.name} port 2378" in output, f"the safety check does not name {host.name}:\n{output}")
         expect("CERT" in output and "nothing was changed" in output, f"the refusal does not name the safety check:\n{output}")
     finally:
         for host, text in before.items():
             host.run(["tee", "/etc/hosts"], input=text)
-        enroll(kept)
+        enroll(original)
     expect_members(fleet, members)
-    print(f"{lines[0]}; {longest_gap_summary(testbed, begun)}")
+    print(f"{lines[0]}; {longest_gap_summary(testbed, started_at)}")
 
 
 def wait_for_fresh_poll(fleet, hosts):
@@ -138,16 +140,16 @@ def wait_for_fresh_poll(fleet, hosts):
 
     for host in hosts:
         for _ in range(2):
-            seen = [age(host)]
+            samples = [age(host)]
             until(
-                lambda seen=seen: seen.append(age(host)) or seen[-1] < seen[-2], 40, f"the agent of {host.name} does not poll the cluster",
-                pause=0.5)
+                lambda samples=samples: samples.append(age(host)) or samples[-1] < samples[-2], 40,
+                f"the agent of {host.name} does not poll the cluster", pause=0.5)
 
 
 @pytest.mark.long
 def test_a_change_waits_after_an_unplanned_election(testbed):
     """The QUORUM safety check with a 30 s quiet time: a change waits after the leader was killed, but not after a planned transfer."""
-    fleet, begun = testbed.cluster, time.monotonic()
+    fleet, started_at = testbed.cluster, time.monotonic()
     fleet.settings = ["policy: {quietTime: 30s}"]
     fleet.write_inventory()
     try:
@@ -167,4 +169,4 @@ def test_a_change_waits_after_an_unplanned_election(testbed):
     finally:
         fleet.settings = []
     fleet.set_members(*fleet.others(old), new)
-    print(f"{waited[0]}; {longest_gap_summary(testbed, begun)}")
+    print(f"{waited[0]}; {longest_gap_summary(testbed, started_at)}")

@@ -50,26 +50,27 @@ def expect_etcd_tools(host):
     """Checks that etcdctl and etcdutl are on the PATH, that another package's etcdctl takes precedence, and that ours returns after it."""
     expect("etcdctl version" in host.text("etcdctl", "version"), "etcdctl is not on the PATH")
     expect("etcdutl version" in host.text("etcdutl", "version"), "etcdutl is not on the PATH")
-    place = "/var/tmp/other"
+    directory = "/var/tmp/other"
     control = "Package: other-etcdctl\\nVersion: 1\\nArchitecture: all\\nMaintainer: x <x@localhost>\\nDescription: x\\n"
     host.run(["sh", "-ec", f"""
-        mkdir -p {place}/DEBIAN {place}/usr/bin
-        printf '{control}' > {place}/DEBIAN/control
-        printf '#!/bin/sh\\necho other\\n' > {place}/usr/bin/etcdctl
-        chmod 755 {place}/usr/bin/etcdctl
-        dpkg-deb --build {place} {place}.deb
-        dpkg --install {place}.deb"""])
+        mkdir -p {directory}/DEBIAN {directory}/usr/bin
+        printf '{control}' > {directory}/DEBIAN/control
+        printf '#!/bin/sh\\necho other\\n' > {directory}/usr/bin/etcdctl
+        chmod 755 {directory}/usr/bin/etcdctl
+        dpkg-deb --build {directory} {directory}.deb
+        dpkg --install {directory}.deb"""])
     expect(host.text("etcdctl") == "other", "the etcdctl of another package does not take precedence")
     host.run(["dpkg", "--purge", "other-etcdctl"])
     expect("etcdctl version" in host.text("etcdctl", "version"), "etcdctl is gone with the other package")
-    host.run(["rm", "-r", place, f"{place}.deb"])
+    host.run(["rm", "-r", directory, f"{directory}.deb"])
 
 
 def test_three_members_come_up_with_mutual_tls(testbed):
     cluster = testbed.cluster
     first = cluster.bootstrap()
     for host in cluster.hosts:
-        expect("initial-cluster-state: \"existing\"" in host.text("cat", f"/etc/covey/{NAME}/server.yaml"), "not rendered again")
+        text = host.text("cat", f"/etc/covey/{NAME}/server.yaml")
+        expect('initial-cluster-state: "existing"' in text, f"{host.name} could bootstrap again")
     print(f"first acknowledged write after {first:.2f} s")
 
 
@@ -108,19 +109,19 @@ def test_the_journal_explains_its_entries(testbed):
     lines = host.text("journalctl", "--no-pager", "-o", "json", f"--unit={UNIT}").splitlines()
     ready = [entry for entry in map(json.loads, lines) if entry["MESSAGE"] == "ready to serve client requests"]
     expect(ready and ready[-1]["PRIORITY"] == "6" and "MESSAGE_ID" in ready[-1], "no entry with a message ID reports readiness")
-    led = [entry for entry in map(json.loads, lines) if entry["MESSAGE"].startswith("elected leader")]
-    expect(led and "COVEY_LEADER" in led[-1], "entries have no fields")
+    elections = [entry for entry in map(json.loads, lines) if entry["MESSAGE"].startswith("elected leader")]
+    expect(elections and "COVEY_LEADER" in elections[-1], "entries have no fields")
     shown = host.text("journalctl", "--no-pager", "-x", f"MESSAGE_ID={ready[-1]['MESSAGE_ID']}")
     expect("Subject: The member serves clients" in shown, f"the catalog does not explain it:\n{shown}")
     print(f"{len(lines)} entries on {host.name}")
 
 
 @pytest.mark.usefixtures("cluster")
-def test_the_units_are_locked_down(testbed):
+def test_the_units_are_sandboxed(testbed):
     host = testbed.cluster.hosts[0]
     shown = []
-    for unit, most in ((UNIT, 15), ("covey-agent.service", 25)):
-        text = host.text("systemd-analyze", "security", "--no-pager", f"--threshold={most}", unit)
+    for unit, threshold in ((UNIT, 15), ("covey-agent.service", 25)):
+        text = host.text("systemd-analyze", "security", "--no-pager", f"--threshold={threshold}", unit)
         shown.append(unit.split("@")[0].removesuffix(".service") + " " + re.search(r"exposure level for \S+: (\S+)", text)[1])
     pid = host.property(UNIT, "MainPID")
     status = dict(line.split(":\t", 1) for line in host.text("cat", f"/proc/{pid}/status").splitlines() if ":\t" in line)
@@ -143,7 +144,7 @@ def test_a_killed_member_is_restarted(testbed):
     gap = testbed.writer.longest_gap(since, time.monotonic())
     wait_restarted(leader, before)
     testbed.cluster.wait_healthy()
-    print(f"leader killed; without an acknowledged write {gap:.2f} s")
+    print(f"leader killed; write gap {gap:.2f} s")
 
 
 @under_load
@@ -159,7 +160,7 @@ def test_a_hung_member_is_killed_by_the_watchdog(testbed):
         "Watchdog timeout" in leader.text("journalctl", "--no-pager", "-o", "cat", f"--since=@{since:.3f}", f"UNIT={UNIT}"),
         "the restart was not caused by the watchdog")
     testbed.cluster.wait_healthy()
-    print(f"without an acknowledged write {gap:.2f} s")
+    print(f"write gap {gap:.2f} s")
 
 
 @under_load
@@ -168,10 +169,10 @@ def test_power_loss_of_the_leader(testbed):
     leader.power_loss(lose_unsynced=True)
     testbed.writer.wait_for_more()
     gap = testbed.writer.longest_gap(since, time.monotonic())
-    begun = time.monotonic()
+    started_at = time.monotonic()
     leader.boot()
     testbed.cluster.wait_healthy()
-    print(f"unsynced writes gone; without an acknowledged write {gap:.2f} s; healthy {time.monotonic() - begun:.1f} s after power is back")
+    print(f"unsynced writes gone; write gap {gap:.2f} s; healthy {time.monotonic() - started_at:.1f} s after power is back")
 
 
 @under_load
@@ -196,43 +197,43 @@ def test_a_leader_cut_off_from_its_peers(testbed):
         raise LabError("a leader without followers acknowledged a write")
     leader.heal()
     cluster.wait_healthy()
-    print(f"{new.name} leads; without an acknowledged write {gap:.2f} s")
+    print(f"{new.name} leads; write gap {gap:.2f} s")
 
 
 @under_load
-def test_a_member_that_receives_nothing(testbed):
+def test_a_one_way_partition_causes_no_election(testbed):
     """One-way partition: the member can send but not receive. It must not depose a leader that the others still follow."""
     cluster = testbed.cluster
-    leader, deaf = cluster.leader(), cluster.followers()[0]
+    leader, isolated = cluster.leader(), cluster.followers()[0]
     term = int(cluster.gateway(leader).post("/v3/maintenance/status", {})["raftTerm"])
     since = time.monotonic()
     for other in cluster.hosts:
-        if other.name != deaf.name:
-            deaf.block(other)
-    until(lambda: deaf.property(UNIT, "StatusText").startswith("NO LEADER"), 20, f"{deaf.name} does not notice")
+        if other.name != isolated.name:
+            isolated.block(other)
+    until(lambda: isolated.property(UNIT, "StatusText").startswith("NO LEADER"), 20, f"{isolated.name} does not report NO LEADER")
     testbed.writer.wait_for_more(200)
     gap = testbed.writer.longest_gap(since, time.monotonic())
-    deaf.heal()
+    isolated.heal()
     cluster.wait_healthy()
     now = int(cluster.gateway(leader).post("/v3/maintenance/status", {})["raftTerm"])
     expect(now == term, f"the term went from {term} to {now}: an unnecessary election")
-    print(f"same term; without an acknowledged write {gap:.2f} s")
+    print(f"same term; write gap {gap:.2f} s")
 
 
 @under_load
-def test_a_full_disk(testbed):
+def test_a_follower_with_a_full_disk(testbed):
     cluster = testbed.cluster
     host, since = cluster.followers()[0], time.time()
     host.fill_disk()
-    begun = time.monotonic()
+    started_at = time.monotonic()
     full = f"the disk of /var/lib/covey/{NAME} is full"
-    until(lambda: full in journal(host, since), 60, f"{host.name} does not say that its disk is full")
+    until(lambda: full in journal(host, since), 60, f"{host.name} does not report that its disk is full")
     output = next(line for line in journal(host, since).splitlines() if full in line)
     testbed.writer.wait_for_more()
-    gap = testbed.writer.longest_gap(begun, time.monotonic())
+    gap = testbed.writer.longest_gap(started_at, time.monotonic())
     host.empty_disk()
     cluster.wait_healthy(90)
-    print(f"without an acknowledged write {gap:.2f} s; the log: {output[:160]}")
+    print(f"write gap {gap:.2f} s; the log: {output[:160]}")
 
 
 @under_load
@@ -248,28 +249,28 @@ def test_a_leader_with_a_slow_disk(testbed):
 
 @under_load
 def test_all_hosts_reboot_at_once(testbed):
-    leaders = [(host, host.reboot()) for host in testbed.cluster.hosts]
-    begun = time.monotonic()
-    for host, leader in leaders:
-        host.wait_rebooted(leader)
-    up = time.monotonic() - begun
+    reboots = [(host, host.reboot()) for host in testbed.cluster.hosts]
+    started_at = time.monotonic()
+    for host, init_pid in reboots:
+        host.wait_rebooted(init_pid)
+    up = time.monotonic() - started_at
     testbed.cluster.wait_healthy()
-    print(f"hosts up after {up:.1f} s, healthy after {time.monotonic() - begun:.1f} s")
+    print(f"hosts up after {up:.1f} s, healthy after {time.monotonic() - started_at:.1f} s")
 
 
 @under_load
 def test_power_fails_everywhere(testbed):
     for host in testbed.cluster.hosts:
         host.power_loss(lose_unsynced=True)
-    begun = time.monotonic()
+    started_at = time.monotonic()
     for host in testbed.cluster.hosts:
-        run(testbed.lab.entering(["ip", "link", "set", host.veth, "up"]))
+        run(testbed.lab.wrap_command(["ip", "link", "set", host.veth, "up"]))
         host.start()
     for host in testbed.cluster.hosts:
         host.wait_ready()
     testbed.cluster.wait_healthy()
     testbed.writer.wait_for_more()
-    print(f"unsynced writes gone on all; healthy {time.monotonic() - begun:.1f} s after power is back")
+    print(f"unsynced writes gone on all; healthy {time.monotonic() - started_at:.1f} s after power is back")
 
 
 # Removal
@@ -279,7 +280,7 @@ def test_power_fails_everywhere(testbed):
 def test_removing_the_package_keeps_the_data(testbed):
     for host in testbed.cluster.hosts:
         host.run(["dpkg", "--remove", "covey"])
-        expect(host.text("systemctl", "list-units", "--no-legend", "--state=active,failed", "covey-*") == "", "something still runs")
+        expect(host.text("systemctl", "list-units", "--no-legend", "--state=active,failed", "covey-*") == "", "a unit is still active")
         host.run(["test", "-d", f"/var/lib/covey/{NAME}/member/wal"])
         host.run(["dpkg", "--purge", "covey"])
         host.run(["test", "-d", f"/var/lib/covey/{NAME}/member/wal"])

@@ -4,7 +4,7 @@ import time
 
 from drills import invariants
 from drills.cluster import DATA, NAME, UNIT
-from drills.damage import FOREIGN, LOST, give_back_data, give_data_of, return_to_old_copy
+from drills.damage import FOREIGN_DATA, DATA_LOST, restore_own_data, start_on_foreign_data, restart_on_old_data
 from drills.fleet import wipe
 from drills.suites import FLEET, runs_on, under_load
 from harness.checks import expect
@@ -20,28 +20,28 @@ def expect_settled(testbed):
 
 def test_a_member_does_not_start_on_the_data_of_another(testbed):
     """The member refuses to start, and systemd does not keep restarting it."""
-    fleet, begun = testbed.cluster, time.time()
+    fleet, started_at = testbed.cluster, time.time()
     victim, owner = fleet.followers()
-    give_data_of(fleet, owner, victim)
+    start_on_foreign_data(fleet, owner, victim)
     expect(victim.property(UNIT, "ExecMainStatus") == "78", f"exit {victim.property(UNIT, 'ExecMainStatus')}")
-    output = fleet.journal_entries(victim, begun, FOREIGN)
+    output = fleet.journal_entries(victim, started_at, FOREIGN_DATA)
     expect(
         output and all(name in output[0]["COVEY_ERROR"] for name in (victim.name, owner.name)),
         f"the error does not name both hosts: {output}")
-    invariants.expect_journal_documented(victim, f"MESSAGE_ID={FOREIGN}")
-    give_back_data(victim)
+    invariants.expect_journal_documented(victim, f"MESSAGE_ID={FOREIGN_DATA}")
+    restore_own_data(victim)
     expect_settled(testbed)
     print(output[0]["COVEY_ERROR"].split(". ")[0])
 
 
 def test_an_old_copy_of_the_data_does_not_vote(testbed):
-    fleet, begun = testbed.cluster, time.time()
+    fleet, started_at = testbed.cluster, time.time()
     old = fleet.followers()[0]
-    since = return_to_old_copy(testbed, old)
-    until(lambda: fleet.journal_entries(old, begun, LOST), 30, f"{old.name} does not notice that its data is old")
+    since = restart_on_old_data(testbed, old)
+    until(lambda: fleet.journal_entries(old, started_at, DATA_LOST), 30, f"{old.name} does not notice that its data is old")
     expect_settled(testbed)
     testbed.writer.wait_for_more()
-    print(f"without an acknowledged write at most {testbed.writer.longest_gap(since, time.monotonic()):.2f} s")
+    print(f"longest write gap {testbed.writer.longest_gap(since, time.monotonic()):.2f} s")
 
 
 def test_records_of_an_agent_are_deleted(testbed):
@@ -85,11 +85,11 @@ def test_no_member_is_removed_while_a_remaining_one_is_partitioned(testbed):
     """A remaining member is reachable by the operator but not by its peers. Only the members' own peer connectivity reveals this."""
     fleet, new = testbed.cluster, testbed.cluster.spare
     cut, old = fleet.followers()
-    command = fleet.begin("member", "replace", old.name, new.name, "--catch-up-timeout", "10s")
+    command = fleet.start_command("member", "replace", old.name, new.name, "--catch-up-timeout", "10s")
     command.wait_for(r"\[ok \] \d+/\d+ prepare ")
     cut.partition([host for host in fleet.all_hosts if host is not cut])
-    output = command.end(status=(1, 3, 4))
-    kept = fleet.listed(old, [fleet.leader([old, *fleet.others(old, cut)])])
+    output = command.finish(status=(1, 3, 4))
+    kept = fleet.find_member(old, [fleet.leader([old, *fleet.others(old, cut)])])
     cut.heal()
     expect(kept == {"learner": False}, f"{old.name} was removed although {cut.name} was cut off:\n{output}")
     fleet.wait_healthy()

@@ -32,48 +32,48 @@ def test_host_names_and_order_do_not_change_the_membership(testbed):
     fleet.all_hosts.reverse()
     expect("Nothing to do" in output, f"reordering the hosts causes a change:\n{output}")
     fleet.write_inventory()
-    right = fleet.inventory.read_text()
-    fleet.inventory.write_text(re.sub(r"(?m)^    h(\d):", r"    kv\1:", right))
+    original = fleet.inventory.read_text()
+    fleet.inventory.write_text(re.sub(r"(?m)^    h(\d):", r"    kv\1:", original))
     output = fleet.operate("apply", "--dry-run", status=range(4))
-    fleet.inventory.write_text(right)
+    fleet.inventory.write_text(original)
     expect(not re.search(r"(?m)^ *\d+ +(?:add|remove) ", output), f"renaming the hosts changes the membership:\n{output}")
     print(output.strip().splitlines()[-1])
 
 
-def expect_transfer_before_removal(witness, number, since):
+def expect_transfer_before_removal(remaining, member_id, since):
     """Checks in a remaining member's journal that leadership moved before the old leader was removed."""
     args = ["journalctl", "--no-pager", "-o", "json", f"--since=@{since:.3f}", f"--unit={UNIT}"]
     leader = None
-    for line in witness.text(*args, f"MESSAGE_ID={LEADER_ELECTED}", f"MESSAGE_ID={MEMBERS_CHANGED}").splitlines():
+    for line in remaining.text(*args, f"MESSAGE_ID={LEADER_ELECTED}", f"MESSAGE_ID={MEMBERS_CHANGED}").splitlines():
         entry = json.loads(line)
         leader = entry.get("COVEY_LEADER", leader)
-        if entry.get("COVEY_CHANGE") == f"removed member {number:x}":
-            return expect(leader not in (None, f"{number:x}"), f"{witness.name}: {number:x} was removed while it was the leader")
-    raise LabError(f"{witness.name} has not seen that {number:x} was removed")
+        if entry.get("COVEY_CHANGE") == f"removed member {member_id:x}":
+            return expect(leader not in (None, f"{member_id:x}"), f"{remaining.name}: {member_id:x} was removed while it was the leader")
+    raise LabError(f"{remaining.name} has not seen that {member_id:x} was removed")
 
 
 @runs_on(FLEET)
 def test_all_members_are_replaced_one_by_one(testbed):
     """Replaces each member with the current spare. A leader first transfers leadership to a remaining member (drill 17)."""
     fleet = testbed.cluster
-    alone = gaps.quiet(testbed.writer)
-    gap_report, begun, term = gaps.GapReport(testbed.writer), time.monotonic(), raft_term(fleet)
+    baseline = gaps.baseline(testbed.writer)
+    gap_report, started_at, term = gaps.GapReport(testbed.writer), time.monotonic(), raft_term(fleet)
     for old in list(fleet.hosts):
-        new, at, led = fleet.spare, time.monotonic(), fleet.leader().name == old.name
-        number = int(fleet.gateway(old).post("/v3/maintenance/status", {})["header"]["member_id"])
+        new, at, was_leader = fleet.spare, time.monotonic(), fleet.leader().name == old.name
+        member_id = int(fleet.gateway(old).post("/v3/maintenance/status", {})["header"]["member_id"])
         started, kept = time.time(), fleet.others(old)[0]
-        command = fleet.begin("member", "replace", old.name, new.name)
-        command.end()
-        if led:
-            expect_transfer_before_removal(kept, number, started)
+        command = fleet.start_command("member", "replace", old.name, new.name)
+        command.finish()
+        if was_leader:
+            expect_transfer_before_removal(kept, member_id, started)
         testbed.writer.wait_for_more()
-        gap_report.add(at, gaps.moments(fleet, command, kept, started))
+        gap_report.add(at, gaps.phase_starts(fleet, command, kept, started))
         expect_quarantined(old)
         fleet.set_members(*fleet.others(old), new)
         expect("Nothing to do" in fleet.operate("apply"), "a second apply is not a no-op")
-    took, terms = time.monotonic() - begun, raft_term(fleet) - term
-    usual = f"usually one each {testbed.writer.usual(begun) * 1000:.0f} ms"
-    print(f"{took:.1f} s, {gap_report}; {alone}; {usual}; {terms + 1} terms")
+    took, terms = time.monotonic() - started_at, raft_term(fleet) - term
+    median_interval = f"median write interval {testbed.writer.median_interval(started_at) * 1000:.0f} ms"
+    print(f"{took:.1f} s, {gap_report}; {baseline}; {median_interval}; {terms + 1} terms")
 
 
 @runs_on(*UPSTREAM)
@@ -92,9 +92,9 @@ def test_all_members_restart_one_by_one(testbed):
     fleet = testbed.cluster
     leader = fleet.leader()
     before = {host.name: host.property(UNIT, "MainPID") for host in fleet.hosts}
-    begun = time.monotonic()
+    started_at = time.monotonic()
     output = fleet.operate("restart", "--soak", "1s")
-    gap = longest_gap_summary(testbed, begun)
+    gap = longest_gap_summary(testbed, started_at)
     for host in fleet.hosts:
         expect(host.property(UNIT, "MainPID") != before[host.name], f"the member of {host.name} was not restarted")
     order = re.findall(r"\] \d/\d restart (h\d)", output)
@@ -106,7 +106,7 @@ def test_all_members_restart_one_by_one(testbed):
 def test_a_broken_member_is_restarted_first(testbed):
     """Drill 18: no second member is stopped while one is down."""
     fleet = testbed.cluster
-    broken, begun = fleet.followers()[0], time.monotonic()
+    broken, started_at = fleet.followers()[0], time.monotonic()
     broken.run(["systemctl", "stop", UNIT])
     output = fleet.operate("restart", "--soak", "1s")
     order = re.findall(r"\] \d/\d restart (h\d)", output)
@@ -117,20 +117,20 @@ def test_a_broken_member_is_restarted_first(testbed):
         stopped = int(host.property(UNIT, "InactiveEnterTimestampMonotonic"))
         expect(stopped > served, f"{host.name} was stopped while {broken.name} was down")
     fleet.wait_healthy()
-    print(longest_gap_summary(testbed, begun))
+    print(longest_gap_summary(testbed, started_at))
 
 
 @runs_on(FLEET, *UPSTREAM, brief=FLEET)
 def test_a_dead_member_is_replaced(testbed):
     """Drill 5: a host loses power and drops all packets. When it returns, it is no longer a member."""
-    fleet, begun = testbed.cluster, time.monotonic()
+    fleet, started_at = testbed.cluster, time.monotonic()
     dead, spare = fleet.leader(), fleet.spare
     dead.power_loss(lose_unsynced=True)
     output = fleet.operate("member", "replace", dead.name, spare.name, status=3)
     expect("FENCE" in output and f"--attest-dead {dead.name}" in output, f"the refusal does not suggest --attest-dead:\n{output}")
     invariants.expect_unhealthy(fleet.others(dead)[0], "AT-RISK")
     fleet.operate("member", "replace", dead.name, spare.name, "--attest-dead", dead.name)
-    took, gap = time.monotonic() - begun, longest_gap_summary(testbed, begun)
+    took, gap = time.monotonic() - started_at, longest_gap_summary(testbed, started_at)
     dead.boot()
     fleet.set_members(*fleet.others(dead), spare)
     until(lambda: dead.property(UNIT, "ActiveState") in ("inactive", "failed"), 30, "the member that was declared dead serves again")
@@ -138,15 +138,15 @@ def test_a_dead_member_is_replaced(testbed):
 
 
 @runs_on(FLEET, *UPSTREAM, brief=FLEET)
-def test_all_hosts_of_the_fleet_reboot(testbed):
+def test_all_member_hosts_reboot_at_once(testbed):
     """Drill 4."""
     fleet = testbed.cluster
-    leaders = [(host, host.reboot()) for host in fleet.hosts]
-    begun = time.monotonic()
-    for host, leader in leaders:
-        host.wait_rebooted(leader)
+    reboots = [(host, host.reboot()) for host in fleet.hosts]
+    started_at = time.monotonic()
+    for host, init_pid in reboots:
+        host.wait_rebooted(init_pid)
     fleet.wait_healthy()
-    healthy = time.monotonic() - begun
+    healthy = time.monotonic() - started_at
     for host in fleet.hosts:
         fleet.wait_for_agent(host)
         text = host.text("cat", f"/etc/covey/{NAME}/server.yaml")
@@ -155,16 +155,16 @@ def test_all_hosts_of_the_fleet_reboot(testbed):
     print(f"healthy without intervention after {healthy:.1f} s")
 
 
-def scaled(testbed, *counts):
+def scale(testbed, *counts):
     """Drill 16: scales to each of `counts`, with one membership change at a time and no unnecessary elections."""
     fleet, lines = testbed.cluster, []
     for count in counts:
-        begun, names = time.monotonic(), {host.name for host in fleet.hosts}
+        started_at, names = time.monotonic(), {host.name for host in fleet.hosts}
         term = raft_term(fleet)
         if count > len(names):
-            coming = [host for host in fleet.all_hosts if host.name not in names][:count - len(names)]
-            output = fleet.operate("member", "add", *[host.name for host in coming])
-            hosts = [*fleet.hosts, *coming]
+            joining = [host for host in fleet.all_hosts if host.name not in names][:count - len(names)]
+            output = fleet.operate("member", "add", *[host.name for host in joining])
+            hosts = [*fleet.hosts, *joining]
         else:
             # Include the leader, which must transfer leadership first.
             leader = fleet.leader()
@@ -175,7 +175,7 @@ def scaled(testbed, *counts):
                 expect_quarantined(host)
         steps = re.findall(r"\[ok \] \d+/\d+ (?:add|remove) .*  voters (\d), can lose (\d)", output)
         between = range(len(names), count, 1 if count > len(names) else -1)
-        wanted = [(str(number), str((number - 1) // 2)) for number in [*list(between)[1:], count]]
+        wanted = [(str(voters), str((voters - 1) // 2)) for voters in [*list(between)[1:], count]]
         expect(steps == wanted, f"voters and tolerance were {steps}, not {wanted}:\n{output}")
         fleet.set_members(*hosts)
         fleet.wait_healthy()
@@ -183,7 +183,7 @@ def scaled(testbed, *counts):
         expect(terms <= len(steps), f"{terms} elections for {len(steps)} changes")
         fleet.clear_quarantine()
         testbed.writer.wait_for_more()
-        lines.append(f"{count} after {time.monotonic() - begun:.1f} s")
+        lines.append(f"{count} after {time.monotonic() - started_at:.1f} s")
     return ", ".join(lines)
 
 
@@ -193,16 +193,16 @@ def raft_term(fleet):
 
 @runs_on(FLEET)
 def test_the_cluster_scales_up_and_down(testbed):
-    begun = time.monotonic()
-    print(f"{scaled(testbed, 5, 3, 1, 3)}; {longest_gap_summary(testbed, begun)}")
+    started_at = time.monotonic()
+    print(f"{scale(testbed, 5, 3, 1, 3)}; {longest_gap_summary(testbed, started_at)}")
 
 
 @runs_on(FLEET)
 @pytest.mark.long
 def test_the_cluster_scales_up_and_down_five_times(testbed):
-    begun = time.monotonic()
-    scaled(testbed, 1)
+    started_at = time.monotonic()
+    scale(testbed, 1)
     for _ in range(5):
-        scaled(testbed, 3, 5, 3, 1)
-    scaled(testbed, 3)
-    print(f"{time.monotonic() - begun:.0f} s, {longest_gap_summary(testbed, begun)}")
+        scale(testbed, 3, 5, 3, 1)
+    scale(testbed, 3)
+    print(f"{time.monotonic() - started_at:.0f} s, {longest_gap_summary(testbed, started_at)}")

@@ -12,18 +12,18 @@ pytestmark = [runs_on(ETCD35), under_load]
 
 def test_a_cluster_is_migrated_to_covey_and_back(testbed):
     """Migrates both ways undisturbed, then with an agent killed during the conversion, then with an abort halfway, and finally back."""
-    fleet, alone = testbed.cluster, gaps.quiet(testbed.writer)
-    there = migrate(testbed, "covey")
+    fleet, baseline = testbed.cluster, gaps.baseline(testbed.writer)
+    forward = migrate(testbed, "covey")
     testbed.writer.wait_for_more(500, seconds=120)
     back = migrate(testbed, "etcd")
     victim = fleet.followers()[0]
     fleet.crash_agent_at(victim, "change-engine/acted")
     again = migrate(testbed, "covey", lambda: fleet.run_to_completion("migrate", "--to", "covey", "--soak", "1s"))
     fleet.wait_for_crash(victim)
-    command = fleet.begin("migrate", "--to", "etcd", "--soak", "60s")
+    command = fleet.start_command("migrate", "--to", "etcd", "--soak", "60s")
     first = command.wait_for(r"\[ok \] 1/3 (h\d) from covey to etcd", seconds=120)[1]
     interrupt(command)
-    output = command.end(4)
+    output = command.finish(4)
     expect("covey op abort" in output, f"the output does not explain how to abort:\n{output}")
     expect(engine(fleet, fleet.host(first)) == "etcd", f"{first} was not changed")
     fleet.operate("op", "abort")
@@ -31,4 +31,4 @@ def test_a_cluster_is_migrated_to_covey_and_back(testbed):
     expect("engine: covey" in fleet.inventory.read_text(), "the inventory names the engine of the aborted migration")
     last = migrate(testbed, "etcd")
     expect(all(host.property(UNIT, "ActiveState") == "active" for host in fleet.hosts), "a member does not run")
-    print(f"{there}; {back}; {again}; aborted after the first member; {last}; {alone}")
+    print(f"{forward}; {back}; {again}; aborted after the first member; {last}; {baseline}")

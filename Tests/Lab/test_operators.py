@@ -17,36 +17,36 @@ pytestmark = [runs_on(FLEET), under_load]
 
 
 # Points at which to interrupt a replacement: a pattern in its output, or a predicate on the new host's entry in the member list.
-MOMENTS = {
+INTERRUPTION_POINTS = {
     "the operation has started": r"  op members-",
     "the spare is prepared": r"\[ok \] 1/3 prepare",
-    "there is a learner": lambda listed: listed is not None,
-    "the learner is promoted": lambda listed: listed == {"learner": False},
+    "there is a learner": lambda member: member is not None,
+    "the learner is promoted": lambda member: member == {"learner": False},
     "the spare is added": r"\[ok \] 2/3 add",
     "the old data is quarantined": r"  data quarantined: ",
     "the old member is removed": r"\[ok \] 3/3 remove",
 }
 
 
-def wait_for_moment(fleet, command, moment, new, kept):
+def wait_for_point(fleet, command, point, new, kept):
     """Waits for an interruption point. Also returns when the command exits, because a short-lived state can be missed."""
-    if isinstance(moment, str):
-        return command.wait_for(moment)
+    if isinstance(point, str):
+        return command.wait_for(point)
     return until(
-        lambda: moment(fleet.listed(new, kept)) or command.process.poll() is not None, 60, f"{new.name} does not join", pause=0.01)
+        lambda: point(fleet.find_member(new, kept)) or command.process.poll() is not None, 60, f"{new.name} does not join", pause=0.01)
 
 
-def interrupted(testbed, moments, seed):
+def interrupt_replacements(testbed, points, seed):
     """Checks that an interrupted replacement stops between two steps, explains how to continue, and repeats no step."""
-    fleet, begun, ways = testbed.cluster, time.monotonic(), []
-    for name in moments:
+    fleet, started_at, outcomes = testbed.cluster, time.monotonic(), []
+    for name in points:
         old, new, since = fleet.followers()[0], fleet.spare, time.time()
         kept = fleet.others(old)
         args = ("member", "replace", old.name, new.name)
-        command = fleet.begin(*args)
-        wait_for_moment(fleet, command, MOMENTS[name], new, kept)
+        command = fleet.start_command(*args)
+        wait_for_point(fleet, command, INTERRUPTION_POINTS[name], new, kept)
         interrupt(command)
-        output = command.end((0, 1, 4))
+        output = command.finish((0, 1, 4))
         context = f"seed {seed}, interrupted when {name}"
         if "STOPPED" in output:
             expect(
@@ -56,59 +56,59 @@ def interrupted(testbed, moments, seed):
             expect(" open " in fleet.operate("op", "ls"), f"{context}: the operation is not open any more")
             fleet.operate("op", "resume")
         elif command.process.returncode == 1:
-            expect("nothing was changed" in output.lower(), f"{context}: the output does not say that nothing was changed:\n{output}")
+            expect("nothing was changed" in output.lower(), f"{context}: the output does not report that nothing was changed:\n{output}")
             fleet.operate(*args)
         outcome = {0: "was done already", 1: "restarted", 4: "resumed"}[command.process.returncode]
-        ways.append(f"{name}: {outcome}")
+        outcomes.append(f"{name}: {outcome}")
         changes = fleet.member_changes(kept[0], since)
         expect(len(changes) == 3, f"{context}: expected one addition, one promotion and one removal: {changes}")
         fleet.set_members(*kept, new)
         fleet.clear_quarantine()
-    return f"seed {seed}: {', '.join(ways)}; {longest_gap_summary(testbed, begun)}"
+    return f"seed {seed}: {', '.join(outcomes)}; {longest_gap_summary(testbed, started_at)}"
 
 
 def test_an_operator_presses_ctrl_c(testbed, options):
     """Interrupts at a random point, and prints the seed."""
     seed = options.seed
-    print(interrupted(testbed, [random.Random(seed).choice(list(MOMENTS))], seed))
+    print(interrupt_replacements(testbed, [random.Random(seed).choice(list(INTERRUPTION_POINTS))], seed))
 
 
 def test_a_change_resumes_with_its_original_inventory(testbed):
     """The inventory may be edited or outdated when an operation is resumed. Here it lacks the new host."""
-    fleet, begun = testbed.cluster, time.monotonic()
+    fleet, started_at = testbed.cluster, time.monotonic()
     old, new = fleet.followers()[0], fleet.spare
-    kept, right = fleet.others(old), fleet.inventory.read_text()
-    command = fleet.begin("member", "replace", old.name, new.name)
+    kept, original = fleet.others(old), fleet.inventory.read_text()
+    command = fleet.start_command("member", "replace", old.name, new.name)
     command.wait_for(r"\[ok \] 1/3 prepare")
     interrupt(command)
-    command.end(4)
-    lines = [line for line in right.splitlines(keepends=True) if not line.startswith(f"    {new.name}:")]
+    command.finish(4)
+    lines = [line for line in original.splitlines(keepends=True) if not line.startswith(f"    {new.name}:")]
     fleet.inventory.write_text("".join(lines).replace("quota: 256MiB", "quota: 300MiB"))
     try:
         output = fleet.operate("op", "resume")
     finally:
-        fleet.inventory.write_text(right)
+        fleet.inventory.write_text(original)
     expect("was started with an inventory that differs" in output, f"resume does not report which inventory it uses:\n{output}")
-    expect(fleet.listed(new, kept) == {"learner": False}, f"{new.name} is not a voter")
+    expect(fleet.find_member(new, kept) == {"learner": False}, f"{new.name} is not a voter")
     expect(str(256 << 20) in new.text("cat", f"/etc/covey/{NAME}/server.yaml"), f"{new.name} has settings that were written later")
     fleet.set_members(*kept, new)
-    print(longest_gap_summary(testbed, begun))
+    print(longest_gap_summary(testbed, started_at))
 
 
 @pytest.mark.long
 def test_a_change_is_interrupted_at_every_point(testbed, options):
     """Interrupts at every point, in random order."""
     seed = options.seed
-    print(interrupted(testbed, random.Random(seed).sample(list(MOMENTS), len(MOMENTS)), seed))
+    print(interrupt_replacements(testbed, random.Random(seed).sample(list(INTERRUPTION_POINTS), len(INTERRUPTION_POINTS)), seed))
 
 
 def test_two_operators_at_once(testbed):
     """Two replacements compete for the spare. One succeeds, the other is notified who holds the lock, and only one change happens."""
-    fleet, begun, since = testbed.cluster, time.monotonic(), time.time()
+    fleet, started_at, since = testbed.cluster, time.monotonic(), time.time()
     first, second = fleet.followers()
     spare = fleet.spare
-    commands = [(old, fleet.begin("member", "replace", old.name, spare.name)) for old in (first, second)]
-    output = {old.name: command.end((0, 3, 5, 6)) for old, command in commands}
+    commands = [(old, fleet.start_command("member", "replace", old.name, spare.name)) for old in (first, second)]
+    output = {old.name: command.finish((0, 3, 5, 6)) for old, command in commands}
     codes = {old.name: command.process.returncode for old, command in commands}
     winners = [old for old, command in commands if command.process.returncode == 0]
     expect(len(winners) <= 1, f"two operations were carried out: {codes}")
@@ -121,13 +121,13 @@ def test_two_operators_at_once(testbed):
     changes = fleet.member_changes(fleet.others(first, second)[0], since)
     expect(len(changes) == 3, f"expected one addition, one promotion and one removal: {changes}")
     fleet.set_members(*fleet.others(winners[0]), spare)
-    print(f"exit codes {sorted(codes.values())}; {longest_gap_summary(testbed, begun)}")
+    print(f"exit codes {sorted(codes.values())}; {longest_gap_summary(testbed, started_at)}")
 
 
 @pytest.mark.long
 def test_changes_are_refused_while_a_member_is_down(testbed):
     """The refusal names the member that is down, and nothing is changed."""
-    fleet, begun = testbed.cluster, time.monotonic()
+    fleet, started_at = testbed.cluster, time.monotonic()
     down = fleet.followers()[0]
     members = {host.name for host in fleet.hosts}
     down.power_loss(lose_unsynced=True, silent=False)
@@ -140,23 +140,23 @@ def test_changes_are_refused_while_a_member_is_down(testbed):
     fleet.wait_healthy()
     listing = fleet.operate("member", "ls")
     expect(members == {line.split()[0] for line in listing.splitlines()[1:]}, f"the membership changed:\n{listing}")
-    print(longest_gap_summary(testbed, begun))
+    print(longest_gap_summary(testbed, started_at))
 
 
 @pytest.mark.long
 def test_a_setting_is_changed(testbed):
     """`apply` restarts the affected members one by one, the leader last. An agent is killed between writing the unit file and the
     daemon-reload; its member must still start with the new settings."""
-    fleet, begun = testbed.cluster, time.monotonic()
+    fleet, started_at = testbed.cluster, time.monotonic()
     # Within the limit that the machine allows its containers.
     files, victim = 12345, fleet.followers()[0]
-    right = fleet.inventory.read_text()
+    original = fleet.inventory.read_text()
     before = {host.name: host.property(UNIT, "MainPID") for host in fleet.hosts}
     try:
         fleet.inventory.write_text(
-            right.replace("quota: 256MiB", "quota: 300MiB").replace("  hosts:", f"  limits: {{openFiles: {files}}}\n  hosts:"))
+            original.replace("quota: 256MiB", "quota: 300MiB").replace("  hosts:", f"  limits: {{openFiles: {files}}}\n  hosts:"))
         fleet.crash_agent_at(victim, "render/written")
-        _, how = fleet.run_to_completion("apply", "--soak", "1s")
+        _, outcome = fleet.run_to_completion("apply", "--soak", "1s")
         fleet.wait_for_crash(victim)
         for host in fleet.hosts:
             text = host.text("cat", f"/etc/covey/{NAME}/server.yaml")
@@ -167,21 +167,21 @@ def test_a_setting_is_changed(testbed):
             expect(re.search(rf"Max open files +{files} ", limits), f"{host.name} runs with the old unit's limits:\n{limits}")
         expect("Nothing to do" in fleet.operate("apply"), "a second apply is not a no-op")
     finally:
-        fleet.inventory.write_text(right)
+        fleet.inventory.write_text(original)
     # The same crash while reverting, with no later step on that host: the agent's periodic check must trigger the daemon-reload.
     fleet.crash_agent_at(victim, "render/written")
-    started = fleet.begin("apply", "--soak", "1s")
+    started = fleet.start_command("apply", "--soak", "1s")
     fleet.wait_for_crash(victim)
     fleet.wait_for_agent(victim)
     until(lambda: victim.property(UNIT, "NeedDaemonReload") == "no", 30, f"systemd on {victim.name} does not read the unit's file")
-    if "STOPPED" in started.end((0, 4)):
+    if "STOPPED" in started.finish((0, 4)):
         fleet.operate("op", "resume", "--soak", "1s")
-    print(f"{how}; {longest_gap_summary(testbed, begun)}")
+    print(f"{outcome}; {longest_gap_summary(testbed, started_at)}")
 
 
 def test_the_package_is_removed_and_reinstalled(testbed):
     """Removing the package from one host puts the cluster at risk. Reinstalling it is enough to recover."""
-    fleet, begun = testbed.cluster, time.monotonic()
+    fleet, started_at = testbed.cluster, time.monotonic()
     host = fleet.followers()[0]
     host.run(["dpkg", "--remove", "covey"])
     until(lambda: fleet.statuses()[host.name] is None, 30, f"the member of {host.name} keeps running without its package")
@@ -191,4 +191,4 @@ def test_the_package_is_removed_and_reinstalled(testbed):
     fleet.wait_for_agent(host)
     expect(host.text("systemctl", "is-enabled", AGENT) == "enabled", f"{AGENT} would not start with {host.name}")
     took = fleet.wait_healthy()
-    print(f"healthy {took:.1f} s after the reinstallation; {longest_gap_summary(testbed, begun)}")
+    print(f"healthy {took:.1f} s after the reinstallation; {longest_gap_summary(testbed, started_at)}")

@@ -15,7 +15,7 @@ from harness.checks import expect
 from systemdlab.processes import until
 
 pytestmark = runs_on(FLEET)
-SUCCEEDED = "6f0c2f4f1d5b4f0e9a7c3b8d2e1f4a61"
+CLUSTER_REPLACED = "6f0c2f4f1d5b4f0e9a7c3b8d2e1f4a61"
 
 
 @functools.cache
@@ -33,7 +33,7 @@ def snapshot_between_writes(fleet):
 
 def watch_from(fleet, revision):
     """Returns the output of a watch that resumes at `revision`."""
-    args = fleet.lab.entering(fleet.ctl_args("watch", "--prefix", "before/", f"--rev={revision}"))
+    args = fleet.lab.wrap_command(fleet.ctl_args("watch", "--prefix", "before/", f"--rev={revision}"))
     done = subprocess.run(args, stdin=subprocess.DEVNULL, capture_output=True, text=True, timeout=20)
     return done.stdout + done.stderr
 
@@ -45,11 +45,11 @@ def test_two_of_three_disks_are_lost(testbed):
     expect_settled(fleet)
     _, before, after = snapshot_between_writes(fleet)
     leader = fleet.leader()
-    bare, offline = fleet.followers()
-    begun = time.monotonic()
-    bare.run(["systemctl", "kill", "-s", "KILL", UNIT])
-    bare.run(["systemctl", "stop", UNIT])
-    bare.run(["rm", "-rf", f"{DATA}/member"])
+    wiped, offline = fleet.followers()
+    started_at = time.monotonic()
+    wiped.run(["systemctl", "kill", "-s", "KILL", UNIT])
+    wiped.run(["systemctl", "stop", UNIT])
+    wiped.run(["rm", "-rf", f"{DATA}/member"])
     offline.power_loss(lose_unsynced=True, silent=False)
     output = fleet.operate("recover", "plan")
     expect(f"NOTHING IS LOST if {offline.name} comes back" in output, f"the plan does not mention the lossless option:\n{output}")
@@ -59,7 +59,7 @@ def test_two_of_three_disks_are_lost(testbed):
     plan = f"recovery-{NAME}.json"
     expect("--confirm" in fleet.operate("recover", "apply", plan, status=2), "the refusal does not mention --confirm")
     fleet.operate("recover", "apply", plan, "--confirm", NAME)
-    took = time.monotonic() - begun
+    took = time.monotonic() - started_at
     fleet.hosts = fleet.others(offline)
     kept = {**stored(fleet, b"before"), **stored(fleet, b"after")}
     lost = [key for key, revision in {**before, **after}.items() if kept.get(key, (b"", 0))[1] != revision]
@@ -70,7 +70,7 @@ def test_two_of_three_disks_are_lost(testbed):
     until(
         lambda: offline.property(UNIT, "LoadState") == "masked", 60,
         f"the server of {offline.name} is not masked, although its cluster was replaced")
-    invariants.expect_journal_documented(offline, f"MESSAGE_ID={SUCCEEDED}")
+    invariants.expect_journal_documented(offline, f"MESSAGE_ID={CLUSTER_REPLACED}")
     fleet.hosts = sorted([*fleet.hosts, offline], key=lambda host: host.name)
     fleet.operate("apply")
     expect_settled(fleet)
@@ -87,9 +87,9 @@ def test_the_cluster_is_restored_from_a_snapshot(testbed):
     # The disks are small, and earlier drills have left quarantined data.
     fleet.clear_quarantine()
     revision = int(fleet.gateway(fleet.leader()).post("/v3/maintenance/status", {})["header"]["revision"])
-    begun = time.monotonic()
+    started_at = time.monotonic()
     output = fleet.operate("restore", snapshot, "--confirm", NAME)
-    took = time.monotonic() - begun
+    took = time.monotonic() - started_at
     expect("LOST: everything since then" in output, f"the expected data loss is not reported:\n{output}")
     expect(stored(fleet, b"before").keys() == before.keys(), "keys from the backup are missing")
     expect(not stored(fleet, b"after"), "keys written after the backup exist")

@@ -17,14 +17,14 @@ from systemdlab.processes import until
 pytestmark = [runs_on(FLEET), under_load]
 
 MEGABYTE = 1 << 20
-SLOW = "1f864de6b6274e5f9f1701904ddad520"
-MOVED = "7d3c0b5a2f8e4c0f9a5d1e6b4c2f7a16"
+SLOW_DISK = "1f864de6b6274e5f9f1701904ddad520"
+LEADERSHIP_MOVED = "7d3c0b5a2f8e4c0f9a5d1e6b4c2f7a16"
 
 
 def test_the_learner_is_cut_off_while_it_is_promoted(testbed):
-    """Drill 9: the outcome of the promotion is unknown for a while. The member list settles it, and only one promotion happens."""
+    """Drill 9: the outcome of the promotion is unknown for a while. The member list resolves it, and only one promotion happens."""
     fleet = testbed.cluster
-    print(around_the_promotion(testbed, lambda old, new: new.partition(fleet.hosts), lambda new: new.heal(), 4))
+    print(replace_with_fault_at_promotion(testbed, lambda old, new: new.partition(fleet.hosts), lambda new: new.heal(), 4))
 
 
 @pytest.mark.long
@@ -34,61 +34,62 @@ def test_responses_to_the_operator_are_lost_while_a_learner_is_promoted(testbed)
     for _ in range(3):
         members = list(fleet.hosts)
 
-        def mute(old, new):
+        def drop_responses(old, new):
             for host in members:
-                host.mute(fleet.lab.operator_address, 2379)
+                host.drop_responses(fleet.lab.operator_address, 2379)
 
         def heal(new):
             for host in members:
                 host.heal()
 
-        lines.append(around_the_promotion(testbed, mute, heal, 13))
+        lines.append(replace_with_fault_at_promotion(testbed, drop_responses, heal, 13))
     print("; ".join(lines))
 
 
-def around_the_promotion(testbed, fault, heal, seconds):
-    fleet, begun, since = testbed.cluster, time.monotonic(), time.time()
+def replace_with_fault_at_promotion(testbed, fault, heal, seconds):
+    fleet, started_at, since = testbed.cluster, time.monotonic(), time.time()
     old, new = fleet.followers()[0], fleet.spare
     kept = fleet.others(old)
-    command = fleet.begin("member", "replace", old.name, new.name)
-    seen = until(lambda: fleet.listed(new, kept), 60, f"{new.name} does not become a member", pause=0.005)
+    command = fleet.start_command("member", "replace", old.name, new.name)
+    seen = until(lambda: fleet.find_member(new, kept), 60, f"{new.name} does not become a member", pause=0.005)
     # Once the learner responds, it catches up and is promoted within moments.
     until(lambda: fleet.statuses_of([new])[new.name], 60, f"the member of {new.name} does not respond", pause=0.005)
     fault(old, new)
-    struck = fleet.listed(new, [new]) or seen
+    at_fault = fleet.find_member(new, [new]) or seen
     time.sleep(seconds)
     heal(new)
-    output = command.end((0, 4))
+    output = command.finish((0, 4))
     if "STOPPED" in output:
         fleet.operate("op", "resume")
     changes = fleet.member_changes(kept[0], since)
     expect(len(changes) == 3, f"expected one addition, one promotion and one removal: {changes}")
     fleet.set_members(*kept, new)
-    when = "before" if struck["learner"] else "after"
-    return f"fault injected {when} the promotion, {'resumed' if 'STOPPED' in output else 'continued automatically'}; {longest_gap_summary(testbed, begun)}"
+    when = "before" if at_fault["learner"] else "after"
+    outcome = "resumed" if "STOPPED" in output else "continued automatically"
+    return f"fault injected {when} the promotion, {outcome}; {longest_gap_summary(testbed, started_at)}"
 
 
 def test_a_slow_learner_is_not_promoted(testbed):
     """Drill 10: at 1 MiB/s the learner cannot catch up within the timeout, so the addition is rolled back."""
-    fleet, begun = testbed.cluster, time.monotonic()
+    fleet, started_at = testbed.cluster, time.monotonic()
     for number in range(64):
         until(lambda: put(fleet, b"large/%02d" % number, bytes([48 + number]) * (MEGABYTE // 4)), 60, "large values are not accepted")
     old, new = fleet.followers()[0], fleet.spare
     new.throttle(MEGABYTE)
     members = {host.name for host in fleet.hosts}
-    command = fleet.begin("member", "replace", old.name, new.name, "--catch-up-timeout", "8s")
-    until(lambda: fleet.listed(new, fleet.hosts), 60, f"{new.name} does not become a learner")
+    command = fleet.start_command("member", "replace", old.name, new.name, "--catch-up-timeout", "8s")
+    until(lambda: fleet.find_member(new, fleet.hosts), 60, f"{new.name} does not become a learner")
     # The slow member must remain a learner for as long as the command runs.
     roles = set()
     while command.process.poll() is None:
-        seen = fleet.listed(new, fleet.hosts)
+        seen = fleet.find_member(new, fleet.hosts)
         roles |= {seen["learner"]} if seen else set()
         time.sleep(0.2)
-    output = command.end(1)
+    output = command.finish(1)
     expect(roles == {True}, f"a learner that had not caught up was promoted:\n{output}")
     expect(
         "did not catch up within" in output and "removed" in output, f"the output does not report the timeout and the removal:\n{output}")
-    expect(fleet.listed(new, fleet.hosts) is None, "the learner is still a member")
+    expect(fleet.find_member(new, fleet.hosts) is None, "the learner is still a member")
     expect(new.property(UNIT, "ActiveState") == "inactive", f"the member of {new.name} still runs")
     expect("aborted" in new.text("ls", "/var/lib/covey/quarantine"), "the learner's data is not quarantined")
     listing = fleet.operate("member", "ls")
@@ -97,12 +98,12 @@ def test_a_slow_learner_is_not_promoted(testbed):
     fleet.operate("member", "replace", old.name, new.name)
     fleet.set_members(*fleet.others(old), new)
     fleet.control("del", "--prefix", "large/")
-    print(longest_gap_summary(testbed, begun))
+    print(longest_gap_summary(testbed, started_at))
 
 
 def test_a_spare_without_free_space_fails_early(testbed):
     """The DISK safety check refuses the spare. With an override, the operation fails early and can be aborted."""
-    fleet, begun = testbed.cluster, time.monotonic()
+    fleet, started_at = testbed.cluster, time.monotonic()
     old, new = fleet.followers()[0], fleet.spare
     members = {host.name for host in fleet.hosts}
     args = ("member", "replace", old.name, new.name)
@@ -117,10 +118,10 @@ def test_a_spare_without_free_space_fails_early(testbed):
         new.empty_disk()
     fleet.operate("op", "abort")
     expect("No space left on device" in output, f"the output does not give the reason:\n{output}")
-    expect(fleet.listed(new, fleet.hosts) is None, f"{new.name} is still a member")
+    expect(fleet.find_member(new, fleet.hosts) is None, f"{new.name} is still a member")
     listing = fleet.operate("member", "ls")
     expect(members == {line.split()[0] for line in listing.splitlines()[1:]}, f"the membership changed:\n{listing}")
-    print(f"failed after {took:.1f} s; {longest_gap_summary(testbed, begun)}")
+    print(f"failed after {took:.1f} s; {longest_gap_summary(testbed, started_at)}")
 
 
 def test_a_disk_that_syncs_slowly_is_reported(testbed):
@@ -129,43 +130,45 @@ def test_a_disk_that_syncs_slowly_is_reported(testbed):
     transfer."""
     fleet = testbed.cluster
     slow = fleet.leader()
-    begun, since = time.monotonic(), time.time()
-    right = fleet.inventory.read_text()
+    started_at, since = time.monotonic(), time.time()
+    original = fleet.inventory.read_text()
     # The check fails at 2.5 times this limit: 80 ms fails, while a busy machine's own disk passes.
-    fleet.inventory.write_text(right.replace("maxFsyncP99: 1s", "maxFsyncP99: 32ms"))
+    fleet.inventory.write_text(original.replace("maxFsyncP99: 1s", "maxFsyncP99: 32ms"))
     slow.slow_sync(UNIT, 80)
     slow.slow_sync(AGENT, 80)
     try:
-        for verb in ("preflight", "doctor"):
-            output = fleet.operate(verb, status=1)
+        for subcommand in ("preflight", "doctor"):
+            output = fleet.operate(subcommand, status=1)
             lines = [line for line in output.splitlines() if line.startswith(f"FAIL disk.fdatasync {slow.name}: p99")]
-            expect(lines and "/var/lib/covey" in lines[0], f"{verb} does not name the disk of {slow.name}:\n{output}")
+            expect(lines and "/var/lib/covey" in lines[0], f"{subcommand} does not name the disk of {slow.name}:\n{output}")
         slow.normal_sync(AGENT)
-        args = ["journalctl", "--no-pager", "-o", "json", f"--since=@{since:.3f}", f"--unit={UNIT}", f"MESSAGE_ID={SLOW}"]
-        entries = until(lambda: slow.text(*args), 60, f"the member of {slow.name} does not say that its disk is slow")
+        args = ["journalctl", "--no-pager", "-o", "json", f"--since=@{since:.3f}", f"--unit={UNIT}", f"MESSAGE_ID={SLOW_DISK}"]
+        entries = until(lambda: slow.text(*args), 60, f"the member of {slow.name} does not report that its disk is slow")
         entry = json.loads(entries.splitlines()[-1])
         expect(
             entry["PRIORITY"] == "4" and entry.get("COVEY_PATH", "").startswith("/var/lib/covey"),
             f"the warning does not name the disk: {entry}")
         until(
             lambda: f"{slow.name}: its disk is slow" in fleet.operate("status", status=(0, 11, 12)), 60,
-            f"status does not say that the disk of {slow.name} is slow", pause=1)
+            f"status does not report that the disk of {slow.name} is slow", pause=1)
         other = fleet.others(slow)[0]
-        until(lambda: seen_on(other, slow) >= 80, 60, f"status on {other.name} does not show how slow the disk of {slow.name} is", pause=1)
-        before = rate(testbed)
+        until(
+            lambda: reported_fsync_latency(other, slow) >= 80, 60,
+            f"status on {other.name} does not show how slow the disk of {slow.name} is", pause=1)
+        before = write_rate(testbed)
         # Name the target: on a busy machine leadership may have moved already, and must not move back.
         fleet.operate("member", "move-leader", "--to", fleet.others(slow)[0].name)
-        after = rate(testbed)
+        after = write_rate(testbed)
     finally:
-        fleet.inventory.write_text(right)
+        fleet.inventory.write_text(original)
         slow.normal_sync(UNIT)
         slow.normal_sync(AGENT)
     # The speed-up depends on the machine, so it is not checked.
     expect(fleet.leader().name != slow.name, f"{slow.name} still leads")
-    print(f"{lines[0]}; {before:.0f} writes a second before the leader moved, {after:.0f} after; {longest_gap_summary(testbed, begun)}")
+    print(f"{lines[0]}; {before:.0f} writes/s before the transfer, {after:.0f} after; {longest_gap_summary(testbed, started_at)}")
 
 
-def seen_on(host, slow):
+def reported_fsync_latency(host, slow):
     """Returns the fsync latency of `slow` in milliseconds as `covey status` on `host` shows it, or -1."""
     lines = host.run(["covey", "status", f"/etc/covey/{NAME}/cluster.yaml"], check=False).stdout.splitlines()
     title = next((line for line in lines if line.startswith("HOST ")), "")
@@ -178,10 +181,10 @@ def seen_on(host, slow):
 @pytest.mark.long
 def test_leadership_moves_away_from_a_slow_disk(testbed):
     """Drill 27, automatic: the agent transfers leadership by policy, and the journal records why."""
-    fleet, begun, since = testbed.cluster, time.monotonic(), time.time()
-    slow, right = fleet.leader(), fleet.inventory.read_text()
+    fleet, started_at, since = testbed.cluster, time.monotonic(), time.time()
+    slow, original = fleet.leader(), fleet.inventory.read_text()
     # The check fails at 250 ms, so that the machine's own disk passes.
-    fleet.inventory.write_text(right.replace("maxFsyncP99: 1s", "maxFsyncP99: 100ms"))
+    fleet.inventory.write_text(original.replace("maxFsyncP99: 1s", "maxFsyncP99: 100ms"))
     try:
         fleet.operate("apply")
         # Slow enough that a minute has fewer than a hundred syncs.
@@ -189,16 +192,16 @@ def test_leadership_moves_away_from_a_slow_disk(testbed):
         at = time.monotonic()
         until(lambda: fleet.leader().name != slow.name, 150, f"{slow.name} is still the leader", pause=1)
         took = time.monotonic() - at
-        args = ["journalctl", "--no-pager", "-o", "json", f"--since=@{since:.3f}", f"MESSAGE_ID={MOVED}"]
+        args = ["journalctl", "--no-pager", "-o", "json", f"--since=@{since:.3f}", f"MESSAGE_ID={LEADERSHIP_MOVED}"]
         entries = until(lambda: slow.text(*args), 20, f"the journal of {slow.name} does not give the reason")
         entry = json.loads(entries.splitlines()[-1])
         expect(entry["COVEY_MEMBER"] == slow.name and "transferred leadership to" in entry["MESSAGE"], f"unexpected journal entry: {entry}")
         expect("move-leader" in fleet.operate("audit"), "the audit log does not record the transfer")
     finally:
         slow.normal_sync(UNIT)
-        fleet.inventory.write_text(right)
+        fleet.inventory.write_text(original)
         fleet.operate("apply")
-    print(f"after {took:.0f} s: {entry['MESSAGE']}; {longest_gap_summary(testbed, begun)}")
+    print(f"after {took:.0f} s: {entry['MESSAGE']}; {longest_gap_summary(testbed, started_at)}")
 
 
 def put(fleet, key, value):
@@ -209,7 +212,7 @@ def put(fleet, key, value):
         return None
 
 
-def rate(testbed, writes=30):
-    begun = time.monotonic()
+def write_rate(testbed, writes=30):
+    started_at = time.monotonic()
     testbed.writer.wait_for_more(writes)
-    return writes / (time.monotonic() - begun)
+    return writes / (time.monotonic() - started_at)

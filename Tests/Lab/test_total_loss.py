@@ -27,7 +27,7 @@ def test_the_cluster_is_restored_from_a_directory(testbed):
 
 
 def test_the_cluster_is_restored_from_a_bucket(testbed):
-    print(restore_after_total_loss(testbed, targets.Bucket(testbed.cluster)))
+    print(restore_after_total_loss(testbed, targets.BucketTarget(testbed.cluster)))
 
 
 def test_the_cluster_is_restored_over_sftp(testbed):
@@ -44,29 +44,29 @@ def restore_after_total_loss(testbed, target):
     written = write(fleet, b"latest")
     sent = lambda: backups.target_report(fleet).get("changesRevision", 0) >= max(written.values())
     until(sent, 30, "the last changes do not reach the target")
-    target.survive(backup_host)
+    target.preserve_backups(backup_host)
     ca = (fleet.state / "pki/client-ca.crt").read_bytes()
-    bare_hosts(testbed)
+    reset_hosts(testbed)
 
     home = fleet.directory / "home"
     home.mkdir()
-    for args, help in target.refusals(home):
+    for args, hint in target.wrong_arguments(home):
         code, output = restore(fleet, home, args)
-        expect(code and help in output, f"exit {code}, expected a failure with this hint ({help}):\n{output}")
-    begun = time.monotonic()
+        expect(code and hint in output, f"exit {code}, expected a failure with this hint ({hint}):\n{output}")
+    started_at = time.monotonic()
     code, output = restore(fleet, home, target.args())
-    took = time.monotonic() - begun
+    took = time.monotonic() - started_at
     expect(code == 0, f"exit {code}:\n{output}")
     kept = stored(fleet, b"latest")
     lost = [key for key, revision in written.items() if kept.get(key, (b"", 0))[1] != revision]
     expect(not lost, f"{len(lost)} writes that were in the target are lost, {lost[:1]}:\n{output}")
-    expect(filling(fleet) == count, f"{filling(fleet)} of {count} keys were restored")
+    expect(count_filled_keys(fleet) == count, f"{count_filled_keys(fleet)} of {count} keys were restored")
     expect((fleet.state / "pki/client-ca.crt").read_bytes() == ca, "the client CA was not restored")
     expect_settled(fleet)
     return f"{MEGABYTES} MB restored and serving {took:.1f} s after the command started:\n{output}"
 
 
-def restore(fleet, home, place):
+def restore(fleet, home, source):
     """Runs `covey restore` on a machine without any state. Returns the exit code and the output."""
     key = fleet.directory / "recipient.key"
     key.write_text(backups.KEY)
@@ -74,31 +74,31 @@ def restore(fleet, home, place):
     # Enters only the lab's network namespace, because the remote shell enters the hosts from outside.
     args = ["nsenter", "-t", fleet.lab.holder, "-n", "--", "unshare", "--mount", "--"]
     args += ["sh", "-c", 'mount --bind "$0" ~ && exec "$@"', home, "env", "-C", fleet.directory, fleet.binary]
-    args += ["restore", *place, "--identity", key, "--to", fleet.inventory]
+    args += ["restore", *source, "--identity", key, "--to", fleet.inventory]
     args += ["--remote-shell", fleet.remote_shell(fleet.all_hosts), "--confirm", NAME]
     try:
         done = subprocess.run(list(map(str, args)), stdout=subprocess.PIPE, stderr=subprocess.STDOUT, text=True, timeout=600)
-    except subprocess.TimeoutExpired as late:
-        raise LabError(f"covey restore does not exit:\n{(late.stdout or b'').decode(errors='replace')}") from None
+    except subprocess.TimeoutExpired as expired:
+        raise LabError(f"covey restore does not exit:\n{(expired.stdout or b'').decode(errors='replace')}") from None
     return done.returncode, done.stdout
 
 
 def new_cluster(testbed):
     """Creates a cluster with new CAs, discarding any earlier one."""
     fleet = testbed.cluster
-    bare_hosts(testbed)
+    reset_hosts(testbed)
     fleet.enroll(*fleet.all_hosts)
     fleet.operate("apply")
     testbed.cluster_ids = set()
 
 
-def bare_hosts(testbed):
+def reset_hosts(testbed):
     """Resets the hosts to a fresh package installation, and leaves the operator only the inventory."""
     fleet = testbed.cluster
     with ThreadPoolExecutor() as pool:
         list(pool.map(destroy, fleet.all_hosts))
-    for place in (fleet.directory / ".covey", fleet.directory / "home"):
-        shutil.rmtree(place, ignore_errors=True)
+    for directory in (fleet.directory / ".covey", fleet.directory / "home"):
+        shutil.rmtree(directory, ignore_errors=True)
     fleet.settings = []
     fleet.write_inventory()
     fleet.install()
@@ -115,15 +115,15 @@ def fill(fleet):
     count = MEGABYTES * 1_000_000 // VALUE_BYTES
     for first in range(0, count, 100):
         puts = [(b"filling/%08d" % i, generator.randbytes(VALUE_BYTES)) for i in range(first, min(first + 100, count))]
-        client.post("/v3/kv/txn", {"success": [{"requestPut": {"key": text(key), "value": text(value)}} for key, value in puts]})
+        client.post("/v3/kv/txn", {"success": [{"requestPut": {"key": encode(key), "value": encode(value)}} for key, value in puts]})
     return count
 
 
-def filling(fleet):
+def count_filled_keys(fleet):
     """Counts the keys written by `fill` that the cluster has."""
-    wanted = {"key": text(b"filling/"), "range_end": text(b"filling0"), "count_only": True}
+    wanted = {"key": encode(b"filling/"), "range_end": encode(b"filling0"), "count_only": True}
     return int(fleet.gateway(fleet.leader(), timeout=30).post("/v3/kv/range", wanted).get("count", 0))
 
 
-def text(value):
+def encode(value):
     return b64encode(value).decode()

@@ -27,7 +27,7 @@ def pids(fleet):
 def issuer(fleet, host):
     """Returns the issuer of the certificate on the host's client port."""
     args = ["sh", "-c", f"openssl s_client -connect {host.address}:2379 </dev/null 2>/dev/null | openssl x509 -noout -issuer"]
-    return subprocess.run(fleet.lab.entering(args), stdout=subprocess.PIPE, text=True).stdout.strip()
+    return subprocess.run(fleet.lab.wrap_command(args), stdout=subprocess.PIPE, text=True).stdout.strip()
 
 
 class OldClient:
@@ -54,16 +54,16 @@ class OldClient:
 
 def test_ca_rotation_needs_no_restart(testbed):
     """Drill 32: an agent is killed during the rotation. The rotation lists the clients that still use the old CA and waits for them."""
-    fleet, begun, before = testbed.cluster, time.monotonic(), pids(testbed.cluster)
+    fleet, started_at, before = testbed.cluster, time.monotonic(), pids(testbed.cluster)
     victim, old = fleet.followers()[0], OldClient(fleet)
     fleet.crash_agent_at(victim, "trust/switched")
-    _, how = fleet.run_to_completion("certs", "rotate-ca", "peer")
+    _, outcome = fleet.run_to_completion("certs", "rotate-ca", "peer")
     fleet.wait_for_crash(victim)
     fleet.wait_for_agent(victim)
     fleet.operate("certs", "rotate-ca", "agent")
     # The writer and the watcher count as such clients.
-    exchange = ("certs", "rotate-ca", "client", "--quiet-period", "0s")
-    output = fleet.operate(*exchange, status=4)
+    rotate_client_ca = ("certs", "rotate-ca", "client", "--quiet-period", "0s")
+    output = fleet.operate(*rotate_client_ca, status=4)
     expect(re.search(r"root +10\.73\.0\.1 +now", output), f"the clients that still use the old CA are not listed:\n{output}")
     expect("G2" in issuer(fleet, victim), f"{victim.name} presents a certificate from {issuer(fleet, victim)}")
     expect(old.is_served(victim), "a client with an old certificate is refused before the old CA is removed")
@@ -72,14 +72,14 @@ def test_ca_rotation_needs_no_restart(testbed):
     testbed.writer.wait_for_more(50)
     # Members notice a closed connection with a short delay.
     end = f"{NAME} client CA G2 has replaced {NAME} client CA"
-    until(lambda: end in fleet.operate(*exchange, status=(0, 4)), 30, "the old client CA is not removed")
+    until(lambda: end in fleet.operate(*rotate_client_ca, status=(0, 4)), 30, "the old client CA is not removed")
     expect(not old.is_served(victim), "a client with a certificate from the removed CA is served")
     output = fleet.operate("ca", "ls")
     for role in ("agent", "client", "peer"):
         expect(f"{NAME} {role} CA G2" in output and not re.search(rf"{NAME} {role} CA  ", output), f"a CA other than G2 remains:\n{output}")
     fleet.operate("certs", "verify")
     expect(pids(fleet) == before, "the rotation restarted a member")
-    print(f"three CAs rotated in {time.monotonic() - begun:.1f} s, the first {how}; {longest_gap_summary(testbed, begun)}")
+    print(f"three CAs rotated in {time.monotonic() - started_at:.1f} s, the first {outcome}; {longest_gap_summary(testbed, started_at)}")
 
 
 class Releases:
@@ -91,7 +91,8 @@ class Releases:
         fleet.operate("artifact", "key", "release", "--output-dir", self.directory)
         self.trusted = (self.directory / "release.pub").read_text().strip()
 
-    def name(self, binary):
+    def publish(self, binary):
+        """Signs a binary, and makes it the inventory's release."""
         run([self.fleet.binary, "artifact", "sign", binary, "--key", self.directory / "release.key"])
         hook_command = f"[tee, -a, {self.hook_log}]"
         self.fleet.settings = [
@@ -100,30 +101,30 @@ class Releases:
         ]
         self.fleet.write_inventory()
 
-    def script(self, name, check, start):
+    def publish_script(self, name, check, start):
         """Creates a shell script that reports itself as a newer Covey."""
         binary = self.directory / name
         binary.write_text(
             f'#!/bin/sh\ncase "$*" in\n--version) echo "covey 9.9.9" ;;\n*--check-config) {check} ;;\n*) {start} ;;\nesac\n')
         binary.chmod(0o755)
-        self.name(binary)
+        self.publish(binary)
 
-    def next(self):
+    def publish_copy(self):
         """Creates a copy of the installed binary with one byte appended."""
         binary = self.directory / "covey-next"
         self.fleet.hosts[0].get("/usr/bin/covey", binary)
         with binary.open("ab") as file:
             file.write(b"\n")
         binary.chmod(0o755)
-        self.name(binary)
+        self.publish(binary)
 
-    def steps(self):
+    def hook_calls(self):
         """Returns the (hook, step) pairs recorded since the last call."""
         lines = self.hook_log.read_text().splitlines() if self.hook_log.exists() else []
         self.hook_log.unlink(missing_ok=True)
         return [(json.loads(line)["hook"], json.loads(line)["step"]) for line in lines]
 
-    def none(self):
+    def withdraw(self):
         """Removes the release and the hooks from the inventory."""
         self.fleet.settings = []
         self.fleet.write_inventory()
@@ -134,66 +135,67 @@ UPGRADE = ("upgrade", "--canary", "2s", "--soak", "1s")
 
 def test_a_failing_release_is_rolled_back(testbed):
     """Drills 19 and 21."""
-    fleet, begun = testbed.cluster, time.monotonic()
-    releases, first = Releases(fleet), pids(fleet)
-    releases.script("strict", "echo there is no setting quota; exit 1", "exit 1")
+    fleet, started_at = testbed.cluster, time.monotonic()
+    releases, original_pids = Releases(fleet), pids(fleet)
+    releases.publish_script("strict", "echo there is no setting quota; exit 1", "exit 1")
     output = fleet.operate(*UPGRADE, status=3)
     expect(
-        "there is no setting quota" in output and pids(fleet) == first, f"a release that rejects the configuration was started:\n{output}")
-    expect(releases.steps() == [], "hooks ran for steps that never started")
-    releases.script("broken", "exit 0", "echo no such luck >&2; exit 1")
+        "there is no setting quota" in output and pids(fleet) == original_pids,
+        f"a release that rejects the configuration was started:\n{output}")
+    expect(releases.hook_calls() == [], "hooks ran for steps that never started")
+    releases.publish_script("broken", "exit 0", "echo cannot start >&2; exit 1")
     output = fleet.operate(*UPGRADE, status=1)
-    touched = [name for name, pid in pids(fleet).items() if pid != first[name]]
-    expect(len(touched) == 1 and f"{touched[0]} runs its previous release again" in output, f"{touched} were restarted:\n{output}")
-    expect(touched[0] != fleet.leader().name, "the leader was the canary")
-    hook_log = [(hook, f"restart {touched[0]}") for hook in ("beforeStep", "onFailure")]
-    expect(releases.steps() == hook_log, f"hooks did not run for {hook_log}")
-    releases.none()
-    print(f"{time.monotonic() - begun:.1f} s; {longest_gap_summary(testbed, begun)}")
+    restarted = [name for name, pid in pids(fleet).items() if pid != original_pids[name]]
+    expect(len(restarted) == 1 and f"{restarted[0]} runs its previous release again" in output, f"{restarted} were restarted:\n{output}")
+    expect(restarted[0] != fleet.leader().name, "the leader was the canary")
+    hook_log = [(hook, f"restart {restarted[0]}") for hook in ("beforeStep", "onFailure")]
+    expect(releases.hook_calls() == hook_log, f"hooks did not run for {hook_log}")
+    releases.withdraw()
+    print(f"{time.monotonic() - started_at:.1f} s; {longest_gap_summary(testbed, started_at)}")
 
 
 def test_a_slow_release_is_rolled_back(testbed):
     """Drill 21, latency: the new release adds 20 ms to each WAL sync. The slowdown must last five minutes to cause a rollback."""
-    fleet, begun = testbed.cluster, time.monotonic()
-    releases, first = Releases(fleet), pids(fleet)
-    releases.script("slow", "exit 0", 'export COVEY_FAILPOINTS=log.sync=delay:20@1+; exec /usr/bin/covey "$@"')
+    fleet, started_at = testbed.cluster, time.monotonic()
+    releases, original_pids = Releases(fleet), pids(fleet)
+    releases.publish_script("slow", "exit 0", 'export COVEY_FAILPOINTS=log.sync=delay:20@1+; exec /usr/bin/covey "$@"')
     output = fleet.operate("upgrade", "--canary", "20m", status=1, timeout=600)
-    touched = [name for name, pid in pids(fleet).items() if pid != first[name]]
-    expect(len(touched) == 1 and f"{touched[0]} runs its previous release again" in output, f"{touched} were restarted:\n{output}")
+    restarted = [name for name, pid in pids(fleet).items() if pid != original_pids[name]]
+    expect(len(restarted) == 1 and f"{restarted[0]} runs its previous release again" in output, f"{restarted} were restarted:\n{output}")
     expect("1.5 times the latency of the other members" in output, f"the output does not give the reason:\n{output}")
-    releases.none()
-    print(f"{time.monotonic() - begun:.1f} s; {longest_gap_summary(testbed, begun)}")
+    releases.withdraw()
+    print(f"{time.monotonic() - started_at:.1f} s; {longest_gap_summary(testbed, started_at)}")
 
 
 def test_members_are_upgraded_and_rolled_back(testbed):
     """Drills 22 and 23: an upgrade is interrupted during the canary phase, resumed while an agent is killed, and finalized. A second
     upgrade is then reverted with `covey rollback`."""
-    fleet, begun = testbed.cluster, time.monotonic()
-    releases, first = Releases(fleet), pids(fleet)
-    releases.next()
-    command = fleet.begin(*UPGRADE)
+    fleet, started_at = testbed.cluster, time.monotonic()
+    releases, original_pids = Releases(fleet), pids(fleet)
+    releases.publish_copy()
+    command = fleet.start_command(*UPGRADE)
     canary = command.wait_for(r"(h\d) +healthy; observing it as a canary for \d+ s")[1]
     interrupt(command)
-    output = command.end(4)
+    output = command.finish(4)
     expect("STOPPED: interrupted" in output and "covey op resume" in output, f"the output does not explain how to continue:\n{output}")
     victim = next(host for host in fleet.followers() if host.name != canary)
     fleet.crash_agent_at(victim, "activate/linked")
     output = fleet.operate("op", "resume", "--soak", "1s", status=(0, 4))
     fleet.wait_for_crash(victim)
-    how = "resumed once" if "STOPPED" not in output else "resumed twice"
+    outcome = "resumed once" if "STOPPED" not in output else "resumed twice"
     if "STOPPED" in output:
         fleet.wait_for_agent(victim)
         output += fleet.operate("op", "resume", "--soak", "1s")
     passed = set(re.findall(r"(h\d) +canary passed", output))
-    expect(passed == set(first), f"only {passed} passed the canary check:\n{output}")
-    expect(all(pid != first[name] for name, pid in pids(fleet).items()), "not all members were restarted")
+    expect(passed == set(original_pids), f"only {passed} passed the canary check:\n{output}")
+    expect(all(pid != original_pids[name] for name, pid in pids(fleet).items()), "not all members were restarted")
     expect("Nothing to do" in fleet.operate("apply"), "apply is not a no-op after the upgrade")
-    there, since = longest_gap_summary(testbed, begun), time.monotonic()
+    interrupted, since = longest_gap_summary(testbed, started_at), time.monotonic()
     output = fleet.operate("finalize")
     expect("rollback target" in output, f"finalize does not list the rollback target that it removes:\n{output}")
     fleet.operate("rollback", status=3)
     # Upgrade to the binary of the installed package, then roll back.
-    releases.none()
+    releases.withdraw()
     leader = fleet.leader().name
     output = fleet.operate(*UPGRADE)
     order = re.findall(r"\] \d/\d restart (h\d)", output)
@@ -201,4 +203,5 @@ def test_members_are_upgraded_and_rolled_back(testbed):
     upgraded, since = longest_gap_summary(testbed, since), time.monotonic()
     fleet.operate("rollback", "--soak", "0s")
     fleet.operate("rollback", status=3)
-    print(f"{time.monotonic() - begun:.1f} s, {how}; {there}; uninterrupted: {upgraded}; back: {longest_gap_summary(testbed, since)}")
+    rolled_back = longest_gap_summary(testbed, since)
+    print(f"{time.monotonic() - started_at:.1f} s, {outcome}; {interrupted}; uninterrupted: {upgraded}; rollback: {rolled_back}")

@@ -7,7 +7,7 @@ from .fleet import check_exit_code
 from .upstream import Upstream
 
 ETCD = "etcd.service"
-PLACE = "/etc/etcd"
+ETCD_CONFIG = "/etc/etcd"
 ETCD_DATA = "/var/lib/etcd/default"
 # The unit of Debian's package.
 SERVICE = """[Unit]
@@ -36,7 +36,7 @@ class Adopted(Upstream):
     engine = "/usr/bin/etcd"
     data = ETCD_DATA
     # The inventory that `covey adopt` wrote, with the lab's adjustments.
-    found = None
+    adopted_inventory = None
 
     def __init__(self, lab, hosts, package, binary, etcd):
         super().__init__(lab, hosts, package, binary, etcd)
@@ -45,9 +45,9 @@ class Adopted(Upstream):
         self.operator_certificate, self.operator_key = self.clients.issue("operator", "root")
 
     def write_inventory(self):
-        if self.found is None:
+        if self.adopted_inventory is None:
             return self.inventory.unlink(missing_ok=True)
-        head, hosts = self.found.split("  hosts:\n")
+        head, hosts = self.adopted_inventory.split("  hosts:\n")
         lines = {line.split(":")[0].strip(): line for line in hosts.splitlines()}
         text = head + "".join(f"  {line}\n" for line in self.settings) + "  hosts:\n"
         for host in self.all_hosts:
@@ -75,9 +75,10 @@ class Adopted(Upstream):
             f"ETCD_ADVERTISE_CLIENT_URLS=https://{host.address}:2379", f"ETCD_LISTEN_PEER_URLS=https://{host.address}:2380",
             f"ETCD_INITIAL_ADVERTISE_PEER_URLS=https://{host.address}:2380", f"ETCD_INITIAL_CLUSTER={names}",
             "ETCD_INITIAL_CLUSTER_STATE=new", "ETCD_INITIAL_CLUSTER_TOKEN=somebody", "ETCD_LISTEN_METRICS_URLS=http://127.0.0.1:2381",
-            f"ETCD_CERT_FILE={PLACE}/server.crt", f"ETCD_KEY_FILE={PLACE}/server.key", "ETCD_CLIENT_CERT_AUTH=true",
-            f"ETCD_TRUSTED_CA_FILE={PLACE}/clients.crt", f"ETCD_PEER_CERT_FILE={PLACE}/peer.crt", f"ETCD_PEER_KEY_FILE={PLACE}/peer.key",
-            "ETCD_PEER_CLIENT_CERT_AUTH=true", f"ETCD_PEER_TRUSTED_CA_FILE={PLACE}/peers.crt", "ETCD_QUOTA_BACKEND_BYTES=268435456", ""])
+            f"ETCD_CERT_FILE={ETCD_CONFIG}/server.crt", f"ETCD_KEY_FILE={ETCD_CONFIG}/server.key", "ETCD_CLIENT_CERT_AUTH=true",
+            f"ETCD_TRUSTED_CA_FILE={ETCD_CONFIG}/clients.crt", f"ETCD_PEER_CERT_FILE={ETCD_CONFIG}/peer.crt",
+            f"ETCD_PEER_KEY_FILE={ETCD_CONFIG}/peer.key", "ETCD_PEER_CLIENT_CERT_AUTH=true",
+            f"ETCD_PEER_TRUSTED_CA_FILE={ETCD_CONFIG}/peers.crt", "ETCD_QUOTA_BACKEND_BYTES=268435456", ""])
 
     def bootstrap(self):
         """Sets up etcd manually, following the package's documentation."""
@@ -89,10 +90,10 @@ class Adopted(Upstream):
             names = [f"DNS:{host.name}", f"IP:{host.address}", "IP:127.0.0.1"]
             for kind, ca in (("server", self.clients), ("peer", self.peers)):
                 certificate, key = ca.issue(f"{host.name}-{kind}", host.name, names)
-                host.put(certificate, f"{PLACE}/{kind}.crt", mode=0o644)
-                host.put(key, f"{PLACE}/{kind}.key", mode=0o640, owner="root:etcd")
-            host.put(self.clients.certificate, f"{PLACE}/clients.crt", mode=0o644)
-            host.put(self.peers.certificate, f"{PLACE}/peers.crt", mode=0o644)
+                host.put(certificate, f"{ETCD_CONFIG}/{kind}.crt", mode=0o644)
+                host.put(key, f"{ETCD_CONFIG}/{kind}.key", mode=0o640, owner="root:etcd")
+            host.put(self.clients.certificate, f"{ETCD_CONFIG}/clients.crt", mode=0o644)
+            host.put(self.peers.certificate, f"{ETCD_CONFIG}/peers.crt", mode=0o644)
             host.run(["tee", "/etc/default/etcd"], input=self.variables(host))
             host.run(["tee", f"/lib/systemd/system/{ETCD}"], input=SERVICE)
             host.run(["systemctl", "daemon-reload"])

@@ -59,12 +59,12 @@ class Cluster:
             host.run(["mkdir", "-p", f"/etc/systemd/system/{UNIT}.d"])
             host.run(["tee", f"/etc/systemd/system/{UNIT}.d/90-drill.conf"], input=short_watchdog)
         self.render(token=secrets.token_hex(16))
-        begun = time.monotonic()
+        started_at = time.monotonic()
         for host in self.hosts:
             # A member reports readiness only once there is a quorum, so start all of them before waiting for any.
             host.run(["systemctl", "enable", "--now", "--no-block", UNIT])
         until(self._put_first_key, 60, "no write is acknowledged", pause=0.02)
-        first = time.monotonic() - begun
+        first = time.monotonic() - started_at
         self.wait_healthy()
         # The configuration that can bootstrap a cluster is used only once.
         self.render()
@@ -100,12 +100,12 @@ class Cluster:
 
     def render(self, token=""):
         """With `token`, renders the configuration for a new cluster; without it, for existing members."""
-        place = self.directory / ("new" if token else "existing")
-        run([self.binary, "render", "--output-dir", place, *(["--new", token] if token else []), self.inventory])
+        output_directory = self.directory / ("new" if token else "existing")
+        run([self.binary, "render", "--output-dir", output_directory, *(["--new", token] if token else []), self.inventory])
         for host in self.hosts:
-            for file in (place / host.name).rglob("*"):
+            for file in (output_directory / host.name).rglob("*"):
                 if file.is_file():
-                    host.put(file, "/" + str(file.relative_to(place / host.name)), mode=0o644)
+                    host.put(file, "/" + str(file.relative_to(output_directory / host.name)), mode=0o644)
             host.run(["systemctl", "daemon-reload"])
 
     # Queries
@@ -173,7 +173,7 @@ class Cluster:
 
     def wait_healthy(self, seconds=60):
         """Waits until all members respond, agree on the leader and acknowledge a write. Returns the seconds that this took."""
-        begun = time.monotonic()
+        started_at = time.monotonic()
 
         def healthy():
             statuses = self.statuses().values()
@@ -189,7 +189,7 @@ class Cluster:
             return True
 
         until(healthy, seconds, "the cluster does not become healthy", pause=0.1)
-        return time.monotonic() - begun
+        return time.monotonic() - started_at
 
 
 class Gateway:

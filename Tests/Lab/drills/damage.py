@@ -6,37 +6,37 @@ from systemdlab.processes import until
 
 from .cluster import DATA, UNIT
 
-FOREIGN = "3b0d5f5f7c0d4d3f9f2c8a54e1b7c6d2"
-LOST = "e4c1d1b9f0a8475f8f2d6b3a7c5e9d10"
+FOREIGN_DATA = "3b0d5f5f7c0d4d3f9f2c8a54e1b7c6d2"
+DATA_LOST = "e4c1d1b9f0a8475f8f2d6b3a7c5e9d10"
 HOST_PROBLEM = "7d3c0b5a2f8e4c0f9a5d1e6b4c2f7a17"
 
 
-def give_data_of(fleet, owner, victim):
+def start_on_foreign_data(fleet, owner, victim):
     """Starts `victim` on a copy of the data of `owner`. Only one member is stopped at a time, so the cluster keeps its quorum."""
-    archive, there = fleet.directory / "member.tar", "/var/tmp/member.tar"
+    archive, remote_archive = fleet.directory / "member.tar", "/var/tmp/member.tar"
     owner.run(["systemctl", "stop", UNIT])
-    owner.run(["tar", "-C", DATA, "-Scf", there, "member"])
+    owner.run(["tar", "-C", DATA, "-Scf", remote_archive, "member"])
     owner.run(["systemctl", "start", UNIT])
-    owner.get(there, archive)
+    owner.get(remote_archive, archive)
     fleet.wait_healthy()
     victim.run(["systemctl", "stop", UNIT])
     victim.run(["mv", f"{DATA}/member", f"{DATA}/own"])
-    victim.put(archive, there)
-    victim.run(["tar", "-C", DATA, "-xf", there])
-    owner.run(["rm", there])
-    victim.run(["rm", there])
+    victim.put(archive, remote_archive)
+    victim.run(["tar", "-C", DATA, "-xf", remote_archive])
+    owner.run(["rm", remote_archive])
+    victim.run(["rm", remote_archive])
     archive.unlink()
     victim.run(["systemctl", "start", "--no-block", UNIT])
     until(lambda: victim.property(UNIT, "ActiveState") == "failed", 30, f"{victim.name} does not refuse the data of {owner.name}")
 
 
-def give_back_data(victim):
+def restore_own_data(victim):
     victim.run(["rm", "-rf", f"{DATA}/member"])
     victim.run(["mv", f"{DATA}/own", f"{DATA}/member"])
     victim.run(["systemctl", "start", UNIT])
 
 
-def return_to_old_copy(testbed, old):
+def restart_on_old_data(testbed, old):
     """Restarts a member on an older copy of its data, as after a file-level restore. Returns the time of the restart."""
     fleet = testbed.cluster
     old.run(["systemctl", "stop", UNIT])

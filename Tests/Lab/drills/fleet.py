@@ -17,8 +17,8 @@ from .cluster import DATA, NAME, UNIT, Cluster
 
 AGENT = "covey-agent.service"
 # Sets a point at which the agent kills itself once. systemd reads the file at each start and removes it when the agent exits.
-CRASH = "/run/covey-drill-crash"
-CRASHES = f"[Service]\nEnvironmentFile=-{CRASH}\nExecStopPost=+/bin/rm -f {CRASH}\nRestartSec=1\n"
+CRASH_FILE = "/run/covey-drill-crash"
+CRASH_DROP_IN = f"[Service]\nEnvironmentFile=-{CRASH_FILE}\nExecStopPost=+/bin/rm -f {CRASH_FILE}\nRestartSec=1\n"
 MEMBERS_CHANGED = "8806770e06a548a8951d44ce5bbe3a3d"
 
 
@@ -55,7 +55,7 @@ class Fleet(Cluster):
 
     def install_on(self, host):
         host.run(["mkdir", "-p", f"/etc/systemd/system/{AGENT}.d"])
-        host.run(["tee", f"/etc/systemd/system/{AGENT}.d/90-drill.conf"], input=CRASHES)
+        host.run(["tee", f"/etc/systemd/system/{AGENT}.d/90-drill.conf"], input=CRASH_DROP_IN)
         super().install_on(host)
         host.run(["systemctl", "daemon-reload"])
 
@@ -78,18 +78,18 @@ class Fleet(Cluster):
     # Commands
 
     def args(self, *args):
-        return self.lab.entering(["env", "-C", self.directory, self.binary, *args])
+        return self.lab.wrap_command(["env", "-C", self.directory, self.binary, *args])
 
     def operate(self, *args, status=0, timeout=300):
         """Runs an operator command and returns its output. `status` is the expected exit code, or several."""
         try:
             done = subprocess.run(self.args(*args), stdout=subprocess.PIPE, stderr=subprocess.STDOUT, text=True, timeout=timeout)
-        except subprocess.TimeoutExpired as late:
-            output = (late.stdout or b"").decode(errors="replace")
+        except subprocess.TimeoutExpired as expired:
+            output = (expired.stdout or b"").decode(errors="replace")
             raise LabError(f"covey {' '.join(map(str, args))} has not exited after {timeout} s:\n{output[-3000:]}") from None
         return check_exit_code(args, done.returncode, status, done.stdout)
 
-    def begin(self, *args):
+    def start_command(self, *args):
         return Command(self, args)
 
     def remote_shell(self, hosts):
@@ -131,7 +131,7 @@ class Fleet(Cluster):
         return next(host for host in self.all_hosts if host not in self.hosts)
 
     def with_agents(self):
-        return [host for host in self.all_hosts if host.leader() is not None]
+        return [host for host in self.all_hosts if host.init_pid() is not None]
 
     def others(self, *hosts):
         """Returns the member hosts other than `hosts`."""
@@ -143,13 +143,13 @@ class Fleet(Cluster):
     def crash_agent_at(self, host, point):
         """Makes the agent crash once at `point`, such as `render/intent` (journaled, not executed). systemd then restarts it."""
         host.run(["systemctl", "stop", AGENT])
-        host.run(["tee", CRASH], input=f"COVEY_AGENT_CRASH={point}\n")
+        host.run(["tee", CRASH_FILE], input=f"COVEY_AGENT_CRASH={point}\n")
         host.run(["systemctl", "start", AGENT])
         self.wait_for_agent(host)
 
     def wait_for_crash(self, host):
         """Waits until the agent has crashed and systemd has removed the crash file."""
-        until(lambda: host.run(["test", "-e", CRASH], check=False).returncode != 0, 60, f"the agent of {host.name} was not killed")
+        until(lambda: host.run(["test", "-e", CRASH_FILE], check=False).returncode != 0, 60, f"the agent of {host.name} was not killed")
 
     def ledger(self, host):
         return json.loads(host.text("cat", f"/var/lib/covey-agent/{NAME}/ledger.json"))
@@ -164,7 +164,7 @@ class Fleet(Cluster):
         text = host.text(*args, *[f"MESSAGE_ID={message}" for message in messages])
         return [json.loads(line) for line in text.splitlines() if line.startswith("{")]
 
-    def listed(self, host, among):
+    def find_member(self, host, among):
         """Looks up `host` in the member list of the first reachable host in `among`. Returns None or {"learner": bool}."""
         for one in among:
             try:
@@ -194,7 +194,7 @@ class Command:
     """An operator command that runs in the background."""
 
     def __init__(self, fleet, args):
-        self.args, self.begun, self.lines, self.received_at = args, time.monotonic(), [], []
+        self.args, self.started_at, self.lines, self.received_at = args, time.monotonic(), [], []
         self.process = subprocess.Popen(
             fleet.args(*args), stdin=subprocess.DEVNULL, stdout=subprocess.PIPE, stderr=subprocess.STDOUT, text=True)
         self.reader = threading.Thread(target=self._read, daemon=True)
@@ -222,7 +222,7 @@ class Command:
 
         return until(condition, seconds, f"covey {' '.join(self.args)} does not print {pattern}")
 
-    def end(self, status=0, timeout=300):
+    def finish(self, status=0, timeout=300):
         try:
             code = self.process.wait(timeout)
         except subprocess.TimeoutExpired:

@@ -30,8 +30,8 @@ def check_all(testbed):
     for host in cluster.with_agents():
         verify_agent_journal(host)
     if cluster.with_agents():
-        open_ones = [line for line in cluster.operate("op", "ls").splitlines() if " open " in line]
-        expect(not open_ones, f"an operation is still open: {open_ones}")
+        open_operations = [line for line in cluster.operate("op", "ls").splitlines() if " open " in line]
+        expect(not open_operations, f"an operation is still open: {open_operations}")
         expect("Nothing to do" in cluster.operate("apply"), "a second apply is not a no-op")
         cluster.operate("audit", "--verify")
         expect_no_failed_units(cluster)
@@ -88,18 +88,18 @@ def expect_journal_documented(host, *args):
     lines = host.text("journalctl", "--no-pager", "-o", "json", f"--unit={UNIT}", f"--unit={AGENT}", *args).splitlines()
     entries = [json.loads(line) for line in lines if line.startswith("{")]
     # Ignore systemd's own entries about the units.
-    ours = [entry for entry in entries if entry.get("_SYSTEMD_UNIT") in (UNIT, AGENT)]
-    for entry in ours:
+    covey_entries = [entry for entry in entries if entry.get("_SYSTEMD_UNIT") in (UNIT, AGENT)]
+    for entry in covey_entries:
         if "COVEY_OP" in entry or entry.get("_TRANSPORT") == "journal" and int(entry["PRIORITY"]) <= 2:
-            expect("MESSAGE_ID" in entry, f"{host.name}: an entry without an id: {entry['MESSAGE']}")
+            expect("MESSAGE_ID" in entry, f"{host.name}: an entry has no message ID: {entry['MESSAGE']}")
         if "COVEY_OP" in entry:
             missing = [name for name in ("COVEY_CLUSTER", "COVEY_MEMBER", "COVEY_STEP", "COVEY_EPOCH", "PRIORITY") if name not in entry]
             expect(not missing, f"{host.name}: an entry of an operation without {missing}: {entry['MESSAGE']}")
-    ids = {entry["MESSAGE_ID"] for entry in ours if "MESSAGE_ID" in entry}
+    ids = {entry["MESSAGE_ID"] for entry in covey_entries if "MESSAGE_ID" in entry}
     for one in ids:
         known = host.run(["journalctl", "--no-pager", "--dump-catalog", one], check=False)
         expect("Subject:" in known.stdout, f"{host.name}: the catalog does not explain {one}")
-    return len(ours), len(ids)
+    return len(covey_entries), len(ids)
 
 
 def verify_agent_journal(host):
@@ -113,9 +113,9 @@ def verify_agent_journal(host):
             raise LabError(f"{host.name}: {path} line {number + 1} does not match its checksum")
         record = json.loads(rest)
         if record["previous"] != previous or record["n"] != number:
-            raise LabError(f"{host.name}: {path} line {number + 1} does not follow the one before")
+            raise LabError(f"{host.name}: {path} line {number + 1} does not link to the previous record")
         if record["epoch"] < epoch:
-            raise LabError(f"{host.name}: {path} line {number + 1} is of epoch {record['epoch']}, after {epoch}")
+            raise LabError(f"{host.name}: {path} line {number + 1} has epoch {record['epoch']}, which is lower than {epoch}")
         previous, epoch = checksum, record["epoch"]
 
 

@@ -24,10 +24,10 @@ class Writer(threading.Thread):
         super().__init__(daemon=True)
         self.cluster, self.pause = cluster, pause
         self.acknowledged = {}  # key -> revision
-        self.tried = 0
+        self.attempted = 0
         self.acknowledged_at = []
         self.refused = []  # (start time, failure time, host, error)
-        self.ending = threading.Event()
+        self.stopping = threading.Event()
         # Set to reconnect with the current certificates.
         self.reconnect = threading.Event()
         self.failure = None
@@ -44,14 +44,14 @@ class Writer(threading.Thread):
         hosts = self.cluster.all_hosts
         clients = [self.cluster.gateway(host, timeout=1.0) for host in hosts]
         current = 0
-        while not self.ending.wait(self.pause):
+        while not self.stopping.wait(self.pause):
             if self.reconnect.is_set():
                 self.reconnect.clear()
                 for client in clients:
                     client.connection.close()
                 clients = [self.cluster.gateway(host, timeout=1.0) for host in hosts]
-            key = b"w/%08d" % self.tried
-            self.tried += 1
+            key = b"w/%08d" % self.attempted
+            self.attempted += 1
             started = time.monotonic()
             try:
                 response = clients[current].put(key, key[::-1])
@@ -63,31 +63,31 @@ class Writer(threading.Thread):
             self.acknowledged_at.append(time.monotonic())
 
     def finish(self):
-        self.ending.set()
+        self.stopping.set()
         self.join(30)
         if self.failure:
             raise self.failure
 
     def gaps(self, since, until_time, longer_than=0.1):
         """Returns the (start, end) of each period longer than `longer_than` without an acknowledged write."""
-        moments = [since] + [moment for moment in list(self.acknowledged_at) if since <= moment <= until_time] + [until_time]
-        return [(earlier, later) for earlier, later in zip(moments, moments[1:]) if later - earlier > longer_than]
+        times = [since] + [at for at in list(self.acknowledged_at) if since <= at <= until_time] + [until_time]
+        return [(earlier, later) for earlier, later in zip(times, times[1:]) if later - earlier > longer_than]
 
-    def usual(self, since):
+    def median_interval(self, since):
         """Returns the median interval between acknowledged writes, as a baseline for gaps."""
-        moments = [moment for moment in list(self.acknowledged_at) if moment >= since]
-        between = sorted(later - earlier for earlier, later in zip(moments, moments[1:]))
+        times = [at for at in list(self.acknowledged_at) if at >= since]
+        between = sorted(later - earlier for earlier, later in zip(times, times[1:]))
         return between[len(between) // 2] if between else 0.0
 
     def longest_gap(self, since, until_time):
         """Returns the longest time without an acknowledged write in a period, in seconds."""
-        moments = [since] + [moment for moment in self.acknowledged_at if since <= moment <= until_time] + [until_time]
-        return max((later - earlier for earlier, later in zip(moments, moments[1:])), default=0.0)
+        times = [since] + [at for at in self.acknowledged_at if since <= at <= until_time] + [until_time]
+        return max((later - earlier for earlier, later in zip(times, times[1:])), default=0.0)
 
     def wait_for_more(self, count=20, seconds=30):
         """Waits until `count` more writes are acknowledged."""
         wanted = len(self.acknowledged) + count
-        until(lambda: self.failure or len(self.acknowledged) >= wanted, seconds, f"no {count} writes were acknowledged")
+        until(lambda: self.failure or len(self.acknowledged) >= wanted, seconds, f"fewer than {count} more writes were acknowledged")
 
 
 class Watcher(threading.Thread):
@@ -98,18 +98,18 @@ class Watcher(threading.Thread):
         self.cluster = cluster
         self.last = int(cluster.gateway(cluster.hosts[0]).post("/v3/maintenance/status", {})["header"]["revision"])
         self.seen = {}  # key -> revision
-        self.faults = []
+        self.violations = []
         self.start_count = 0
         self.output = ""
-        self.ending = threading.Event()
+        self.stopping = threading.Event()
         self.process = None
 
     def run(self):
-        while not self.ending.wait(0.1 if self.start_count else 0):
+        while not self.stopping.wait(0.1 if self.start_count else 0):
             self.start_count += 1
             args = self.cluster.ctl_args("watch", "--prefix", PREFIX.decode(), f"--rev={self.last + 1}", "--write-out=json")
             self.process = subprocess.Popen(
-                self.cluster.lab.entering(args), stdin=subprocess.DEVNULL, stdout=subprocess.PIPE, stderr=subprocess.PIPE, text=True)
+                self.cluster.lab.wrap_command(args), stdin=subprocess.DEVNULL, stdout=subprocess.PIPE, stderr=subprocess.PIPE, text=True)
             for line in self.process.stdout:
                 for event in json.loads(line).get("Events") or []:
                     self._event(base64.b64decode(event["kv"]["key"]), int(event["kv"]["mod_revision"]))
@@ -117,7 +117,7 @@ class Watcher(threading.Thread):
             self.process.wait()
 
     def stop(self):
-        """Kills the current watch. Unless `ending` is set, a new one starts with the current certificates."""
+        """Kills the current watch. Unless `stopping` is set, a new one starts with the current certificates."""
         process = until(lambda: self.process, 10, "no watch is running")
         command = until(lambda: process.poll() is not None or find_descendant(process.pid), 10, "the watch does not start")
         if command is not True:
@@ -126,9 +126,9 @@ class Watcher(threading.Thread):
 
     def _event(self, key, revision):
         if key in self.seen:
-            self.faults.append(f"{key.decode()} twice, at {self.seen[key]} and {revision}")
+            self.violations.append(f"{key.decode()} twice, at {self.seen[key]} and {revision}")
         elif revision <= self.last:
-            self.faults.append(f"{key.decode()} at {revision} after {self.last}")
+            self.violations.append(f"{key.decode()} at {revision} after {self.last}")
         self.last = max(self.last, revision)
         self.seen[key] = revision
 
@@ -137,18 +137,18 @@ class Watcher(threading.Thread):
             until(lambda: acknowledged.keys() <= self.seen.keys(), 20, "waiting for the watcher")
         except LabError:
             pass  # reported in more detail below
-        self.ending.set()
+        self.stopping.set()
         self.stop()
         self.join(10)
         missing = sorted(acknowledged.keys() - self.seen.keys())
         if missing:
-            self.faults.append(
+            self.violations.append(
                 f"{len(missing)} acknowledged writes without an event, first {missing[0].decode()}; last output: {self.output[-300:]}")
         wrong = [key.decode() for key, revision in acknowledged.items() if self.seen.get(key, revision) != revision]
         if wrong:
-            self.faults.append(f"other revisions than acknowledged: {wrong[:3]}")
-        if self.faults:
-            raise LabError("the watcher: " + "; ".join(self.faults[:5]))
+            self.violations.append(f"events whose revision differs from the acknowledged one: {wrong[:3]}")
+        if self.violations:
+            raise LabError("the watcher: " + "; ".join(self.violations[:5]))
 
 
 def compare(cluster, writer, since=PREFIX):

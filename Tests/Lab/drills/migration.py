@@ -16,20 +16,21 @@ def delete_kept_data(fleet):
         host.run(["sh", "-c", f"rm -rf {fleet.data}/member.*"])
 
 
-def migrate(testbed, to, *how):
-    """Migrates to the engine `to`. Returns a summary of the duration and the write downtime."""
-    fleet, begun = testbed.cluster, time.monotonic()
+def migrate(testbed, to, run_migration=None):
+    """Migrates to the engine `to`. Returns a summary of the duration and the write downtime. `run_migration` replaces the plain command,
+    and returns its output and how it ended."""
+    fleet, started_at = testbed.cluster, time.monotonic()
     ids = {name: status["header"]["member_id"] for name, status in fleet.statuses().items()}
     leader = fleet.leader().name
-    output, went = how[0]() if how else (fleet.operate("migrate", "--to", to, "--soak", "1s"), "in one go")
-    took = time.monotonic() - begun
+    output, outcome = run_migration() if run_migration else (fleet.operate("migrate", "--to", to, "--soak", "1s"), "undisturbed")
+    took = time.monotonic() - started_at
     testbed.writer.wait_for_more()
     now = {name: status["header"]["member_id"] for name, status in fleet.statuses().items()}
     expect(now == ids, f"the membership changed: {ids}, {now}")
     expect({engine(fleet, host) for host in fleet.hosts} == {to}, f"not every member runs {to}:\n{output}")
     order = re.findall(r"\] \d/\d (h\d) from", output)
-    expect(how or order[-1] == leader, f"the leader {leader} was not last: {order}")
+    expect(run_migration or order[-1] == leader, f"the leader {leader} was not last: {order}")
     expect("Nothing to do" in fleet.operate("apply"), f"apply is not a no-op after the migration to {to}")
     delete_kept_data(fleet)
-    lost = [ended - began for began, ended in testbed.writer.gaps(begun, begun + took)]
-    return f"to {to} {went} in {took:.1f} s, without an acknowledged write {sum(lost):.2f} s, at most {max(lost, default=0):.2f} s at a time"
+    lost = [ended - began for began, ended in testbed.writer.gaps(started_at, started_at + took)]
+    return f"to {to} {outcome} in {took:.1f} s, write gap {sum(lost):.2f} s, at most {max(lost, default=0):.2f} s at a time"

@@ -18,7 +18,7 @@ def stored(fleet, name):
 def expect_settled(fleet):
     fleet.wait_healthy()
     expect("Nothing to do" in fleet.operate("apply"), "apply is not a no-op")
-    open_ones = [line for line in fleet.operate("op", "ls").splitlines() if " open " in line]
-    expect(not open_ones, f"an operation is still open: {open_ones}")
+    open_operations = [line for line in fleet.operate("op", "ls").splitlines() if " open " in line]
+    expect(not open_operations, f"an operation is still open: {open_operations}")
     fleet.operate("audit", "--verify")
     invariants.expect_no_failed_units(fleet)

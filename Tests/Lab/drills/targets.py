@@ -18,11 +18,11 @@ DIRECTORY = "/srv/backup"
 CREDENTIALS = "/etc/covey/backup/near"
 BUCKET = "covey-backups"
 # The environment variable with the path of the SeaweedFS binary, which Debian does not package.
-SERVER = "SEAWEEDFS"
+SERVER_VARIABLE = "SEAWEEDFS"
 
 
-# Each target has `setting` (its inventory value), `prepare` (sets up a host), `survive` (called before the hosts are wiped), `refusals`
-# (wrong restore arguments, each with the expected hint) and `args` (the correct restore arguments).
+# Each target has `setting` (its inventory value), `prepare` (sets up a host), `preserve_backups` (called before the hosts are wiped),
+# `wrong_arguments` (for a restore, each with the expected hint) and `args` (the correct restore arguments).
 
 
 class DirectoryTarget:
@@ -36,7 +36,7 @@ class DirectoryTarget:
     def prepare(self, host):
         host.run(["install", "-d", "-o", "covey", "-m", "0700", DIRECTORY])
 
-    def survive(self, backup_host):
+    def preserve_backups(self, backup_host):
         self.share = self.fleet.directory / "share"
         shutil.rmtree(self.share, ignore_errors=True)
         self.share.mkdir()
@@ -44,47 +44,48 @@ class DirectoryTarget:
         backup_host.get("/var/tmp/backup.tar", self.fleet.directory / "backup.tar")
         run(["tar", "-C", self.share, "-xf", self.fleet.directory / "backup.tar"])
 
-    def refusals(self, home):
+    def wrong_arguments(self, home):
         return ()
 
     def args(self):
         return ["--target", self.share]
 
 
-class Bucket:
+class BucketTarget:
     """An S3 server with its own CA and a single authorized access key."""
 
     def __init__(self, fleet):
-        binary = os.environ.get(SERVER, "")
+        binary = os.environ.get(SERVER_VARIABLE, "")
         if not binary:
-            pytest.skip(f"a bucket needs a server: install SeaweedFS, and set the path of its binary: {SERVER}=/PATH/weed")
+            pytest.skip(f"a bucket needs a server: install SeaweedFS, and set the path of its binary: {SERVER_VARIABLE}=/PATH/weed")
         if not shutil.which(binary):
-            pytest.skip(f"{SERVER}={binary} is not an executable")
-        self.fleet, self.place = fleet, fleet.directory / "store"
+            pytest.skip(f"{SERVER_VARIABLE}={binary} is not an executable")
+        self.fleet, self.directory = fleet, fleet.directory / "store"
         address = fleet.lab.operator_address
         self.endpoint = f"https://{address}:8443"
-        (self.place / "data").mkdir(parents=True)
-        self.ca = CA(self.place, "store")
+        (self.directory / "data").mkdir(parents=True)
+        self.ca = CA(self.directory, "store")
         certificate, key = self.ca.issue("server", "store", [f"IP:{address}"])
         self.credentials, self.wrong = self._key_file("secret"), self._key_file("guessed")
-        rights = {"name": "covey", "credentials": [{"accessKey": "covey", "secretKey": "secret"}], "actions": ["Read", "Write", "List"]}
-        (self.place / "s3.json").write_text(json.dumps({"identities": [rights]}))
-        args = [shutil.which(binary), "server", f"-ip={address}", f"-dir={self.place}/data"]
+        identity = {"name": "covey", "credentials": [{"accessKey": "covey", "secretKey": "secret"}], "actions": ["Read", "Write", "List"]}
+        (self.directory / "s3.json").write_text(json.dumps({"identities": [identity]}))
+        args = [shutil.which(binary), "server", f"-ip={address}", f"-dir={self.directory}/data"]
         args += ["-master.volumeSizeLimitMB=128", "-volume.max=40"]
-        args += ["-s3", f"-s3.config={self.place}/s3.json", "-s3.port.https=8443", f"-s3.cert.file={certificate}", f"-s3.key.file={key}"]
-        begin(fleet, args, self.place / "server.log")
-        until(lambda: self._makes_bucket(address), 30, f"the S3 server does not start; see {self.place}/server.log")
-        until(lambda: is_listening(address, 8443), 30, f"the S3 server does not listen; see {self.place}/server.log")
+        args += ["-s3", f"-s3.config={self.directory}/s3.json", "-s3.port.https=8443"]
+        args += [f"-s3.cert.file={certificate}", f"-s3.key.file={key}"]
+        start_server(fleet, args, self.directory / "server.log")
+        until(lambda: self._create_bucket(address), 30, f"the S3 server does not start; see {self.directory}/server.log")
+        until(lambda: is_listening(address, 8443), 30, f"the S3 server does not listen; see {self.directory}/server.log")
         self.setting = "{url: s3://%s/prod, endpoint: '%s', trustedCA: /etc/covey/store-ca.crt}" % (BUCKET, self.endpoint)
 
     def _key_file(self, secret):
-        file = self.place / f"{secret}.key"
+        file = self.directory / f"{secret}.key"
         file.write_text(f"aws_access_key_id = covey\naws_secret_access_key = {secret}\n")
         file.chmod(0o600)
         return file
 
     @staticmethod
-    def _makes_bucket(address):
+    def _create_bucket(address):
         try:
             connection = http.client.HTTPConnection(address, 8888, timeout=10)
             connection.request("POST", f"/buckets/{BUCKET}/")
@@ -94,17 +95,17 @@ class Bucket:
 
     def prepare(self, host):
         host.put(self.ca.certificate, "/etc/covey/store-ca.crt", mode=0o644)
-        give_credentials(host, self.credentials)
+        install_credentials(host, self.credentials)
 
-    def survive(self, backup_host):
+    def preserve_backups(self, backup_host):
         """Nothing to do: the data is not on the hosts."""
 
-    def refusals(self, home):
+    def wrong_arguments(self, home):
         yield self.args(self.wrong), "the key needs GetObject"
 
     def args(self, credentials=None):
-        place = ["--target", f"s3://{BUCKET}/prod", "--endpoint", self.endpoint, "--trusted-ca", self.ca.certificate]
-        return [*place, "--credentials", credentials or self.credentials]
+        target = ["--target", f"s3://{BUCKET}/prod", "--endpoint", self.endpoint, "--trusted-ca", self.ca.certificate]
+        return [*target, "--credentials", credentials or self.credentials]
 
 
 class SFTPTarget:
@@ -114,15 +115,15 @@ class SFTPTarget:
         binary = shutil.which("sshd", path="/usr/sbin:/sbin:" + os.environ.get("PATH", ""))
         if not binary:
             pytest.skip("this drill needs sshd: apt-get install openssh-server")
-        self.fleet, self.place = fleet, fleet.directory / "sftp"
+        self.fleet, self.directory = fleet, fleet.directory / "sftp"
         self.address = fleet.lab.operator_address
-        (self.place / "backup").mkdir(parents=True)
+        (self.directory / "backup").mkdir(parents=True)
         for name in ("host", "account", "unauthorized"):
-            run(["ssh-keygen", "-q", "-t", "ed25519", "-N", "", "-f", self.place / name])
-        (self.place / "sshd_config").write_text(f"""
+            run(["ssh-keygen", "-q", "-t", "ed25519", "-N", "", "-f", self.directory / name])
+        (self.directory / "sshd_config").write_text(f"""
             ListenAddress {self.address}:2222
-            HostKey {self.place}/host
-            AuthorizedKeysFile {self.place}/account.pub
+            HostKey {self.directory}/host
+            AuthorizedKeysFile {self.directory}/account.pub
             PidFile none
             StrictModes no
             PasswordAuthentication no
@@ -132,38 +133,38 @@ class SFTPTarget:
             ForceCommand internal-sftp
         """)
         os.makedirs("/run/sshd", exist_ok=True)
-        begin(fleet, [binary, "-D", "-e", "-f", self.place / "sshd_config"], self.place / "server.log")
-        until(lambda: is_listening(self.address, 2222), 30, f"sshd does not start; see {self.place}/server.log")
-        public = " ".join((self.place / "host.pub").read_text().split()[:2])
+        start_server(fleet, [binary, "-D", "-e", "-f", self.directory / "sshd_config"], self.directory / "server.log")
+        until(lambda: is_listening(self.address, 2222), 30, f"sshd does not start; see {self.directory}/server.log")
+        public = " ".join((self.directory / "host.pub").read_text().split()[:2])
         self.known = f"[{self.address}]:2222 {public}\n"
-        self.setting = f"sftp://root@{self.address}:2222{self.place}/backup"
+        self.setting = f"sftp://root@{self.address}:2222{self.directory}/backup"
 
     def prepare(self, host):
         host.run(["tee", "/etc/ssh/ssh_known_hosts"], input=self.known)
-        give_credentials(host, self.place / "account")
+        install_credentials(host, self.directory / "account")
 
-    def survive(self, backup_host):
+    def preserve_backups(self, backup_host):
         """Nothing to do: the data is not on the hosts."""
 
-    def refusals(self, home):
+    def wrong_arguments(self, home):
         yield self.args(), f"ssh-keyscan -p 2222 {self.address}"
         (home / ".ssh").mkdir(mode=0o700)
         (home / ".ssh/known_hosts").write_text(self.known)
         yield self.args("unauthorized"), "Permission denied"
 
     def args(self, key="account"):
-        return ["--target", self.setting, "--credentials", self.place / key]
+        return ["--target", self.setting, "--credentials", self.directory / key]
 
 
-def give_credentials(host, file):
+def install_credentials(host, file):
     host.run(["install", "-d", "-m", "0755", "/etc/covey/backup"])
     host.put(file, CREDENTIALS, mode=0o600, owner="covey:covey")
 
 
-def begin(fleet, args, log):
+def start_server(fleet, args, log):
     """Starts a server that exits with the lab."""
     with open(log, "wb") as output:
-        subprocess.Popen(fleet.lab.entering(args), stdin=subprocess.DEVNULL, stdout=output, stderr=output)
+        subprocess.Popen(fleet.lab.wrap_command(args), stdin=subprocess.DEVNULL, stdout=output, stderr=output)
 
 
 def is_listening(address, port):

@@ -32,8 +32,8 @@ class Testbed:
     def abort_load(self):
         """Stops the load, if it is still running, without checking it."""
         if self.writer is not None:
-            self.writer.ending.set()
-            self.watcher.ending.set()
+            self.writer.stopping.set()
+            self.watcher.stopping.set()
             self.watcher.stop()
             self.writer.join(10)
             self.watcher.join(10)
@@ -48,7 +48,7 @@ class Testbed:
         explained = sum(invariants.expect_journal_documented(host)[0] for host in self.cluster.with_agents())
         writer, watcher, self.writer, self.watcher = self.writer, self.watcher, None, None
         return (
-            f"{len(writer.acknowledged)} of {writer.tried} writes acknowledged, none lost; every event once and in order over "
+            f"{len(writer.acknowledged)} of {writer.attempted} writes acknowledged, none lost; every event once and in order over "
             f"{watcher.start_count} watches; hashes equal at revision {revision}"
             + (f"; {explained} journal entries checked" if explained else ""))
 

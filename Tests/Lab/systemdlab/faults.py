@@ -1,4 +1,4 @@
-"""Faults of hosts, each with its remedy. `undo_faults` removes every fault that would outlive the host."""
+"""Injects faults into a host, and reverts them. `undo_faults` removes every fault that would outlive the host."""
 
 import fcntl
 import os
@@ -20,35 +20,35 @@ class Faults:
     def power_loss(self, lose_unsynced=True, silent=True):
         """Kills the host. With `silent`, its link goes down first, so peers time out as with a dead machine. Otherwise its network
         namespace stays connected and refuses connections."""
-        leader, supervisor = self._leader(), self.supervisor()
+        init_pid, supervisor = self._require_init_pid(), self.supervisor()
         if silent:
-            run(self.lab.entering(["ip", "link", "set", self.veth, "down"]))
+            run(self.lab.wrap_command(["ip", "link", "set", self.veth, "down"]))
         if lose_unsynced:
             # Without this, no write is ever lost, because the page cache outlives the host.
             self._data_ioctl(SHUTDOWN, struct.pack("I", 2))
         self.thaw()
-        os.kill(leader, signal.SIGKILL)
+        os.kill(init_pid, signal.SIGKILL)
         until(lambda: start_time(supervisor) is None, 30, f"{self.name} does not die")
         cgroups.remove(self.lab.groups, self.name)
 
     # Network
 
     def cut(self):
-        run(self.lab.entering(["ip", "link", "set", self.veth, "nomaster"]))
+        run(self.lab.wrap_command(["ip", "link", "set", self.veth, "nomaster"]))
 
     def heal(self):
-        run(self.lab.entering(["ip", "link", "set", self.veth, "master", "br0"]))
-        run(self.lab.entering(["ip", "link", "set", self.veth, "up"]))
+        run(self.lab.wrap_command(["ip", "link", "set", self.veth, "master", "br0"]))
+        run(self.lab.wrap_command(["ip", "link", "set", self.veth, "up"]))
         self._nft("delete table inet lab", check=False)
         # Usually there is no qdisc to remove.
-        subprocess.run(self.lab.entering(["tc", "qdisc", "del", "dev", self.veth, "root"]), capture_output=True)
+        subprocess.run(self.lab.wrap_command(["tc", "qdisc", "del", "dev", self.veth, "root"]), capture_output=True)
 
-    def throttle(self, bytes_a_second):
+    def throttle(self, bytes_per_second):
         """Limits the host's incoming bandwidth."""
-        rate = ["rate", f"{bytes_a_second * 8}bit", "burst", "64kb", "latency", "200ms"]
-        run(self.lab.entering(["tc", "qdisc", "replace", "dev", self.veth, "root", "tbf", *rate]))
+        rate = ["rate", f"{bytes_per_second * 8}bit", "burst", "64kb", "latency", "200ms"]
+        run(self.lab.wrap_command(["tc", "qdisc", "replace", "dev", self.veth, "root", "tbf", *rate]))
 
-    def mute(self, address, port):
+    def drop_responses(self, address, port):
         """Drops the host's packets from `port` to `address`. Incoming packets still arrive."""
         self._nft(
             "add table inet lab; add chain inet lab out { type filter hook output priority -300; }; "
@@ -69,7 +69,7 @@ class Faults:
                 f"add rule inet lab out ip daddr {other.address} drop")
 
     def _nft(self, text, check=True):
-        command = self.lab.entering(["nsenter", f"--net=/run/netns/{self.name}", "nft", text])
+        command = self.lab.wrap_command(["nsenter", f"--net=/run/netns/{self.name}", "nft", text])
         done = subprocess.run(command, capture_output=True, text=True)
         if check and done.returncode != 0:
             raise LabError(f"nft: {done.stderr.strip()}")
@@ -100,7 +100,7 @@ class Faults:
             pass  # it was not frozen
 
     def _data_ioctl(self, request, argument):
-        descriptor = os.open(f"/proc/{self._leader()}/root{DATA}", os.O_RDONLY)
+        descriptor = os.open(f"/proc/{self._require_init_pid()}/root{DATA}", os.O_RDONLY)
         try:
             fcntl.ioctl(descriptor, request, argument)
         finally:

@@ -8,7 +8,8 @@ from . import cgroups, inside
 from .faults import Faults
 from .processes import LabError, children, name_of, run, start_time, until
 
-PLAIN = ["env", "-i", "PATH=/usr/local/sbin:/usr/local/bin:/usr/sbin:/usr/bin:/sbin:/bin", "HOME=/root", "LANG=C.UTF-8", "TERM=dumb"]
+CLEAN_ENVIRONMENT = [
+    "env", "-i", "PATH=/usr/local/sbin:/usr/local/bin:/usr/sbin:/usr/bin:/sbin:/bin", "HOME=/root", "LANG=C.UTF-8", "TERM=dumb"]
 
 
 class Host(Faults):
@@ -34,7 +35,7 @@ class Host(Faults):
                 return pid
         return None
 
-    def leader(self):
+    def init_pid(self):
         """Returns the outer pid of the host's init process. The process tree is supervisor, nspawn, systemd."""
         supervisor = self.supervisor()
         for nspawn in children(supervisor) if supervisor else []:
@@ -43,8 +44,8 @@ class Host(Faults):
                     return pid
         return None
 
-    def _leader(self):
-        pid = self.leader()
+    def _require_init_pid(self):
+        pid = self.init_pid()
         if pid is None:
             raise LabError(f"{self.name} is not running")
         return pid
@@ -55,7 +56,7 @@ class Host(Faults):
         disk = self.directory / "data.img"
         # Two loop devices on one image would corrupt it.
         until(lambda: not disk.exists() or not run(["losetup", "-j", disk]), 10, f"the disk of {self.name} is still in use")
-        run(self.lab.entering([sys.executable, self.entry(), "_inside", "supervise", str(self.lab.state), self.name]))
+        run(self.lab.wrap_command([sys.executable, self.entry(), "_inside", "supervise", str(self.lab.state), self.name]))
 
     def entry(self):
         from .lab import ENTRY
@@ -66,7 +67,7 @@ class Host(Faults):
         """Waits until systemd has finished booting, even if some units failed."""
 
         def booted():
-            if self.leader() is None:
+            if self.init_pid() is None:
                 return False
             state = self.run(["systemctl", "is-system-running", "--wait"], check=False).stdout.strip()
             return state in ("running", "degraded")
@@ -74,7 +75,7 @@ class Host(Faults):
         until(booted, seconds, f"{self.name} does not come up; its console: {self.directory}/console.log", pause=0.05)
 
     def boot(self):
-        run(self.lab.entering(["ip", "link", "set", self.veth, "up"]))
+        run(self.lab.wrap_command(["ip", "link", "set", self.veth, "up"]))
         self.start()
         self.wait_ready()
 
@@ -86,25 +87,26 @@ class Host(Faults):
 
     def reboot(self):
         """Requests a reboot without waiting. Pass the result to `wait_rebooted`."""
-        leader = self._leader()
+        init_pid = self._require_init_pid()
         self.run(["systemctl", "reboot"], check=False)
-        return leader
+        return init_pid
 
-    def wait_rebooted(self, leader):
-        until(lambda: start_time(leader) is None, 120, f"{self.name} does not shut down")
+    def wait_rebooted(self, init_pid):
+        until(lambda: start_time(init_pid) is None, 120, f"{self.name} does not shut down")
         self.wait_ready()
 
     # Commands and files
 
-    def entering(self, args):
-        return ["nsenter", "-t", str(self._leader()), "-a", "--", *PLAIN, *map(str, args)]
+    def wrap_command(self, args):
+        return ["nsenter", "-t", str(self._require_init_pid()), "-a", "--", *CLEAN_ENVIRONMENT, *map(str, args)]
 
     def run(self, args, check=True, input=None, timeout=120):
-        """Runs in the host but in our control group: daemons are started with systemctl."""
+        """Runs a command in the host's namespaces. It stays in this process's cgroup, so start daemons with systemctl."""
         done = subprocess.run(
-            self.entering(args), input=input, stdout=subprocess.PIPE, stderr=subprocess.PIPE, text=True, timeout=timeout)
+            self.wrap_command(args), input=input, stdout=subprocess.PIPE, stderr=subprocess.PIPE, text=True, timeout=timeout)
         if check and done.returncode != 0:
-            raise LabError(f"{self.name}: {' '.join(map(str, args))}: exit {done.returncode}: {(done.stderr or done.stdout).strip()[-2000:]}")
+            output = (done.stderr or done.stdout).strip()[-2000:]
+            raise LabError(f"{self.name}: {' '.join(map(str, args))}: exit {done.returncode}: {output}")
         return done
 
     def text(self, *args):
@@ -116,13 +118,13 @@ class Host(Faults):
         place = 'mkdir -p "$(dirname "$1")" && cat > "$1.part" && chmod "$2" "$1.part" && chown "$3" "$1.part" && mv "$1.part" "$1"'
         with open(source, "rb") as file:
             done = subprocess.run(
-                self.entering(["sh", "-c", place, "put", target, f"{wanted:o}", owner or "root:root"]), stdin=file, capture_output=True)
+                self.wrap_command(["sh", "-c", place, "put", target, f"{wanted:o}", owner or "root:root"]), stdin=file, capture_output=True)
         if done.returncode != 0:
             raise LabError(f"{self.name}: cannot write {target}: {done.stderr.decode().strip()}")
 
     def get(self, source, target):
         with open(target, "wb") as file:
-            subprocess.run(self.entering(["cat", source]), stdout=file, check=True)
+            subprocess.run(self.wrap_command(["cat", source]), stdout=file, check=True)
 
     def property(self, unit, name):
         return self.text("systemctl", "show", "--value", f"--property={name}", unit)

@@ -47,9 +47,9 @@ def directory():
     return Path(os.environ.get("LAB_CACHE", "/var/tmp/covey-lab"))
 
 
-def path(more=()):
+def path(extra_packages=()):
     """Returns the image's path, which includes a digest of its inputs."""
-    digest = hashlib.sha256("\n".join([SUITE, *BASE, *LIBRARIES, *more, HOOK]).encode()).hexdigest()[:16]
+    digest = hashlib.sha256("\n".join([SUITE, *BASE, *LIBRARIES, *extra_packages, HOOK]).encode()).hexdigest()[:16]
     return directory() / f"base-{SUITE}-{digest}.sqfs"
 
 
@@ -62,26 +62,26 @@ def mirror():
     return found[0] if found else "http://deb.debian.org/debian"
 
 
-def build(more=()):
-    """Builds the image unless it is cached. `more` lists additional Debian packages."""
-    image = path(more)
+def build(extra_packages=()):
+    """Builds the image unless it is cached. `extra_packages` lists additional Debian packages."""
+    image = path(extra_packages)
     if image.exists():
         return image
     image.parent.mkdir(parents=True, exist_ok=True)
-    with tempfile.TemporaryDirectory(dir="/dev/shm" if os.access("/dev/shm", os.W_OK) else None) as place:
-        hook = Path(place) / "hook"
+    with tempfile.TemporaryDirectory(dir="/dev/shm" if os.access("/dev/shm", os.W_OK) else None) as scratch:
+        hook = Path(scratch) / "hook"
         hook.write_text(f"#!/bin/sh\n{HOOK}")
         hook.chmod(0o755)
         unfinished = image.with_suffix(f".{os.getpid()}")
         debian = subprocess.Popen(
             [
-                "mmdebstrap", "--quiet", "--variant=minbase", "--mode=root", f"--include={','.join([*BASE, *LIBRARIES, *more])}",
+                "mmdebstrap", "--quiet", "--variant=minbase", "--mode=root", f"--include={','.join([*BASE, *LIBRARIES, *extra_packages])}",
                 "--dpkgopt=force-unsafe-io", "--dpkgopt=path-exclude=/usr/share/man/*", "--dpkgopt=path-exclude=/usr/share/doc/*",
                 "--dpkgopt=path-exclude=/usr/share/locale/*", '--aptopt=Acquire::Languages "none"',
                 '--aptopt=APT::Install-Recommends "false"', f"--customize-hook={hook}", "--format=tar", SUITE, "-",
                 f"deb {mirror()} {SUITE} main",
             ],
-            stdout=subprocess.PIPE, env=dict(os.environ, TMPDIR=place))
+            stdout=subprocess.PIPE, env=dict(os.environ, TMPDIR=scratch))
         packed = subprocess.run(
             ["mksquashfs", "-", unfinished, "-tar", "-comp", "zstd", "-Xcompression-level", "3", "-noappend", "-no-progress", "-quiet"],
             stdin=debian.stdout, stdout=subprocess.DEVNULL)

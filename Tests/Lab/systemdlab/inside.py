@@ -1,4 +1,4 @@
-"""Runs within the lab's namespaces. The holder is process 1 there and ends everything when it ends. Each host has a supervisor,
+"""Runs within the lab's namespaces. The "holder" is process 1 there, and the whole lab exits with it. Each host has a supervisor,
 which mounts its disks and starts the host again when it reboots.
 """
 
@@ -14,7 +14,7 @@ from . import cgroups
 REBOOT = 133  # nspawn's exit code when the host reboots; with --keep-unit the caller must restart it
 
 
-def _do(*args):
+def _run(*args):
     subprocess.run([str(word) for word in args], check=True)
 
 
@@ -30,19 +30,19 @@ def hold(state):
     """Sets up the network and the mounts, signals readiness, and then reaps children forever."""
     lab = settings(state)
     network = lab["network"]
-    for place in ("/run/netns", "/run/lab"):
-        os.makedirs(place, exist_ok=True)
-        _do("mount", "-t", "tmpfs", "-o", "mode=755", "lab", place)
-    _do("hostname", "operator")
+    for mount_point in ("/run/netns", "/run/lab"):
+        os.makedirs(mount_point, exist_ok=True)
+        _run("mount", "-t", "tmpfs", "-o", "mode=755", "lab", mount_point)
+    _run("hostname", "operator")
     names = "".join(f"{address(network, f'h{number}')} h{number}\n" for number in range(1, 10))
     Path("/run/lab/hosts").write_text("127.0.0.1 localhost\n" + names)
-    _do("mount", "--bind", "/run/lab/hosts", "/etc/hosts")
+    _run("mount", "--bind", "/run/lab/hosts", "/etc/hosts")
     os.mkdir("/run/lab/base")
-    _do("mount", "-t", "squashfs", "-o", "loop,ro", lab["image"], "/run/lab/base")
-    _do("ip", "link", "set", "lo", "up")
-    _do("ip", "link", "add", "br0", "type", "bridge", "forward_delay", "0")
-    _do("ip", "addr", "add", f"{network}.1/24", "dev", "br0")
-    _do("ip", "link", "set", "br0", "up")
+    _run("mount", "-t", "squashfs", "-o", "loop,ro", lab["image"], "/run/lab/base")
+    _run("ip", "link", "set", "lo", "up")
+    _run("ip", "link", "add", "br0", "type", "bridge", "forward_delay", "0")
+    _run("ip", "addr", "add", f"{network}.1/24", "dev", "br0")
+    _run("ip", "link", "set", "br0", "up")
     signal.pthread_sigmask(signal.SIG_BLOCK, {signal.SIGCHLD})
     (Path(state) / "ready").touch()
     while True:
@@ -54,17 +54,17 @@ def hold(state):
             pass
 
 
-def _wire(lab, host):
+def _create_network(lab, host):
     """Creates a network namespace that outlives the host, so that a boot needs no set-up and the link can be cut from outside."""
     if os.path.exists(f"/run/netns/{host}"):
         return
     number = host[1:]
-    _do("ip", "netns", "add", host)
-    _do("ip", "link", "add", f"v{number}", "type", "veth", "peer", "name", "eth0", "netns", host)
-    _do("ip", "link", "set", f"v{number}", "master", "br0", "up")
-    _do("ip", "-n", host, "addr", "add", f"{address(lab['network'], host)}/24", "dev", "eth0")
-    _do("ip", "-n", host, "link", "set", "lo", "up")
-    _do("ip", "-n", host, "link", "set", "eth0", "up")
+    _run("ip", "netns", "add", host)
+    _run("ip", "link", "add", f"v{number}", "type", "veth", "peer", "name", "eth0", "netns", host)
+    _run("ip", "link", "set", f"v{number}", "master", "br0", "up")
+    _run("ip", "-n", host, "addr", "add", f"{address(lab['network'], host)}/24", "dev", "eth0")
+    _run("ip", "-n", host, "link", "set", "lo", "up")
+    _run("ip", "-n", host, "link", "set", "eth0", "up")
 
 
 def _provision(lab, host, directory):
@@ -83,7 +83,7 @@ def _provision(lab, host, directory):
     disk = directory / "data.img"
     with open(disk, "wb") as file:
         file.truncate(lab["dataMegabytes"] << 20)
-    _do("mkfs.ext4", "-q", "-m", "0", "-E", "lazy_itable_init=1,lazy_journal_init=1,nodiscard", disk)
+    _run("mkfs.ext4", "-q", "-m", "0", "-E", "lazy_itable_init=1,lazy_journal_init=1,nodiscard", disk)
     (directory / "made").touch()
 
 
@@ -102,8 +102,8 @@ def supervise(state, host):
     os.makedirs(root, exist_ok=True)
     os.makedirs(data, exist_ok=True)
     layers = f"lowerdir=/run/lab/base,upperdir={directory}/upper,workdir={directory}/work"
-    _do("mount", "-t", "overlay", "covey-lab", "-o", layers, root)
-    _do("mount", "-o", "loop", directory / "data.img", data)
+    _run("mount", "-t", "overlay", "covey-lab", "-o", layers, root)
+    _run("mount", "-o", "loop", directory / "data.img", data)
     args = [
         "systemd-nspawn", "--quiet", f"--directory={root}", f"--machine={host}", "--register=no", "--keep-unit", "--console=pipe",
         f"--network-namespace-path=/run/netns/{host}", "--capability=CAP_NET_ADMIN", f"--bind={data}:/var/lib/covey",
@@ -121,19 +121,19 @@ def supervise(state, host):
 
 
 def main(args):
-    verb, state, *rest = args
-    if verb == "hold":
+    subcommand, state, *rest = args
+    if subcommand == "hold":
         hold(state)
-    elif verb == "supervise" and len(rest) == 1:
+    elif subcommand == "supervise" and len(rest) == 1:
         # This runs in the holder's mount namespace, so that named network namespaces outlive the host.
-        _wire(settings(state), rest[0])
+        _create_network(settings(state), rest[0])
         # Fork twice, so that the holder becomes the parent and the booting command can exit.
         if os.fork() == 0:
             os.setsid()
             if os.fork() == 0:
-                me = str(Path(__file__).resolve().parent.parent / "lab")
-                os.execvp(
-                    "unshare", ["unshare", "--mount", "--propagation", "private", sys.executable, me, "_inside", "mounted", state, *rest])
+                script = str(Path(__file__).resolve().parent.parent / "lab")
+                unshare = ["unshare", "--mount", "--propagation", "private"]
+                os.execvp("unshare", [*unshare, sys.executable, script, "_inside", "mounted", state, *rest])
             os._exit(0)
-    elif verb == "mounted":
+    elif subcommand == "mounted":
         supervise(state, rest[0])

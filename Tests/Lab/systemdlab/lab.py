@@ -15,7 +15,7 @@ from .processes import LabError, PidFile, children, run, until
 ENTRY = Path(__file__).resolve().parent.parent / "lab"
 
 
-def _memory_is_enough():
+def _has_enough_shared_memory():
     try:
         return shutil.disk_usage("/dev/shm").free > 4 << 30
     except OSError:
@@ -32,7 +32,7 @@ class Lab:
         """`packages` are Debian packages for every host. `options` are passed to systemd-nspawn."""
         self.id = lab_id or os.environ.get("LAB_ID", "main")
         # Prefer tmpfs, so that boots do not wait for a busy disk. fsync timings measured there are meaningless.
-        self.state = Path("/dev/shm" if _memory_is_enough() else "/var/tmp") / f"covey-lab-{self.id}"
+        self.state = Path("/dev/shm" if _has_enough_shared_memory() else "/var/tmp") / f"covey-lab-{self.id}"
         self.data_megabytes, self.packages, self.options = data_megabytes, packages, options
         self.holder_file = PidFile(self.state / "holder")
 
@@ -109,20 +109,20 @@ class Lab:
 
     # Commands
 
-    def entering(self, args):
+    def wrap_command(self, args):
         """Wraps a command to run in the lab's namespaces, at the operator's address."""
         # Outside, packets for the hosts' addresses would leave through the machine's default route.
         return ["nsenter", "-t", str(self.holder), "-m", "-n", "-p", "-u", "-i", "--", *map(str, args)]
 
     def operator(self, args, **options):
-        return run(self.entering(args), **options)
+        return run(self.wrap_command(args), **options)
 
     def remote_shell(self, directory, hosts):
         """Returns a --remote-shell value that stands in for ssh; HOST is replaced by the host's name. The wrappers are rewritten on each
         call, because a restarted host has a new pid."""
         for host in hosts:
             wrapper = Path(directory) / f"enter-{host.name}"
-            wrapper.write_text(f"#!/bin/sh\nexec {' '.join(host.entering([]))} \"$@\"\n")
+            wrapper.write_text(f"#!/bin/sh\nexec {' '.join(host.wrap_command([]))} \"$@\"\n")
             wrapper.chmod(0o755)
         return f"{directory}/enter-HOST"
 

@@ -1,4 +1,4 @@
-"""Processes of this machine, identified by pid and start time, so that a reused pid is never taken for the old process."""
+"""Processes of this machine, identified by pid and start time, so that a reused pid is never mistaken for the old process."""
 
 import os
 import signal

@@ -43,9 +43,9 @@ def reason_to_skip():
         return "it needs root: namespaces, mounts and control groups"
     if os.environ.get("CI") == "true":
         install()
-    lacking = missing()
-    if lacking:
-        return f"not installed: {' '.join(sorted(lacking))} (apt-get install {' '.join(sorted(set(lacking.values())))})"
+    not_installed = missing()
+    if not_installed:
+        return f"not installed: {' '.join(sorted(not_installed))} (apt-get install {' '.join(sorted(set(not_installed.values())))})"
     with open("/proc/filesystems") as file:
         known = {line.split()[-1] for line in file}
     for filesystem in ("overlay", "squashfs", "ext4"):
