@@ -21,7 +21,7 @@ from systemdlab.lab import Lab
 # and after `stale_inventory` the hosts refuse every inventory without a generation.
 FILE_ORDER = """
     manual_cluster bootstrap members operators crashes slow_hosts host_environment certificate_expiry drift member_data backups recovery
-    upgrades stale_inventory migration documents adoption total_loss transcripts transcript_of_mistakes
+    rotation_and_upgrades stale_inventory migration documents adoption total_loss transcripts transcript_of_mistakes
 """.split()
 TESTBED = pytest.StashKey[Testbed]()
 
