@@ -141,7 +141,7 @@ def load(testbed, cluster):
 # Invariants and reporting
 
 
-@pytest.hookimpl(wrapper=True)
+@pytest.hookimpl(wrapper=True, trylast=True)
 def pytest_runtest_call(item):
     """Checks the invariants after a drill under load. In a fixture's teardown, a violation would not fail the drill that caused it."""
     result = yield
