@@ -253,6 +253,6 @@ def test_unauthenticated_posts(victim):
                     expect(connection.recv(12)[9:] == status, "%r is rejected immediately" % name)
                 except TimeoutError:
                     expect(not status, "%r is rejected immediately" % name)
-        expect(post(victim, "kv/put", token, key="YQ==", value="Yg==")[0] == 200, "whoever shows a token is served")
+        expect(post(victim, "kv/put", token, key="YQ==", value="Yg==")[0] == 200, "a client with a token is served")
     finally:
         expect(post(victim, "auth/disable", token)[0] == 200, "authentication is off again")

@@ -1,5 +1,5 @@
 // Certificate revocation lists, searched by serial number. As in etcd, neither the list's signature nor its dates are checked,
-// because whoever may write the file is trusted anyway.
+// because anyone who can write the file is trusted anyway.
 
 import COpenSSL
 import Primitives
