@@ -118,16 +118,17 @@ drill: package ## run drills on real systemd hosts (root): make drill ONLY='disk
 transcripts: package ## regenerate docs/transcripts from a drill on real hosts
 	$(PYTEST) -xv Tests/Lab -k transcripts --transcripts=docs/transcripts
 
-# Only files that have changed since the last successful run are checked.
+# Only files that have changed since the last successful run are checked. swift-format opens all its arguments at once, so they are
+# passed in batches that fit the usual limit of 1,024 descriptors.
 lint: ## check the formatting of the Swift source
 	@mkdir -p .build && touch .build/linting
 	@[ ! .swift-format -nt .build/linted ] || rm -f .build/linted
 	@find Sources Tests Package.swift -name '*.swift' $$([ ! -e .build/linted ] || echo -newer .build/linted) -print0 \
-		| xargs -0 --no-run-if-empty swift format lint --strict --parallel
+		| xargs -0 --no-run-if-empty -n 300 swift format lint --strict --parallel
 	@mv .build/linting .build/linted
 
 format: ## format the Swift source
-	swift format --in-place --recursive --parallel Sources Tests Package.swift
+	find Sources Tests Package.swift -name '*.swift' -print0 | xargs -0 -n 300 swift format --in-place --parallel
 
 proto: deps ## regenerate Sources/Base/Protobuf/Generated from the .proto files
 	Sources/Base/Protobuf/Protos/generate.sh
