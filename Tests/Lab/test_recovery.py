@@ -18,19 +18,6 @@ pytestmark = runs_on(FLEET)
 CLUSTER_REPLACED = "6f0c2f4f1d5b4f0e9a7c3b8d2e1f4a61"
 
 
-@functools.cache
-def snapshot_between_writes(fleet):
-    """Returns a snapshot, and the keys written before and after it. It is taken once per cluster, so the restore also covers a snapshot
-    from before an earlier recovery."""
-    snapshot = fleet.directory / "before.db"
-    before = write(fleet, b"before")
-    args = fleet.ctl_args("snapshot", "save", snapshot)
-    # A snapshot needs a single endpoint.
-    args[2] = f"--endpoints=https://{fleet.leader().address}:2379"
-    fleet.lab.operator(args)
-    return snapshot, before, write(fleet, b"after")
-
-
 def watch_from(fleet, revision):
     """Returns the output of a watch that resumes at `revision`."""
     args = fleet.lab.wrap_command(fleet.ctl_args("watch", "--prefix", "before/", f"--rev={revision}"))
@@ -38,13 +25,20 @@ def watch_from(fleet, revision):
     return done.stdout + done.stderr
 
 
-@pytest.mark.usefixtures("cluster")
-def test_two_of_three_disks_are_lost(testbed):
-    """Drill 37. One host loses its data. The other returns only after the recovery."""
+@functools.cache
+def recover_from_two_lost_disks(testbed):
+    """One host loses its data. The other returns only after the recovery. Runs once per testbed. Returns a snapshot of the old cluster,
+    and the keys in it."""
     fleet = testbed.cluster
     expect_settled(fleet)
-    _, before, after = snapshot_between_writes(fleet)
+    snapshot = fleet.directory / "before.db"
+    before = write(fleet, b"before")
     leader = fleet.leader()
+    args = fleet.ctl_args("snapshot", "save", snapshot)
+    # A snapshot needs a single endpoint.
+    args[2] = f"--endpoints=https://{leader.address}:2379"
+    fleet.lab.operator(args)
+    after = write(fleet, b"after")
     wiped, offline = fleet.followers()
     started_at = time.monotonic()
     wiped.run(["systemctl", "kill", "-s", "KILL", UNIT])
@@ -77,13 +71,20 @@ def test_two_of_three_disks_are_lost(testbed):
     # The cluster has a new ID from here on.
     testbed.cluster_ids = set()
     print(f"{leader.name} had all writes; serving again after {took:.1f} s")
+    return snapshot, before
+
+
+@pytest.mark.usefixtures("cluster")
+def test_two_of_three_disks_are_lost(testbed):
+    """Drill 37."""
+    recover_from_two_lost_disks(testbed)
 
 
 @pytest.mark.usefixtures("cluster")
 def test_the_cluster_is_restored_from_a_snapshot(testbed):
-    """Drill 35."""
+    """Drill 35. The snapshot is from before a recovery, so it has another cluster ID."""
     fleet = testbed.cluster
-    snapshot, before, _ = snapshot_between_writes(fleet)
+    snapshot, before = recover_from_two_lost_disks(testbed)
     # The disks are small, and earlier drills have left quarantined data.
     fleet.clear_quarantine()
     revision = int(fleet.gateway(fleet.leader()).post("/v3/maintenance/status", {})["header"]["revision"])
