@@ -29,7 +29,8 @@ MANUAL = Suite("manual", 3, Cluster)
 FLEET = Suite("fleet", 5)
 # Agent-managed members that run upstream etcd.
 ETCD34 = Suite("etcd-3.4", 4, Upstream, etcd="etcd34")
-ETCD35 = Suite("etcd-3.5", 4, Upstream, etcd="etcd35", is_long=True)
+# An aborted migration keeps several copies of the data, which need larger disks.
+ETCD35 = Suite("etcd-3.5", 4, Upstream, etcd="etcd35", is_long=True, lab=dict(data_megabytes=1024))
 UPSTREAM = (ETCD34, ETCD35)
 # Clusters that the commands in a document create. The disks are sparse files, large enough for the default quota.
 README = Suite("readme", 4, lab=dict(data_megabytes=16384))
