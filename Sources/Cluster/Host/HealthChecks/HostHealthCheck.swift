@@ -32,6 +32,16 @@ struct HealthFinding {
     }
 }
 
+extension HealthFinding {
+    /// Nil if there are no errors.
+    init?(fileErrors: Set<String>, on host: String) {
+        guard !fileErrors.isEmpty else { return nil }
+        self.init(
+            problem: .unreadableFile, evidence: "the agent cannot access a file: \(fileErrors.sorted().joined(separator: "; "))",
+            remedy: "check the file, its permissions and its disk on \(host)")
+    }
+}
+
 /// A member that was started, and the place of its data.
 struct HealthCheckContext {
     var cluster: String

@@ -11,7 +11,7 @@ package final class FileErrorLog {
 
     private var loggedAt: [String: UInt64] = [:]
     /// The errors since `beginObservation`.
-    private var recent: Set<String> = []
+    private(set) var recent: Set<String> = []
 
     /// Returns the result of `body`. If it throws, reports the error and returns `fallback`.
     package func reporting<Value>(else fallback: Value, _ body: () throws -> Value) -> Value {
@@ -24,14 +24,6 @@ package final class FileErrorLog {
     package func reporting(_ body: () throws -> Void) { reporting(else: (), body) }
 
     func beginObservation() { recent = [] }
-
-    /// Nil if there was no error since `beginObservation`.
-    func finding(on host: String) -> HealthFinding? {
-        guard !recent.isEmpty else { return nil }
-        return HealthFinding(
-            problem: .unreadableFile, evidence: "the agent cannot access a file: \(recent.sorted().joined(separator: "; "))",
-            remedy: "check the file, its permissions and its disk on \(host)")
-    }
 
     private func record(_ text: String) {
         recent.insert(text)

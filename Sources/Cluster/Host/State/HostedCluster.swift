@@ -121,7 +121,9 @@ package final class HostedCluster {
         hostState.identity.describe(&seen)
         revocations.describe(&seen)
         drift.compare(wanted, &seen)
-        if let finding = hostState.fileErrors.finding(on: hostState.host.name) { seen.problems.append(finding.check) }
+        if let finding = HealthFinding(fileErrors: hostState.fileErrors.recent, on: hostState.host.name) {
+            seen.problems.append(finding.check)
+        }
         return seen
     }
 
