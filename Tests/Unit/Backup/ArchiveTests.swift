@@ -143,6 +143,16 @@ private func bucket(_ name: String, _ path: String) throws -> [[UInt8]: [UInt8]]
         return target
     }
 
+    @Test func `an entry that cannot be examined fails a listing only if it is below the prefix`() throws {
+        let directory = ArchiveTestDirectory()
+        let target = try filled(directory)
+        let objects = try target.list("main/").map(\.name)
+        try #require(!objects.isEmpty && symlink("loop", directory("target/loop")) == 0)
+        #expect(try target.list("main/").map(\.name) == objects)
+        try #require(symlink("loop", directory("target/main/loop")) == 0)
+        #expect(throws: TargetError.self) { try target.list("main/") }
+    }
+
     @Test func `every revision after a full backup can be restored`() throws {
         let directory = ArchiveTestDirectory()
         let archive = BackupArchive(try filled(directory))

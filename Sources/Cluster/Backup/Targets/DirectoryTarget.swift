@@ -42,10 +42,12 @@ package final class DirectoryTarget: BackupTarget {
         let names = try onDisk { () throws(SystemError) in try FileSystem.names(in: path) }
         for name in names where !name.hasPrefix(".") {
             let whole = directoryPath + name
+            // The directory may be shared, so an unrelated entry that cannot be examined must not fail the listing.
+            guard whole.hasPrefix(prefix) || prefix.hasPrefix(whole + "/") else { continue }
             // A pruning process may have deleted the file in between.
             guard let status = try onDisk({ () throws(SystemError) in try FileSystem.statusIfExists(root + "/" + whole) }) else { continue }
             if status.isDirectory {
-                if whole.hasPrefix(prefix) || prefix.hasPrefix(whole + "/") { try visit(whole + "/", prefix, body) }
+                try visit(whole + "/", prefix, body)
             } else if whole.hasPrefix(prefix) {
                 body(whole, status)
             }
