@@ -60,6 +60,7 @@ import Testing
             let inventory = try InventoryFile.parse(Array(Self.text.utf8), "test").inventory
             let site = HealthCheckContext(cluster: "main", inventory: inventory, unit: AgentPB.UnitState(), data: "", log: "")
             #expect(try BackupHealthCheck.evaluate(site, hostState)?.problem == one.problem, "\(one)")
+            #expect(try hostState.currentBackupReport("main")?.isTaking == false, "no worker runs on this host")
         }
         #expect(HealthProblem.backup.verdict == .warn && HealthProblem.backups.verdict == .fail)
     }

@@ -12,7 +12,7 @@ enum BackupReportQuery: JSONCommandQuery {
         _ payload: BackupStatusQuery, of cluster: String, _ caller: AuditCaller, _ agent: AgentService
     ) async throws(GRPCStatus) -> JSONValue {
         try await agent.host(as: caller) { hostState throws(GRPCStatus) in
-            try hostState.perform { try hostState.backupReport(cluster) }?.json ?? .null
+            try hostState.currentBackupReport(cluster)?.json ?? .null
         }
     }
 }

@@ -20,7 +20,7 @@ struct RequestBackupStep: JSONCommandStep, SynchronousStep {
         guard host.storedInventory(request.cluster)?.backup != nil else {
             throw GRPCStatus(.failedPrecondition, "the active inventory has no backup target (spec.backup.targets)")
         }
-        guard try host.perform({ try host.backupReport(request.cluster) })?.isTaking == true else {
+        guard try host.currentBackupReport(request.cluster)?.isTaking == true else {
             throw GRPCStatus(.failedPrecondition, "\(host.host.name) is not the current backup host of \(request.cluster)")
         }
         return nil

@@ -5,6 +5,7 @@
 import Backup
 import BackupModel
 import Crypto
+import GRPC
 import Inventory
 import Linux
 import Planner
@@ -84,6 +85,14 @@ extension HostState {
             return nil
         }
         return BackupAge(report, backupSettings.schedule, now: now)
+    }
+
+    /// Like `backupReport`, but a worker that is not running does not count as taking backups. Its file outlives it, for example
+    /// after the member was replaced.
+    package func currentBackupReport(_ cluster: String) throws(GRPCStatus) -> BackupReport? {
+        guard var report = try perform({ try backupReport(cluster) }) else { return nil }
+        if report.isTaking { report.isTaking = try perform { try backend.isBackupWorkerRunning(cluster) } }
+        return report
     }
 
     package func backupReport(_ cluster: String) throws(SystemError) -> BackupReport? {

@@ -71,6 +71,7 @@ extension Fleet {
                     continue
                 }
                 if report.isTaking { return (host.name, report) }
+                last = "no host is taking backups right now; try again in a few seconds, or run: covey doctor"
             } catch { last = error.text }
         }
         throw OperationError(code: 3, text: last)
