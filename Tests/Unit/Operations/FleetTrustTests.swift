@@ -43,6 +43,18 @@ import Testing
         let outsider = colleague("env")
         #expect(outsider.status == 3 && outsider.output.contains("covey operator request"), "\(outsider.output)")
 
+        // A machine that imports the CAs can use read-only commands at once.
+        let secret = "AGE-SECRET-KEY-1MKMM2DQ3J38KCHEJD5PZPNK6WSQF3XG2RXCH5KD280QTFY8SF6QQ26XL0X"
+        try FileSystem.write(Array(secret.utf8), to: fleet.directory + "/key.txt", mode: 0o600)
+        let recipient = try #require(AgeIdentity(secret)).recipient.description
+        for (machine, words) in [
+            ("state", ["ca", "export", "--to", recipient]), ("successor", ["ca", "import", "main-ca-keys.tar.age", "-i", "key.txt"]),
+            ("successor", ["env"]),
+        ] {
+            let run = covey(on: machine, words)
+            #expect(run.status == 0, "\(words): \(run.output)")
+        }
+
         // Renaming a host is refused before the operation lock is taken.
         let right = fleet.text("cluster.yaml")
         let renamed = right.replacing("    n2:", with: "    m2:")

@@ -104,7 +104,10 @@ extension FleetCommand {
             let archive = try CAArchive(encrypted: try PKIFileSystem.read(path), identities, source: path)
             try archive.install(in: directory, of: inventory.name)
         } catch { throw OperationError(code: 3, text: "\(error). Nothing was changed") }
-        TerminalOutput.error(
-            "Imported the CAs of \(inventory.name) into \(directory.pki). The next command will issue certificates for this machine\n")
+        TerminalOutput.error("Imported the CAs of \(inventory.name) into \(directory.pki).\n")
+        // Loading the CAs issues this machine's certificates. Read-only commands need them, but only renew existing ones.
+        do throws(PKIError) {
+            for event in try ClusterCAs(directory, inventory).events { TerminalOutput.error("\(event)\n") }
+        } catch { throw OperationError(text: "cannot issue certificates for this machine: \(error)") }
     }
 }
