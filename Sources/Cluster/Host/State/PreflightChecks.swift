@@ -197,7 +197,7 @@ package struct PreflightChecks: HostStateComponent {
         while !FileSystem.mayExist(path), let slash = path.lastIndex(of: "/"), slash > path.startIndex { path = String(path[..<slash]) }
         let isRefused: Bool
         do throws(SystemError) { isRefused = try FileSystem.volume(of: path).isMountedNoexec } catch {
-            return check("slots.exec", .fail, "\(error)")
+            return check("releases.exec", .fail, "\(error)")
         }
         return check(
             "releases.exec", isRefused ? .fail : .pass, isRefused ? "\(path) is on a file system mounted noexec" : path,

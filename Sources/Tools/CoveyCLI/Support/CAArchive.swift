@@ -2,7 +2,7 @@
 // keys, also during a rotation, and the records of issued and revoked certificates. `covey ca export` writes it, and every backup
 // contains it.
 //
-//     authorities/agent-ca.crt, authorities/agent-ca.key, ..., authorities/issued
+//     ca/agent-ca.crt, ca/agent-ca.key, ..., ca/issued
 //
 // Authorities that are no longer trusted are not included.
 
