@@ -347,7 +347,7 @@ def test_covey_leader_removed_by_an_etcd_member(scenario, others):
     """An etcd member proposes the removal of a Covey leader without transferring leadership first. No put may time out because of that,
     on the leader or on a follower. With two members, the proposer must become the next leader."""
     # The time allowed for the leadership transfer grows with the election timeout. The default is too short on a busy machine.
-    c = scenario.cluster(kind=["covey"] + ["etcd35"] * others, flags=["--election-timeout=3000"])
+    c = scenario.cluster(kind=["covey"] + ["etcd35"] * others, flags={"all": ["--election-timeout=3000"]})
     leader, via, member = c[1], c[2], c[1].id
     c.lead(leader)
     floods = [Flood(node) for node in c]
