@@ -145,14 +145,19 @@ python_tests() {
     COLUMNS=200 at_priority "$1" .deps/venv/bin/pytest -v --durations=5 -n "$2" -m "$3"
 }
 
-# in_two_lanes FOREGROUND BACKGROUND: runs two functions concurrently. The output of the second one follows that of the first.
-in_two_lanes() {
+# concurrently FUNCTION...: runs the functions at the same time. The output of the first one is shown at once, and the others follow.
+concurrently() {
     local code=0 lane
-    in_background "$logs/lane" "$2"
-    lane=$!
+    local -A lanes
+    for lane in "${@:2}"; do
+        in_background "$logs/$lane" "$lane"
+        lanes[$lane]=$!
+    done
     "$1" || code=$?
-    wait "$lane" || code=$?
-    cat "$logs/lane"
+    for lane in "${@:2}"; do
+        wait "${lanes[$lane]}" || code=$?
+        cat "$logs/$lane"
+    done
     return "$code"
 }
 
@@ -165,7 +170,8 @@ python_fault_tests() {
     return "$code"
 }
 python_background_tests() { python_tests 5 2 'background and not serial'; }
-swift_fault_tests() { swift_tests 0 '^OperationsTests\.'; }
+swift_fleet_tests() { swift_tests 0 '^OperationsTests\.FleetTests/'; }
+swift_operations_tests() { swift_tests 0 '^OperationsTests\.(?!FleetTests/)'; }
 swift_background_tests() { swift_tests 5 '^(ClientTests|RaftTransportTests|EtcdctlTests)\.'; }
 
 # The debug build and the simulator need only CPU time, so they run at the lowest priority while other parts wait for their servers.
@@ -187,13 +193,13 @@ part "formatting" make --no-print-directory lint
 required_part "release build" make --no-print-directory release tools
 part "documents and their links" make --no-print-directory docs
 start_when_idle build swift build --build-tests
-part "integration tests in Python" in_two_lanes python_fault_tests python_background_tests
+part "integration tests in Python" concurrently python_fault_tests python_background_tests
+part "drills: the package on systemd hosts" drills
 required_part "debug build, warnings are errors" wait_for build
 part "generated messages match their .proto files" Sources/Base/Protobuf/Protos/generate.sh --check
 part "unit tests" swift test --skip-build --parallel --skip "$external"
 start_when_idle simulation .build/release/covey-sim --seeds "${SEEDS:-1..$(thorough && echo 2000 || echo 500)}"
-part "integration tests in Swift" in_two_lanes swift_fault_tests swift_background_tests
-part "drills: the package on systemd hosts" drills
+part "integration tests in Swift" concurrently swift_fleet_tests swift_operations_tests swift_background_tests
 part "simulation" wait_for simulation
 
 finish
