@@ -119,6 +119,15 @@ required_part() {
     [ "${results[-1]}" = ok ] || finish
 }
 
+# The libFuzzer targets are built by Tests/Fuzz/run.sh and not by the package, so nothing else notices when they stop compiling.
+check_fuzz_targets() {
+    local file
+    for file in Tests/Fuzz/Fuzz*.swift; do
+        swiftc -typecheck -swift-version 6 -enable-experimental-feature Lifetimes -parse-as-library -suppress-warnings -package-name covey \
+            -I .build/debug/Modules -I Sources/C/COpenSSL -I Sources/C/CZlib -I Sources/C/CNghttp2 "$file" || return
+    done
+}
+
 drills() {
     make --no-print-directory package || return
     COLUMNS=200 .deps/venv/bin/pytest -sv Tests/Lab --maxfail=3 --seed=random -m "$(thorough && echo default || echo brief)"
@@ -197,6 +206,7 @@ part "integration tests in Python" concurrently python_fault_tests python_backgr
 part "drills: the package on systemd hosts" drills
 required_part "debug build, warnings are errors" wait_for build
 part "generated messages match their .proto files" Sources/Base/Protobuf/Protos/generate.sh --check
+part "fuzz targets compile" check_fuzz_targets
 part "unit tests" swift test --skip-build --parallel --skip "$external"
 start_when_idle simulation .build/release/covey-sim --seeds "${SEEDS:-1..$(thorough && echo 2000 || echo 500)}"
 part "integration tests in Swift" concurrently swift_fleet_tests swift_operations_tests swift_background_tests

@@ -145,7 +145,7 @@ private final class FuzzOwner: ServerSessionOwner {
         events += [2, bodies[slot] ?? -1]
         session.withStream(slot) { stream in
             stream.outbound += [UInt8](repeating: 7, count: bodies[slot] ?? 0)
-            stream.trailers = stream.places.isPost ? .ok : .status(code: 5, message: "x")
+            stream.trailers = stream.parsedHead.isPost ? .ok : .status(code: 5, message: "x")
         }
         session.respondGRPC(slot)
     }
