@@ -27,7 +27,7 @@ private func certificates(_ directory: String) throws {
     }
 }
 
-@Suite(.serialized, .enabled(if: hasEtcd), inTime) struct SecureTests {
+@Suite(.serialized, .enabled(if: hasEtcd, "needs etcd"), inTime) struct SecureTests {
     @Test func `TLS with certificates on both sides`() async throws {
         let directory = temporaryDirectory("tls")
         defer { _ = Subprocess.run("/bin/rm", ["-rf", directory]) }
@@ -120,7 +120,7 @@ private func certificates(_ directory: String) throws {
     }
 }
 
-@Suite(.serialized, .enabled(if: hasEtcd), inTime) struct ClusterTests {
+@Suite(.serialized, .enabled(if: hasEtcd, "needs etcd"), inTime) struct ClusterTests {
     @Test func `one of three members dies and the client goes on`() async throws {
         let members = await TestEtcdServer.cluster(program)
         var configuration = ClientConfiguration(endpoints: members.map(\.endpoint), timeout: .seconds(30))

@@ -4,7 +4,7 @@ import CoveyClient
 import TestSupport
 import Testing
 
-@Suite(.serialized, .enabled(if: hasEtcd), inTime) struct ExampleTests {
+@Suite(.serialized, .enabled(if: hasEtcd, "needs etcd"), inTime) struct ExampleTests {
     @Test func `the documentation examples work`() async throws {
         let server = await TestEtcdServer(ExternalTools.etcd35! + "/etcd").start()
         let client = try Client(ClientConfiguration(endpoints: [server.endpoint]))

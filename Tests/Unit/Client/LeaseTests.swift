@@ -6,7 +6,7 @@ import Linux
 import TestSupport
 import Testing
 
-@Suite(.serialized, .enabled(if: hasEtcd), inTime) struct LeaseTests {
+@Suite(.serialized, .enabled(if: hasEtcd, "needs etcd"), inTime) struct LeaseTests {
     @Test func `a kept-alive lease outlives its TTL and expires once released`() async throws {
         let client = try await SharedEtcd.client()
         var lease: Lease? = try await client.grantLease(ttl: .seconds(6))
@@ -96,7 +96,7 @@ import Testing
     }
 }
 
-@Suite(.serialized, .enabled(if: hasEtcd), inTime) struct LockTests {
+@Suite(.serialized, .enabled(if: hasEtcd, "needs etcd"), inTime) struct LockTests {
     @Test func `a lock has one holder at a time`() async throws {
         let client = try await SharedEtcd.client()
         let inside = AtomicTestCounter(), most = AtomicTestCounter(), total = AtomicTestCounter()

@@ -22,7 +22,7 @@ let hasEtcd = ExternalTools.required(ExternalTools.etcd35)
 /// A client waits indefinitely for its server, so a test would hang if the server had crashed.
 let inTime: TimeLimitTrait = .timeLimit(.minutes(5))
 
-@Suite(.serialized, .enabled(if: hasEtcd), inTime) struct RealEtcdTests {
+@Suite(.serialized, .enabled(if: hasEtcd, "needs etcd"), inTime) struct RealEtcdTests {
     @Test func `a value is written and read back`() async throws {
         let client = try await SharedEtcd.client()
         defer { client.close() }

@@ -84,7 +84,7 @@ private enum BuiltBinary {
         #expect(refused.output == "Error: --compatibility-version \"3.4\": allowed are 3.5, 3.6, 3.7 and auto\n")
     }
 
-    @Test(.enabled(if: ExternalTools.required(ExternalTools.etcd35)))
+    @Test(.enabled(if: ExternalTools.required(ExternalTools.etcd35), "needs etcd"))
     func `leaves no partial snapshot on a full disk, and paginates a large get`() async throws {
         let server = await TestEtcdServer("\(try #require(ExternalTools.etcd35))/etcd").start()
         let value = String(repeating: "v", count: 700)

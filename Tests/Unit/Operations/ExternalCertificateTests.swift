@@ -255,7 +255,7 @@ private struct CorporateCA {
 }
 
 @Suite(.serialized) struct FleetExternalCertificateTests {
-    @Test(.enabled(if: ExternalTools.required(ExternalTools.etcd35)))
+    @Test(.enabled(if: ExternalTools.required(ExternalTools.etcd35), "needs etcd"))
     func `a cluster runs on external certificates and picks up new ones`() throws {
         let fleet = try FleetTests.Fleet()
         let pki = fleet.directory + "/pki"

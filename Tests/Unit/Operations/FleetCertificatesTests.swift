@@ -41,7 +41,7 @@ import Testing
         return Hexadecimal.encode(try #require(leaf).serial)
     }
 
-    @Test(.enabled(if: ExternalTools.required(ExternalTools.etcd35)))
+    @Test(.enabled(if: ExternalTools.required(ExternalTools.etcd35), "needs etcd"))
     func `certificates renew automatically, are served, and are repaired after expiry`() throws {
         let fleet = try FleetTests.Fleet(
             "  tls: {peerCA: {key: {issuers: [n1]}}, clientCA: {key: {issuers: [n2, n1]}}}\n")

@@ -13,7 +13,7 @@ extension FleetTests {
     }
 
     /// Runs without TLS, like most small clusters. The drills cover migration with TLS.
-    @Test(.enabled(if: ExternalTools.required(ExternalTools.etcd35)), arguments: ["3.5"] + ExternalTools.laterEtcd)
+    @Test(.enabled(if: ExternalTools.required(ExternalTools.etcd35), "needs etcd"), arguments: ["3.5"] + ExternalTools.laterEtcd)
     func `an etcd cluster migrates to Covey and back without losing data`(_ which: String) throws {
         let binary = try which == "3.5" ? #require(ExternalTools.etcd35) + "/etcd" : which
         let version = version(binary)

@@ -193,7 +193,7 @@ import Testing
         }
     }
 
-    @Test(.enabled(if: ExternalTools.required(ExternalTools.etcd35)))
+    @Test(.enabled(if: ExternalTools.required(ExternalTools.etcd35), "needs etcd"))
     func `a bootstrap survives an agent crash, and live and dead members can be replaced`()
         throws
     {
@@ -270,7 +270,7 @@ import Testing
         Subprocess.run(binary, ["--version"]).output.split(separator: "\n").first.map { String($0.dropFirst(14)) } ?? ""
     }
 
-    @Test(.enabled(if: ExternalTools.required(ExternalTools.etcd35)), arguments: ["3.5", "3.4"] + ExternalTools.laterEtcd)
+    @Test(.enabled(if: ExternalTools.required(ExternalTools.etcd35), "needs etcd"), arguments: ["3.5", "3.4"] + ExternalTools.laterEtcd)
     func `bootstrap, replacement and restart also work with upstream etcd`(_ which: String) throws {
         let known = which == "3.5" ? ExternalTools.etcd35.map { $0 + "/etcd" } : ExternalTools.etcd34Server
         let binary = try #require(which.hasPrefix("/") ? which : known)

@@ -135,7 +135,8 @@ import Testing
         #expect(try read(configuration) == written)
     }
 
-    @Test(.enabled(if: geteuid() == 0)) func `wrong file permissions and ownership are detected and repaired`() throws {
+    @Test(.enabled(if: geteuid() == 0, "needs root"))
+    func `wrong file permissions and ownership are detected and repaired`() throws {
         let data = directory + "/var/lib/covey/main/member"
         hostState.serverOwner = (4711, 4711)
         try render()

@@ -81,7 +81,7 @@ import Testing
         #expect(refusal { try hostState.peerAllowlist.authorize([near, far], by: "agent:kv2") } == .permissionDenied)
     }
 
-    @Test(.enabled(if: geteuid() == 0))
+    @Test(.enabled(if: geteuid() == 0, "needs root"))
     func `a version probe runs unprivileged, with a clean environment and a timeout`() throws {
         let curious = try binary(
             "curious", "echo \"$(id -u) $(id -G) $(env | grep -vc '^PWD=\\|^_=\\|^SHLVL=') $(ls /sys/class/net | wc -l)\"")

@@ -50,7 +50,7 @@ import Testing
         }
     }
 
-    @Test(.enabled(if: ExternalTools.required(ExternalTools.etcd35)))
+    @Test(.enabled(if: ExternalTools.required(ExternalTools.etcd35), "needs etcd"))
     func `the same inventory on three hosts creates a cluster, and a new one updates it member by member`() throws {
         let hosts = try Hosts()
         let fleet = hosts.fleet
@@ -130,7 +130,7 @@ import Testing
         #expect(fleet.covey("member", "ls").output.contains("n3 "))
     }
 
-    @Test(.enabled(if: ExternalTools.required(ExternalTools.etcd35)))
+    @Test(.enabled(if: ExternalTools.required(ExternalTools.etcd35), "needs etcd"))
     func `a new inventory grows a cluster from one member to three, although an agent is killed`() throws {
         let hosts = try Hosts()
         let fleet = hosts.fleet

@@ -90,7 +90,7 @@ import Testing
     }
 
     @Test(
-        .enabled(if: ExternalTools.required(ExternalTools.etcd35) && ExternalTools.required(ExternalTools.etcd34Server)),
+        .enabled(if: ExternalTools.required(ExternalTools.etcd35) && ExternalTools.required(ExternalTools.etcd34Server), "needs etcd"),
         arguments: ["3.5", "3.4"])
     func `upstream knows every flag that is rendered for it`(_ version: String) throws {
         let binary = try #require(version == "3.5" ? ExternalTools.etcd35.map { $0 + "/etcd" } : ExternalTools.etcd34Server)
@@ -202,7 +202,7 @@ import Testing
     }
 
     @Test(
-        .enabled(if: ExternalTools.required(systemdAnalyze)),
+        .enabled(if: ExternalTools.required(systemdAnalyze), "needs systemd-analyze"),
         arguments: ["covey-server@.service", "covey-agent.service", "covey-health@.service", "covey-backup@.service"])
     func `systemd reports few complaints about the units`(_ name: String) throws {
         // The agent is root with three capabilities, because it starts units and changes the owners of files.

@@ -41,7 +41,7 @@ import Testing
         }
     }
 
-    @Test(.enabled(if: ExternalTools.required(ExternalTools.etcd35)))
+    @Test(.enabled(if: ExternalTools.required(ExternalTools.etcd35), "needs etcd"))
     func `a cluster is created, serves TLS, survives kills, and restarts with its data`() throws {
         let place = try Workplace()
         #expect(place.status().status == 3)

@@ -98,7 +98,7 @@ private final class Voter {
     private static let etcd35 = ExternalTools.etcd35.map { $0 + "/etcd" }
     static let servers = [etcd35, ExternalTools.etcd34Server].compactMap { $0 }
 
-    @Test(.enabled(if: ExternalTools.required(etcd35)), arguments: servers)
+    @Test(.enabled(if: ExternalTools.required(etcd35), "needs etcd"), arguments: servers)
     func `a real member elects itself with our vote, and we take its log`(_ program: String) throws {
         let test = try TestLoop()
         let (realPort, ourPort) = (freePort(), freePort())
@@ -162,7 +162,7 @@ private final class Voter {
         #expect(members.cluster == "\(cluster)" && members.text.contains("\(ours.rawValue)"))
     }
 
-    @Test(.enabled(if: ExternalTools.required(etcd35)))
+    @Test(.enabled(if: ExternalTools.required(etcd35), "needs etcd"))
     func `etcd rejects an unknown member and a member of another cluster`() throws {
         let test = try TestLoop()
         let port = freePort()
@@ -179,7 +179,7 @@ private final class Voter {
         _ = server
     }
 
-    @Test(.enabled(if: ExternalTools.required(etcd35)), arguments: servers)
+    @Test(.enabled(if: ExternalTools.required(etcd35), "needs etcd"), arguments: servers)
     func `a real leader whose log is too short for us sends its database`(_ program: String) throws {
         let test = try TestLoop()
         let (realPort, ourPort) = (freePort(), freePort())
@@ -246,7 +246,7 @@ private final class Voter {
         #expect(test.run { voter.entries.contains { $0.index > snapshot.metadata.index && $0.data != nil } })
     }
 
-    @Test(.enabled(if: ExternalTools.required(etcd35)))
+    @Test(.enabled(if: ExternalTools.required(etcd35), "needs etcd"))
     func `etcd reports that we were removed`() throws {
         let test = try TestLoop()
         let (realPort, ourPort) = (freePort(), freePort())

@@ -8,7 +8,7 @@ import Transport
 
 private let script = ExternalTools.root + "/Tests/Unit/Transport/Data/grpc_conformance.py"
 
-@Suite(.enabled(if: ExternalTools.required(ExternalTools.python))) struct GRPCConformanceTests {
+@Suite(.enabled(if: ExternalTools.required(ExternalTools.python), "needs Python with grpcio")) struct GRPCConformanceTests {
     private static let cases = [
         "unary", "many_at_once", "too_large", "compressed", "status", "unknown", "metadata", "server_stream",
         "client_stream", "server_stops_early", "bidi", "deadline", "cancel", "later", "slow_reader", "health", "threads",

@@ -58,7 +58,7 @@ private let snapshots = ["store-3.5.1.snapshot", "store-3.4.23.snapshot", "handw
         }
     }
 
-    @Test(.enabled(if: ExternalTools.required(ExternalTools.etcd35)))
+    @Test(.enabled(if: ExternalTools.required(ExternalTools.etcd35), "needs etcd"))
     func `the log is the one etcdutl writes, to the byte`() throws {
         let real = try #require(ExternalTools.etcd35, "run: make deps") + "/etcdutl"
         workshop.place("store-3.5.1.snapshot", as: "s.db")

@@ -27,7 +27,7 @@ struct `Util: interoperability with etcd` {
         #expect(control("del", "k7") == "1\n")
     }
 
-    @Test(.enabled(if: ExternalTools.required(ExternalTools.etcd35)))
+    @Test(.enabled(if: ExternalTools.required(ExternalTools.etcd35), "needs etcd"))
     func `Covey restores and serves etcd's snapshot, and etcd serves Covey's`() async throws {
         let tools = try #require(ExternalTools.etcd35, "run: make deps")
         let real = await TestEtcdServer(tools + "/etcd").start()
@@ -63,7 +63,7 @@ struct `Util: interoperability with etcd` {
 
     private static let servers = [ExternalTools.etcd35.map { $0 + "/etcd" }, ExternalTools.etcd34Server].compactMap { $0 }
 
-    @Test(.enabled(if: ExternalTools.required(ExternalTools.etcd35)), arguments: servers)
+    @Test(.enabled(if: ExternalTools.required(ExternalTools.etcd35), "needs etcd"), arguments: servers)
     func `a killed etcd member moves to Covey and back with its unapplied entries`(program: String) async throws {
         // The database is written when a snapshot of the log is, and otherwise stays behind.
         let lazy = ["--snapshot-count", "50", "--backend-batch-interval", "1h", "--backend-batch-limit", "1000000"]
@@ -106,7 +106,7 @@ struct `Util: interoperability with etcd` {
         await back.kill()
     }
 
-    @Test(.enabled(if: ExternalTools.required(ExternalTools.etcd35)))
+    @Test(.enabled(if: ExternalTools.required(ExternalTools.etcd35), "needs etcd"))
     func `three members restored from one file form a new cluster`() async throws {
         let ports = (0..<3).map { _ in (client: freePort(), peer: freePort()) }
         let list = ports.enumerated().map { "m\($0)=http://127.0.0.1:\($1.peer)" }.joined(separator: ",")
