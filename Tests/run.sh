@@ -187,7 +187,8 @@ swift_background_tests() { swift_tests 5 '^(ClientTests|RaftTransportTests|Etcdc
 declare -A idle_jobs
 # start_when_idle NAME COMMAND...
 start_when_idle() {
-    in_background "$logs/$1" nice -n 19 "${@:2}"
+    # Not with `nice`: as root, SwiftPM's threads reset the niceness that the compilers inherit.
+    in_background "$logs/$1" chrt --idle 0 "${@:2}"
     idle_jobs[$1]=$!
 }
 # wait_for NAME
