@@ -1,13 +1,12 @@
 // A libFuzzer target for all code that reads bytes from clients and peers without a socket: messages, views, JSON and its
 // conversion, gRPC frames and headers, HTTP/2 and header blocks. The first byte selects how the rest is read. run.sh builds it.
 
-import Zlib
-
 @testable import GRPC
 @testable import HTTP2
 @testable import JSON
 @testable import Primitives
 @testable import Protobuf
+@testable import Zlib
 
 @_cdecl("LLVMFuzzerTestOneInput")
 public func fuzzOneInput(_ start: UnsafePointer<UInt8>, _ count: Int) -> CInt {
