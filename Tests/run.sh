@@ -179,8 +179,8 @@ python_fault_tests() {
     return "$code"
 }
 python_background_tests() { python_tests 5 2 'background and not serial'; }
-swift_fleet_tests() { swift_tests 0 '^OperationsTests\.FleetTests/'; }
-swift_operations_tests() { swift_tests 0 '^OperationsTests\.(?!FleetTests/)'; }
+swift_fleet_tests() { swift_tests 0 '^OperationsTests\.FleetTests\b'; }
+swift_operations_tests() { swift_tests 0 '^OperationsTests\.(?!FleetTests\b)'; }
 swift_background_tests() { swift_tests 5 '^(ClientTests|RaftTransportTests|EtcdctlTests)\.'; }
 
 # The debug build and the simulator need only CPU time, so they run at the lowest priority while other parts wait for their servers.
