@@ -33,8 +33,8 @@ package struct ClusterCAs {
     /// Whether this machine has the authorities' keys.
     package static func areOnThisMachine(_ directory: StateDirectory) -> Bool { FileSystem.mayExist(directory.pki + "/agent-ca.key") }
 
-    /// For the first enrollment, which creates missing authorities. Anywhere else that would start a second cluster that takes
-    /// itself for the first.
+    /// For the first enrollment, which creates missing CAs. Creating them anywhere else would start a second cluster with
+    /// the same name.
     package static func creatingIfMissing(_ directory: StateDirectory, _ inventory: Inventory) throws(PKIError) -> ClusterCAs {
         try ClusterCAs(directory, inventory, makesMissing: true)
     }

@@ -3,7 +3,7 @@
 //
 //     .covey/main/pki/issued                        by the operator's authorities
 //     .covey/main/pki/revoked                       what every host is to know
-//     /etc/covey/agent/intermediates/main/issued      by a host that holds an authority
+//     /etc/covey/agent/intermediates/main/issued      by a host with an intermediate CA
 //     /var/lib/covey-agent/main/revoked             what this host takes from nobody any more
 
 import Crypto

@@ -1,4 +1,4 @@
-// Tells agents that were away which incarnations of the cluster have been replaced, according to this host's ledger.
+// Reports to agents that were offline which incarnations of the cluster have been replaced, according to this host's ledger.
 
 import AgentAPI
 import GRPC

@@ -19,7 +19,7 @@ package struct MemberReleaseSelector: HostedClusterComponent {
     /// The slot with which the member is started next; nil: the package's program in its own place.
     package func activeRelease() -> String? { releaseName(hostState.linkTarget(directories.binaryLink(cluster))) }
 
-    /// The running program, according to the kernel where it tells, and otherwise according to the last start.
+    /// The running release: from /proc if that identifies it, and otherwise from the record of the last start.
     func runningRelease(_ unit: AgentPB.UnitState) -> String? {
         guard unit.mainProcess > 0 else { return nil }
         let binary = bestEffort { try FileSystem.linkTarget("/proc/\(unit.mainProcess)/exe") } ?? ""
