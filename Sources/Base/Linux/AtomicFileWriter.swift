@@ -1,7 +1,5 @@
 // Streams data into a temporary file, then syncs and renames it, so that the final path never holds partial contents.
 
-import Glibc
-
 package struct AtomicFileWriter: ~Copyable {
     package let path: String
     package let temporaryPath: String
@@ -11,7 +9,7 @@ package struct AtomicFileWriter: ~Copyable {
 
     /// `temporaryPath` must be in the same directory as `path`. An existing file there is overwritten.
     package init(_ path: String, temporaryPath: String, mode: UInt32 = 0o600) throws(SystemError) {
-        file = try DiskFile(opening: temporaryPath, O_WRONLY | O_CREAT | O_TRUNC, mode: mode)
+        file = try FileSystem.createTemporary(temporaryPath, mode: mode)
         self.path = path
         self.temporaryPath = temporaryPath
     }
@@ -27,7 +25,7 @@ package struct AtomicFileWriter: ~Copyable {
     package mutating func finish() throws(SystemError) {
         try file.sync()
         try file.close()
-        guard unsafe rename(temporaryPath, path) == 0 else { throw SystemError("rename", path) }
+        try FileSystem.moveIntoPlace(temporaryPath, path)
         isRenamed = true
         try FileSystem.syncParent(of: path)
     }

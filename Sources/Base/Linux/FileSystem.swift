@@ -7,15 +7,44 @@
 import CLinux
 import Glibc
 import Primitives
+import Synchronization
 
 /// Runs a file operation whose failure is harmless, such as reading an optional statistic from `/proc`. Returns nil if it fails.
 @discardableResult
 package func bestEffort<Value>(_ body: () throws -> Value) -> Value? { try? body() }
 
 package enum FileSystem {
+    // MARK: Distrusting other users
+
+    private static let processDistrusts = Atomic(false)
+    private static let taskDistrusts = TaskLocal(wrappedValue: false)
+
+    static var distrustsOtherUsers: Bool { processDistrusts.load(ordering: .relaxed) || taskDistrusts.get() }
+
+    /// For privileged processes, to be called first. From then on, operations on paths fail with `EPERM` instead of following a link,
+    /// changing a hard-linked file or opening a FIFO or device that another user may have planted. `ResolvedPath` has the rules.
+    package static func distrustOtherUsers() { processDistrusts.store(true, ordering: .relaxed) }
+
+    /// Like `distrustOtherUsers()`, but only for the current task or thread while `body` runs.
+    package static func distrustingOtherUsers<Value>(_ body: () throws -> Value) rethrows -> Value {
+        try taskDistrusts.withValue(true, operation: body)
+    }
+
+    /// Passes `body` a path to the same file that is safe to give to a system call that follows links.
+    private static func withSafePath<Value>(
+        _ call: String, _ path: String, _ body: (String) throws(SystemError) -> Value
+    ) throws(SystemError) -> Value {
+        guard distrustsOtherUsers else { return try body(path) }
+        return try ResolvedPath(call, path, following: true, readOnly: true).pin().withProcPath(body)
+    }
+
     // MARK: Inspecting
 
     package static func status(_ path: String, followingLinks: Bool = true) throws(SystemError) -> FileStatus {
+        if distrustsOtherUsers {
+            let entry = try ResolvedPath("stat", path, following: followingLinks, readOnly: true)
+            return FileStatus(try entry.pin(allowingLink: !followingLinks).status)
+        }
         var status = stat()
         let result = if followingLinks { unsafe stat(path, &status) } else { unsafe lstat(path, &status) }
         guard result == 0 else { throw SystemError("stat", path) }
@@ -49,9 +78,11 @@ package enum FileSystem {
     /// The target of a symbolic link. Empty if the path does not exist or is not a link.
     package static func linkTarget(_ path: String) throws(SystemError) -> String {
         var buffer = [CChar](repeating: 0, count: 4096)
-        let count = unsafe readlink(path, &buffer, buffer.count)
-        guard count >= 0 else {
-            guard errno == ENOENT || errno == EINVAL else { throw SystemError("readlink", path) }
+        let count: Int
+        do throws(SystemError) {
+            count = try ResolvedPath("readlink", path, readOnly: true).perform { unsafe readlinkat($0, $1, &buffer, 4096) }
+        } catch {
+            guard error.code == ENOENT || error.code == EINVAL else { throw error }
             return ""
         }
         return String(decoding: buffer[..<count].map { UInt8(bitPattern: $0) }, as: UTF8.self)
@@ -61,7 +92,15 @@ package enum FileSystem {
 
     /// The sorted entries of a directory, without `.` and `..`.
     package static func names(in path: String) throws(SystemError) -> [String] {
-        guard let directory = unsafe opendir(path) else { throw SystemError("open", path) }
+        try names(closing: openDescriptor(path, O_RDONLY | O_DIRECTORY), path)
+    }
+
+    static func names(closing descriptor: Int32, _ path: String) throws(SystemError) -> [String] {
+        guard let directory = unsafe fdopendir(descriptor) else {
+            let error = SystemError("open", path)
+            close(descriptor)
+            throw error
+        }
         defer { unsafe closedir(directory) }
         var names: [String] = []
         while true {
@@ -102,7 +141,9 @@ package enum FileSystem {
 
     package static func volume(of path: String) throws(SystemError) -> Volume {
         var status = statvfs()
-        guard unsafe statvfs(path, &status) == 0 else { throw SystemError("statvfs", path) }
+        try withSafePath("statvfs", path) { safe throws(SystemError) in
+            guard unsafe statvfs(safe, &status) == 0 else { throw SystemError("statvfs", path) }
+        }
         let noexec: UInt = 8  // ST_NOEXEC
         return Volume(
             freeBytes: UInt64(status.f_bavail) * UInt64(status.f_frsize), sizeBytes: UInt64(status.f_blocks) * UInt64(status.f_frsize),
@@ -111,9 +152,11 @@ package enum FileSystem {
 
     /// The magic number of the file system's type, as listed in statfs(2).
     package static func volumeType(of path: String) throws(SystemError) -> UInt32 {
-        let type = unsafe covey_file_system(path)
-        guard type != 0 else { throw SystemError("statfs", path) }
-        return type
+        try withSafePath("statfs", path) { safe throws(SystemError) in
+            let type = unsafe covey_file_system(safe)
+            guard type != 0 else { throw SystemError("statfs", path) }
+            return type
+        }
     }
 
     package static func parent(of path: String) -> String {
@@ -123,6 +166,11 @@ package enum FileSystem {
 
     /// Opens a file with `O_CLOEXEC`, for owners that do their own I/O on the descriptor and close it. Others use `DiskFile`.
     package static func openDescriptor(_ path: String, _ flags: Int32, mode: mode_t = 0o600) throws(SystemError) -> Int32 {
+        if distrustsOtherUsers {
+            let following = flags & (O_NOFOLLOW | O_EXCL) == 0
+            let readOnly = flags & (O_WRONLY | O_RDWR | O_CREAT | O_TRUNC) == 0
+            return try ResolvedPath("open", path, following: following, readOnly: readOnly).open(flags, mode: mode)
+        }
         let descriptor = unsafe covey_open(path, flags, mode)
         guard descriptor >= 0 else { throw SystemError("open", path) }
         return descriptor
@@ -168,13 +216,21 @@ package enum FileSystem {
 
     // MARK: Writing
 
+    /// Opens an empty temporary file with a fixed name. An existing file there may be another user's, so it is not reused if they are
+    /// distrusted.
+    static func createTemporary(_ path: String, mode: UInt32 = 0o600) throws(SystemError) -> DiskFile {
+        guard distrustsOtherUsers else { return try DiskFile(opening: path, O_WRONLY | O_CREAT | O_TRUNC, mode: mode) }
+        try remove(path)
+        return try DiskFile(opening: path, O_WRONLY | O_CREAT | O_EXCL | O_NOFOLLOW, mode: mode)
+    }
+
     /// Replaces a file atomically, with exactly this mode. The temporary name is random, so concurrent writers are safe. A power
     /// failure may bring back the old file until the caller has called `syncParent(of:)`.
     package static func write(_ bytes: [UInt8], to path: String, mode: UInt32) throws(SystemError) {
         let temporary = "\(path).\(Hexadecimal.encode((0..<4).map { _ in UInt8.random(in: 0...255) })).tmp"
         var file: DiskFile
         do throws(SystemError) { file = try DiskFile(opening: temporary, O_WRONLY | O_CREAT | O_EXCL, mode: mode) } catch {
-            throw SystemError("create", temporary, code: error.code)
+            throw SystemError("create", temporary, code: error.code, detail: error.detail)
         }
         do throws(SystemError) {
             // The umask may have cleared bits of the mode.
@@ -182,7 +238,7 @@ package enum FileSystem {
             try file.write(bytes, bytes.indices, at: 0)
             try file.sync()
             try file.close()
-            guard unsafe Glibc.rename(temporary, path) == 0 else { throw SystemError("rename", path) }
+            try moveIntoPlace(temporary, path)
         } catch {
             removeBestEffort(temporary)  // the first error is the one to report
             throw error
@@ -195,7 +251,7 @@ package enum FileSystem {
     ) throws(SystemError) {
         let temporary = path + ".tmp"
         do throws(SystemError) {
-            var file = try DiskFile(opening: temporary, O_WRONLY | O_CREAT | O_TRUNC)
+            var file = try createTemporary(temporary)
             try file.write(bytes, bytes.indices, at: 0, writing)
             try file.syncData()
             try file.close()
@@ -209,7 +265,7 @@ package enum FileSystem {
 
     /// Replaces a file atomically for its readers, without waiting for the disk. Use it only for contents that a crash may destroy.
     package static func writeUnsynced(_ bytes: [UInt8], to path: String, mode: UInt32) throws(SystemError) {
-        var file = try DiskFile(opening: path + ".new", O_WRONLY | O_CREAT | O_TRUNC, mode: mode)
+        var file = try createTemporary(path + ".new", mode: mode)
         try file.write(bytes, bytes.indices, at: 0)
         try file.close()
         try rename(path + ".new", to: path)
@@ -225,26 +281,42 @@ package enum FileSystem {
 
     package static func rename(_ from: String, to: String, _ failpoint: Failpoint? = nil) throws(SystemError) {
         if case .fail(let errno) = failpoint?.hit() ?? .proceed { throw SystemError("rename", from, code: errno) }
+        if distrustsOtherUsers {
+            return try ResolvedPath("rename", from).perform(to: ResolvedPath("rename", to)) { unsafe renameat($0, $1, $2, $3) }
+        }
         guard unsafe Glibc.rename(from, to) == 0 else { throw SystemError("rename", from, code: errno) }
+    }
+
+    /// Like `rename`, but an error names the destination.
+    static func moveIntoPlace(_ temporary: String, _ path: String) throws(SystemError) {
+        do throws(SystemError) { try rename(temporary, to: path) } catch {
+            throw SystemError("rename", path, code: error.code, detail: error.detail)
+        }
     }
 
     // MARK: Links, modes and owners
 
     package static func makeSymbolicLink(_ path: String, to target: String) throws(SystemError) {
-        guard unsafe symlink(target, path) == 0 else { throw SystemError("link", path) }
+        try ResolvedPath("link", path).perform { unsafe symlinkat(target, $0, $1) }
     }
 
     package static func makeHardLink(_ path: String, to target: String) throws(SystemError) {
-        guard unsafe link(target, path) == 0 else { throw SystemError("link", path) }
+        try ResolvedPath("link", path).perform(to: ResolvedPath("link", target)) { unsafe linkat($2, $3, $0, $1, 0) }
     }
 
     package static func setMode(_ path: String, _ mode: UInt32) throws(SystemError) {
-        guard unsafe chmod(path, mode) == 0 else { throw SystemError("chmod", path) }
+        func change(_ safe: String) throws(SystemError) { guard unsafe chmod(safe, mode) == 0 else { throw SystemError("chmod", path) } }
+        guard distrustsOtherUsers else { return try change(path) }
+        let entry = try ResolvedPath("chmod", path, following: true)
+        let file = try entry.pin()
+        try entry.requireSingleLink(file.status)
+        try file.withProcPath(change)
     }
 
     /// Does not follow a final symbolic link.
     package static func setOwner(_ path: String, user: UInt32, group: UInt32) throws(SystemError) {
-        guard unsafe lchown(path, user, group) == 0 else { throw SystemError("chown", path) }
+        let entry = try ResolvedPath("chown", path)
+        try entry.setOwner(of: entry.pin(allowingLink: true), user: user, group: group)
     }
 
     // MARK: Syncing
@@ -264,27 +336,30 @@ package enum FileSystem {
     /// Creates a private directory (mode 700). Returns false if it already exists.
     @discardableResult
     package static func makeDirectory(_ path: String) throws(SystemError) -> Bool {
-        if unsafe mkdir(path, 0o700) == 0 { return true }
-        let code = errno
-        guard code == EEXIST, try isDirectory(path) else { throw SystemError("mkdir", path, code: code) }
-        return false
+        do throws(SystemError) { try ResolvedPath("mkdir", path).perform { unsafe mkdirat($0, $1, 0o700) } } catch {
+            guard error.code == EEXIST, try isDirectory(path) else { throw error }
+            return false
+        }
+        return true
     }
 
     /// Creates a directory and its missing parents, unless something exists at `path`. The umask applies to `mode`.
     package static func makeDirectories(_ path: String, mode: UInt32 = 0o700) throws(SystemError) {
         if isAccessible(path) { return }  // otherwise mkdir reports the error
         if let slash = path.lastIndex(of: "/"), slash > path.startIndex { try makeDirectories(String(path[..<slash]), mode: mode) }
-        guard unsafe mkdir(path, mode) == 0 || errno == EEXIST else { throw SystemError("mkdir", path) }
+        do throws(SystemError) { try ResolvedPath("mkdir", path).perform { unsafe mkdirat($0, $1, mode) } } catch {
+            guard error.code == EEXIST else { throw error }
+            if distrustsOtherUsers { _ = try exists(path) }  // throws if the entry is an untrusted link
+        }
     }
 
     // MARK: Removing. All of these succeed if the path does not exist.
 
     package static func remove(_ path: String) throws(SystemError) {
-        guard unsafe unlink(path) != 0 else { return }
-        let code = errno
-        // A read-only file system reports EROFS even for a name that does not exist.
-        if code == ENOENT || code == EROFS && !mayExist(path) { return }
-        throw SystemError("remove", path, code: code)
+        do throws(SystemError) { try ResolvedPath("remove", path).perform { unsafe unlinkat($0, $1, 0) } } catch {
+            // A read-only file system reports EROFS even for a name that does not exist.
+            guard error.code == ENOENT || error.code == EROFS && !mayExist(path) else { throw error }
+        }
     }
 
     /// Removes a temporary file whose survival only costs space.
@@ -292,7 +367,7 @@ package enum FileSystem {
 
     /// Fails if the directory is not empty.
     package static func removeEmptyDirectory(_ path: String) throws(SystemError) {
-        guard unsafe rmdir(path) == 0 || errno == ENOENT else { throw SystemError("rmdir", path) }
+        _ = try ifExists { () throws(SystemError) in try ResolvedPath("rmdir", path).perform { unsafe unlinkat($0, $1, AT_REMOVEDIR) } }
     }
 
     /// Removes a file and syncs its directory.
@@ -305,14 +380,6 @@ package enum FileSystem {
     package static func removeFlatDirectory(_ path: String) throws(SystemError) {
         guard try entryExists(path) else { return }
         for name in try names(in: path) { try remove(path + "/" + name) }
-        try removeEmptyDirectory(path)
-    }
-
-    /// Removes a file, or a directory recursively. Symbolic links are removed, not followed.
-    package static func removeTree(_ path: String) throws(SystemError) {
-        guard let status = try statusIfExists(path, followingLinks: false) else { return }
-        guard status.isDirectory else { return try remove(path) }
-        for name in try names(in: path) { try removeTree(path + "/" + name) }
         try removeEmptyDirectory(path)
     }
 }
