@@ -19,6 +19,11 @@ package struct YAMLNode: Sendable {
     /// The line number, counted from 1.
     package var line: Int
     package var column: Int
+    /// The position after the node. For a block collection it is that of the next token.
+    package var endLine = 1
+    package var endColumn = 1
+    /// Whether the node is a collection in braces or brackets.
+    package var isFlow = false
 
     package init(_ content: Content, line: Int = 1, column: Int = 1) {
         self.content = content
@@ -28,13 +33,20 @@ package struct YAMLNode: Sendable {
 
     /// Parses a YAML document; nil if it is empty.
     package static func parse(_ bytes: Bytes) throws(YAMLError) -> YAMLNode? {
+        try unsafe withParser(bytes, checkSize)
+        return try unsafe withParser(bytes, load)
+    }
+
+    private static func withParser<Value>(_ bytes: Bytes, _ body: (inout yaml_parser_t) throws(YAMLError) -> Value) throws(YAMLError)
+        -> Value
+    {
         var parser = unsafe yaml_parser_t()
         guard unsafe yaml_parser_initialize(&parser) == 1 else { throw YAMLError(line: 0, problem: "out of memory") }
         defer { unsafe yaml_parser_delete(&parser) }
         // The parser reads from this buffer until the parser is deleted.
-        let result: Result<YAMLNode?, YAMLError> = unsafe bytes.withUnsafeBufferPointer { buffer in
+        let result: Result<Value, YAMLError> = unsafe bytes.withUnsafeBufferPointer { buffer in
             unsafe yaml_parser_set_input_string(&parser, buffer.baseAddress, buffer.count)
-            do throws(YAMLError) { return .success(unsafe try load(&parser)) } catch { return .failure(error) }
+            do throws(YAMLError) { return .success(unsafe try body(&parser)) } catch { return .failure(error) }
         }
         return try result.get()
     }
@@ -77,6 +89,26 @@ package struct YAMLNode: Sendable {
 
     // MARK: libyaml
 
+    private static let tooLarge = "document is too large or nested too deeply"
+
+    /// The time to load a document grows with the square of its depth, so the limits are checked on a stream of events first.
+    private static func checkSize(_ parser: inout yaml_parser_t) throws(YAMLError) {
+        var depth = 0
+        for _ in 0..<2 * nodesMax {
+            var event = unsafe yaml_event_t()
+            guard unsafe yaml_parser_parse(&parser, &event) == 1 else { throw unsafe damage(parser) }
+            defer { unsafe yaml_event_delete(&event) }
+            switch unsafe event.type {
+            case YAML_SEQUENCE_START_EVENT, YAML_MAPPING_START_EVENT: depth += 1
+            case YAML_SEQUENCE_END_EVENT, YAML_MAPPING_END_EVENT: depth -= 1
+            case YAML_DOCUMENT_END_EVENT, YAML_STREAM_END_EVENT: return
+            default: break
+            }
+            if depth > depthMax + 1 { break }
+        }
+        throw YAMLError(line: unsafe Int(parser.mark.line) + 1, problem: tooLarge)
+    }
+
     private static func load(_ parser: inout yaml_parser_t) throws(YAMLError) -> YAMLNode? {
         var document = unsafe yaml_document_t()
         guard unsafe yaml_parser_load(&parser, &document) == 1 else { throw unsafe damage(parser) }
@@ -92,11 +124,14 @@ package struct YAMLNode: Sendable {
         let line = unsafe Int(node.pointee.start_mark.line) + 1
         let column = unsafe Int(node.pointee.start_mark.column) + 1
         budget -= 1
-        if budget < 0 || depth > depthMax { throw YAMLError(line: line, problem: "document is too large or nested too deeply") }
+        if budget < 0 || depth > depthMax { throw YAMLError(line: line, problem: tooLarge) }
         let content: Content
+        var isFlow = false
         switch unsafe node.pointee.type {
         case YAML_SCALAR_NODE:
             let scalar = unsafe node.pointee.data.scalar
+            // Each alias of a scalar is a copy.
+            budget -= unsafe scalar.length / 64
             let bytes = unsafe UnsafeBufferPointer(start: scalar.value, count: scalar.length)
             content = unsafe .scalar(
                 String(decoding: bytes, as: UTF8.self), plain: scalar.style == YAML_PLAIN_SCALAR_STYLE)
@@ -108,6 +143,7 @@ package struct YAMLNode: Sendable {
                 unsafe item = current + 1
             }
             content = .sequence(items)
+            isFlow = unsafe node.pointee.data.sequence.style == YAML_FLOW_SEQUENCE_STYLE
         case YAML_MAPPING_NODE:
             var entries: [(key: YAMLNode, value: YAMLNode)] = []
             var pair = unsafe node.pointee.data.mapping.pairs.start
@@ -118,9 +154,14 @@ package struct YAMLNode: Sendable {
                 unsafe pair = current + 1
             }
             content = .mapping(entries)
+            isFlow = unsafe node.pointee.data.mapping.style == YAML_FLOW_MAPPING_STYLE
         default: throw YAMLError(line: line, problem: "unknown kind of node")
         }
-        return YAMLNode(content, line: line, column: column)
+        var result = YAMLNode(content, line: line, column: column)
+        result.endLine = unsafe Int(node.pointee.end_mark.line) + 1
+        result.endColumn = unsafe Int(node.pointee.end_mark.column) + 1
+        result.isFlow = isFlow
+        return result
     }
 
     private static func child(
