@@ -3,6 +3,9 @@
 import os
 import re
 import shutil
+import subprocess
+
+import pytest
 
 from harness.checks import expect
 from harness.cluster import until
@@ -39,6 +42,23 @@ def test_swapped_directories(scenario):
         node.start()
     c.ready()
     expect({n: n.id for n in c} == ids and c[2].get("a") == b"1", "each member has its own data again")
+
+
+@pytest.mark.requires("root")
+def test_offline_tools_follow_no_links_as_root(scenario, env, directory):
+    node, victim = scenario.cluster(1)[1], directory + "/victim"
+    node.put("a", "1")
+    node.stop()
+    with open(os.open(victim, os.O_WRONLY | os.O_CREAT, 0o600), "w") as file:
+        file.write("secret")
+    for name in ("lock", "store/lock.mdb"):
+        os.remove(node.data + "/member/" + name)
+        os.symlink(victim, node.data + "/member/" + name)
+    subprocess.run(["chown", "-hR", "65534:65534", node.data], check=True)
+    for command in ("inspect", "accept-damage"):
+        subprocess.run([env.covey, "util", command, node.data])
+    with open(victim, "rb") as file:
+        assert file.read() == b"secret"
 
 
 def test_renamed_members(scenario):

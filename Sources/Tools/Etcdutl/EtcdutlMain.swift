@@ -61,7 +61,17 @@ package enum EtcdutlMain {
             UtilCommandTree.root(named: "", EmulatedRelease(nil, isEtcds: release.usesEtcdName)).find(parsed.path)?.options ?? [])
         parsed.values.addDefaults(UtilCommandTree.root(named: "", EmulatedRelease(nil, isEtcds: release.usesEtcdName)).options)
         let invocation = UtilInvocation(parsed: parsed, root: root, release: release, console: console)
-        switch parsed.name {
+        let owner = try DirectoryOwner.become(ofAny: invocation.directories)
+        do throws(ToolError) { try dispatch(invocation) } catch {
+            if let owner, error.message.contains("ermission denied") {
+                console.errorLine("note: this command ran as user \(owner), who owns the data directory")
+            }
+            throw error
+        }
+    }
+
+    private static func dispatch(_ invocation: UtilInvocation) throws(ToolError) {
+        switch invocation.parsed.name {
         case "version": version(invocation)
         case "completion": try completion(invocation)
         case "snapshot status": try SnapshotStatusCommand.run(invocation)
@@ -76,7 +86,7 @@ package enum EtcdutlMain {
         case "migrate": try MigrateCommand.run(invocation)
         case "backup": try LegacyCommands.backup(invocation)
         case "hashkv": try HashKVCommand.run(invocation)
-        default: unreachable("no command is called \(parsed.name)")
+        default: unreachable("no command is called \(invocation.parsed.name)")
         }
     }
 

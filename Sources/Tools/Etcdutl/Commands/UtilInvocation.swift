@@ -14,6 +14,15 @@ struct UtilInvocation {
     var arguments: [String] { parsed.arguments }
     var values: OptionValues { parsed.values }
 
+    /// The arguments and options that may name an existing data directory.
+    var directories: [String] {
+        let options = ["data-dir", "wal-dir"].filter { name in parsed.command.options.contains { $0.name == name } }.compactMap(path)
+        guard ["snapshot restore", "import"].contains(parsed.name) else { return arguments.prefix(1) + options }
+        // Root may fill another user's empty directory, but must not follow that user's link to one.
+        let links = options.filter { path in bestEffort { try FileSystem.status(path, followingLinks: false) }?.isDirectory == false }
+        return arguments.prefix(1) + links
+    }
+
     /// Returns the only argument, or throws if there is not exactly one.
     func singleArgument(_ refusal: String) throws(ToolError) -> String {
         guard arguments.count == 1 else { throw .arguments(refusal) }

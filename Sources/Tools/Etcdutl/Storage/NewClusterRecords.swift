@@ -33,8 +33,12 @@ struct NewClusterRecords {
         guard bump > 0 else { return records }
         let (main, isOver) = UInt64(revision).addingReportingOverflow(bump)
         guard !isOver, let main = Int64(exactly: main), main <= Self.revisionMax else { return nil }
-        let key = RevisionKey.encode(Revision(main: main, sub: 0))
-        return records + [(.key, key, [], true), (.meta, Bytes("scheduledCompactRev".utf8), key, false)]
+        // etcdutl marks the new revision with a put without a key, which etcd hashes and Covey does not. Neither hashes a tombstone.
+        let bumped = Revision(main: main, sub: 0)
+        return records + [
+            (.key, RevisionKey.encode(bumped, isTombstone: true), [], true),
+            (.meta, Bytes("scheduledCompactRev".utf8), RevisionKey.encode(bumped), false),
+        ]
     }
 
     private var confState: Bytes {
